@@ -2,6 +2,7 @@
 //! setting of ours reaches. They are seen and said; nobody else's process is ended. A folder that
 //! was this node's stays so under any name.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::adapter::postgres::{is_in_production, system_identifier};
@@ -14,15 +15,43 @@ const PORT: usize = 3;
 /// One that is killed is gone by then, unless its disk hangs.
 const ENDS_WITHIN: Span = Span::secs(5);
 
-/// Each in words. `others` are ports on this host of other nodes of the cluster: in a lab.
-///
-/// One that takes writes in a folder that was this node's own, and was renamed, is no copy: it is
-/// ended.
-pub(super) fn look(data_dir: &Path, others: &[u16], ours: &Ours) -> Vec<String> {
-    among(processes::POSTGRES, data_dir, others, ours)
+/// All processes of the host are gone through with one of so many looks.
+const ALL_EVERY: u32 = 12;
+
+/// Where servers are looked for: among those of last time and whoever made a segment of shared
+/// memory, as each does. One in a container of its own shows among all processes only.
+#[derive(Debug, Default)]
+pub(super) struct Search {
+    known: BTreeSet<u32>,
+    looks: u32,
 }
 
-fn among(names: &[&str], data_dir: &Path, others: &[u16], ours: &Ours) -> Vec<String> {
+impl Search {
+    /// Each in words. `others` are ports on this host of other nodes of the cluster: in a lab.
+    ///
+    /// One that takes writes in a folder that was this node's own, and was renamed, is no copy: it
+    /// is ended.
+    pub(super) fn look(&mut self, data_dir: &Path, others: &[u16], ours: &Ours) -> Vec<String> {
+        match host::memory::makers().filter(|_| self.looks > 0) {
+            Some(makers) => self.known.extend(makers),
+            None => self.known = processes::all().collect(),
+        }
+        self.looks = (self.looks + 1) % ALL_EVERY;
+        let found = servers(self.known.iter().copied(), processes::POSTGRES);
+        self.known = found.iter().map(|server| server.pid).collect();
+        judge(found, data_dir, others, ours)
+    }
+}
+
+fn servers(among: impl Iterator<Item = u32>, names: &[&str]) -> Vec<Server> {
+    let named = |pid: &u32| {
+        let name = host::read_text(format!("/proc/{pid}/comm"));
+        name.is_ok_and(|name| names.contains(&name.trim()))
+    };
+    among.filter(named).filter_map(server).collect()
+}
+
+fn judge(servers: Vec<Server>, data_dir: &Path, others: &[u16], ours: &Ours) -> Vec<String> {
     let system = system_identifier(data_dir);
     let own = match FolderId::of(data_dir) {
         Ok(own) => Some(own),
@@ -30,12 +59,8 @@ fn among(names: &[&str], data_dir: &Path, others: &[u16], ours: &Ours) -> Vec<St
         // Which server is this node's own is not known now.
         Err(_) => return vec![],
     };
-    let named = |pid: &u32| {
-        let name = host::read_text(format!("/proc/{pid}/comm"));
-        name.is_ok_and(|name| names.contains(&name.trim()))
-    };
-    let servers = processes::all().filter(named).filter_map(server);
     let others = servers
+        .into_iter()
         .filter(|s| Some(s.id) != own && !others.contains(&s.port) && !ours.is_recorded(s.pid));
     let mut found = vec![];
     for server in others.filter(|s| is_in_production(&s.folder)) {
@@ -86,6 +111,10 @@ fn server(pid: u32) -> Option<Server> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn among(names: &[&str], data_dir: &Path, others: &[u16], ours: &Ours) -> Vec<String> {
+        judge(servers(processes::all(), names), data_dir, others, ours)
+    }
 
     /// A program that works in a folder as a server does.
     fn server(folder: &Path, system: u64, state: i32, port: u16) -> std::process::Child {

@@ -8,7 +8,7 @@ use super::host;
 use crate::model::Timestamp;
 
 /// While nothing is armed it is looked that often.
-const IDLE: Duration = Duration::from_millis(500);
+const IDLE: Duration = Duration::from_secs(2);
 
 /// A deadline and what goes with it.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl<T: Clone> Deadline<T> {
         self.armed.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until one has passed, and takes that one. `idle` is called about twice a second while
+    /// Waits until one has passed, and takes that one. `idle` is called every other second while
     /// nothing is armed.
     pub fn passed(&self, idle: impl Fn()) -> (Timestamp, T) {
         loop {

@@ -13,8 +13,10 @@ use super::host;
 use super::ours::Ours;
 use crate::model::Timestamp;
 
-/// Between two looks whether the guard still lives.
+/// Between two looks whether the guard still lives, while it has a deadline.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// The same while it has nothing to end: every order looks first.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Between two tries where none can be started.
 const RETRY: Duration = Duration::from_millis(200);
 
@@ -144,7 +146,9 @@ impl Work {
             let pid = self.guard.as_ref().map(|g| g.pid);
             let confirmed = self.done.map_or(0, |order| order.number);
             let kept = Kept { confirmed, pid, trouble };
-            let pause = if kept.trouble.is_empty() { LOOK_INTERVAL } else { RETRY };
+            let armed = self.done.is_some_and(|order| order.until.is_some());
+            let usual = if armed { LOOK_INTERVAL } else { IDLE_INTERVAL };
+            let pause = if kept.trouble.is_empty() { usual } else { RETRY };
             if last.as_ref() != Some(&kept) {
                 if self.told.send(kept.clone()).is_err() {
                     return;

@@ -36,9 +36,55 @@ pub struct Answered {
 /// All peers.
 #[derive(Debug)]
 pub struct Peers {
-    queues: BTreeMap<NodeId, mpsc::Sender<PeerMessage>>,
-    seen: BTreeMap<NodeId, (Timestamp, Span, Option<bool>)>,
-    closed: BTreeMap<NodeId, Arc<AtomicBool>>,
+    all: BTreeMap<NodeId, Peer>,
+    heartbeat: Span,
+    /// At rest a peer is asked with one of so many heartbeats.
+    beats_at_rest: u64,
+}
+
+#[derive(Debug)]
+struct Peer {
+    queue: mpsc::Sender<PeerMessage>,
+    closed: Arc<AtomicBool>,
+    /// When it last answered, and how long that took.
+    answer: Option<(Timestamp, Span)>,
+    resource_runs: Option<bool>,
+    asking: Asking,
+}
+
+/// With which heartbeats a peer is asked.
+#[derive(Debug, Default)]
+struct Asking {
+    /// The last hello was answered.
+    answered: bool,
+    /// Heartbeats without a hello since the last one, and since the last answer of any kind.
+    left_out: u64,
+    unasked: u64,
+}
+
+impl Asking {
+    /// One of `every` heartbeats asks; each does while a peer owes an answer.
+    fn beat(&mut self, every: u64) -> bool {
+        let asks = !self.answered || self.left_out + 1 >= every;
+        if asks {
+            (self.answered, self.left_out) = (false, 0);
+        } else {
+            self.left_out += 1;
+            self.unasked += 1;
+        }
+        asks
+    }
+}
+
+/// The longest time without a hello: a holder that is gone is missed well within its lease, and no
+/// picture of a peer gets stale.
+fn unasked_max(lease: Span) -> Span {
+    Span(lease.0 * 2 / 5).min(Span::secs(2))
+}
+
+/// A connection on which nothing came for so long is pinged: at rest none is.
+pub fn ping_after(lease: Span) -> std::time::Duration {
+    Span(unasked_max(lease).0 * 5 / 4).max(Span::secs(1)).std()
 }
 
 impl Peers {
@@ -51,22 +97,25 @@ impl Peers {
         credentials: &Credentials,
         answers: &mpsc::Sender<Answered>,
     ) -> Result<Self, Refused> {
-        let (mut queues, mut closed) = (BTreeMap::new(), BTreeMap::new());
+        let (mut all, lease) = (BTreeMap::new(), config.cluster.lease);
         for (node, route) in &config.routes {
-            let client = Client::with(&route.agent, node.as_str(), credentials)?;
+            let client = Client::with(&route.agent, node.as_str(), credentials, ping_after(lease))?;
             let (sender, receiver) = mpsc::channel(WAITING_MAX);
             let shut: Arc<AtomicBool> = Arc::default();
             let way = Way { node: node.clone(), client, closed: shut.clone() };
             tokio::spawn(talk(way, receiver, answers.clone()));
-            queues.insert(node.clone(), sender);
-            closed.insert(node.clone(), shut);
+            let asking = Asking::default();
+            let peer =
+                Peer { queue: sender, closed: shut, answer: None, resource_runs: None, asking };
+            all.insert(node.clone(), peer);
         }
-        Ok(Self { queues, seen: BTreeMap::new(), closed })
+        let heartbeat = config.heartbeat;
+        Ok(Self { all, heartbeat, beats_at_rest: unasked_max(lease).0 / heartbeat.0 })
     }
 
     /// Sends, or drops when too much waits: every message is repeated by whoever needs it.
     pub fn send(&self, to: &NodeId, message: PeerMessage) {
-        if let Some(queue) = self.queues.get(to) {
+        if let Some(Peer { queue, .. }) = self.all.get(to) {
             // What is said again every few milliseconds leaves room for what is not.
             let repeated =
                 matches!(message, PeerMessage::Ask(_) | PeerMessage::Claim(_) | PeerMessage::Hello);
@@ -77,36 +126,37 @@ impl Peers {
         }
     }
 
-    /// Asks every peer how it is.
-    pub fn probe(&self) {
-        for queue in self.queues.values() {
-            let _ = queue.try_send(PeerMessage::Hello);
+    /// With each heartbeat: asks the peers how they are; `at_rest`, not every time.
+    pub fn probe(&mut self, at_rest: bool) {
+        let every = if at_rest { self.beats_at_rest } else { 1 };
+        for peer in self.all.values_mut() {
+            if peer.asking.beat(every) {
+                let _ = peer.queue.try_send(PeerMessage::Hello);
+            }
         }
     }
 
     /// An answer arrived.
     pub fn note(&mut self, answered: &Answered) {
-        let runs = match &answered.reply {
-            PeerReply::Hello(hello) => Some(hello.resource_runs),
-            _ => self.seen.get(&answered.from).and_then(|s| s.2),
-        };
-        self.seen.insert(answered.from.clone(), (host::now(), answered.took, runs));
+        let Some(peer) = self.all.get_mut(&answered.from) else { return };
+        (peer.answer, peer.asking.unasked) = (Some((host::now(), answered.took)), 0);
+        if let PeerReply::Hello(hello) = &answered.reply {
+            (peer.resource_runs, peer.asking.answered) = (Some(hello.resource_runs), true);
+        }
     }
 
     /// What is known of every peer.
     pub fn probes(&self) -> Vec<PeerProbe> {
         let now = host::now();
-        let probe = |node: &NodeId| {
-            let seen = self.seen.get(node);
-            PeerProbe {
-                node: node.clone(),
-                answered: seen.map(|(at, ..)| now.since(*at)),
-                round_trip: seen.map(|(_, took, _)| *took),
-                resource_runs: seen.and_then(|s| s.2),
-                closed: self.closed.get(node).is_some_and(|c| c.load(Ordering::Relaxed)),
-            }
+        let probe = |(node, peer): (&NodeId, &Peer)| PeerProbe {
+            node: node.clone(),
+            answered: peer.answer.map(|(at, _)| now.since(at)),
+            unasked: Some(Span(self.heartbeat.0 * peer.asking.unasked)).filter(|span| span.0 > 0),
+            round_trip: peer.answer.map(|(_, took)| took),
+            resource_runs: peer.resource_runs,
+            closed: peer.closed.load(Ordering::Relaxed),
         };
-        self.queues.keys().map(probe).collect()
+        self.all.iter().map(probe).collect()
     }
 }
 
@@ -141,5 +191,19 @@ async fn talk(way: Way, mut queue: mpsc::Receiver<PeerMessage>, answers: mpsc::S
             }
             drop(slot);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_that_owes_an_answer_is_asked_with_every_heartbeat_and_excused_no_further() {
+        let mut asking = Asking { answered: true, ..Asking::default() };
+        let asked: Vec<bool> = (0..6).map(|_| asking.beat(4)).collect();
+        assert_eq!((asked, asking.unasked), (vec![false, false, false, true, true, true], 3));
+        asking.answered = true;
+        assert!(!asking.beat(4) && asking.beat(1), "the rest is over");
     }
 }

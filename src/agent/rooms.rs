@@ -12,8 +12,8 @@ use crate::config::AgentConfig;
 use crate::model::observation::Room;
 use crate::wire::tls::Credentials;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The same for copies: all processes of the host are looked at.
+const LOOK_INTERVAL: Duration = Duration::from_secs(3);
+/// The same for copies.
 const COPIES_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What was found last.
@@ -53,8 +53,9 @@ impl Rooms {
         if let Some((data_dir, ours)) = data_dir.clone().zip(ours.cloned()) {
             let shared = Arc::downgrade(&rooms.copies);
             std::thread::Builder::new().name("copies".into()).spawn(move || {
+                let mut search = copies::Search::default();
                 loop {
-                    let found = copies::look(&data_dir, &others, &ours);
+                    let found = search.look(&data_dir, &others, &ours);
                     let Some(shared) = shared.upgrade() else { return };
                     *locked(&shared) = found;
                     drop(shared);

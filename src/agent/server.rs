@@ -8,6 +8,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::host;
+use super::peers::ping_after;
 use super::runtime::{ATTACH_RETRY, Request as Inward, Shown, StartError};
 use crate::config::AgentConfig;
 use crate::config::allowlist::Permission;
@@ -95,7 +96,7 @@ pub(super) fn start(
         refusals: Refusals::default(),
     });
     let server = tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(std::time::Duration::from_secs(2)))
+        .http2_keepalive_interval(Some(ping_after(config.cluster.lease) * 2))
         .http2_keepalive_timeout(Some(std::time::Duration::from_secs(4)))
         .add_service(
             PeerServer::from_arc(Arc::clone(&service)).max_decoding_message_size(MESSAGE_BYTES_MAX),
@@ -207,11 +208,12 @@ impl Console for Service {
 /// Keeps a stream to the plane: reports up, orders down. Comes back whenever it breaks.
 pub(super) fn attach(
     plane: &str,
+    lease: crate::model::Span,
     credentials: &tls::Credentials,
     requests: mpsc::Sender<Inward>,
     shown: watch::Receiver<Shown>,
 ) -> Result<(), StartError> {
-    let client = wire::Client::with(plane, "plane", credentials)?;
+    let client = wire::Client::with(plane, "plane", credentials, ping_after(lease))?;
     tokio::spawn(async move {
         let refusals = Refusals::default();
         loop {

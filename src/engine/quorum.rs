@@ -57,7 +57,7 @@ pub(super) fn votes(
         let probe = report.peers.iter().find(|p| p.node == *node);
         let pace = mind.detector.interval().unwrap_or_default();
         let stale = PROBE_STALE.max(Span(pace.0 * 5 / 2));
-        let answers = probe.is_some_and(|p| fresh(p.answered, stale));
+        let answers = probe.is_some_and(|p| fresh(p.silence(), stale));
         let receives = report.resource.receiving_from.as_ref() == Some(node)
             && fresh(report.resource.upstream_age, LOG_STALE);
         votes.push((observer.node_id.clone(), answers || receives));

@@ -45,7 +45,7 @@ impl Engine {
             let peers: Vec<&str> = report
                 .peers
                 .iter()
-                .filter(|p| reach(p.answered))
+                .filter(|p| reach(p.silence()))
                 .map(|p| p.node.as_str())
                 .collect();
             format!(

@@ -615,6 +615,7 @@ fn a_host_that_answers_is_not_said_to_be_down() {
             sees.peers.push(PeerProbe {
                 node: "n3".into(),
                 answered: None,
+                unasked: None,
                 round_trip: None,
                 resource_runs: None,
                 closed,

@@ -574,6 +574,9 @@ pub struct PeerProbe {
     pub node: NodeId,
     /// Age of the last answer; `None` if there never was one.
     pub answered: Option<Span>,
+    /// For so long of that age it was not asked, because everything was at rest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unasked: Option<Span>,
     /// Round trip of the last answer.
     pub round_trip: Option<Span>,
     /// Whether the peer's agent said its resource runs.
@@ -581,6 +584,13 @@ pub struct PeerProbe {
     /// The last try found a host that answers and no agent that listens there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub closed: bool,
+}
+
+impl PeerProbe {
+    /// For how long it has not answered although it was asked; `None` if it never did.
+    pub fn silence(&self) -> Option<Span> {
+        Some(Span(self.answered?.0.saturating_sub(self.unasked.unwrap_or_default().0)))
+    }
 }
 
 /// How far an armed candidate is.

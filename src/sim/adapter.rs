@@ -363,6 +363,10 @@ impl World {
         db.flushed = db.end;
         self.hosts[host].durable_log = self.hosts[host].db.end;
         (self.hosts[host].stray, self.hosts[host].unknown_log) = (false, false);
+        let here = &mut self.hosts[host];
+        if let Some(agent) = &mut here.agent {
+            agent.rebuilt_over = here.durable_record.data.print;
+        }
         let text =
             format!("rebuilt from {} up to {}", self.name(source), self.hosts[host].db.position());
         let name = self.name(host);
@@ -470,14 +474,16 @@ impl World {
         let Some(had) = mark.print.filter(|_| !mark.pardoned && !planted(Bug::AnyLog)) else {
             return true;
         };
-        here.db.print(had.at.lsn).is_some_and(|print| print.hash == had.hash)
+        here.agent.as_ref().is_some_and(|agent| agent.rebuilt_over == Some(had))
+            || here.db.print(had.at.lsn).is_some_and(|print| print.hash == had.hash)
     }
 
-    /// Once of every server that was started: is its log the one that this node had?
+    /// Once of every standby that was started: is its log the one that this node had?
     pub(super) fn compare_log(&mut self, host: usize) {
         let here = &mut self.hosts[host];
         let (db, Some(had)) = (&here.db, here.durable_record.data.print) else { return };
-        let comparable = db.running && db.history.continues(had.at) && db.flushed >= had.at.lsn;
+        let stands_by = db.running && !db.primary;
+        let comparable = stands_by && db.history.continues(had.at) && db.flushed >= had.at.lsn;
         if here.compared == db.starts || !comparable || planted(Bug::AnyLog) {
             return;
         }

@@ -126,6 +126,9 @@ impl World {
             return;
         }
         self.kill_database(host);
+        if let Some(agent) = &mut self.hosts[host].agent {
+            agent.rebuilt_over = None;
+        }
         let db = &mut self.hosts[host].db;
         match with {
             Replacement::OtherCluster => {

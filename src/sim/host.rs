@@ -54,6 +54,8 @@ pub(super) struct Agent {
     pub(super) unconfirmed: Option<Timestamp>,
     /// Rebuilds that its database had seen when it started.
     pub(super) rebuilt: u64,
+    /// What its voter knew of the log before the last rebuild: it says nothing against this one.
+    pub(super) rebuilt_over: Option<crate::model::LogPrint>,
     /// What it found and nobody had ordered.
     pub(super) found: Vec<Found>,
 }

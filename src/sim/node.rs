@@ -95,6 +95,7 @@ impl World {
             whole,
             unconfirmed: None,
             rebuilt: here.db.rebuilt,
+            rebuilt_over: None,
             found: vec![],
         });
         if let Some(until) = taken_up {
@@ -637,6 +638,7 @@ impl World {
             PeerProbe {
                 node: names[peer].clone(),
                 answered: seen.map(|(at, ..)| now.since(at)),
+                unasked: None,
                 round_trip: seen.map(|(_, took, _)| took),
                 resource_runs: seen.and_then(|s| s.2),
                 closed: closed[peer],

@@ -49,20 +49,7 @@ pub enum NotConnected {
 }
 
 /// A channel to `address` (`host:port`), where a server that is `name` is expected. Connects when
-/// first used and again when it breaks, each time with the credentials of that moment; a peer that
-/// went silent is noticed by keep-alive.
-///
-/// # Errors
-/// [`Refused`] when the address cannot be used.
-pub fn connect(address: &str, name: &str, credentials: &Credentials) -> Result<Channel, Refused> {
-    lazily(address, name, credentials, |endpoint| {
-        endpoint
-            .http2_keep_alive_interval(Duration::from_secs(1))
-            .keep_alive_timeout(Duration::from_secs(2))
-            .keep_alive_while_idle(true)
-    })
-}
-
+/// first used and again when it breaks, each time with the credentials of that moment.
 fn lazily(
     address: &str,
     name: &str,
@@ -129,14 +116,25 @@ impl Client {
     /// # Errors
     /// [`Refused`] when the address or the certificates cannot be used.
     pub fn new(address: &str, name: &str, files: &TlsFiles) -> Result<Self, Refused> {
-        Self::with(address, name, &read(files, address, name)?)
+        Self::with(address, name, &read(files, address, name)?, Duration::from_secs(1))
     }
-    /// The same with credentials that others use too.
+    /// The same with credentials that others use too. A server that went silent is noticed by a ping,
+    /// when nothing came for `ping_after`.
     ///
     /// # Errors
     /// [`Refused`] when the address cannot be used.
-    pub fn with(address: &str, name: &str, credentials: &Credentials) -> Result<Self, Refused> {
-        let channel = connect(address, name, credentials)?;
+    pub fn with(
+        address: &str,
+        name: &str,
+        credentials: &Credentials,
+        ping_after: Duration,
+    ) -> Result<Self, Refused> {
+        let channel = lazily(address, name, credentials, |endpoint| {
+            endpoint
+                .http2_keep_alive_interval(ping_after)
+                .keep_alive_timeout(Duration::from_secs(2))
+                .keep_alive_while_idle(true)
+        })?;
         Ok(Self { who: in_words(name), address: address.to_owned(), channel })
     }
     /// A client that only watches: the stream's own silence tells when the server is gone, so it is

@@ -9,7 +9,7 @@ mod proving;
 pub mod refusals;
 pub mod tls;
 
-pub use channel::{Client, Refused, connect};
+pub use channel::{Client, Refused};
 pub use message::{CallReply, CallRequest, FromAgent, Hello, PeerMessage, PeerReply, ToAgent};
 
 /// What `build.rs` makes of `quorate.proto`.

@@ -45,6 +45,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
     let probe = |i: usize| PeerProbe {
         node: name(i),
         answered: Some(Span::millis(50)),
+        unasked: None,
         round_trip: Some(Span::millis(1)),
         resource_runs: Some(true),
         closed: false,

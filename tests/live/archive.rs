@@ -14,6 +14,10 @@ use quorate::store::{Batch, Sqlite, Store as _};
 use crate::fencing::comes_true;
 use crate::{Cluster, NODES, nothing_lost, quick};
 
+/// Completes a segment, and says its name.
+const SWITCH: &str =
+    "SELECT pg_walfile_name(pg_switch_wal() - 1) FROM pg_logical_emit_message(true, '', '')";
+
 /// A gigabyte of log is written within a lease, on a slow disk too.
 fn patient() -> Options {
     Options { lease_ms: 5_000, ..quick() }
@@ -67,14 +71,18 @@ impl Cluster {
         }
         self.until("writable again without a person", 90, |v| is_calm(v) && v.epoch > before.epoch);
     }
-    /// Log that the primary writes and, with the next checkpoints, removes: nobody keeps it for who
-    /// is away.
-    fn much_log(&mut self, primary: &str) {
+    /// More log than every node keeps anyway.
+    fn fill(&mut self, primary: &str) {
         self.sql(primary, &["CREATE TABLE IF NOT EXISTS filler (n int)"]).unwrap();
         for n in 0..70 {
             let insert = format!("INSERT INTO filler VALUES ({n})");
             self.sql(primary, &[&insert, "SELECT pg_switch_wal()"]).unwrap();
         }
+    }
+    /// Log that the primary writes and, with the next checkpoints, removes: nobody keeps it for who
+    /// is away.
+    fn much_log(&mut self, primary: &str) {
+        self.fill(primary);
         let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
             WHERE NOT active";
         self.sql(primary, &["CHECKPOINT", drop, "CHECKPOINT"]).unwrap();
@@ -308,6 +316,42 @@ fn pgbackrest_archives_and_gives_through_failovers() {
     let primary = cluster.primary();
     cluster.sql(&primary, &["SELECT pg_switch_wal()"]).unwrap();
     cluster.until_archived(&primary);
+    // It takes a former primary's backlog too, from where that was set aside.
+    let reload = "SELECT pg_reload_conf()";
+    cluster.sql(&primary, &["ALTER SYSTEM SET archive_command = 'false %p'", reload]).unwrap();
+    cluster.until_sql(&primary, "SHOW archive_command", "false %p");
+    let owed = cluster.ok(&primary, SWITCH).remove(0);
+    let (_, [next, _]) = cluster.others();
+    cluster.runs(&["switchover", "--to", &next, "--confirm", &primary]);
+    cluster.until("the debt", 90, |v| cluster.why_of(v, &primary).contains("are not archived"));
+    cluster.sql(&primary, &["ALTER SYSTEM RESET archive_command", reload]).unwrap();
+    cluster.until("no debt", 90, |v| !cluster.why_of(v, &primary).contains("are not archived"));
+    let get = format!("{} archive-get {owed} {lab}/archive/got", run(&next));
+    let words: Vec<&str> = get.split(' ').collect();
+    cluster.postgres(words[0], &words[1..]);
+    assert!(cluster.archive_folder().join("got").exists());
+}
+
+/// The owner's bound stands over what is kept for a standby: its slot is made anew, and it is copied.
+#[test]
+fn a_slot_keeps_no_more_than_max_slot_wal_keep_size() {
+    let mut cluster = Cluster::start(patient());
+    cluster.calm();
+    let (primary, away) = cluster.standby();
+    let slot =
+        format!("FROM pg_replication_slots WHERE slot_name = 'quorate_{}'", away.replace('-', "_"));
+    cluster.until_sql(&primary, &format!("SELECT wal_status {slot}"), "reserved");
+    let bound = "ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'";
+    cluster.sql(&primary, &[bound, "SELECT pg_reload_conf()"]).unwrap();
+    cluster.lab().kill(&away, What::Host).unwrap();
+    let needed = cluster.file(&primary, "data/pg_wal").join(&cluster.ok(&primary, SWITCH)[0]);
+    cluster.fill(&primary);
+    cluster.ok(&primary, "CHECKPOINT");
+    assert!(!needed.exists(), "it is kept beyond the bound");
+    cluster.until_sql(&primary, &format!("SELECT wal_status {slot}"), "reserved");
+    cluster.lab().heal(&away).unwrap();
+    cluster.until_sql(&away, "SELECT count(*) FROM filler", "70");
+    cluster.calm();
 }
 
 /// A cut-off standby that goes on reading from the archive is not cut off.
@@ -463,8 +507,7 @@ fn what_a_former_primary_had_not_archived_is_archived_after_a_switchover_and_a_r
     let mut owed = vec![];
     for event in [Event::Switchover, Event::Kill] {
         let former = cluster.primary();
-        let switch = "SELECT pg_walfile_name(pg_switch_wal() - 1) FROM pg_logical_emit_message(true, '', '')";
-        let name = cluster.ok(&former, switch).remove(0);
+        let name = cluster.ok(&former, SWITCH).remove(0);
         let bytes = std::fs::read(cluster.file(&former, "data/pg_wal").join(&name)).unwrap();
         owed.push((name, bytes));
         nothing_lost(&cluster.once(event));

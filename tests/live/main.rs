@@ -30,6 +30,7 @@ mod power;
 mod rebuilding;
 mod receivers;
 mod release;
+mod rest;
 mod rolling;
 mod routers;
 mod serving;

@@ -4,7 +4,10 @@ mod backing;
 pub mod none;
 pub mod postgres;
 mod proving;
+mod rest;
 pub mod sim;
+
+pub use rest::Rest;
 
 use std::collections::BTreeMap;
 
@@ -100,6 +103,8 @@ pub struct Handle {
     pub data: watch::Sender<DataMark>,
     /// What the peers say of their receivers.
     pub words: watch::Sender<Words>,
+    /// Whether its database is at rest.
+    pub rest: Rest,
     /// What it sees.
     pub seen: mpsc::Receiver<Seen>,
 }
@@ -124,6 +129,8 @@ pub struct Port {
     pub data: watch::Receiver<DataMark>,
     /// What the peers say of their receivers.
     pub words: watch::Receiver<Words>,
+    /// Where to tell whether its database is at rest.
+    pub rest: Rest,
     /// Where to tell what is seen.
     pub seen: mpsc::Sender<Seen>,
 }
@@ -137,12 +144,14 @@ pub fn pair() -> (Handle, Port) {
     let (data, data_port) = watch::channel(DataMark::default());
     let (words, words_port) = watch::channel(Words::new());
     let (seen_port, seen) = mpsc::channel(64);
-    let handle = Handle { goal, prove, checkpoint, data, words, seen };
+    let rest = Rest::default();
+    let handle = Handle { goal, prove, checkpoint, data, words, rest: rest.clone(), seen };
     let port = Port {
         goal: goal_port,
         asked: Asked { prove: prove_port, checkpoint: checkpoint_port },
         data: data_port,
         words: words_port,
+        rest,
         seen: seen_port,
     };
     (handle, port)

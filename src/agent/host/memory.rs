@@ -33,6 +33,17 @@ pub fn attached_to(segment: u64) -> Vec<u32> {
     .collect()
 }
 
+/// Who made the segments that somebody is attached to; `None`: the kernel does not tell.
+pub fn makers() -> Option<Vec<u32>> {
+    let table = super::read_text("/proc/sysvipc/shm").ok()?;
+    let maker = |line: &str| {
+        let mut words = line.split_whitespace();
+        let (maker, attached) = (words.nth(4)?, words.nth(1)?);
+        maker.parse().ok().filter(|_| attached != "0")
+    };
+    Some(table.lines().skip(1).filter_map(maker).collect())
+}
+
 /// `proc(5)`: key, id, permissions, size, two process ids, and how many are attached.
 fn is_attached(table: &str, segment: u64) -> bool {
     table.lines().skip(1).any(|line| {

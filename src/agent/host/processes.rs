@@ -102,6 +102,13 @@ pub fn state_of(raw: u32) -> Option<char> {
     stat(raw).map(|stat| stat.state)
 }
 
+/// Whether it sleeps in `select`, `poll` or `epoll_wait`, where a caller wakes it, and not in a write
+/// that never ends. False too where the kernel does not tell (`proc_pid_wchan(5)`).
+pub fn waits_for_callers(raw: u32) -> bool {
+    let place = super::read_text(format!("/proc/{raw}/wchan"));
+    place.is_ok_and(|place| place.contains("select") || place.contains("poll"))
+}
+
 /// A process by its id and the moment it started (in ticks since the host started): ids are used
 /// again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -292,6 +299,14 @@ fn service_folders(groups: &str) -> Vec<PathBuf> {
 /// Its children.
 pub fn children(raw: u32) -> Vec<u32> {
     children_of(&[raw])
+}
+
+/// The same of a process that has one thread and few children, without a look at all others.
+pub fn few_children(raw: u32) -> Vec<u32> {
+    match super::read_text(format!("/proc/{raw}/task/{raw}/children")) {
+        Ok(list) => list.split_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
+        Err(_) => children(raw),
+    }
 }
 
 /// By the kernel's list, where it keeps one. A longer list may skip some (proc(5), `children`).

@@ -106,7 +106,8 @@ pub struct Resource {
     pub settled: u64,
     /// Whether it could acknowledge a write.
     pub writable: bool,
-    /// The first process of its server has ended; that no other remains is not proved yet.
+    /// Its server sends no more log: it has ended, or is shut down with all its senders. That no
+    /// process remains is not proved yet.
     pub ended: bool,
     /// No process remains, and the proof.
     pub stopped: Option<StopEvidence>,
@@ -410,6 +411,14 @@ impl Machine {
             }
             (Tenure::Holding { .. } | Tenure::None, None) => String::new(),
         }
+    }
+
+    /// Somebody holds the role and renews it here in time, and nothing moves.
+    pub fn is_steady(&self, now: Timestamp) -> bool {
+        let left = self.voter.lease_left(now) + Span(self.renew_interval().0 * 3 / 2);
+        left >= self.setup.terms.duration
+            && !self.voter.record().is_released()
+            && self.activity().is_empty()
     }
 
     /// When something will have to be decided without an input, at the earliest.

@@ -278,47 +278,40 @@ impl Machine {
         }
     }
 
-    /// Renew only while the database can write: a hung one must lose the lease.
+    /// Why the lease is not renewed: a database that hangs, or has no guard, must lose it.
+    fn why_withheld(&self, now: Timestamp) -> Option<String> {
+        let Tenure::Holding { promoted, stopping, since, .. } = &self.tenure else { return None };
+        let writes = self.resource.write_ok.map_or(*since, |ok| ok.max(*since));
+        let excused =
+            promoted.is_none() || stopping.as_ref().is_some_and(|(_, until)| now < *until);
+        if !excused && now.since(writes) > self.setup.terms.duration {
+            return Some("the database has not completed a write for a whole lease".into());
+        }
+        let unguarded = now.since(self.unguarded?);
+        (unguarded > self.renew_interval() && !planted(Bug::UnguardedForEver))
+            .then(|| format!("no guard has confirmed the end of the lease for {unguarded}"))
+    }
+
     fn renew_due(&mut self, now: Timestamp, turn: &mut Turn) {
-        let interval = self.renew_interval();
-        let patience = self.setup.terms.duration;
-        let unguarded = self
-            .unguarded
-            .filter(|since| now.since(*since) > interval && !planted(Bug::UnguardedForEver));
-        let line = self.line_held();
+        let (interval, line) = (self.renew_interval(), self.line_held());
+        let withheld = self.why_withheld(now);
         let (holder, renew_at, promoted) = match &mut self.tenure {
-            Tenure::Holding { holder, renew_at, promoted, stopping, since } => {
-                let writes = self.resource.write_ok.map_or(*since, |ok| ok.max(*since));
-                let excused =
-                    promoted.is_none() || stopping.as_ref().is_some_and(|(_, until)| now < *until);
-                if !excused && now.since(writes) > patience {
-                    "the database has not completed a write for a whole lease: letting the lease \
-                        run out"
-                        .clone_into(&mut self.complaint);
-                    if !std::mem::replace(&mut self.withholds, true) {
-                        turn.effects.push(Effect::Report);
-                    }
-                    *renew_at = now + interval;
-                    return;
-                }
-                if let Some(since) = unguarded {
-                    self.complaint = format!(
-                        "no guard has confirmed the end of the lease for {}: letting the lease run \
-                         out",
-                        now.since(since)
-                    );
-                    if !std::mem::replace(&mut self.withholds, true) {
-                        turn.effects.push(Effect::Report);
-                    }
-                    *renew_at = now + interval;
-                    return;
-                }
+            Tenure::Holding { holder, renew_at, promoted, .. } => {
                 (holder, renew_at, promoted.clone())
             }
             Tenure::Resuming { holder, renew_at, .. } => (holder, renew_at, line),
             Tenure::None | Tenure::Ending { .. } => return,
         };
-        if now < *renew_at {
+        if let Some(why) = withheld {
+            self.complaint = format!("{why}: letting the lease run out");
+            if !std::mem::replace(&mut self.withholds, true) {
+                turn.effects.push(Effect::Report);
+            }
+            *renew_at = now + interval;
+            return;
+        }
+        // One that was held back is overdue: little may be left of the lease.
+        if now < *renew_at && !self.withholds {
             return;
         }
         *renew_at = now + interval;

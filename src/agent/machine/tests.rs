@@ -191,6 +191,8 @@ fn a_hung_database_loses_the_lease() {
     assert_eq!(renewals(&machine.wakeup(at(2_500))), 0);
     assert!(machine.complaint().contains("has not completed a write"));
     assert!(machine.holding_facts(at(2_500)).unwrap().lapses, "nobody calls that healthy");
+    let wrote = Resource { write_ok: Some(at(2_510)), ..machine.resource.clone() };
+    assert!(renewals(&machine.observed(at(2_510), wrote)) > 0, "what was held back goes at once");
 }
 
 fn guard(turn: &Turn) -> Option<Timestamp> {

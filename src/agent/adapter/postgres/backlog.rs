@@ -100,6 +100,31 @@ fn set_aside(data_dir: &Path, aside: &Path, name: &str, needed: bool) -> io::Res
     if needed { std::fs::rename(ready, status(data_dir, name, "done")) } else { remove(&ready) }
 }
 
+/// What was set aside and is not archived yet, the oldest first: where, and its name.
+fn owed(state_dir: &Path, data_dir: &Path) -> Vec<(PathBuf, String)> {
+    let mut owed = vec![];
+    for forks in forks::folders(state_dir, data_dir) {
+        let aside = forks.join(FOLDER);
+        // A person removes what he has archived himself.
+        let names = files::unarchived(&aside).into_iter().filter(|n| log(&aside, n).exists());
+        owed.extend(names.map(|name| (aside.clone(), name)));
+    }
+    owed.sort_by(|(_, one), (_, other)| one.cmp(other));
+    owed
+}
+
+/// For an owner who takes the server back.
+pub(super) fn left_to_its_owner(state_dir: &Path, data_dir: &Path) -> Option<String> {
+    let owed = owed(state_dir, data_dir);
+    let (aside, first) = owed.first()?;
+    Some(format!(
+        "{} files of log are not in your archive, from {} on: give them to your archive_command, or \
+         take a new base backup",
+        owed.len(),
+        log(aside, first).display()
+    ))
+}
+
 impl Driver {
     /// Before anything here follows `history`. Commits may wait for this standby: where the files
     /// cannot be kept it follows all the same, and that is said.
@@ -116,8 +141,7 @@ impl Driver {
         let data_dir = self.setup.config.data_dir.clone();
         let Some(own) = self.expected.borrow().own else { return Ok(()) };
         let mut names = files::unarchived(&data_dir);
-        // What somebody wrote by hand may bear the same names.
-        if names.is_empty() || self.is_apart(history) || self.prints.unknown {
+        if names.is_empty() {
             return Ok(());
         }
         let Control { segment_bytes: size, redo, .. } =
@@ -126,6 +150,14 @@ impl Driver {
         // With `always` every standby has archived them too.
         if names.is_empty() || self.users_value("archive_mode").await? != "on" {
             return Ok(());
+        }
+        // What somebody wrote by hand may bear the same names.
+        if self.is_apart(history) || self.prints.unknown {
+            return failed(format!(
+                "from {} on it waited for the archive, and the data here is not proved to be the \
+                 cluster's history",
+                names[0]
+            ));
         }
         let (began, places) = (host::now(), forks::folders(&self.setup.state_dir, &data_dir));
         for name in &names {
@@ -160,14 +192,7 @@ impl Driver {
         if let Some(ended) = self.backlog.round.try_join_next() {
             self.backlog.said = ended.ok().flatten().unwrap_or_default();
         }
-        let mut owed = vec![];
-        for forks in forks::folders(&self.setup.state_dir, &self.setup.config.data_dir) {
-            let aside = forks.join(FOLDER);
-            // A person removes what he has archived himself.
-            let names = files::unarchived(&aside).into_iter().filter(|n| log(&aside, n).exists());
-            owed.extend(names.map(|name| (aside.clone(), name)));
-        }
-        owed.sort_by(|(_, one), (_, other)| one.cmp(other));
+        let owed = owed(&self.setup.state_dir, &self.setup.config.data_dir);
         self.backlog.owed = owed.first().map(|(aside, name)| Owed {
             files: owed.len(),
             first: log(aside, name).display().to_string(),
@@ -270,6 +295,8 @@ mod tests {
         }
         assert!(files::unarchived(&data).is_empty());
         assert_eq!(files::unarchived(&aside), ["1", "2"]);
+        let said = left_to_its_owner(top.path(), &data).unwrap();
+        assert!(said.starts_with("2 files") && said.contains("unarchived/pg_wal/1 on"), "{said}");
     }
 
     #[test]

@@ -9,12 +9,15 @@ use tokio::sync::watch;
 
 use super::session::Session;
 use super::sql::LookError;
+use crate::agent::adapter::Rest;
 use crate::config::agent::PostgresConfig;
 use crate::model::serving::SEPARATOR;
 
 /// Between two looks; longer where one takes more than half a hundredth of it: each is a connection
 /// to every database.
 const INTERVAL: Duration = Duration::from_secs(60);
+/// So many times as long at rest, where no function is made.
+const AT_REST: u32 = 5;
 /// Until the server lets somebody in.
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -28,20 +31,20 @@ pub(super) struct Libraries {
 }
 
 /// Looks, in a task of its own.
-pub(super) fn watch_libraries(config: &PostgresConfig) -> watch::Receiver<Libraries> {
-    let config = config.clone();
+pub(super) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Receiver<Libraries> {
+    let (config, rest) = (config.clone(), rest.clone());
     let (out, found) = watch::channel(Libraries::default());
     tokio::spawn(async move {
         while !out.is_closed() {
             let began = tokio::time::Instant::now();
-            let pause = match look(&config).await {
+            match look(&config).await {
                 Ok(found) => {
+                    let most = if found.missing.is_empty() { AT_REST } else { 1 };
                     out.send_replace(found);
-                    INTERVAL.max(began.elapsed() * 200)
+                    rest.pause(INTERVAL.max(began.elapsed() * 200), most).await;
                 }
-                Err(_) => RETRY,
-            };
-            tokio::time::sleep(pause).await;
+                Err(_) => tokio::time::sleep(RETRY).await,
+            }
         }
     });
     found

@@ -126,6 +126,7 @@ impl Driver {
         let failed = look.is_err();
         match look {
             Ok(Look::Standby(look)) => {
+                self.pace.note_loaded(started, look.loaded);
                 let received = look.received.is_some() && !self.archive_may_run();
                 self.note_standby(&look, look.exhausted || received);
                 self.resource.writable = false;
@@ -133,6 +134,7 @@ impl Driver {
                 self.mind_standby(&look).await;
             }
             Ok(Look::Primary(look)) => {
+                self.pace.note_loaded(started, look.loaded);
                 self.note_primary(&look);
                 self.facts.check.ready = Some(took);
                 self.facts.check.deep = self.write_latency();
@@ -155,8 +157,9 @@ impl Driver {
                 self.note(error.to_string());
                 self.client = None;
                 // Its socket may be gone while its port answers.
-                let port_answers = matches!(error, LookError::Said(_))
-                    && self.pulse.signs().ok.is_some_and(|ok| started.since(ok) < PULSE_MAX);
+                let lately = self.pulse.signs().ok.is_some_and(|ok| started.since(ok) < PULSE_MAX);
+                let port_answers =
+                    matches!(error, LookError::Said(_)) && (lately || self.rest.is_on());
                 if !port_answers {
                     // Whether it receives is not known either.
                     (self.facts.receiving_from, self.facts.upstream_age) = (None, None);

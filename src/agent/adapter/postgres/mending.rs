@@ -580,7 +580,11 @@ impl Driver {
     }
 
     async fn count_cancelled(&mut self, look: &PrimaryLook) {
-        if host::now().since(self.watch.logging_at) >= LOGGING_INTERVAL {
+        // At rest nobody commits, and so nobody's wait is cancelled.
+        let asked = self.watch.logging_at;
+        if host::now().since(asked) >= LOGGING_INTERVAL && !self.rest.is_on()
+            || self.is_surveyed_since(asked)
+        {
             self.point_at_log().await;
         }
         let logged = u32::try_from(self.watch.log.count()).unwrap_or(u32::MAX);

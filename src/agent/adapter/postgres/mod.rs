@@ -78,7 +78,7 @@ use self::sql::LookError;
 use self::start::Starting;
 use self::upstream::Thirst;
 use super::proving::{Checkpointing, Proving};
-use super::{Asked, ONE_WRITER, Port, Seen, Words};
+use super::{Asked, ONE_WRITER, Port, Rest, Seen, Words};
 use crate::agent::host;
 use crate::agent::machine::{Goal, Manner, Resource, Upstream};
 use crate::agent::ours::Ours;
@@ -156,6 +156,7 @@ struct Driver {
     pulse: Pulse,
     /// How often it is asked.
     pace: Pace,
+    rest: Rest,
     /// A promotion was begun: its outcome has to be judged before anything is tried again.
     promoting: bool,
     /// A changed synchronous set was ordered, and no write has waited under it yet.
@@ -228,7 +229,7 @@ struct Driver {
 pub async fn run(setup: Setup, mut port: Port) {
     let kind = "postgres".to_owned();
     let installed = serving::watch_installed(&setup.programs);
-    let libraries = libraries::watch_libraries(&setup.config);
+    let libraries = libraries::watch_libraries(&setup.config, &port.rest);
     let mut driver = Driver {
         facts: ResourceFacts { kind, since: host::wall(), ..ResourceFacts::default() },
         sync: default_sync(&setup),
@@ -241,6 +242,7 @@ pub async fn run(setup: Setup, mut port: Port) {
         since: host::now(),
         pulse: Pulse::default(),
         pace: Pace::default(),
+        rest: port.rest,
         promoting: false,
         unproved_set: false,
         following: None,
@@ -322,6 +324,7 @@ impl Driver {
         self.facts.setback = None;
         self.resource.deaf = false;
         loop {
+            self.rest.note(false);
             match self.reach(goal).await {
                 Ok(()) => {
                     self.resource.settled = id;

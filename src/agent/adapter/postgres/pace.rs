@@ -1,6 +1,9 @@
 //! How often the server is asked. One where something is new, at work or amiss is looked at ten
 //! times a second. A calm one is looked at at the pace of its write check, and at once when the
 //! kernel tells that a file changed which a start, a promotion, ALTER SYSTEM or an editor changes.
+//!
+//! One at rest, where nobody but an agent writes, is looked at whenever the kernel tells that its
+//! log was written: after each write check, and with the first commit of anybody else.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -24,30 +27,39 @@ const CALM_MAX: Span = Span::millis(500);
 const NEW_FOR: Span = Span::secs(3);
 /// So much log between two looks is a server at work; its own checks write far less.
 const WORK_BYTES: u64 = 4 << 10;
+/// The log of one write check (104 bytes), with its share of what the server writes by itself.
+const CHECK_BYTES: u64 = 160;
+/// So much more than that ends the rest; a checkpoint's records do not.
+const STIR_BYTES: u64 = 320;
+/// Log that was written is flushed, received and replayed by then.
+const SETTLES: Duration = Duration::from_millis(20);
 
 /// What is seen without asking the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Glance {
-    /// Inode, size and time of the files that a start, a promotion, ALTER SYSTEM or an editor
-    /// changes.
-    files: [Option<(u64, u64, i64, i64)>; 3],
+    /// Inode, size and time of each file.
+    files: Vec<Option<(u64, u64, i64, i64)>>,
     production: bool,
 }
 
 impl Glance {
-    fn of(files: &[PathBuf; 3], data_dir: &Path) -> Self {
+    fn of(files: &[PathBuf], data_dir: &Path) -> Self {
         let seen = |path: &PathBuf| {
             let m = path.metadata().ok()?;
             Some((m.ino(), m.len(), m.mtime(), m.mtime_nsec()))
         };
-        Self { files: files.each_ref().map(seen), production: is_in_production(data_dir) }
+        Self { files: files.iter().map(seen).collect(), production: is_in_production(data_dir) }
     }
 }
 
 /// What the kernel tells of the folders that those files are in: a descriptor that is waited for and
 /// read as a pipe is.
 #[derive(Debug)]
-struct Events(pipe::Receiver);
+struct Events {
+    told: pipe::Receiver,
+    /// The watch of the log, while there is one.
+    log: Option<i32>,
+}
 
 impl Events {
     /// `None` where the kernel watches nothing more: then every server is looked at often.
@@ -64,17 +76,34 @@ impl Events {
         for folder in folders {
             inotify::add_watch(&notify, folder, changes).ok()?;
         }
-        Some(Self(pipe::Receiver::from_owned_fd_unchecked(notify).ok()?))
+        Some(Self { told: pipe::Receiver::from_owned_fd_unchecked(notify).ok()?, log: None })
+    }
+
+    /// Whether writes to the log are told too: only at rest, for a server at work pays for each.
+    fn watch_log(&mut self, data_dir: &Path, wanted: bool) -> bool {
+        if wanted && self.log.is_none() {
+            self.log =
+                inotify::add_watch(&self.told, data_dir.join("pg_wal"), WatchFlags::MODIFY).ok();
+        } else if let Some(log) = self.log.take_if(|_| !wanted) {
+            // It went with its folder.
+            let _ = inotify::remove_watch(&self.told, log);
+        }
+        self.log.is_some()
     }
 
     /// Until something changes.
     async fn next(&self) {
         // Readiness of a descriptor of this process fails only with the runtime.
-        if self.0.readable().await.is_err() {
+        if self.told.readable().await.is_err() {
             return std::future::pending().await;
         }
+        self.forget();
+    }
+
+    /// What was told so far is no news any more.
+    fn forget(&self) {
         let mut told = [0_u8; 4096];
-        while self.0.try_read(&mut told).is_ok_and(|n| n > 0) {}
+        while self.told.try_read(&mut told).is_ok_and(|n| n > 0) {}
     }
 }
 
@@ -86,8 +115,16 @@ pub(super) struct Pace {
     at: Lsn,
     new_until: Timestamp,
     calm: bool,
+    /// Bytes of log lately that no write check explains, and when that was reckoned.
+    stir: (u64, Timestamp),
+    /// When the log last moved.
+    moved_at: Timestamp,
+    /// When the server last read its configuration, by its own clock.
+    loaded: i64,
     /// Its postmaster was found running or waiting for a disk.
     busy_before: bool,
+    /// It was found waiting for clients.
+    at_its_door: bool,
     events: Option<Events>,
 }
 
@@ -107,6 +144,25 @@ impl Pace {
         news
     }
 
+    /// A reload may bring anything, from files that nobody watches.
+    pub(super) fn note_loaded(&mut self, now: Timestamp, loaded: i64) {
+        if std::mem::replace(&mut self.loaded, loaded) != loaded {
+            self.quicken(now);
+        }
+    }
+
+    /// Whether the log, now at `at`, grows by a write check each `check`: by no more, and no less.
+    fn has_checks_only(&mut self, now: Timestamp, at: Lsn, check: Span) -> bool {
+        let moved = at.0.abs_diff(self.at.0);
+        let explained = now.since(self.stir.1).0 / (check.0 / CHECK_BYTES).max(1);
+        let stir = self.stir.0.saturating_add(moved).saturating_sub(explained);
+        self.stir = (stir.min(2 * STIR_BYTES), now);
+        if moved > 0 {
+            self.moved_at = now;
+        }
+        stir < STIR_BYTES && now.since(self.moved_at) < overdue(check)
+    }
+
     /// A look was taken; `quiet`: nothing about the server wants another one soon.
     fn looked(&mut self, now: Timestamp, at: Lsn, quiet: bool) {
         let moved = at.0.abs_diff(self.at.0);
@@ -123,6 +179,12 @@ impl Pace {
     }
 }
 
+/// A write check that has not come by then is missed.
+fn overdue(check: Span) -> Span {
+    Span(check.0 * 5 / 4)
+}
+
+/// What a start, a promotion, ALTER SYSTEM or an editor changes.
 fn files(setup: &Setup) -> [PathBuf; 3] {
     let data_dir = &setup.config.data_dir;
     let main = setup.config.config_file.clone();
@@ -137,6 +199,13 @@ impl Driver {
     /// Until the next look is due.
     pub(super) async fn until_due(&self) {
         let events = self.pace.events.as_ref().filter(|_| self.pace.calm);
+        if let Some((events, looked)) = events.zip(self.pace.looked).filter(|_| self.rest.is_on()) {
+            let missed = looked + overdue(self.setup.write_check).std();
+            // Looked at in either case.
+            let _ = tokio::time::timeout_at(missed, events.next()).await;
+            tokio::time::sleep(SETTLES.max(LOOK_INTERVAL.saturating_sub(looked.elapsed()))).await;
+            return events.forget();
+        }
         let calm = self.setup.write_check.min(CALM_MAX).std();
         let pause = if events.is_some() { calm } else { LOOK_INTERVAL };
         let due = self.pace.looked.map_or_else(tokio::time::Instant::now, |at| at + pause);
@@ -153,14 +222,22 @@ impl Driver {
     }
 
     fn glance(&self) -> Glance {
-        Glance::of(&files(&self.setup), &self.setup.config.data_dir)
+        let config = &self.setup.config;
+        let [lock, auto, main] = files(&self.setup);
+        // These would else wait for the slower questions.
+        let [rules, included] = ["pg_hba.conf", "conf.d"].map(|name| main.with_file_name(name));
+        let socket = config.socket_dir.join(format!(".s.PGSQL.{}", config.port));
+        let slots = config.data_dir.join("pg_replslot");
+        Glance::of(&[lock, auto, main, rules, included, socket, slots], &config.data_dir)
     }
 
     /// Before the look that is due.
     pub(super) fn note_due(&mut self) {
         let glance = self.glance();
         self.pace.is_news(host::now(), glance);
-        let state = self.exit.as_ref().and_then(|(pid, _)| processes::state_of(*pid));
+        let pid = self.exit.as_ref().map(|(pid, _)| *pid);
+        self.pace.at_its_door = pid.is_some_and(processes::waits_for_callers);
+        let state = pid.filter(|_| !self.pace.at_its_door).and_then(processes::state_of);
         let odd = self.pace.is_odd(state);
         self.pulse.calm(self.pace.calm && !odd);
         self.pace.looked = Some(tokio::time::Instant::now());
@@ -194,7 +271,12 @@ impl Driver {
             && self.facts.setback.is_none()
             && self.resource.doubt.is_none()
             && self.is_unhindered();
-        self.pace.looked(host::now(), self.facts.position.lsn, quiet);
+        let (now, at) = (host::now(), self.facts.position.lsn);
+        let idle = self.pace.has_checks_only(now, at, self.setup.write_check);
+        self.pace.looked(now, at, quiet);
+        let rests = idle && self.pace.calm && self.pace.at_its_door && self.has_no_chores();
+        let (events, data_dir) = (self.pace.events.as_mut(), &self.setup.config.data_dir);
+        self.rest.note(events.is_some_and(|events| events.watch_log(data_dir, rests)));
     }
 }
 
@@ -231,6 +313,26 @@ mod tests {
             pace.looked(at(100), Lsn(9_000 + moved), quiet);
             assert_eq!(pace.calm, calm, "{moved} bytes, quiet {quiet}");
         }
+    }
+
+    #[test]
+    fn a_server_rests_while_its_log_grows_by_the_write_checks_alone() {
+        let rests_after = |looks: &[(u64, u64)]| {
+            let (mut pace, mut now, mut rests) = (Pace::default(), 0, false);
+            for (pause, bytes) in looks {
+                now += pause;
+                let end = Lsn(pace.at.0 + bytes);
+                rests = pace.has_checks_only(at(now), end, Span::secs(1));
+                pace.looked(at(now), end, true);
+            }
+            rests
+        };
+        assert!(rests_after(&[(1_000, 104); 50]));
+        assert!(rests_after(&[(1_000, 104), (300, 176), (700, 104)]), "a checkpoint");
+        assert!(!rests_after(&[(100, 104); 5]), "small commits add up");
+        assert!(!rests_after(&[(1_000, 104), (1_270, 0)]), "its upstream says nothing");
+        let after_work = [[(100, 1 << 30)].as_slice(), &[(1_000, 104); 7]].concat();
+        assert!(!rests_after(&after_work[..3]) && rests_after(&after_work));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use tokio::sync::{Notify, watch};
 
 use super::session::Session;
 use super::sql::{self, LookError, QUERY_TIMEOUT};
+use crate::agent::adapter::Rest;
 use crate::agent::host;
 use crate::config::agent::PostgresConfig;
 use crate::model::{Span, Timestamp};
@@ -32,6 +33,8 @@ const LISTENS: usize = 5;
 
 /// One door of a calm server is asked so often, in turn.
 const CALM_INTERVAL: Span = Span::secs(4);
+/// The same at rest, where every look finds its first process waiting for clients.
+const REST_INTERVAL: Span = Span::secs(30);
 
 /// What the last rounds found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -154,14 +157,14 @@ struct Doors {
     session: Option<Session>,
     socket: Door,
     tcp: Door,
-    due: Timestamp,
+    asked: Timestamp,
     /// Which one is next at a calm server.
     tcp_is_next: bool,
 }
 
 impl Pulse {
     /// Begins anew with a server.
-    pub(super) fn start(&mut self, config: &PostgresConfig, pause: Duration) {
+    pub(super) fn start(&mut self, config: &PostgresConfig, pause: Duration, rest: Rest) {
         self.stop();
         let (out, signs) = watch::channel(Signs::default());
         let writes = Arc::new(AtomicBool::new(false));
@@ -174,12 +177,17 @@ impl Pulse {
                 session: None,
                 socket: Door::Open,
                 tcp: Door::Open,
-                due: host::now(),
+                asked: Timestamp(0),
                 tcp_is_next: false,
             };
             while !out.is_closed() {
                 let is_calm = calm.is.load(Ordering::Relaxed);
-                round(&config, &mut doors, writes.load(Ordering::Relaxed), is_calm, &out).await;
+                let every = if rest.is_on() { REST_INTERVAL } else { CALM_INTERVAL };
+                let began = tokio::time::Instant::now();
+                let writes = writes.load(Ordering::Relaxed);
+                round(&config, &mut doors, writes, is_calm.then_some(every), &out).await;
+                // A round that was slow has used up its pause: the lease waits for the next.
+                let pause = pause.saturating_sub(began.elapsed()).max(pause / 4);
                 tokio::select! {
                     () = tokio::time::sleep(pause) => {}
                     () = calm.over.notified(), if is_calm => {}
@@ -235,18 +243,19 @@ impl Pulse {
     }
 }
 
+/// `calm`: the time between two questions at a door, where not both are asked in every round.
 async fn round(
     config: &PostgresConfig,
     doors: &mut Doors,
     writes: bool,
-    calm: bool,
+    calm: Option<Span>,
     out: &watch::Sender<Signs>,
 ) {
     let began = host::now();
     let opened = doors.session.as_ref().is_some_and(|s| !s.is_closed());
     let well = opened && doors.socket == Door::Open && doors.tcp == Door::Open;
-    let asked = !calm || !well || began >= doors.due;
-    if asked && calm && well {
+    let asked = !well || calm.is_none_or(|every| began.since(doors.asked) >= every);
+    if asked && calm.is_some() && well {
         // One that does not open is not vouched for by what the other one said before.
         let tcp_first = doors.tcp_is_next;
         doors.tcp_is_next = !tcp_first;
@@ -264,7 +273,7 @@ async fn round(
             tokio::join!(by_socket(config, &mut doors.session), by_tcp(config));
     }
     if asked {
-        doors.due = host::now() + CALM_INTERVAL;
+        doors.asked = host::now();
     }
     let write = match doors.session.as_ref().filter(|s| writes && !s.is_closed()) {
         Some(session) if doors.socket != Door::Silent => write(session).await,

@@ -8,7 +8,7 @@ use super::programs::Programs;
 use super::rebuild::TOOL;
 use super::session::Session;
 use super::sql::QUERY_TIMEOUT;
-use super::{files, settings, slots, sql, standby};
+use super::{backlog, files, settings, slots, sql, standby};
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::model::NodeId;
@@ -114,6 +114,7 @@ pub async fn give_back(
             ));
         }
     }
+    done.extend(backlog::left_to_its_owner(&config.state_dir, &postgres.data_dir));
     // `pg_ctl restart` gives the server what it was started with.
     files::forget_options(&postgres.data_dir).map_err(files_say)?;
     done.push(

@@ -2,6 +2,7 @@
 //! each peer's database. Both are seen before anything dies. What holds replay up is a user's wish
 //! until this node is promoted, or cannot follow its upstream: then it is ended, and recorded.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -28,14 +29,20 @@ const RESTART_MIN: Span = Span::secs(60);
 /// Replication connections are tried so often; one that was refused is tried again sooner.
 const TRY_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The session that a rewind needs is tried so often, while it is let in.
+const SESSION_INTERVAL: Span = Span::secs(300);
 /// How often the slots are looked at.
 const SLOTS_INTERVAL: Span = Span::secs(10);
+/// The same at rest.
+const SLOTS_AT_REST: Span = Span::secs(30);
 /// While the slot of somebody who receives is missing.
 const MISSING_INTERVAL: Span = Span::secs(1);
 /// The same for the order in which databases sort text.
 const COLLATIONS_INTERVAL: Span = Span::secs(60);
 /// An archive that takes nothing for so long while log waits for it hangs.
 const HANGS_MIN: Span = Span::secs(120);
+/// A file of more bytes is the server itself.
+const SCRIPT_MAX: u64 = 1 << 20;
 /// A try may take so long.
 const TRY_MAX: Duration = Duration::from_secs(4);
 /// A planned move waits so long for all of them.
@@ -111,10 +118,16 @@ pub(super) fn watch_installed(programs: &Programs) -> watch::Receiver<String> {
     let programs = programs.clone();
     let (out, installed) = watch::channel(String::new());
     tokio::spawn(async move {
+        let mut asked = None;
         while !out.is_closed() {
-            let installed = programs.installed().await;
-            let pause = if installed.is_some() { TRY_INTERVAL } else { RETRY_INTERVAL };
-            out.send_replace(installed.unwrap_or_default());
+            let file = tokio::fs::metadata(programs.path("postgres")).await.ok();
+            // A script that stands in its place may start another program tomorrow.
+            let file = file.filter(|m| m.len() > SCRIPT_MAX).map(|m| (m.ino(), m.ctime()));
+            if file.is_none() || file != asked || out.borrow().is_empty() {
+                asked = file;
+                out.send_replace(programs.installed().await.unwrap_or_default());
+            }
+            let pause = if out.borrow().is_empty() { RETRY_INTERVAL } else { TRY_INTERVAL };
             tokio::time::sleep(pause).await;
         }
     });
@@ -144,21 +157,26 @@ impl Driver {
             all.push(tried);
             let mut again = asked.subscribe();
             tokio::spawn(async move {
-                let mut times = 0;
+                let (mut times, mut session_at) = (0, Timestamp(0));
                 while !out.is_closed() {
                     let began = host::now();
                     let refused = replicates(&programs, &way).await;
                     let let_in = refused.as_deref() == Some("");
-                    let no_session =
-                        if let_in { replicates(&programs, &database).await } else { None };
-                    let no_session = no_session.unwrap_or_default();
+                    let mut no_session = String::new();
+                    if let_in && (times > 0 || began >= session_at) {
+                        session_at = began + SESSION_INTERVAL;
+                        no_session = replicates(&programs, &database).await.unwrap_or_default();
+                    }
                     times = if let_in && no_session.is_empty() { 0 } else { times + 1 };
                     out.send_modify(|tried| {
                         (tried.began, tried.ended, tried.refused) = (began, host::now(), refused);
                         tried.no_session = no_session;
                     });
                     tokio::select! {
-                        changed = again.changed() => if changed.is_err() { return },
+                        changed = again.changed() => match changed {
+                            Ok(()) => session_at = began,
+                            Err(_) => return,
+                        },
                         () = tokio::time::sleep(pause(times)) => {}
                     }
                 }
@@ -207,15 +225,33 @@ impl Driver {
         }
     }
 
+    /// Whether slots, files and archive were looked at after that.
+    pub(super) fn is_surveyed_since(&self, then: Timestamp) -> bool {
+        self.slots.0 > Some(then)
+    }
+
+    /// That found nothing which somebody may be mending now.
+    pub(super) fn has_no_chores(&self) -> bool {
+        self.unreadable.is_empty()
+            && self.unreadable_rule.is_empty()
+            && self.archive_fails.is_none()
+            && self.backlog.owed.is_none()
+    }
+
     /// The slots in this database, now and then.
     pub(super) async fn look_at_slots(&mut self) {
         let now = host::now();
         // Whoever has taken a setting back that refuses writes wants to see that they are taken.
         let soon =
             self.kept.misses_one_of(&self.facts.standbys) || !self.watch.read_only.is_empty();
-        let interval = if soon { MISSING_INTERVAL } else { SLOTS_INTERVAL };
+        let usual = if self.rest.is_on() { SLOTS_AT_REST } else { SLOTS_INTERVAL };
+        let interval = if soon { MISSING_INTERVAL } else { usual };
         if self.slots.0.is_some_and(|at| now.since(at) < interval) {
             return;
+        }
+        if self.pulse.write_ok().is_some() {
+            // On a loaded host all this takes long, and the lease rests on the last write told.
+            self.tell().await;
         }
         let major = self.setup.programs.major;
         let Ok(client) = self.client().await else { return };

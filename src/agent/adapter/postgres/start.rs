@@ -19,7 +19,7 @@ use crate::model::{Lsn, Span};
 /// A start that replays nothing for so long does not get on by itself.
 const STILL_MAX: Span = Span::secs(30);
 /// What a startup process that waits for log reads meanwhile, in bytes, is less: one page each time
-/// that it looks again, every 5 s (`wal_retrieve_retry_interval`).
+/// that it looks again (`wal_retrieve_retry_interval`).
 const REPLAYS: u64 = 256 * 1024;
 
 /// Whether a server that starts gets on.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::Signal;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::data::is_shut_down;
@@ -79,7 +80,7 @@ impl Driver {
         self.exit = host::watch_exit(pid).map(|gone| (pid, gone));
         self.resource.ended = false;
         self.watch_files();
-        self.pulse.start(&self.setup.config, self.setup.write_check.std());
+        self.pulse.start(&self.setup.config, self.setup.write_check.std(), self.rest.clone());
         if self.exit.is_some()
             && let Err(error) = self.setup.ours.note(pid)
         {
@@ -213,6 +214,7 @@ impl Driver {
         self.resource.ended = false;
         self.resource.replays_first = None;
         self.pulse.stop();
+        self.rest.note(false);
         self.backlog.interrupt();
         self.facts.refuses.clear();
         self.following = None;
@@ -280,7 +282,7 @@ impl Driver {
             return self.kill("found dead").await;
         }
         self.backlog.interrupt();
-        let mut senders = vec![];
+        let (mut senders, mut all_senders) = (vec![], vec![]);
         if let Ok(client) = Session::connect(&self.setup.config).await {
             let found = sql::logical_senders(&client).await.unwrap_or_default();
             senders.extend(found.into_iter().filter_map(Process::of));
@@ -290,13 +292,14 @@ impl Driver {
                 client.execute_unbounded("CHECKPOINT"),
             )
             .await;
+            let found = sql::senders(&client).await.unwrap_or_default();
+            all_senders.extend(found.into_iter().filter_map(host::watch_exit));
         }
         self.client = None;
         let Some(pid) = self.exit.as_ref().map(|(pid, _)| *pid) else {
             return self.kill("kill").await;
         };
         let folder = self.setup.config.data_dir.clone();
-        let (mut how, mut cut_short) = ("fast", false);
         let (programs, data_dir) = (self.setup.programs.clone(), folder.clone());
         // Ends with this stop, also where that is cut short.
         let mut consumers = JoinSet::new();
@@ -307,25 +310,29 @@ impl Driver {
                 host::signal(sender.pid, Signal::TERM);
             }
         });
-        for (signal, word, limit) in
-            [(Signal::INT, "fast", FAST_STOP_MAX), (Signal::QUIT, "immediate", IMMEDIATE_STOP_MAX)]
-        {
-            how = word;
-            host::signal(pid, signal);
-            let ended = tokio::time::timeout(limit.std(), self.exited());
-            if word != "fast" {
-                if ended.await.is_ok() {
-                    break;
-                }
-                continue;
-            }
+        host::signal(pid, Signal::INT);
+        let programs = self.setup.programs.clone();
+        let fast = async {
             tokio::select! {
-                ended = ended => if ended.is_ok() { break },
-                // All that it wrote is on disk and with its standbys.
-                () = waits_for_its_archiver(&self.setup.programs, &folder, pid, ARCHIVES_MAX) => {
-                    cut_short = true;
-                }
+                () = self.exited() => return,
+                () = has_sent_all(all_senders, &folder, pid) => {}
             }
+            // Its standbys are cut off while it gives its memory back.
+            self.resource.ended = self.resource.writable;
+            self.tell().await;
+            self.exited().await;
+        };
+        let (ended, cut_short) = tokio::select! {
+            ended = tokio::time::timeout(FAST_STOP_MAX.std(), fast) => (ended.is_ok(), false),
+            // All that it wrote is on disk and with its standbys.
+            () = waits_for_its_archiver(&programs, &folder, pid, ARCHIVES_MAX) => (false, true),
+        };
+        let mut how = "fast";
+        if !ended {
+            how = "immediate";
+            host::signal(pid, Signal::QUIT);
+            // What remains is killed.
+            let _ = tokio::time::timeout(IMMEDIATE_STOP_MAX.std(), self.exited()).await;
         }
         consumers.abort_all();
         self.tell_ended().await;
@@ -345,6 +352,19 @@ impl Driver {
         }
         self.stopped(how, found, end);
         Ok(())
+    }
+}
+
+/// Comes back when a server has written its last checkpoint and all its senders have ended, which
+/// each does once its standby has that (`WalSndDone`, `walsender.c`). Never, where it ends otherwise.
+async fn has_sent_all(senders: Vec<watch::Receiver<bool>>, data_dir: &Path, pid: u32) {
+    for gone in senders {
+        exited(Some(&(pid, gone))).await;
+    }
+    // A standby may have connected at the last moment.
+    let sends = |child: u32| processes::command_of(child).contains("walsender");
+    if !is_shut_down(data_dir) || processes::few_children(pid).into_iter().any(sends) {
+        std::future::pending().await
     }
 }
 

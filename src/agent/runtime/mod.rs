@@ -1,5 +1,8 @@
 //! The agent's loop: the world into inputs, effects into the world. It decides nothing.
 
+mod start;
+mod talk;
+
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::pin::Pin;
@@ -8,27 +11,22 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::adapter::{self, Seen, Word};
+use self::start::{adopt, end_unguarded, end_unrecorded, own_server, setup, start_adapter};
 use super::beside::{BESIDE_INTERVAL, Beside};
 use super::fence::Fence;
-use super::guard::Guard;
 use super::http::{self, RouterFacts};
 use super::keeper::{Keeper, Kept};
 use super::leaving::{self, Leaving};
 use super::machine::{Effect, Found, Goal, Machine, Setup, Tenure, Turn};
-use super::ours::Ours;
-use super::peers::{Answered, Peers};
+use super::peers::Peers;
 use super::record::Record;
 use super::rooms::Rooms;
-use super::{host, server};
-use crate::access;
+use super::{adapter, host, server};
 use crate::config::AgentConfig;
-use crate::config::agent::{PostgresConfig, ResourceKind};
-use crate::lease::{Terms, VoterRecord};
-use crate::model::command::{Command, CommandReply, Order};
-use crate::model::observation::{Checkpoint, NodeReport, Pids, ResourceFacts};
-use crate::model::topology::Role;
-use crate::model::{DataMark, NodeId, Span, Timestamp};
+use crate::config::agent::ResourceKind;
+use crate::model::command::{Command, CommandReply};
+use crate::model::observation::{Checkpoint, NodeReport, ResourceFacts};
+use crate::model::{DataMark, NodeId, Timestamp};
 use crate::wire::message::{PeerMessage, PeerReply};
 use crate::wire::tls::Credentials;
 
@@ -75,8 +73,6 @@ pub struct Shown {
     pub report: Option<NodeReport>,
     /// Its peers' reports, and when they came.
     pub peers: BTreeMap<NodeId, (NodeReport, Timestamp)>,
-    /// Whether a plane is attached.
-    pub attached: bool,
 }
 
 struct Agent {
@@ -211,7 +207,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         http::start(door, routers.subscribe()).map_err(|e| other("the routers' door", e))?;
     }
     if let Some(plane) = &config.plane {
-        server::attach(plane, &credentials, requests_in, shown_out)?;
+        server::attach(plane, config.cluster.lease, &credentials, requests_in, shown_out)?;
     }
     let heartbeat = config.heartbeat.std();
     let mut agent = Agent {
@@ -331,7 +327,12 @@ fn random() -> u8 {
 
 async fn wait(until: Option<Timestamp>) {
     match until {
-        Some(until) => host::sleep_until(until).await,
+        Some(until) => {
+            // In one piece: every heartbeat reckons it anew, and the fence has its own clock.
+            while host::now() < until {
+                tokio::time::sleep(host::now().until(until).std()).await;
+            }
+        }
         None => std::future::pending().await,
     }
 }
@@ -356,145 +357,6 @@ async fn kept(keeper: &mut Option<Keeper>) -> Option<Kept> {
         Some(keeper) => keeper.kept.recv().await,
         None => std::future::pending().await,
     }
-}
-
-/// This node's server as recorded. One that runs in another folder than the configured one (it was
-/// renamed, or `data_dir` was edited) is ended before anything else; its guard stays armed until
-/// then.
-fn own_server(config: &AgentConfig, postgres: &PostgresConfig) -> Result<Ours, StartError> {
-    let ours =
-        Ours::open(&config.state_dir, &postgres.data_dir, &postgres.socket_dir, postgres.port)
-            .map_err(StartError::Other)?;
-    if let Some(server) = ours.server()
-        && ours.moved_away()
-        && !ours.remaining().is_empty()
-    {
-        tracing::error!(
-            pid = server.process.pid,
-            "this node's server runs in another folder than {}: ending it",
-            postgres.data_dir.display()
-        );
-        let ended = ours.kill(host::now() + Span::secs(10)).map_err(|why| {
-            StartError::Other(format!(
-                "this node's server (process {}) runs in another folder than {} and could not be \
-                 ended: {why}. Nothing else was touched",
-                server.process.pid,
-                postgres.data_dir.display()
-            ))
-        })?;
-        tracing::info!("ended: {}", ended.looked);
-    }
-    Ok(ours)
-}
-
-/// Agent and guard ended, and their server takes writes: nothing would end it with its lease.
-fn end_unguarded(ours: &Ours, postgres: &PostgresConfig) {
-    let runs = |server: &super::ours::Server| server.process.still_runs();
-    let Some(server) = ours.server().filter(runs) else { return };
-    if !adapter::postgres::is_in_production(&postgres.data_dir) {
-        return;
-    }
-    let pid = server.process.pid;
-    match ours.kill(host::now() + Span::secs(10)) {
-        Ok(ended) => tracing::warn!(pid, "took writes without a guard: ended; {}", ended.looked),
-        Err(why) => tracing::error!(pid, "takes writes without a guard, and was not ended: {why}"),
-    }
-}
-
-/// The same where the record of it cannot be read: whatever takes writes on this node's data.
-fn end_unrecorded(config: &AgentConfig) {
-    let Some(postgres) = &config.postgres else { return };
-    let guard = Guard::adopt_within(&config.state_dir, adopted_within(config));
-    let guarded = guard.is_ok_and(|(_, armed)| armed.is_some());
-    if guarded || !adapter::postgres::is_in_production(&postgres.data_dir) {
-        return;
-    }
-    let folders = super::host::FolderId::of(&postgres.data_dir).ok().into_iter().collect();
-    let (killed, left) = host::kill_all_in(&folders, None, host::now() + Span::secs(10));
-    tracing::warn!(?left, "took writes without a guard: {killed} processes ended");
-}
-
-/// A guard that is frozen would end nothing: its server may go on for a part of a lease at most.
-fn adopted_within(config: &AgentConfig) -> Span {
-    Span(config.cluster.lease.0 / 4)
-}
-
-/// A living guard; the database goes on only when that guard guards it, and it is the server that
-/// was recorded.
-fn adopt(config: &AgentConfig, ours: &Ours) -> (Found, Option<Guard>, Option<Timestamp>) {
-    let Ok((guard, armed)) = Guard::adopt_within(&config.state_dir, adopted_within(config)) else {
-        return (Found::default(), None, None);
-    };
-    let guarded = ours.server().is_some_and(|server| {
-        server.process.still_runs()
-            && armed.as_ref().is_some_and(|a| a.folders.contains(&server.folder))
-    });
-    let until = armed.map(|a| a.until);
-    (Found { running_guarded: guarded, ..Found::default() }, Some(guard), until)
-}
-
-fn setup(config: &AgentConfig, record: &VoterRecord) -> Setup {
-    let cluster = &config.cluster;
-    Setup {
-        cluster: cluster.cluster_id.clone(),
-        me: record.me.clone(),
-        nodes: cluster.nodes.iter().map(|n| n.node_id.clone()).collect(),
-        witnesses: cluster
-            .nodes
-            .iter()
-            .filter(|n| n.role == Role::Witness)
-            .map(|n| n.node_id.clone())
-            .collect(),
-        founder: config.node.role == Role::Primary,
-        terms: Terms::for_duration(cluster.lease),
-        synchronous_standbys: cluster.synchronous_standbys,
-        declared_shares: cluster.declared_shares(),
-        strategy: config.policy.strategy,
-        reclaim_after: config.policy.reclaim_after,
-        first_round: host::now().0,
-    }
-}
-
-fn start_adapter(
-    config: &AgentConfig,
-    programs: Option<adapter::postgres::Programs>,
-    ours: Option<Ours>,
-    port: adapter::Port,
-) -> std::io::Result<()> {
-    match (config.resource, &config.postgres, programs.zip(ours)) {
-        (ResourceKind::Postgres, Some(postgres), Some((programs, ours))) => {
-            let others = config.cluster.data_nodes().filter(|n| n.node_id != config.node.node_id);
-            let setup = adapter::postgres::Setup {
-                me: config.node.node_id.clone(),
-                config: postgres.clone(),
-                programs: programs.of_agent(&config.state_dir),
-                routes: config.routes.clone(),
-                state_dir: config.state_dir.clone(),
-                unsynchronised: config.policy.unsynchronised.clone(),
-                default_sync: others.map(|n| n.node_id.clone()).collect(),
-                synchronous_standbys: config.cluster.synchronous_standbys,
-                ours,
-                write_check: Span((config.cluster.lease.0 / 4).min(1_000_000_000)),
-            };
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            std::thread::Builder::new()
-                .name("database".into())
-                .spawn(move || runtime.block_on(adapter::postgres::run(setup, port)))?;
-        }
-        (ResourceKind::Sim, Some(postgres), _) => {
-            let routes = config.routes.clone();
-            tokio::spawn(adapter::sim::run(
-                config.node.node_id.clone(),
-                postgres.clone(),
-                routes,
-                port,
-            ));
-        }
-        _ => {
-            tokio::spawn(adapter::none::run(port));
-        }
-    }
-    Ok(())
 }
 
 /// The adapter reads all of it whenever it starts something; how far the log is moves all the time,
@@ -732,166 +594,8 @@ impl Agent {
         self.note_broken(kept);
         self.mind_record();
         self.mind_guarded();
-        self.peers.probe();
+        self.peers.probe(self.adapter.rest.is_on() && self.machine.is_steady(host::now()));
         self.report_due = true;
-    }
-
-    fn request(&mut self, request: Request) {
-        let now = host::now();
-        match request {
-            // A voter that cannot save what it would promise is out of reach: nobody counts on it.
-            Request::Peer(
-                PeerMessage::Renew(_)
-                | PeerMessage::Ask(_)
-                | PeerMessage::Claim(_)
-                | PeerMessage::Change(_)
-                | PeerMessage::Install(_),
-                _,
-            ) if !self.record.is_saved() => {}
-            Request::Peer(PeerMessage::Install(_), _)
-                if self.beside.as_ref().is_some_and(Beside::forbids_founding) => {}
-            Request::Peer(message, answer) => {
-                let approved = self.approved(&message);
-                let (turn, mut reply) = self.machine.message(now, message, approved);
-                if let PeerReply::Hello(hello) = &mut reply {
-                    hello.report = self.shown.borrow().report.clone().map(Box::new);
-                    if !self.record.is_saved() {
-                        hello.rest_on(self.record.saved());
-                    }
-                }
-                if self.perform(turn) {
-                    // The peer may have given up waiting.
-                    let _ = answer.send(reply);
-                }
-            }
-            Request::Order(command, answer) => {
-                self.asked.clone_from(&command.id);
-                let authority = self.authority(&command.order);
-                let (turn, outcome) = self.machine.order(now, command.order, authority);
-                if self.perform(turn) {
-                    let _ = answer.send(CommandReply { id: command.id, outcome });
-                }
-            }
-        }
-    }
-
-    /// A voter checks a person's approval itself where the policy wants one.
-    fn approved(&self, message: &PeerMessage) -> Result<(), String> {
-        let PeerMessage::Claim(claim) = message else { return Ok(()) };
-        access::check_claim(
-            claim.plan.as_ref(),
-            &claim.approvals,
-            self.config.policy.strategy,
-            &self.config.allowlist,
-            host::wall(),
-        )
-    }
-
-    fn authority(&self, order: &Order) -> Result<(), String> {
-        let policy = &self.config.policy;
-        access::check_order(
-            order,
-            (policy.strategy, policy.max_loss_bytes),
-            &self.config.allowlist,
-            host::wall(),
-        )
-    }
-
-    fn seen(&mut self, seen: Seen) {
-        let (resource, facts, postmaster) = match seen {
-            Seen::Now(now) => *now,
-            Seen::Asks(peer) => return self.peers.send(&peer, PeerMessage::Hello),
-        };
-        let changed = facts.state.word() != self.facts.state.word()
-            || facts.receiving_from != self.facts.receiving_from
-            || facts.standbys.len() != self.facts.standbys.len()
-            || facts.check.ready.is_some() != self.facts.check.ready.is_some()
-            || facts.proof != self.facts.proof
-            || facts.unproved != self.facts.unproved
-            || facts.checkpoint != self.facts.checkpoint
-            || facts.trouble != self.facts.trouble;
-        self.report_due |= changed;
-        self.facts = facts;
-        self.postmaster = postmaster;
-        if resource.settled > 0
-            && !resource.writable
-            && let Some(keeper) = &mut self.keeper
-        {
-            keeper.nothing_writes();
-        }
-        let now = host::now();
-        self.routers.send_modify(|facts| facts.looked = now);
-        let turn = self.machine.observed(now, resource);
-        self.perform(turn);
-    }
-
-    fn answered(&mut self, answered: Answered) {
-        self.peers.note(&answered);
-        let now = host::now();
-        if let PeerReply::Hello(hello) = &answered.reply
-            && let Some(report) = &hello.report
-        {
-            let report = (**report).clone();
-            let asked = Timestamp(now.0.saturating_sub(answered.took.0));
-            let word = Word::of(&report, asked, &self.setup.me.node);
-            self.adapter.words.send_modify(|words| _ = words.insert(answered.from.clone(), word));
-            self.routers.send_modify(|facts| facts.hear(now, &report));
-            self.shown.send_modify(|s| _ = s.peers.insert(answered.from.clone(), (report, now)));
-        }
-        let turn = self.machine.reply(now, &answered.from, answered.reply);
-        self.perform(turn);
-    }
-
-    fn report(&mut self) {
-        self.report_due = false;
-        self.sequence += 1;
-        let now = host::now();
-        let (vote, holding) = (self.machine.vote_facts(now), self.machine.holding_facts(now));
-        let complaint = [
-            self.record.complaint(holding.is_some()),
-            if self.unguarded.is_empty() {
-                String::new()
-            } else {
-                format!("no guard: {}", self.unguarded)
-            },
-        ]
-        .into_iter()
-        .find(|text| !text.is_empty())
-        .unwrap_or_else(|| self.machine.complaint().to_owned());
-        let report = NodeReport {
-            member: self.setup.me.clone(),
-            process: self.process,
-            sequence: self.sequence,
-            sent: host::wall(),
-            pids: Pids {
-                agent: std::process::id(),
-                guard: self.guard,
-                postmaster: self.postmaster,
-            },
-            vote,
-            holding,
-            resource: self.facts.clone(),
-            peers: self.peers.probes(),
-            armed: self.machine.armed(),
-            shares: self.machine.shares().cloned(),
-            rooms: self.rooms.found(),
-            unguarded: self.unguarded.clone(),
-            copies: self.rooms.copies(),
-            stale: self.rooms.stale(),
-            certificates: {
-                let mut all = self.credentials.certificates(host::wall());
-                let serving = self.facts.serving.as_ref();
-                all.extend(serving.map_or(vec![], |s| s.certificates.clone()));
-                all
-            },
-            beside: self.beside.as_ref().map_or(String::new(), |b| b.role().to_owned()),
-            activity: self.machine.activity(),
-            complaint,
-            data: self.machine.data().clone(),
-            mark: self.record.saved().data.high,
-            data_fault: self.machine.data_fault(),
-        };
-        self.shown.send_modify(|s| s.report = Some(report));
     }
 }
 

@@ -1,0 +1,67 @@
+//! Who holds a standby's replay up, and what ends that.
+
+use super::{LookError, Row, Session};
+
+/// Sessions that hold replay up: those whose locks it waits for, or else whose snapshots it may.
+/// (`pg_blocking_pids` does not know the startup process.)
+const HOLDERS: &str = "\
+    SELECT a.pid, coalesce(a.usename::text, '') AS name, a.application_name, \
+    coalesce(host(a.client_addr), 'local') AS place, \
+    (extract(epoch FROM clock_timestamp() - coalesce(a.xact_start, a.backend_start)))::bigint \
+        AS age \
+    FROM pg_stat_activity s JOIN pg_stat_activity a ON a.backend_type = 'client backend' \
+    AND a.application_name <> 'quorate' \
+    AND CASE WHEN s.wait_event_type = 'Lock' THEN a.pid IN (SELECT h.pid FROM pg_locks w \
+        JOIN pg_locks h ON h.granted AND h.locktype = w.locktype \
+        AND h.database IS NOT DISTINCT FROM w.database \
+        AND h.relation IS NOT DISTINCT FROM w.relation \
+        AND h.classid IS NOT DISTINCT FROM w.classid AND h.objid IS NOT DISTINCT FROM w.objid \
+        WHERE w.pid = s.pid AND NOT w.granted) \
+    WHEN s.wait_event IN ('BufferPin', 'RecoveryConflictSnapshot', 'RecoveryConflictTablespace') \
+    THEN a.backend_xmin IS NOT NULL ELSE false END \
+    WHERE s.backend_type = 'startup' ORDER BY a.xact_start";
+
+/// A session that holds replay up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// Its process.
+    pub pid: i32,
+    /// Who, from where, since when.
+    pub who: String,
+}
+
+/// Who holds replay up now.
+///
+/// # Errors
+/// [`LookError`].
+pub async fn holders(client: &Session) -> Result<Vec<Holder>, LookError> {
+    let rows = client.query(HOLDERS, &[]).await?;
+    let holder = |r: &Row| {
+        let who = format!(
+            "{} {} from {}, {} s",
+            r.get::<_, String>("name"),
+            r.get::<_, String>("application_name"),
+            r.get::<_, String>("place"),
+            r.get::<_, i64>("age")
+        );
+        Holder { pid: r.get("pid"), who }
+    };
+    Ok(rows.iter().map(holder).collect())
+}
+
+/// Ends these sessions.
+///
+/// # Errors
+/// [`LookError`].
+pub async fn end_sessions(client: &Session, pids: &[i32]) -> Result<(), LookError> {
+    let sql = "SELECT pg_terminate_backend(pid) FROM unnest($1::int[]) pid";
+    client.query(sql, &[&pids]).await.map(|_| ())
+}
+
+/// Ends a pause of replay that somebody asked for.
+///
+/// # Errors
+/// [`LookError`].
+pub async fn resume_replay(client: &Session) -> Result<(), LookError> {
+    client.execute("SELECT pg_wal_replay_resume()").await
+}

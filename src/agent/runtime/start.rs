@@ -1,0 +1,158 @@
+//! What an agent does before its loop: it takes up or ends the server and the guard that it finds,
+//! and starts what drives the database.
+
+use super::StartError;
+use crate::agent::guard::Guard;
+use crate::agent::machine::{Found, Setup};
+use crate::agent::ours::{Ours, Server};
+use crate::agent::{adapter, host};
+use crate::config::AgentConfig;
+use crate::config::agent::{PostgresConfig, ResourceKind};
+use crate::lease::{Terms, VoterRecord};
+use crate::model::topology::Role;
+use crate::model::{Span, Timestamp};
+
+/// This node's server as recorded. One that runs in another folder than the configured one (it was
+/// renamed, or `data_dir` was edited) is ended before anything else; its guard stays armed until
+/// then.
+pub(super) fn own_server(
+    config: &AgentConfig,
+    postgres: &PostgresConfig,
+) -> Result<Ours, StartError> {
+    let ours =
+        Ours::open(&config.state_dir, &postgres.data_dir, &postgres.socket_dir, postgres.port)
+            .map_err(StartError::Other)?;
+    if let Some(server) = ours.server()
+        && ours.moved_away()
+        && !ours.remaining().is_empty()
+    {
+        tracing::error!(
+            pid = server.process.pid,
+            "this node's server runs in another folder than {}: ending it",
+            postgres.data_dir.display()
+        );
+        let ended = ours.kill(host::now() + Span::secs(10)).map_err(|why| {
+            StartError::Other(format!(
+                "this node's server (process {}) runs in another folder than {} and could not be \
+                 ended: {why}. Nothing else was touched",
+                server.process.pid,
+                postgres.data_dir.display()
+            ))
+        })?;
+        tracing::info!("ended: {}", ended.looked);
+    }
+    Ok(ours)
+}
+
+/// Agent and guard ended, and their server takes writes: nothing would end it with its lease.
+pub(super) fn end_unguarded(ours: &Ours, postgres: &PostgresConfig) {
+    let runs = |server: &Server| server.process.still_runs();
+    let Some(server) = ours.server().filter(runs) else { return };
+    if !adapter::postgres::is_in_production(&postgres.data_dir) {
+        return;
+    }
+    let pid = server.process.pid;
+    match ours.kill(host::now() + Span::secs(10)) {
+        Ok(ended) => tracing::warn!(pid, "took writes without a guard: ended; {}", ended.looked),
+        Err(why) => tracing::error!(pid, "takes writes without a guard, and was not ended: {why}"),
+    }
+}
+
+/// The same where the record of it cannot be read: whatever takes writes on this node's data.
+pub(super) fn end_unrecorded(config: &AgentConfig) {
+    let Some(postgres) = &config.postgres else { return };
+    let guard = Guard::adopt_within(&config.state_dir, adopted_within(config));
+    let guarded = guard.is_ok_and(|(_, armed)| armed.is_some());
+    if guarded || !adapter::postgres::is_in_production(&postgres.data_dir) {
+        return;
+    }
+    let folders = host::FolderId::of(&postgres.data_dir).ok().into_iter().collect();
+    let (killed, left) = host::kill_all_in(&folders, None, host::now() + Span::secs(10));
+    tracing::warn!(?left, "took writes without a guard: {killed} processes ended");
+}
+
+/// A guard that is frozen would end nothing: its server may go on for a part of a lease at most.
+fn adopted_within(config: &AgentConfig) -> Span {
+    Span(config.cluster.lease.0 / 4)
+}
+
+/// A living guard; the database goes on only when that guard guards it, and it is the server that
+/// was recorded.
+pub(super) fn adopt(
+    config: &AgentConfig,
+    ours: &Ours,
+) -> (Found, Option<Guard>, Option<Timestamp>) {
+    let Ok((guard, armed)) = Guard::adopt_within(&config.state_dir, adopted_within(config)) else {
+        return (Found::default(), None, None);
+    };
+    let guarded = ours.server().is_some_and(|server| {
+        server.process.still_runs()
+            && armed.as_ref().is_some_and(|a| a.folders.contains(&server.folder))
+    });
+    let until = armed.map(|a| a.until);
+    (Found { running_guarded: guarded, ..Found::default() }, Some(guard), until)
+}
+
+pub(super) fn setup(config: &AgentConfig, record: &VoterRecord) -> Setup {
+    let cluster = &config.cluster;
+    Setup {
+        cluster: cluster.cluster_id.clone(),
+        me: record.me.clone(),
+        nodes: cluster.nodes.iter().map(|n| n.node_id.clone()).collect(),
+        witnesses: cluster
+            .nodes
+            .iter()
+            .filter(|n| n.role == Role::Witness)
+            .map(|n| n.node_id.clone())
+            .collect(),
+        founder: config.node.role == Role::Primary,
+        terms: Terms::for_duration(cluster.lease),
+        synchronous_standbys: cluster.synchronous_standbys,
+        declared_shares: cluster.declared_shares(),
+        strategy: config.policy.strategy,
+        reclaim_after: config.policy.reclaim_after,
+        first_round: host::now().0,
+    }
+}
+
+pub(super) fn start_adapter(
+    config: &AgentConfig,
+    programs: Option<adapter::postgres::Programs>,
+    ours: Option<Ours>,
+    port: adapter::Port,
+) -> std::io::Result<()> {
+    match (config.resource, &config.postgres, programs.zip(ours)) {
+        (ResourceKind::Postgres, Some(postgres), Some((programs, ours))) => {
+            let others = config.cluster.data_nodes().filter(|n| n.node_id != config.node.node_id);
+            let setup = adapter::postgres::Setup {
+                me: config.node.node_id.clone(),
+                config: postgres.clone(),
+                programs: programs.of_agent(&config.state_dir),
+                routes: config.routes.clone(),
+                state_dir: config.state_dir.clone(),
+                unsynchronised: config.policy.unsynchronised.clone(),
+                default_sync: others.map(|n| n.node_id.clone()).collect(),
+                synchronous_standbys: config.cluster.synchronous_standbys,
+                ours,
+                write_check: Span((config.cluster.lease.0 / 4).min(1_000_000_000)),
+            };
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            std::thread::Builder::new()
+                .name("database".into())
+                .spawn(move || runtime.block_on(adapter::postgres::run(setup, port)))?;
+        }
+        (ResourceKind::Sim, Some(postgres), _) => {
+            let routes = config.routes.clone();
+            tokio::spawn(adapter::sim::run(
+                config.node.node_id.clone(),
+                postgres.clone(),
+                routes,
+                port,
+            ));
+        }
+        _ => {
+            tokio::spawn(adapter::none::run(port));
+        }
+    }
+    Ok(())
+}

@@ -262,6 +262,16 @@ impl Guard {
         poll(&mut [PollFd::new(&self.stream, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
     }
 
+    /// A call that comes back when it has hung up; its answers wake nobody.
+    pub fn wait_for_end(&self) -> Option<impl FnOnce() + Send + use<>> {
+        use rustix::event::{PollFd, PollFlags, poll};
+        let stream = self.stream.try_clone().ok()?;
+        Some(move || {
+            let mut waits = [PollFd::new(&stream, PollFlags::HUP)];
+            while poll(&mut waits, None) == Err(rustix::io::Errno::INTR) {}
+        })
+    }
+
     fn say(&mut self, line: &str) -> std::io::Result<Option<Armed>> {
         self.stream.write_all(format!("{line}\n").as_bytes())?;
         let mut answer = String::new();

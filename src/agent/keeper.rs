@@ -13,10 +13,8 @@ use super::host;
 use super::ours::Ours;
 use crate::model::Timestamp;
 
-/// Between two looks whether the guard still lives, while it has a deadline.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// The same while it has nothing to end: every order looks first.
-const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// Between two looks whether the guard still lives, should nobody tell of its end.
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// Between two tries where none can be started.
 const RETRY: Duration = Duration::from_millis(200);
 
@@ -140,15 +138,16 @@ struct Work {
 impl Work {
     /// Until the agent's loop is gone.
     fn run(mut self) {
-        let mut last = None;
+        let (mut last, mut watched) = (None, None);
         loop {
             let trouble = self.work().map_or_else(|e| e.to_string(), |()| String::new());
             let pid = self.guard.as_ref().map(|g| g.pid);
+            if std::mem::replace(&mut watched, pid) != pid {
+                self.wake_at_its_end();
+            }
             let confirmed = self.done.map_or(0, |order| order.number);
             let kept = Kept { confirmed, pid, trouble };
-            let armed = self.done.is_some_and(|order| order.until.is_some());
-            let usual = if armed { LOOK_INTERVAL } else { IDLE_INTERVAL };
-            let pause = if kept.trouble.is_empty() { usual } else { RETRY };
+            let pause = if kept.trouble.is_empty() { LOOK_INTERVAL } else { RETRY };
             if last.as_ref() != Some(&kept) {
                 if self.told.send(kept.clone()).is_err() {
                     return;
@@ -156,11 +155,24 @@ impl Work {
                 last = Some(kept);
             }
             let order = self.order.0.lock().unwrap_or_else(PoisonError::into_inner);
-            if Some(*order) == self.done || pause == RETRY {
+            let lives = !self.guard.as_ref().is_some_and(Guard::is_gone);
+            if Some(*order) == self.done && lives || pause == RETRY {
                 // Poisoned or timed out: the order is read anew in any case.
                 drop(self.order.1.wait_timeout(order, pause));
             }
         }
+    }
+
+    /// Where the host starts no thread for that, the next look or order finds it.
+    fn wake_at_its_end(&self) {
+        let Some(ended) = self.guard.as_ref().and_then(Guard::wait_for_end) else { return };
+        let order = Arc::clone(&self.order);
+        let _ = std::thread::Builder::new().name("guard-end".into()).spawn(move || {
+            ended();
+            // Not between the keeper's last look and its sleep.
+            let _held = order.0.lock();
+            order.1.notify_all();
+        });
     }
 
     fn newest(&self) -> Order {

@@ -80,7 +80,7 @@ fn a_peer_that_lets_nobody_rewind_is_named_before_anything_dies() {
     let (_, [closed, other]) = cluster.others();
     let before = cluster.first_rule(&closed, "host all postgres 127.0.0.1/32 reject");
     cluster.client_sees("the rule in force", 30, || cluster.ask(&closed, "SELECT 1").is_err());
-    // It tries at its start, and once a minute.
+    // It tries at its start, and every five minutes.
     cluster.lab().kill(&other, What::Agent).unwrap();
     cluster.lab().start_agent(&other).unwrap();
     cluster.says(&other, &format!("neither rewound nor copied from {closed}"));

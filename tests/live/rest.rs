@@ -23,6 +23,8 @@ impl Cluster {
 #[test]
 fn at_rest_a_setting_a_frozen_server_and_a_dead_host_are_found() {
     let mut cluster = Cluster::start(Options { lease_ms: 5_000, ..quick() });
+    // Their client writes all the time.
+    assert_eq!(cluster.laws.take().unwrap().broken(), [""; 0]);
     let primary = cluster.rests();
     cluster.ok(&primary, "CREATE ROLE hasty LOGIN; ALTER ROLE hasty SET synchronous_commit = off");
     cluster.until("that role", 30, |view| cluster.why_of(view, &primary).contains("hasty"));

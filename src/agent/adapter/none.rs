@@ -6,7 +6,6 @@ use crate::model::observation::{ResourceFacts, ResourceState};
 
 /// Runs until the runtime goes away.
 pub async fn run(mut port: Port) {
-    port.rest.note(true);
     loop {
         let settled = port.goal.borrow_and_update().0;
         let resource = Resource { settled, ..Resource::default() };

@@ -254,8 +254,7 @@ fn an_unguarded_lease_is_not_renewed() {
     assert!(renewals(&machine.wakeup(at(668))) > 0, "a guard may be started anew meanwhile");
     assert_eq!(renewals(&machine.wakeup(at(1_100))), 0);
     assert!(machine.complaint().contains("no guard has confirmed"), "{}", machine.complaint());
-    drop(machine.guarded(at(1_200), None));
-    assert!(renewals(&machine.wakeup(at(1_500))) > 0, "confirmed: it goes on");
+    assert!(renewals(&machine.guarded(at(1_200), None)) > 0, "confirmed: it goes on");
 }
 
 /// A holder whose disk is full: its own voter counts for nobody, so the others have to carry it.

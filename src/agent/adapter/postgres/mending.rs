@@ -580,7 +580,7 @@ impl Driver {
     }
 
     async fn count_cancelled(&mut self, look: &PrimaryLook) {
-        // At rest nobody commits, and so nobody's wait is cancelled.
+        // A reload or a rotation ends the rest.
         let asked = self.watch.logging_at;
         if host::now().since(asked) >= LOGGING_INTERVAL && !self.rest.is_on()
             || self.is_surveyed_since(asked)

@@ -3,7 +3,7 @@
 //! kernel tells that a file changed which a start, a promotion, ALTER SYSTEM or an editor changes.
 //!
 //! One at rest, where nobody but an agent writes, is looked at whenever the kernel tells that its
-//! log was written: after each write check, and with the first commit of anybody else.
+//! log was written: after each write check, and with any commit of anybody else.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -227,8 +227,9 @@ impl Driver {
         // These would else wait for the slower questions.
         let [rules, included] = ["pg_hba.conf", "conf.d"].map(|name| main.with_file_name(name));
         let socket = config.socket_dir.join(format!(".s.PGSQL.{}", config.port));
-        let slots = config.data_dir.join("pg_replslot");
-        Glance::of(&[lock, auto, main, rules, included, socket, slots], &config.data_dir)
+        let [slots, logs] =
+            ["pg_replslot", "current_logfiles"].map(|name| config.data_dir.join(name));
+        Glance::of(&[lock, auto, main, rules, included, socket, slots, logs], &config.data_dir)
     }
 
     /// Before the look that is due.

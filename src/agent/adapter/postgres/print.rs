@@ -32,6 +32,8 @@ pub(super) struct Prints {
     compared: Option<u32>,
     /// The control file beside a log that was proved to be this node's, and by what.
     proved: Option<(FolderId, LogPrint)>,
+    /// The control file of what was rebuilt last, and what the voter knew of the log before that.
+    over: Option<(FolderId, LogPrint)>,
     /// The control file of the data that was judged last: what is used is this, or was exchanged.
     pub(super) judged: Option<FolderId>,
     /// What is here was started without that proof: a receiver would write the upstream's log over
@@ -48,7 +50,8 @@ impl Prints {
     /// of what was here before.
     pub(super) fn rebuilt(&mut self, had: Option<LogPrint>) {
         (self.unknown, self.ends, self.gap) = (false, None, None);
-        self.proved = self.judged.zip(had);
+        self.over = self.judged.zip(had);
+        self.proved = self.over;
     }
 }
 
@@ -145,8 +148,10 @@ impl Driver {
         }
         self.prints.compared = server;
         let pardoned = self.expected.borrow().pardoned;
-        let differs =
-            self.prints.unknown || matches(&self.setup.config.data_dir, &had) == Some(false);
+        let data_dir = &self.setup.config.data_dir;
+        let rebuilt =
+            self.prints.over.is_some() && self.prints.over == control_file(data_dir).zip(Some(had));
+        let differs = self.prints.unknown || !rebuilt && matches(data_dir, &had) == Some(false);
         if !pardoned && differs {
             self.give_up_line(format!(
                 "its log is not the one that this node had: what it says up to {} differs (an \

@@ -186,8 +186,13 @@ impl Pulse {
                 let began = tokio::time::Instant::now();
                 let writes = writes.load(Ordering::Relaxed);
                 round(&config, &mut doors, writes, is_calm.then_some(every), &out).await;
-                // A round that was slow has used up its pause: the lease waits for the next.
-                let pause = pause.saturating_sub(began.elapsed()).max(pause / 4);
+                let pause = if rest.is_on() {
+                    // Looks follow these writes: none comes just too early for a mark a second.
+                    pause + pause / 50
+                } else {
+                    // A round that was slow has used up its pause: the lease waits for the next.
+                    pause.saturating_sub(began.elapsed()).max(pause / 4)
+                };
                 tokio::select! {
                     () = tokio::time::sleep(pause) => {}
                     () = calm.over.notified(), if is_calm => {}

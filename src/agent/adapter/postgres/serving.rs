@@ -164,8 +164,9 @@ impl Driver {
                     let let_in = refused.as_deref() == Some("");
                     let mut no_session = String::new();
                     if let_in && (times > 0 || began >= session_at) {
-                        session_at = began + SESSION_INTERVAL;
-                        no_session = replicates(&programs, &database).await.unwrap_or_default();
+                        let said = replicates(&programs, &database).await;
+                        session_at = if said.is_some() { began + SESSION_INTERVAL } else { began };
+                        no_session = said.unwrap_or_default();
                     }
                     times = if let_in && no_session.is_empty() { 0 } else { times + 1 };
                     out.send_modify(|tried| {
@@ -244,12 +245,13 @@ impl Driver {
         // Whoever has taken a setting back that refuses writes wants to see that they are taken.
         let soon =
             self.kept.misses_one_of(&self.facts.standbys) || !self.watch.read_only.is_empty();
-        let usual = if self.rest.is_on() { SLOTS_AT_REST } else { SLOTS_INTERVAL };
+        let rests = self.slots.0.is_some_and(|at| self.rest.is_on_since(at));
+        let usual = if rests { SLOTS_AT_REST } else { SLOTS_INTERVAL };
         let interval = if soon { MISSING_INTERVAL } else { usual };
         if self.slots.0.is_some_and(|at| now.since(at) < interval) {
             return;
         }
-        if self.pulse.write_ok().is_some() {
+        if self.pulse.write_ok().is_some() && !self.pulse.is_amiss() {
             // On a loaded host all this takes long, and the lease rests on the last write told.
             self.tell().await;
         }

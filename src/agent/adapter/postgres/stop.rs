@@ -286,14 +286,14 @@ impl Driver {
         if let Ok(client) = Session::connect(&self.setup.config).await {
             let found = sql::logical_senders(&client).await.unwrap_or_default();
             senders.extend(found.into_iter().filter_map(Process::of));
+            let found = sql::senders(&client).await.unwrap_or_default();
+            all_senders.extend(found.into_iter().filter_map(host::watch_exit));
             // Only a help: the stop itself makes the checkpoint that counts.
             let _ = tokio::time::timeout(
                 Duration::from_secs(5),
                 client.execute_unbounded("CHECKPOINT"),
             )
             .await;
-            let found = sql::senders(&client).await.unwrap_or_default();
-            all_senders.extend(found.into_iter().filter_map(host::watch_exit));
         }
         self.client = None;
         let Some(pid) = self.exit.as_ref().map(|(pid, _)| *pid) else {

@@ -110,4 +110,7 @@ fn a_refused_standby_says_why_from_its_json_log_and_backs_off_until_the_next_mov
     cluster.reload_by_signal(&first);
     nothing_lost(&cluster.once(Event::Kill));
     cluster.until_sql(&standby, PAUSE, "20ms");
+    for node in NODES {
+        cluster.until_sql(node, "SHOW wal_init_zero", "on");
+    }
 }

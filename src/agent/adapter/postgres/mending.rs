@@ -36,6 +36,8 @@ const RELOAD_MAX: Span = Span::millis(300);
 const LOGGING_INTERVAL: Span = Span::secs(1);
 /// A standby that has got no log for so long is in no move.
 const EAGER_MAX: Span = Span::secs(10);
+/// The first segment of a new timeline is there by then, or nobody counts milliseconds any more.
+const UNFILLED_MAX: Span = Span::secs(2);
 /// How long a setting that was put right stays on the screen.
 const NOTED_MAX: Span = Span::secs(12);
 
@@ -85,6 +87,11 @@ impl Watch {
     /// The pause between two tries for log that was ordered last.
     pub(super) fn retry(&self) -> Option<String> {
         self.ordered.as_ref()?.retry.clone()
+    }
+
+    /// Whether new segments were ordered not to be filled first.
+    pub(super) fn is_unfilled(&self) -> bool {
+        self.ordered.as_ref().is_some_and(|ordered| ordered.unfilled)
     }
 
     /// Whether this is what was ordered last.
@@ -451,6 +458,16 @@ impl Driver {
             && let Err(failure) = self.reload(Moving { retry: Some(RETRY_LATER.into()), ..ordered })
         {
             tracing::debug!("it goes on asking for log without a pause: {}", failure.0);
+        }
+    }
+
+    /// A move is over: `wal_init_zero` is the owner's again.
+    pub(super) fn fill_again(&mut self, reached: Timestamp) {
+        if host::now().since(reached) >= UNFILLED_MAX
+            && let Some(ordered) = self.watch.ordered.as_ref().filter(|o| o.unfilled).cloned()
+            && let Err(failure) = self.reload(Moving { unfilled: false, ..ordered })
+        {
+            self.note(format!("wal_init_zero stays off: {}", failure.0));
         }
     }
 

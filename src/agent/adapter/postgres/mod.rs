@@ -446,6 +446,7 @@ impl Driver {
                         self.tell().await;
                         if again || self.must_rebuild(goal).await { break; }
                         self.back_off(goal, reached);
+                        self.fill_again(reached);
                         self.note_pace(goal);
                     }
                 }

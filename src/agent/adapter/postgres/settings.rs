@@ -42,6 +42,9 @@ pub(super) const RETRY: &str = "wal_retrieve_retry_interval";
 /// That after every order, and once it has got none for a while.
 pub(super) const RETRY_SOON: &str = "20ms";
 pub(super) const RETRY_LATER: &str = "2s";
+/// Stands for a moment of a move. It is told from an owner's line by a spelling of `off` that the
+/// server takes and nobody writes: ALTER SYSTEM would drop a comment.
+const UNFILLED: &str = "wal_init_zero = 'of'\n";
 
 /// A guarded setting of the server; the others of that kind are of roles and the like.
 pub const READ_ONLY: &str = "default_transaction_read_only";
@@ -337,6 +340,8 @@ pub struct Moving {
     pub waited_for: Option<String>,
     /// `wal_retrieve_retry_interval`; `None`: not known.
     pub retry: Option<String>,
+    /// A new segment is not filled with zeros first: the first commit after a move waits for one.
+    pub unfilled: bool,
 }
 
 impl Moving {
@@ -371,14 +376,17 @@ impl Moving {
     /// `postgresql.auto.conf` with these and all its other lines.
     pub fn written_into(&self, text: &str) -> String {
         let pairs: Vec<_> = self.pairs().into_iter().map(|(name, v)| (name, Some(v))).collect();
-        with(text, &pairs)
+        let text = with(text, &pairs);
+        let owners = without(&text, |name| name == "wal_init_zero") != text;
+        if self.unfilled && !owners { text + UNFILLED } else { text }
     }
 }
 
 /// A configuration file's text with these settings at its end, and all its other lines; those of
 /// `None` are gone.
 pub fn with(text: &str, settings: &[(&str, Option<&str>)]) -> String {
-    let mut out = without(text, |name| settings.iter().any(|(ours, _)| *ours == name));
+    let text = text.replace(UNFILLED, "");
+    let mut out = without(&text, |name| settings.iter().any(|(ours, _)| *ours == name));
     for (name, value) in settings {
         if let Some(value) = value {
             out.push_str(&format!("{name} = '{}'\n", quoted(value)));
@@ -483,6 +491,18 @@ mod tests {
             initdb_args: vec![],
             forks_max_mb: 0,
             clone_max_mb_s: None,
+        }
+    }
+
+    #[test]
+    fn segments_go_unfilled_for_a_move_only_and_never_against_alter_system() {
+        let (usual, moves) = (Moving::default(), Moving { unfilled: true, ..Moving::default() });
+        let during = moves.written_into("a = '1'\n");
+        assert!(during.ends_with(UNFILLED) && moves.written_into(&during) == during);
+        assert_eq!(usual.written_into(&during), usual.written_into("a = '1'\n"));
+        for owners in ["wal_init_zero = 'on'\n", "wal_init_zero = 'off'\n"] {
+            assert_eq!(moves.written_into(owners), usual.written_into(owners));
+            assert!(usual.written_into(owners).starts_with(owners));
         }
     }
 

@@ -186,6 +186,8 @@ impl Driver {
             restore: self.restore_command(),
             waited_for: self.kept.waited_for.clone(),
             retry: Some(settings::RETRY_SOON.into()),
+            // From before its promotion until `fill_again`.
+            unfilled: upstream.is_some_and(|u| u.history.is_none() || self.watch.is_unfilled()),
         }
     }
 

@@ -279,6 +279,7 @@ fn moving(row: &Row) -> Moving {
         restore: row.get("restore"),
         waited_for: row.get("waited_for"),
         retry: row.get("retry"),
+        ..Moving::default()
     }
 }
 

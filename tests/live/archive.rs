@@ -92,6 +92,13 @@ impl Cluster {
         let sql = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'";
         self.until_sql(primary, sql, "0");
     }
+    /// By the reports: a node's words leave a debt out while something graver is said.
+    fn until_nothing_is_owed(&self) {
+        self.until("no debt", 90, |view| {
+            let reports = view.nodes.iter().flat_map(|n| &n.report);
+            reports.flat_map(|r| &r.resource.serving).all(|serving| serving.owed.is_none())
+        });
+    }
     /// So many epochs were claimed and never won.
     fn claim_in_vain(&mut self, epochs: u64) {
         for node in NODES {
@@ -325,7 +332,7 @@ fn pgbackrest_archives_and_gives_through_failovers() {
     cluster.runs(&["switchover", "--to", &next, "--confirm", &primary]);
     cluster.until("the debt", 90, |v| cluster.why_of(v, &primary).contains("are not archived"));
     cluster.sql(&primary, &["ALTER SYSTEM RESET archive_command", reload]).unwrap();
-    cluster.until("no debt", 90, |v| !cluster.why_of(v, &primary).contains("are not archived"));
+    cluster.until_nothing_is_owed();
     let get = format!("{} archive-get {owed} {lab}/archive/got", run(&next));
     let words: Vec<&str> = get.split(' ').collect();
     cluster.postgres(words[0], &words[1..]);
@@ -521,7 +528,7 @@ fn what_a_former_primary_had_not_archived_is_archived_after_a_switchover_and_a_r
     for node in NODES {
         cluster.sql(node, &[&mended, "SELECT pg_reload_conf()"]).unwrap();
     }
-    cluster.until("no debt", 90, |v| v.nodes.iter().all(|n| !n.why.contains("are not archived")));
+    cluster.until_nothing_is_owed();
     for (name, bytes) in owed {
         assert!(std::fs::read(archive.join(&name)).unwrap() == bytes, "{name}");
     }

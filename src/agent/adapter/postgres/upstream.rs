@@ -64,11 +64,9 @@ impl Thirst {
             self.stream = None;
             return false;
         };
-        match self.stream {
-            Some((same, _)) if same == pid => {}
-            _ => self.stream = Some((pid, now)),
-        }
-        let was_dry = self.since.is_some_and(|since| now.since(since) >= STREAM_MIN);
+        let began = self.stream.filter(|(same, _)| *same == pid).map_or(now, |(_, began)| began);
+        self.stream = Some((pid, began));
+        let was_dry = self.since.is_some_and(|since| began.since(since) >= STREAM_MIN);
         !was_dry || self.streams(now)
     }
 
@@ -378,6 +376,15 @@ impl Driver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A second after it had joined a standby was degraded for a tenth of one.
+    #[test]
+    fn a_receiver_that_came_in_time_is_not_doubted_later() {
+        let at = |ms| Timestamp(Span::millis(ms).0);
+        let mut thirst = Thirst { since: Some(at(0)), ..Thirst::default() };
+        assert!(thirst.sees(Some(7), at(100)) && thirst.sees(Some(7), at(1_050)));
+        assert!(!thirst.sees(Some(8), at(1_060)), "its successor has to last");
+    }
 
     #[test]
     fn a_receiver_that_is_refused_again_and_again_does_not_stream() {

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
@@ -139,11 +139,13 @@ impl Work {
     /// Until the agent's loop is gone.
     fn run(mut self) {
         let (mut last, mut watched) = (None, None);
+        let mut came = Instant::now();
         loop {
             let trouble = self.work().map_or_else(|e| e.to_string(), |()| String::new());
             let pid = self.guard.as_ref().map(|g| g.pid);
             if std::mem::replace(&mut watched, pid) != pid {
                 self.wake_at_its_end();
+                came = Instant::now();
             }
             let confirmed = self.done.map_or(0, |order| order.number);
             let kept = Kept { confirmed, pid, trouble };
@@ -159,6 +161,12 @@ impl Work {
             if Some(*order) == self.done && lives || pause == RETRY {
                 // Poisoned or timed out: the order is read anew in any case.
                 drop(self.order.1.wait_timeout(order, pause));
+            } else {
+                drop(order);
+            }
+            if self.guard.as_ref().is_some_and(Guard::is_gone) {
+                // Of guards that end as soon as they have come, one at a time.
+                std::thread::sleep(RETRY.saturating_sub(came.elapsed()));
             }
         }
     }

@@ -36,6 +36,11 @@ pub fn has_moving(data_dir: &Path, moving: &Moving) -> bool {
     read_or_empty(&data_dir.join(AUTO)).is_ok_and(|text| moving.written_into(&text) == text)
 }
 
+/// Whether the line of [`Moving::unfilled`] stands there.
+pub fn is_unfilled(data_dir: &Path) -> bool {
+    read_or_empty(&data_dir.join(AUTO)).is_ok_and(|text| text.contains(settings::UNFILLED))
+}
+
 /// As ALTER SYSTEM SET, or RESET where there is no value, would write it: an owner may have turned
 /// that command off (`allow_alter_system`).
 ///

@@ -16,7 +16,7 @@ use super::settings::{Moving, RETRY_LATER, sync_setting, without_passwords};
 use super::sql::{self, PrimaryLook, StandbyLook};
 use super::taken_up::TakenUp;
 use super::waits::{Confirmed, Sampled, ServerLog};
-use super::{Done, Driver, own};
+use super::{Done, Driver, files, own};
 use crate::agent::adapter::backing::{Backing, followers, nth};
 use crate::agent::host;
 use crate::agent::machine::Goal;
@@ -38,6 +38,8 @@ const LOGGING_INTERVAL: Span = Span::secs(1);
 const EAGER_MAX: Span = Span::secs(10);
 /// The first segment of a new timeline is there by then, or nobody counts milliseconds any more.
 const UNFILLED_MAX: Span = Span::secs(2);
+/// With fewer bytes free they are filled: a write that finds no room in one ends the server.
+const UNFILLED_ROOM: u64 = 2 << 30;
 /// How long a setting that was put right stays on the screen.
 const NOTED_MAX: Span = Span::secs(12);
 
@@ -53,6 +55,8 @@ pub(super) struct Watch {
     pub(super) read_only: Vec<String>,
     ordered: Option<Moving>,
     ordered_at: Timestamp,
+    /// Until then new segments are not filled with zeros first.
+    pub(super) unfilled_until: Timestamp,
     /// Since when looks at the primary fail.
     unseen: Option<Timestamp>,
     doubt: Doubt,
@@ -87,11 +91,6 @@ impl Watch {
     /// The pause between two tries for log that was ordered last.
     pub(super) fn retry(&self) -> Option<String> {
         self.ordered.as_ref()?.retry.clone()
-    }
-
-    /// Whether new segments were ordered not to be filled first.
-    pub(super) fn is_unfilled(&self) -> bool {
-        self.ordered.as_ref().is_some_and(|ordered| ordered.unfilled)
     }
 
     /// Whether this is what was ordered last.
@@ -461,10 +460,21 @@ impl Driver {
         }
     }
 
-    /// A move is over: `wal_init_zero` is the owner's again.
-    pub(super) fn fill_again(&mut self, reached: Timestamp) {
-        if host::now().since(reached) >= UNFILLED_MAX
-            && let Some(ordered) = self.watch.ordered.as_ref().filter(|o| o.unfilled).cloned()
+    /// It follows a winner whose first commit will wait for a new segment here.
+    pub(super) fn leave_unfilled(&mut self) {
+        if host::disk(&self.setup.config.data_dir.join("pg_wal")).0 >= UNFILLED_ROOM {
+            self.watch.unfilled_until = host::now() + UNFILLED_MAX;
+        }
+    }
+
+    /// That moment is over: `wal_init_zero` is the owner's again, also where an ALTER SYSTEM of the
+    /// same moment has written the line back.
+    pub(super) fn fill_again(&mut self) {
+        let stands = |o: &&Moving| o.unfilled || files::is_unfilled(&self.setup.config.data_dir);
+        if host::now() >= self.watch.unfilled_until
+            && self.exit.is_some()
+            && !self.rest.is_on()
+            && let Some(ordered) = self.watch.ordered.as_ref().filter(stands).cloned()
             && let Err(failure) = self.reload(Moving { unfilled: false, ..ordered })
         {
             self.note(format!("wal_init_zero stays off: {}", failure.0));

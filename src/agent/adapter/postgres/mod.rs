@@ -446,7 +446,7 @@ impl Driver {
                         self.tell().await;
                         if again || self.must_rebuild(goal).await { break; }
                         self.back_off(goal, reached);
-                        self.fill_again(reached);
+                        self.fill_again();
                         self.note_pace(goal);
                     }
                 }
@@ -468,6 +468,7 @@ impl Driver {
     /// What was ordered is not reached: what is here is looked at all the same.
     async fn look_while_it_fails(&mut self, goal: &Goal) {
         self.look().await;
+        self.fill_again();
         if matches!(goal, Goal::Standby { .. }) && self.resource.writable {
             // One that cannot be killed receives from nobody, and holds no vote up.
             self.resource.deaf = true;

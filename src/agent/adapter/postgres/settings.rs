@@ -44,7 +44,7 @@ pub(super) const RETRY_SOON: &str = "20ms";
 pub(super) const RETRY_LATER: &str = "2s";
 /// Stands for a moment of a move. It is told from an owner's line by a spelling of `off` that the
 /// server takes and nobody writes: ALTER SYSTEM would drop a comment.
-const UNFILLED: &str = "wal_init_zero = 'of'\n";
+pub(super) const UNFILLED: &str = "wal_init_zero = 'of'\n";
 
 /// A guarded setting of the server; the others of that kind are of roles and the like.
 pub const READ_ONLY: &str = "default_transaction_read_only";

@@ -186,8 +186,7 @@ impl Driver {
             restore: self.restore_command(),
             waited_for: self.kept.waited_for.clone(),
             retry: Some(settings::RETRY_SOON.into()),
-            // From before its promotion until `fill_again`.
-            unfilled: upstream.is_some_and(|u| u.history.is_none() || self.watch.is_unfilled()),
+            unfilled: upstream.is_some() && host::now() < self.watch.unfilled_until,
         }
     }
 
@@ -367,6 +366,8 @@ impl Driver {
                 self.rejoin(upstream, position).await?;
                 return failed(REBUILT);
             }
+        } else {
+            self.leave_unfilled();
         }
         // Its log is on the way of its upstream's: what it confirms is so.
         let joined = !self.is_compared(upstream);

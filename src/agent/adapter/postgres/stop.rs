@@ -215,6 +215,7 @@ impl Driver {
         self.resource.replays_first = None;
         self.pulse.stop();
         self.rest.note(false);
+        self.watch.unfilled_until = host::now();
         self.backlog.interrupt();
         self.facts.refuses.clear();
         self.following = None;

@@ -13,6 +13,8 @@ use crate::model::{Lsn, Position, Span};
 
 /// A graceful stop is forced after this.
 const FAST_STOP_MAX: Span = Span::secs(15);
+/// A server that has sent all of its log is gone so much later.
+const GIVES_BACK: Span = Span::millis(10);
 /// An error is looked at again after this.
 const RETRY: Span = Span::millis(300);
 
@@ -150,6 +152,16 @@ impl World {
             Task::Stopping(since) => {
                 let sent = db.senders.values().all(|s| s.flushed >= db.end) && db.flushed >= db.end;
                 let late = self.now.since(since) >= FAST_STOP_MAX;
+                let ends = sent && !db.hung && db.primary && !late;
+                if let Some(agent) = self.hosts[host].agent.as_mut()
+                    && ends
+                    && !std::mem::replace(&mut agent.resource.ended, true)
+                {
+                    // As on PostgreSQL: its standbys are cut off while it gives its memory back.
+                    self.next_step(host, Task::Stopping(since), GIVES_BACK);
+                    return self.observe(host);
+                }
+                let db = &self.hosts[host].db;
                 if (sent && !db.hung) || late {
                     let end = (!late && db.primary).then(|| db.position());
                     self.kill_by_identity(host);

@@ -117,6 +117,7 @@ impl World {
 
     fn request(&self, node: &str, words: &Words<'_>) -> ClaimRequest {
         ClaimRequest {
+            doubt: Default::default(),
             voters: VoterSet { version: words.number("version", 1), ..set() },
             epoch: Epoch(words.number("epoch", 0)),
             candidate: self.voters[node].0.record().me.clone(),

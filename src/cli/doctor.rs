@@ -13,7 +13,7 @@ use super::output::{self, Format, say};
 use crate::agent::adapter::postgres::archive::Archive;
 use crate::agent::adapter::postgres::session::{Row, Session};
 use crate::agent::adapter::postgres::settings::{self, Kind};
-use crate::agent::adapter::postgres::{Programs, hangs, own, slots, sql, takes_configuration};
+use crate::agent::adapter::postgres::{Programs, foreign, hangs, own, slots, sql, users_value};
 use crate::agent::{host, ours, rooms};
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
@@ -108,6 +108,7 @@ pub(super) async fn look(config: &AgentConfig) -> Vec<Finding> {
     let mut findings = vec![];
     if let Some(postgres) = &config.postgres {
         database(config, postgres, &mut findings).await;
+        unreadable(&postgres.data_dir, &mut findings);
         starters(Path::new("/etc"), &postgres.data_dir, &mut findings);
     }
     room(config, &mut findings);
@@ -171,7 +172,7 @@ async fn database(config: &AgentConfig, postgres: &PostgresConfig, findings: &mu
                 None => finding,
             });
             if postgres.data_dir.join("PG_VERSION").exists()
-                && let Err(error) = takes_configuration(&programs, postgres).await
+                && let Err(error) = users_value(&programs, postgres, "port").await
             {
                 let finding = Finding::new("programs", "a start by the agent", "would fail");
                 findings.push(finding.but(Verdict::Wrong, error.to_string()));
@@ -320,6 +321,9 @@ async fn running(
     }
     findings.push(finding);
     log_and_copy(client, config, findings).await?;
+    if major >= 17 {
+        consumers(client, findings).await?;
+    }
     slots(client, findings).await
 }
 
@@ -464,6 +468,39 @@ async fn slots(client: &Session, findings: &mut Vec<Finding>) -> Result<(), sql:
         });
     }
     Ok(())
+}
+
+/// The manual's own set-up has `sync_replication_slots` on the standbys alone, and slots of the
+/// owner's to wait for: under an agent no standby receives by those.
+async fn consumers(client: &Session, findings: &mut Vec<Finding>) -> Result<(), sql::LookError> {
+    let waited_for = sql::waited_for(client).await?;
+    let asked = "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE failover)";
+    let carried: bool = client.query_one(asked, &[]).await?.get(0);
+    let waits = !waited_for.is_empty() && !slots::are_ours(&waited_for);
+    if (carried || waits) && !sql::carries_slots(client).await? {
+        let (verdict, what) = match waits {
+            true => {
+                (Verdict::Wrong, format!("logical consumers would wait for {waited_for} for ever"))
+            }
+            false => (Verdict::Mind, "no logical slot is carried over".to_owned()),
+        };
+        let advice = format!(
+            "{what}; mend: sync_replication_slots = on on every node, the primary too, and a reload"
+        );
+        findings
+            .push(Finding::new("consumers", "sync_replication_slots", "off").but(verdict, advice));
+    }
+    Ok(())
+}
+
+fn unreadable(data_dir: &Path, findings: &mut Vec<Finding>) {
+    for path in foreign::unreadable(data_dir) {
+        findings.push(Finding::new("data", path.display().to_string(), "cannot be read").but(
+            Verdict::Mind,
+            "no node can be copied or rewound from this one; mend: move it out of the data \
+             directory, or give it to the database's user",
+        ));
+    }
 }
 
 fn room(config: &AgentConfig, findings: &mut Vec<Finding>) {

@@ -154,6 +154,19 @@ impl Holder {
     pub fn keep_doubt(&mut self, doubt: Doubt) {
         self.doubt = doubt;
     }
+    /// What it said with its claim stands, beside what it has kept, until a look says otherwise.
+    pub fn foresaw(&mut self, claimed: &Doubt) {
+        if claimed.number == 0 {
+            return;
+        }
+        let doubt = &mut self.doubt;
+        doubt.number = doubt.number.max(claimed.number) + 1;
+        doubt.excluded.clone_from(&claimed.excluded);
+        if claimed.why.is_some() {
+            doubt.own_log = claimed.own_log || doubt.why.is_some() && doubt.own_log;
+            doubt.why.clone_from(&claimed.why);
+        }
+    }
     /// What is said against the account of its writes.
     pub fn doubt(&self) -> &Doubt {
         &self.doubt

@@ -109,6 +109,10 @@ pub struct ClaimRequest {
     pub duration: Span,
     /// The synchronous sets of the new epoch; durable at a majority before any server uses them.
     pub sync: SyncStage,
+    /// What will speak against the account of that epoch from its first write on: a winner that is
+    /// cut off with its grants says nothing more, and writes for a lease.
+    #[serde(default)]
+    pub doubt: Doubt,
     /// The plan behind the claim; `None` for a holder's own reclaim or climb.
     pub plan: Option<Digest>,
     /// Signatures over that plan.

@@ -28,6 +28,7 @@ fn voter(n: u8) -> Voter {
 }
 fn claim(epoch: u64, by: u8, s: SyncSet) -> ClaimRequest {
     ClaimRequest {
+        doubt: Doubt::default(),
         voters: set(),
         epoch: Epoch(epoch),
         candidate: member(by),

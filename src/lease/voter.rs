@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::Terms;
 use super::message::{Ack, Answer, ClaimRequest, Grant, Refusal, Renew, VoterChange};
 use super::speakers::Speakers;
-use crate::model::loss::Doubt;
 use crate::model::planted::{Bug, planted};
 use crate::model::share::Shares;
 use crate::model::testimony::{EpochSync, ReleaseNotice, Testimony};
@@ -588,7 +587,7 @@ impl Voter {
                 sync: claim.sync.clone(),
                 won: false,
                 promoted: false,
-                doubt: Doubt::default(),
+                doubt: claim.doubt.clone(),
             });
         }
         self.promise(now, claim.duration, !climb && !again);

@@ -75,6 +75,17 @@ pub struct Doubt {
 }
 
 impl Doubt {
+    /// What a claimant knows beforehand, as the first word of its epoch.
+    pub fn foreseen(found: Option<&Suspicion>, excluded: &[String]) -> Self {
+        Self {
+            number: u64::from(found.is_some() || !excluded.is_empty()),
+            why: found.map(|found| found.why.clone()),
+            own_log: found.is_some_and(|found| found.own_log),
+            excluded: excluded.to_vec(),
+            ..Self::default()
+        }
+    }
+
     /// Only what was before this epoch is in question: its own commits wait as they should.
     pub fn is_of_before(&self) -> bool {
         self.why.is_some() && self.why == self.inherited && self.until.is_some()

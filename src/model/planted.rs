@@ -39,6 +39,8 @@ pub enum Bug {
     UnguardedForEver,
     /// A holder keeps to itself that its commits are not confirmed as ordered.
     DoubtForgotten,
+    /// A claimant keeps to itself that its commits will not be.
+    ClaimsWithoutDoubt,
     /// A holder that hears of a newer winner goes on, and climbs above it.
     HoldsOnOvertaken,
     /// A proof counts whoever asked for it, and whenever.
@@ -68,7 +70,7 @@ pub enum Bug {
 #[cfg(test)]
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 29] = [
+    pub const ALL: [Bug; 30] = [
         Bug::ReclaimsAtAnyLoss,
         Bug::SettlesEarly,
         Bug::KeepsOldEpochs,
@@ -86,6 +88,7 @@ impl Bug {
         Bug::GuardOnlyRises,
         Bug::UnguardedForEver,
         Bug::DoubtForgotten,
+        Bug::ClaimsWithoutDoubt,
         Bug::HoldsOnOvertaken,
         Bug::AnyProof,
         Bug::ArchiveWhileCut,

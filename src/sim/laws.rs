@@ -36,6 +36,22 @@ const FRESH: Span = Span::secs(5);
 /// Whoever falls silent is suspected within this.
 const SILENCE_MAX: Span = Span::secs(2);
 
+/// What a look finds wrong with the settings, in either role.
+pub(super) fn wrong_setting(db: &Database) -> Option<Suspicion> {
+    let wrong = [
+        (db.wrong.commit, "synchronous_commit = off", true),
+        (
+            db.wrong.names.filter(|_| !planted(Bug::TrustsItsOrder)),
+            "synchronous_standby_names = ''",
+            false,
+        ),
+        (db.wrong.fsync, "fsync = off", true),
+    ];
+    let mut now = wrong.into_iter().filter(|(since, ..)| since.is_some()).peekable();
+    let why = now.peek()?.1.to_owned();
+    Some(Suspicion { why, own_log: now.any(|(.., own)| own) })
+}
+
 /// What a look makes of the doubt here: it begins with a wrong setting of a primary, and ends when
 /// enough of the synchronous set has what was written until it was corrected, or when the log here
 /// is another's.
@@ -47,20 +63,9 @@ pub(super) fn doubt(
     if !db.running || !db.primary {
         return before.filter(|_| !follows);
     }
-    let wrong = [
-        (db.wrong.commit, "synchronous_commit = off", true),
-        (
-            db.wrong.names.filter(|_| !planted(Bug::TrustsItsOrder)),
-            "synchronous_standby_names = ''",
-            false,
-        ),
-        (db.wrong.fsync, "fsync = off", true),
-    ];
-    let mut now = wrong.into_iter().filter(|(since, ..)| since.is_some()).peekable();
-    if let Some((_, why, _)) = now.peek() {
-        let why = (*why).to_owned();
-        let own_log = now.any(|(.., own)| own) || before.is_some_and(|(b, _)| b.own_log);
-        return Some((Suspicion { why, own_log }, None));
+    if let Some(mut found) = wrong_setting(db) {
+        found.own_log |= before.is_some_and(|(before, _)| before.own_log);
+        return Some((found, None));
     }
     let (what, until) = before?;
     let until = until.unwrap_or(db.end);

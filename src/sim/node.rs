@@ -218,6 +218,7 @@ impl World {
             // A standby without fsync: its word counts for nothing.
             let counts = db.primary || db.wrong.fsync.is_none();
             agent.resource.position = counts.then(|| db.position());
+            agent.resource.standing = super::laws::wrong_setting(db).filter(|_| !db.primary);
             agent.resource.writable = db.primary && !db.stopping;
             agent.resource.stopped = None;
             agent.resource.history = db.primary.then(|| db.history.clone());

@@ -211,7 +211,7 @@ fn days_that_once_broke_a_law() {
         1_215_462, 1_362_560, 2_016_869, 2_027_526, 2_047_580, 2_047_739, 2_060_828, 2_080_334,
         2_088_006, 2_204_823, 2_348_951, 2_361_633, 2_414_255, 3_003_961, 3_004_854, 3_036_551,
         3_039_457, 178, 3_021_918, 3_071_011, 3_071_854, 4_018_610, 4_028_424, 4_033_714,
-        4_044_985, 4_105_597, 5_005_977,
+        4_044_985, 4_105_597, 5_005_977, 6_002_490,
     ] {
         let day = chaos::day(seed, false);
         assert!(day.violations.is_empty(), "SEED={seed} ({}): {:?}", day.shape, day.violations);
@@ -336,6 +336,7 @@ fn planted_bugs_are_found() {
         (Bug::AnyLine, Place::Scenario("promoted_by_hand_and_furthest")),
         (Bug::UnguardedForEver, Place::Scenario("guard_cannot_be_started")),
         (Bug::DoubtForgotten, Place::Scenario("commits_that_do_not_wait")),
+        (Bug::ClaimsWithoutDoubt, Place::Day(6_002_490)),
         (Bug::TrustsItsOrder, Place::Scenario("synchronous_set_emptied_by_hand")),
         (Bug::HoldsOnOvertaken, Place::Day(10_103)),
         (Bug::AnyProof, Place::Scenario("verified_by_an_old_proof")),

@@ -255,6 +255,7 @@ impl World {
             _ => sync_of(n, &set).into(),
         };
         let request = ClaimRequest {
+            doubt: Default::default(),
             voters: set.clone(),
             epoch,
             candidate: self.nodes[n].member.clone(),

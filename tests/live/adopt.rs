@@ -1,6 +1,7 @@
 //! A cluster that somebody made with PostgreSQL's own programs, with rows in it, is adopted while
 //! a client writes; it fails over, and the former primary comes back.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate::lab::{Options, What};
@@ -145,6 +146,34 @@ fn a_running_cluster_is_adopted_and_fails_over() {
     assert_eq!(cluster.count(moved.primary.unwrap().as_str(), "mine"), 600);
     // The former primary is back as a standby of the same history.
     comes_true("node-1 has it all", 30, || cluster.count("node-1", "mine") == 600);
+}
+
+/// It said that nothing is missing; then the server listened elsewhere, archived no more, and its
+/// unlogged tables were empty.
+#[test]
+fn what_an_agents_start_would_end_is_said_before() {
+    let cluster = plain();
+    cluster.ok("node-1", "create unlogged table cache as select 1");
+    let data = cluster.dir("node-1").join("data");
+    let (rules, socket) = (cluster.file("node-1", "rules"), cluster.file("node-1", "socket"));
+    std::fs::copy(data.join("pg_hba.conf"), &rules).unwrap();
+    std::fs::set_permissions(&rules, std::fs::Permissions::from_mode(0o644)).unwrap();
+    let options = format!(
+        "-p {} -k {} -c archive_mode=on -c wal_level=logical -c hba_file={} -c work_mem=8MB \
+         -c max_wal_senders=12",
+        cluster.port("node-1"),
+        socket.display(),
+        rules.display()
+    );
+    cluster.append("node-1", "data/postgresql.conf", "work_mem = 8192");
+    let (data, log) = (data.display().to_string(), cluster.file("node-1", "plain.log"));
+    let log = log.display().to_string();
+    cluster.postgres("pg_ctl", &["-D", &data, "-l", &log, "-o", &options, "-w", "restart"]);
+    let said = cluster.adopt("node-1", &[]).0;
+    let lines = said.lines().filter(|line| line.contains("on its command line, and"));
+    let named: Vec<&str> = lines.filter_map(|line| line.split(' ').nth(1)).collect();
+    assert_eq!(named, ["archive_mode", "hba_file", "wal_level"], "{said}");
+    assert!(said.contains("every move: cache (database postgres)"), "{said}");
 }
 
 /// Nothing is stopped by the command: the owner does that when it suits.

@@ -95,6 +95,11 @@ impl Laws {
         self.quiet.store(true, Ordering::Relaxed);
     }
 
+    /// It writes again.
+    pub fn client_goes_on(&self) {
+        self.quiet.store(false, Ordering::Relaxed);
+    }
+
     /// The test copies a node's data, and may put it back later.
     pub fn data_is_copied(&self) {
         self.copied.store(true, Ordering::Relaxed);

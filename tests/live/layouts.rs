@@ -9,6 +9,7 @@ use quorate::lab::measure::is_calm;
 use quorate::lab::{Options, What};
 
 use crate::data::as_user;
+use crate::store::SmallDisk;
 use crate::{Cluster, NODES, nothing_lost, quick};
 
 fn run(program: &str, arguments: &[&str]) {
@@ -129,6 +130,39 @@ fn a_mounted_data_directory_with_its_log_elsewhere_is_rebuilt_where_it_is() {
     }
     nothing_lost(&cluster.once(quorate::lab::measure::Event::Kill));
     cluster.calm();
+}
+
+#[test]
+fn a_copy_that_has_no_room_is_not_begun_and_one_that_has_says_how_far_it_is() {
+    let mut cluster = Cluster::start(quick());
+    let (_, [node, _]) = cluster.others();
+    cluster.ends(&node);
+    cluster.make_stray(&node);
+    let config = cluster.file(&node, "agent.yaml");
+    let text = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(config, text.replace("  data_dir:", "  clone_max_mb_s: 2\n  data_dir:"))
+        .unwrap();
+    let disk = SmallDisk::under(&cluster.file(&node, "data"), "800m");
+    disk.fill();
+    // Enough to run, and not for a copy.
+    let ballast = std::fs::File::options().write(true).open(cluster.file(&node, "data/ballast"));
+    let ballast = ballast.unwrap();
+    ballast.set_len(ballast.metadata().unwrap().len() - (60 << 20)).unwrap();
+    drop(ballast);
+    let control = cluster.file(&node, "data/global/pg_control");
+    let before = control.metadata().unwrap().ino();
+    cluster.lab().heal(&node).unwrap();
+    let says = |words: &str| {
+        cluster.until(words, 90, |view| cluster.why_of(view, &node).contains(words));
+    };
+    says("beside what is there: nothing was touched");
+    assert_eq!(control.metadata().unwrap().ino(), before);
+    disk.make_room();
+    says("MiB/s, about");
+    cluster.client_sees("the copy in its place", 90, || {
+        control.metadata().is_ok_and(|found| found.ino() != before)
+    });
+    cluster.lab().kill(&node, What::Host).unwrap();
 }
 
 /// A tablespace outside made every try to clone fail, and each try cost the primary a checkpoint.

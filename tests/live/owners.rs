@@ -1,6 +1,9 @@
 //! What an owner has set or put on one host: it is said before a move ends it, and a rebuild does
 //! not take it.
 
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
 use quorate::lab::What;
 use quorate::lab::measure::Event;
 
@@ -72,6 +75,62 @@ fn a_rewind_keeps_what_the_server_said_and_its_owners_scripts() {
     cluster.calm();
     assert!(cluster.file(&primary, "data/archive.sh").exists());
     assert!(has_it(&cluster, "state/log-before-rebuild"));
+}
+
+/// `pg_rewind` ended half-way at the first of them, and the node was cloned.
+#[test]
+fn files_that_may_only_be_read_are_rewound_over() {
+    let mut cluster = Cluster::start(quick());
+    let primary = cluster.primary();
+    let control = cluster.file(&primary, "data/global/pg_control");
+    let before = std::fs::metadata(&control).unwrap();
+    for node in NODES {
+        for (name, own) in [("data/server.key", true), ("data/root.crt", false)] {
+            cluster.append(node, name, node);
+            let path = cluster.file(node, name);
+            if own {
+                std::os::unix::fs::chown(&path, Some(before.uid()), Some(before.gid())).unwrap();
+            }
+            let mode = Permissions::from_mode(if own { 0o400 } else { 0o444 });
+            std::fs::set_permissions(path, mode).unwrap();
+        }
+    }
+    cluster.ok(&primary, "CHECKPOINT");
+    nothing_lost(&cluster.once(Event::Kill));
+    cluster.calm();
+    assert_eq!(std::fs::metadata(&control).unwrap().ino(), before.ino(), "it was cloned");
+    let key = cluster.file(&primary, "data/server.key");
+    assert_eq!(std::fs::read_to_string(&key).unwrap().trim(), primary);
+    assert_eq!(std::fs::metadata(&key).unwrap().mode() & 0o777, 0o400);
+}
+
+/// Each try is a checkpoint and a segment at the primary; those of a node without data came every
+/// five seconds, for ever.
+#[test]
+fn a_file_that_no_copy_gets_past_is_named_and_the_tries_come_ever_later() {
+    let mut cluster = Cluster::start(quick());
+    let (primary, [empty, _]) = cluster.others();
+    cluster.append(&primary, "data/postgresql.conf.bak", "");
+    let file = cluster.file(&primary, "data/postgresql.conf.bak");
+    std::fs::set_permissions(&file, Permissions::from_mode(0o000)).unwrap();
+    cluster.ends(&empty);
+    std::fs::remove_dir_all(cluster.file(&empty, "data")).unwrap();
+    cluster.lab().heal(&empty).unwrap();
+    cluster.says(&empty, "postgresql.conf.bak");
+    cluster.says(&empty, "(tried again in");
+    let said = cluster.on_host(&primary, "doctor", &[]).0;
+    assert!(said.contains("no node can be copied or rewound from this one"), "{said}");
+    std::fs::remove_file(file).unwrap();
+    cluster.calm();
+}
+
+/// It was taken for a file with which no server starts.
+#[test]
+fn a_rule_that_can_only_never_match_is_no_broken_file() {
+    let cluster = Cluster::start(quick());
+    let primary = cluster.primary();
+    cluster.first_rule(&primary, "hostssl all all 10.0.0.0/8 reject\nhots all all all reject");
+    cluster.says(&primary, "pg_hba.conf:2");
 }
 
 #[test]

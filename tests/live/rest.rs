@@ -3,12 +3,16 @@
 use quorate::lab::{Options, What};
 use rustix::process::Signal;
 
+use crate::fencing::comes_true;
 use crate::{Cluster, NODES, quick};
 
 impl Cluster {
-    /// Every agent has left a hello out; returns the primary.
+    /// One more row, and then every agent has left a hello out; returns the primary.
     fn rests(&self) -> String {
-        self.calm();
+        let laws = self.laws.as_ref().unwrap();
+        laws.client_goes_on();
+        self.ok(&self.primary(), "CREATE TABLE IF NOT EXISTS r (); INSERT INTO r DEFAULT VALUES");
+        laws.client_is_silent();
         for node in NODES {
             self.until("rest", 90, |view| {
                 let its = view.nodes.iter().filter(|n| n.node.as_str() == node);
@@ -21,14 +25,19 @@ impl Cluster {
 }
 
 #[test]
-fn at_rest_a_setting_a_frozen_server_and_a_dead_host_are_found() {
+fn at_rest_a_setting_a_promotion_a_frozen_server_and_a_dead_host_are_found() {
     let mut cluster = Cluster::start(Options { lease_ms: 5_000, ..quick() });
-    // Their client writes all the time.
-    assert_eq!(cluster.laws.take().unwrap().broken(), [""; 0]);
     let primary = cluster.rests();
     cluster.ok(&primary, "CREATE ROLE hasty LOGIN; ALTER ROLE hasty SET synchronous_commit = off");
     cluster.until("that role", 30, |view| cluster.why_of(view, &primary).contains("hasty"));
     cluster.ok(&primary, "DROP ROLE hasty");
+
+    let primary = cluster.rests();
+    let standby = NODES.into_iter().find(|node| *node != primary).unwrap();
+    let server = cluster.server(standby);
+    // It may be ended before it answers.
+    let _ = cluster.ask(standby, "SELECT pg_promote(false)");
+    comes_true("its server is ended", 30, || !server.still_runs());
 
     let (primary, before) = (cluster.rests(), cluster.calm().epoch);
     quorate::agent::host::signal(cluster.server(&primary).pid, Signal::STOP);
@@ -38,5 +47,5 @@ fn at_rest_a_setting_a_frozen_server_and_a_dead_host_are_found() {
     cluster.lab().kill(&primary, What::Host).unwrap();
     cluster.until("the next epoch", 60, |view| view.epoch > before);
     cluster.lab().heal(&primary).unwrap();
-    cluster.calm();
+    assert_eq!(cluster.count(&cluster.primary(), "r"), 4);
 }

@@ -6,6 +6,7 @@ use quorate::agent::adapter::postgres::settings;
 use quorate::lab::What;
 use quorate::lab::measure::Event;
 use quorate::model::loss::LossAccount;
+use quorate::model::observation::NodeReport;
 use quorate::model::view::{ClusterState, ClusterView};
 use quorate::wire::message::{CallReply, CallRequest};
 use tokio_postgres::NoTls;
@@ -164,6 +165,35 @@ fn sessions_of_a_standby_keep_what_they_were_begun_under() {
     cluster.until("the doubt to end", 30, |v| doubt(v).is_none());
 }
 
+/// A winner that was cut off before its first renewal as a primary wrote for a lease, and its
+/// successor said "none (proved)" (day 6002490).
+#[test]
+fn voters_know_what_speaks_against_a_winner_before_it_writes() {
+    let mut cluster = Cluster::start(quick());
+    let (primary, [winner, voter]) = cluster.others();
+    cluster.ok(&primary, "CREATE ROLE app LOGIN; ALTER ROLE app SET synchronous_commit = off");
+    let go = cluster.file(&winner, "go");
+    let waits = format!("until [ -e {} ]; do sleep 0.05; done", go.display());
+    cluster.ok(&winner, &format!("ALTER SYSTEM SET recovery_end_command = '{waits}'"));
+    let kept = cluster.file(&winner, "state/standing.json");
+    cluster.client_sees("the standby to see it", 20, || {
+        std::fs::read_to_string(&kept).is_ok_and(|text| text.contains("role app"))
+    });
+    let said = std::thread::scope(|scope| {
+        scope.spawn(|| cluster.runs(&["switchover", "--to", &winner, "--confirm", &primary]));
+        let its_epoch = |v: &ClusterView| {
+            let report = v.nodes.iter().find(|n| n.node.as_str() == voter)?.report.as_ref()?;
+            report.vote.history.iter().find(|h| h.won && h.holder.node.as_str() == winner).cloned()
+        };
+        let seen = cluster.until("the win", 60, |v| its_epoch(v).is_some());
+        std::fs::write(&go, "").unwrap();
+        its_epoch(&seen).unwrap()
+    });
+    assert!(!said.promoted, "{said:?}");
+    let why = said.doubt.why.as_ref().filter(|why| Some(*why) != said.doubt.inherited.as_ref());
+    assert!(why.is_some_and(|why| why.contains("role app")), "{said:?}");
+}
+
 /// A connection that could replicate takes SQL as any session does, and keeps what it was begun
 /// under.
 #[test]
@@ -260,6 +290,37 @@ fn a_failover_out_of_a_doubt_never_says_none() {
         matches!(&account, LossAccount::Unknown { why } if why.contains("role etl")),
         "{account}"
     );
+}
+
+/// The server died, and its end could not be proved: its agent forgot the doubt with the server,
+/// and told the voters that there was none.
+#[test]
+fn a_doubt_outlives_a_server_whose_end_is_not_proved() {
+    let mut cluster = Cluster::start(quorate::lab::Options { lease_ms: 15_000, ..quick() });
+    let primary = cluster.primary();
+    // Another PostgreSQL on the same port, at an address of its own.
+    let other = cluster.file(&primary, "other").display().to_string();
+    cluster.postgres("initdb", &["-D", &other, "--no-sync"]);
+    let port = cluster.lab().postgres_ports()[&primary];
+    let (options, log) = (format!("-p {port} -h 127.0.0.2 -k {other}"), format!("{other}.log"));
+    cluster.ok(&primary, "CREATE ROLE etl LOGIN; ALTER ROLE etl SET synchronous_commit = off");
+    cluster.until("the doubt", 20, |v| doubt(v).is_some());
+    cluster.postgres("pg_ctl", &["-D", &other, "-l", &log, "-o", &options, "-w", "start"]);
+    // An agent that has just begun to hold renews for a lease without a write.
+    let before = cluster.lab().kill(&primary, What::Agent).unwrap();
+    cluster.lab().heal(&primary).unwrap();
+    cluster.until("its next agent holds the role", 30, |v| {
+        let mut reports = v.nodes.iter().filter_map(|n| n.report.as_ref());
+        let writes = |r: &NodeReport| r.holding.is_some() && r.resource.check.deep.is_some();
+        reports.any(|r| writes(r) && !before.contains(&r.pids.agent))
+    });
+    cluster.lab().kill(&primary, What::Postgres).unwrap();
+    let seen = cluster.until("its lease to end, or its doubt", 90, |v| doubt(v).is_none());
+    let account = cluster.account();
+    cluster.postgres("pg_ctl", &["-D", &other, "-m", "immediate", "stop"]);
+    let mut reports = seen.nodes.iter().filter_map(|n| n.report.as_ref());
+    assert!(reports.all(|r| r.holding.is_none()), "it holds on, and doubts nothing");
+    assert!(matches!(account, LossAccount::Unknown { .. }), "{account}");
 }
 
 /// `synchronous_standby_names = ''` by hand and a network that stands still: what is acknowledged

@@ -126,15 +126,30 @@ fn a_logical_slot_goes_along_with_the_role() {
         });
     };
     carried(&cluster, &standby, &before);
+    carried(&cluster, &standby, &other);
+    // The server's manual asks for it on some nodes only.
+    cluster.ok(&other, "ALTER SYSTEM SET sync_replication_slots = off");
+    cluster.ok(&other, "SELECT pg_reload_conf()");
+    comes_true("the doctor to say so", 30, || {
+        cluster.on_host(&other, "doctor", &[]).0.contains("no logical slot is carried over")
+    });
+    cluster.ok(&other, "ALTER SYSTEM RESET sync_replication_slots");
+    cluster.ok(&other, "SELECT pg_reload_conf()");
     // Slots are looked at every ten seconds.
     comes_true("the plan knows that it is there", 30, || {
         let plan = cluster.runs(&["plan", "--to", &before, "--reason", "what is lost?"]);
         !plan.contains("replication slots that")
     });
+    let kept = "SELECT bool_or(xmin IS NOT NULL) FROM pg_replication_slots";
+    cluster.until_sql(&standby, kept, "t");
     cluster.runs(&["switchover", "--to", &before, "--confirm", &standby]);
     cluster.calm_at(&before);
     // And back: what the former primary has of it begins anew.
     carried(&cluster, &before, &standby);
+    // Its slots kept the rows that its standbys had once asked for, on every primary after it.
+    let pins = "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical' \
+                AND coalesce(xmin, catalog_xmin) IS NOT NULL";
+    cluster.until_sql(&standby, pins, "0");
     let waits = "SELECT (current_setting('synchronized_standby_slots') LIKE 'quorate_%')::text";
     cluster.until_sql(&before, waits, "true");
     // A person sets it wrong, in the files that are theirs: consumers would get ahead of standbys.

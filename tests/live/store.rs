@@ -36,12 +36,12 @@ impl SmallDisk {
         std::fs::remove_dir_all(&kept).unwrap();
         disk
     }
-    fn fill(&self) {
+    pub(crate) fn fill(&self) {
         use std::io::Write as _;
         let mut file = std::fs::File::create(self.0.join("ballast")).unwrap();
         while file.write_all(&[7; 4096]).is_ok() {}
     }
-    fn make_room(&self) {
+    pub(crate) fn make_room(&self) {
         std::fs::remove_file(self.0.join("ballast")).unwrap();
     }
 }

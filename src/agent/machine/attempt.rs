@@ -322,11 +322,28 @@ impl Machine {
             candidate: self.setup.me.clone(),
             duration: self.setup.terms.duration,
             sync: self.claimed_sync(),
+            doubt: self.claimed_doubt(),
             plan,
             approvals,
             released,
             process: self.setup.first_round,
         }
+    }
+
+    /// A holder that climbs has its renewals for that, and its epoch stays open until one is heard.
+    fn claimed_doubt(&self) -> Doubt {
+        if matches!(self.tenure, Tenure::Holding { .. }) || planted(Bug::ClaimsWithoutDoubt) {
+            return Doubt::default();
+        }
+        Doubt::foreseen(self.resource.standing.as_ref(), &self.resource.excluded)
+    }
+
+    /// More speaks against the account than that claim said: its server was not looked at before.
+    pub(super) fn claimed_too_little(&self, claim: &Claim) -> bool {
+        let (said, found) = (&claim.request().doubt, self.claimed_doubt());
+        found.why.is_some() && said.why.is_none()
+            || found.own_log && !said.own_log
+            || found.excluded.iter().any(|whose| !said.excluded.contains(whose))
     }
 
     /// The synchronous sets of the epoch it wants. A holder that climbs keeps its stage. Where
@@ -465,8 +482,7 @@ impl Machine {
         }
     }
 
-    /// Too few voters are left that could grant that number: it is given back, and a higher one is
-    /// claimed.
+    /// That number cannot be won, or not written in: it is given back, and a higher one is claimed.
     fn claim_above(&mut self, now: Timestamp, turn: &mut Turn) {
         let Some(attempt) = &mut self.attempt else { return };
         let Stage::Claiming { claim, .. } = &attempt.stage else { return };
@@ -488,6 +504,9 @@ impl Machine {
             && self.attempt.as_ref().is_some_and(|a| a.reason != Reason::Climb)
         {
             self.note_taken(taken, turn);
+            return self.claim_above(now, turn);
+        }
+        if self.claimed_too_little(&claim) {
             return self.claim_above(now, turn);
         }
         let climb = self.attempt.as_ref().is_some_and(|a| a.reason == Reason::Climb);
@@ -593,6 +612,7 @@ impl Machine {
         } else if let Some(doubt) = self.doubt_taken_back() {
             holder.keep_doubt(doubt);
         }
+        holder.foresaw(&request.doubt);
         if !climb && let Some(why) = unconfirmed(claim) {
             holder.inherits(why, self.resource.position.map(|p| p.lsn));
         }

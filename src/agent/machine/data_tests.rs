@@ -43,6 +43,7 @@ fn standby(system: u64, lsn: u64) -> Machine {
 fn granted_position(machine: &mut Machine) -> Option<Position> {
     let set = machine.record().voters.clone().unwrap();
     let request = ClaimRequest {
+        doubt: Default::default(),
         voters: set,
         epoch: Epoch(3),
         candidate: member("n3"),

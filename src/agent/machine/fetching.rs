@@ -141,6 +141,11 @@ impl Machine {
         if sound && all && !writable {
             if fetching.is_confirmed() {
                 let Fetching { claim, win, holder, .. } = fetching.clone();
+                if self.claimed_too_little(&claim) {
+                    let why = "a setting was changed while it fetched log: its voters do not know \
+                               that commits would not wait";
+                    return self.abandon(why, turn);
+                }
                 self.take_role(now, &claim, &win, holder, turn);
                 return;
             }

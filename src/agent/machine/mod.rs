@@ -131,7 +131,9 @@ pub struct Resource {
     pub replays_first: Option<u64>,
     /// As primary: why what it acknowledged may not be where the account says.
     pub doubt: Option<Suspicion>,
-    /// As primary: whose commits wait for nobody, as the policy lists them.
+    /// As standby: why that would be so once it is promoted.
+    pub standing: Option<Suspicion>,
+    /// Whose commits wait for nobody, or would, as the policy lists them.
     pub excluded: Vec<String>,
     /// As primary: as many of its synchronous set as confirm a commit have everything that was here
     /// when it took that set up.

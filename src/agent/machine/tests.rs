@@ -159,6 +159,7 @@ fn a_claim_that_arrives_while_the_database_stops_does_not_stop_the_stopping() {
     drop(turn);
     assert_eq!(machine.goal(), &Goal::Stopped(Manner::Kill));
     let request = crate::lease::ClaimRequest {
+        doubt: Default::default(),
         voters: record("n2").voters.unwrap(),
         epoch: Epoch(3),
         candidate: member("n2"),

@@ -134,7 +134,7 @@ pub(super) fn start_adapter(
                 default_sync: others.map(|n| n.node_id.clone()).collect(),
                 synchronous_standbys: config.cluster.synchronous_standbys,
                 ours,
-                write_check: Span((config.cluster.lease.0 / 4).min(1_000_000_000)),
+                write_checks: adapter::postgres::WriteChecks::for_lease(config.cluster.lease),
             };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             std::thread::Builder::new()

@@ -94,9 +94,9 @@ impl Driver {
 
     /// How long the last write took; one that does not come back takes as long as it is overdue.
     fn write_latency(&self) -> Option<Span> {
-        let took = self.pulse.signs().write_took?;
+        let signs = self.pulse.signs();
         let overdue = host::now().since(self.pulse.write_ok()?);
-        Some(took.max(Span(overdue.0.saturating_sub(self.setup.write_check.0))))
+        Some(signs.write_took?.max(Span(overdue.0.saturating_sub(signs.pause.0))))
     }
 
     /// A session that was opened before goes on while nobody else gets in.

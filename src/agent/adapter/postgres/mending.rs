@@ -20,6 +20,7 @@ use super::{Done, Driver, files, own};
 use crate::agent::adapter::backing::{Backing, followers, nth};
 use crate::agent::host;
 use crate::agent::machine::Goal;
+use crate::model::loss::Suspicion;
 use crate::model::observation::{Blocked, StandbyFacts};
 use crate::model::{Epoch, Lsn, Span, Timestamp};
 
@@ -30,6 +31,9 @@ const STANDING: &str = "standing.json";
 const OPEN: &str = "open.json";
 /// Whose commits are outside the account, and were lately.
 const OUTSIDE: &str = "outside.json";
+/// Why they may.
+const NOT_TAKEN_UP: &str = "synchronous_standby_names is in force, and commits may wait for \
+                            nobody until a checkpoint has ended";
 /// A reload has reached every process by then, or is sent again.
 const RELOAD_MAX: Span = Span::millis(300);
 /// How often it is asked where the server logs.
@@ -149,13 +153,11 @@ impl Driver {
     /// Promoted while its commits may wait for nobody: what it acknowledges is in doubt until they
     /// do.
     fn doubt_what_is_open(&mut self) {
-        if self.sync.k == 0 || !self.watch.taken_up.is_open() {
+        if !self.is_open() {
             return;
         }
-        let what = "synchronous_standby_names is in force, and commits may wait for nobody until a \
-                    checkpoint has ended";
         let wrong = vec![Wrong {
-            what: what.into(),
+            what: NOT_TAKEN_UP.into(),
             scope: Scope::Transactions,
             own_log: false,
             ..Wrong::default()
@@ -208,7 +210,7 @@ impl Driver {
     }
 
     /// What the sessions of this standby may have of a role's or database's value.
-    async fn mind_sessions(&mut self, look: &StandbyLook) {
+    pub(super) async fn mind_sessions(&mut self, look: &StandbyLook) {
         let Ok(client) = self.client().await else { return };
         let Ok(own) = own::own_settings(client).await else { return };
         let (wrong, listed) =
@@ -223,6 +225,19 @@ impl Driver {
         if self.watch.outside.see(&listed, &sight) {
             self.keep(OUTSIDE, &self.watch.outside);
         }
+        self.foresee();
+    }
+
+    /// What a promotion would find in doubt is said with the claim.
+    fn foresee(&mut self) {
+        let open = self.is_open().then(|| Suspicion { why: NOT_TAKEN_UP.into(), own_log: false });
+        self.resource.standing = self.watch.standing.suspicion().or(open);
+        self.resource.excluded = self.watch.outside.names();
+    }
+
+    /// Commits may wait for nobody, although they are to.
+    fn is_open(&self) -> bool {
+        self.sync.k > 0 && self.watch.taken_up.is_open()
     }
 
     /// The same look, with the oldest of those sessions alone that a doubt waits for.
@@ -361,7 +376,7 @@ impl Driver {
         }
         self.put_right(&look.moving).await;
         self.mind_taken_up(&look.moving.sync).await;
-        let open = self.sync.k > 0 && self.watch.taken_up.is_open();
+        let open = self.is_open();
         if let Some(first) = wrong.first() {
             self.note(first.what.clone());
         }

@@ -12,6 +12,7 @@ mod configuration;
 mod data;
 mod doubt;
 mod files;
+pub mod foreign;
 pub mod forks;
 mod guarded;
 mod halfway;
@@ -53,8 +54,9 @@ pub(in crate::agent) use data::is_in_production;
 pub use data::{is_shut_down, system_identifier};
 pub use files::{STANDBY_SIGNAL, begins, unarchived};
 pub use programs::{ProgramError, Programs};
+pub use pulse::WriteChecks;
 pub use serving::hangs;
-pub use start::takes_configuration;
+pub use start::users_value;
 pub(in crate::agent) use stop::end_for_restart;
 pub use stop::{waits_for_its_archiver, waits_for_receivers};
 pub use upstream::try_login;
@@ -123,7 +125,7 @@ pub struct Setup {
     /// Which server is this node's.
     pub ours: Ours,
     /// Time between two write-path checks.
-    pub write_check: Span,
+    pub write_checks: WriteChecks,
 }
 
 /// A goal could not be reached, in words.

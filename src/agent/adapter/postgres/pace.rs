@@ -13,7 +13,7 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::net::unix::pipe;
 
 use super::data::is_in_production;
-use super::{Driver, Setup};
+use super::{Driver, Setup, WriteChecks};
 use crate::agent::host::{self, processes};
 use crate::agent::machine::Goal;
 use crate::model::observation::ResourceState;
@@ -31,6 +31,8 @@ const WORK_BYTES: u64 = 4 << 10;
 const CHECK_BYTES: u64 = 160;
 /// So much more than that ends the rest; a checkpoint's records do not.
 const STIR_BYTES: u64 = 320;
+/// The voter marks how far the log is at a look, and no more often than this.
+const MARKED_EVERY: Span = Span::secs(1);
 /// Log that was written is flushed, received and replayed by then.
 const SETTLES: Duration = Duration::from_millis(20);
 
@@ -119,6 +121,8 @@ pub(super) struct Pace {
     stir: (u64, Timestamp),
     /// When the log last moved.
     moved_at: Timestamp,
+    /// It was found to have moved too soon after the look before for the voter to mark that.
+    unmarked: bool,
     /// When the server last read its configuration, by its own clock.
     loaded: i64,
     /// Its postmaster was found running or waiting for a disk.
@@ -151,16 +155,23 @@ impl Pace {
         }
     }
 
-    /// Whether the log, now at `at`, grows by a write check each `check`: by no more, and no less.
-    fn has_checks_only(&mut self, now: Timestamp, at: Lsn, check: Span) -> bool {
-        let moved = at.0.abs_diff(self.at.0);
-        let explained = now.since(self.stir.1).0 / (check.0 / CHECK_BYTES).max(1);
+    /// Whether the log, now at `at`, grows by the write checks: by no more, and no less.
+    fn has_checks_only(&mut self, now: Timestamp, at: Lsn, checks: WriteChecks) -> bool {
+        let (moved, passed) = (at.0.abs_diff(self.at.0), now.since(self.stir.1));
+        self.unmarked = (moved > 0 || self.unmarked) && passed < MARKED_EVERY;
+        let explained = passed.0 / (checks.usual.0 / CHECK_BYTES).max(1);
         let stir = self.stir.0.saturating_add(moved).saturating_sub(explained);
         self.stir = (stir.min(2 * STIR_BYTES), now);
         if moved > 0 {
             self.moved_at = now;
         }
-        stir < STIR_BYTES && now.since(self.moved_at) < overdue(check)
+        stir < STIR_BYTES && now.since(self.moved_at) < overdue(checks.at_rest)
+    }
+
+    /// The longest time between two looks at rest.
+    fn unseen_max(&self, checks: WriteChecks) -> Span {
+        let marked = if self.unmarked { MARKED_EVERY } else { checks.at_rest };
+        overdue(checks.at_rest.min(marked))
     }
 
     /// A look was taken; `quiet`: nothing about the server wants another one soon.
@@ -200,13 +211,17 @@ impl Driver {
     pub(super) async fn until_due(&self) {
         let events = self.pace.events.as_ref().filter(|_| self.pace.calm);
         if let Some((events, looked)) = events.zip(self.pace.looked).filter(|_| self.rest.is_on()) {
-            let missed = looked + overdue(self.setup.write_check).std();
-            // Looked at in either case.
-            let _ = tokio::time::timeout_at(missed, events.next()).await;
+            let missed = looked + self.pace.unseen_max(self.setup.write_checks).std();
+            tokio::select! {
+                () = tokio::time::sleep_until(missed) => {}
+                () = events.next() => {}
+                // Its disk took longer than the look: the lease rests on this being told.
+                () = self.pulse.has_written_since(self.resource.write_ok) => {}
+            }
             tokio::time::sleep(SETTLES.max(LOOK_INTERVAL.saturating_sub(looked.elapsed()))).await;
             return events.forget();
         }
-        let calm = self.setup.write_check.min(CALM_MAX).std();
+        let calm = self.setup.write_checks.usual.min(CALM_MAX).std();
         let pause = if events.is_some() { calm } else { LOOK_INTERVAL };
         let due = self.pace.looked.map_or_else(tokio::time::Instant::now, |at| at + pause);
         let news = async {
@@ -273,7 +288,7 @@ impl Driver {
             && self.resource.doubt.is_none()
             && self.is_unhindered();
         let (now, at) = (host::now(), self.facts.position.lsn);
-        let idle = self.pace.has_checks_only(now, at, self.setup.write_check);
+        let idle = self.pace.has_checks_only(now, at, self.setup.write_checks);
         self.pace.looked(now, at, quiet);
         let rests = idle && self.pace.calm && self.pace.at_its_door && self.has_no_chores();
         let (events, data_dir) = (self.pace.events.as_mut(), &self.setup.config.data_dir);
@@ -323,7 +338,7 @@ mod tests {
             for (pause, bytes) in looks {
                 now += pause;
                 let end = Lsn(pace.at.0 + bytes);
-                rests = pace.has_checks_only(at(now), end, Span::secs(1));
+                rests = pace.has_checks_only(at(now), end, WriteChecks::for_lease(Span::secs(5)));
                 pace.looked(at(now), end, true);
             }
             rests
@@ -331,9 +346,22 @@ mod tests {
         assert!(rests_after(&[(1_000, 104); 50]));
         assert!(rests_after(&[(1_000, 104), (300, 176), (700, 104)]), "a checkpoint");
         assert!(!rests_after(&[(100, 104); 5]), "small commits add up");
-        assert!(!rests_after(&[(1_000, 104), (1_270, 0)]), "its upstream says nothing");
+        assert!(rests_after(&[(2_040, 104); 50]));
+        assert!(!rests_after(&[(1_000, 104), (2_520, 0)]), "its upstream says nothing");
         let after_work = [[(100, 1 << 30)].as_slice(), &[(1_000, 104); 7]].concat();
         assert!(!rests_after(&after_work[..3]) && rests_after(&after_work));
+    }
+
+    #[test]
+    fn log_that_came_too_soon_for_a_mark_is_looked_at_again_when_one_is_due() {
+        let (mut pace, checks) = (Pace::default(), WriteChecks::for_lease(Span::secs(5)));
+        let looks =
+            [(2_000, 100, 2_500), (2_200, 200, 1_250), (2_400, 200, 1_250), (3_650, 200, 2_500)];
+        for (ms, end, next) in looks {
+            pace.has_checks_only(at(ms), Lsn(end), checks);
+            pace.looked(at(ms), Lsn(end), true);
+            assert_eq!(pace.unseen_max(checks), Span::millis(next), "at {ms}");
+        }
     }
 
     #[test]

@@ -11,7 +11,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -34,7 +33,25 @@ const LISTENS: usize = 5;
 /// One door of a calm server is asked so often, in turn.
 const CALM_INTERVAL: Span = Span::secs(4);
 /// The same at rest, where every look finds its first process waiting for clients.
-const REST_INTERVAL: Span = Span::secs(30);
+const REST_INTERVAL: Span = Span::secs(60);
+
+/// Time between two write checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteChecks {
+    /// While anybody else writes.
+    pub usual: Span,
+    /// At rest, where each is all that every node's server and agent have to do.
+    pub at_rest: Span,
+}
+
+impl WriteChecks {
+    /// A lease ends when none was completed for as long: more than half of it is left for a slow
+    /// one.
+    pub fn for_lease(lease: Span) -> Self {
+        let usual = Span(lease.0 / 4).min(Span::secs(1));
+        Self { usual, at_rest: if lease >= Span::secs(5) { Span::secs(2) } else { usual } }
+    }
+}
 
 /// What the last rounds found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +60,8 @@ pub(super) struct Signs {
     pub(super) ok: Option<Timestamp>,
     /// How long the last write took.
     pub(super) write_took: Option<Span>,
+    /// The next one is due so long after it.
+    pub(super) pause: Span,
     /// Nobody answers at any door since then.
     pub(super) silent_since: Option<Timestamp>,
     /// What a new client is told instead of being let in; empty: it is let in.
@@ -164,7 +183,7 @@ struct Doors {
 
 impl Pulse {
     /// Begins anew with a server.
-    pub(super) fn start(&mut self, config: &PostgresConfig, pause: Duration, rest: Rest) {
+    pub(super) fn start(&mut self, config: &PostgresConfig, checks: WriteChecks, rest: Rest) {
         self.stop();
         let (out, signs) = watch::channel(Signs::default());
         let writes = Arc::new(AtomicBool::new(false));
@@ -186,7 +205,11 @@ impl Pulse {
                 let began = tokio::time::Instant::now();
                 let writes = writes.load(Ordering::Relaxed);
                 round(&config, &mut doors, writes, is_calm.then_some(every), &out).await;
-                let pause = if rest.is_on() {
+                let rests = rest.is_on();
+                let pause = if rests { checks.at_rest } else { checks.usual };
+                out.send_modify(|signs| signs.pause = pause);
+                let pause = pause.std();
+                let pause = if rests {
                     // Looks follow these writes: none comes just too early for a mark a second.
                     pause + pause / 50
                 } else {
@@ -240,6 +263,16 @@ impl Pulse {
     pub(super) fn signs(&self) -> Signs {
         let signs = self.signs.as_ref().map(|signs| signs.borrow().clone()).unwrap_or_default();
         signs.since(self.let_in)
+    }
+
+    /// Comes back when a primary has given a sign of life since `told`.
+    pub(super) async fn has_written_since(&self, told: Option<Timestamp>) {
+        if let Some(mut signs) = self.signs.clone().filter(|_| self.since.is_some())
+            && signs.wait_for(|signs| signs.ok > told).await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
     }
 
     /// When it last gave every sign of life as a primary; it begins with one.

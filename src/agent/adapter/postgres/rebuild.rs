@@ -204,6 +204,13 @@ impl Driver {
         recovered.map(|_| ())
     }
 
+    /// A copy where there is none.
+    pub(super) async fn first_clone(&mut self, upstream: &Upstream) -> Done {
+        self.paced(upstream)?;
+        let cloned = self.clone_from(upstream).await;
+        self.pace(upstream, cloned)
+    }
+
     /// A new copy in place of the one that is here, which stays until the new one is whole, and
     /// goes on running if it does.
     pub(super) async fn reclone(&mut self, upstream: &Upstream) -> Done {

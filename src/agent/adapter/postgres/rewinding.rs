@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use super::clone::{self, SHOWN_EVERY};
 use super::unfinished::{self, Unfinished};
-use super::{Done, Driver, Failed, ProgramError, configuration, failed};
+use super::{Done, Driver, Failed, ProgramError, configuration, failed, foreign};
 use crate::agent::host;
 use crate::agent::host::stillness::Stillness;
 use crate::agent::machine::Upstream;
@@ -41,6 +41,7 @@ impl Driver {
         let main = config.config_file.as_deref();
         configuration::keep(&config.data_dir, main, state_dir, cut_short)?;
         unfinished::write(&self.setup, &Unfinished::Rewind)?;
+        foreign::make_writable(&self.setup.config.data_dir);
         let (told, lines) = watch::channel(String::new());
         let programs = self.setup.programs.clone();
         let task = tokio::spawn(async move {

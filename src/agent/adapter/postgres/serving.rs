@@ -34,7 +34,7 @@ const SESSION_INTERVAL: Span = Span::secs(300);
 /// How often the slots are looked at.
 const SLOTS_INTERVAL: Span = Span::secs(10);
 /// The same at rest.
-const SLOTS_AT_REST: Span = Span::secs(30);
+const SLOTS_AT_REST: Span = Span::secs(60);
 /// While the slot of somebody who receives is missing.
 const MISSING_INTERVAL: Span = Span::secs(1);
 /// The same for the order in which databases sort text.

@@ -101,16 +101,17 @@ impl Driver {
         let names: Vec<(NodeId, String)> =
             self.slot_names().into_iter().map(|(node, name)| (node.clone(), name)).collect();
         let known = |slot: &&Kept| names.iter().any(|(_, name)| *name == slot.name);
-        let over = |slot: &&Kept| !slot.active && (slot.lost || !known(slot));
+        // Moving a slot on does not let rows go, and a standby's keep them on its primary too.
+        let over = |slot: &&Kept| !slot.active && (slot.lost || slot.stale || !known(slot));
         for slot in found.iter().filter(over) {
             sql::drop_slot(self.client().await?, &slot.name).await?;
         }
         let mut kept = BTreeSet::new();
-        for (node, name) in names {
+        for (node, name) in names.clone() {
             if node == self.setup.me {
                 continue;
             }
-            let Some(slot) = found.iter().find(|s| s.name == name && !s.lost) else {
+            let Some(slot) = found.iter().find(|s| s.name == name && !s.lost && !over(s)) else {
                 let made = sql::make_slot(self.client().await?, &name).await;
                 if let Some(trouble) = made.err().map(|e| e.to_string()) {
                     let words = format!("no slot keeps log for {node}: {trouble}");

@@ -79,7 +79,7 @@ impl Driver {
                 self.volume_is_here()?;
                 match upstream {
                     Some(upstream) if upstream.history.is_some() => {
-                        self.clone_from(upstream).await?
+                        self.first_clone(upstream).await?
                     }
                     _ if may_init => self.init().await?,
                     // Nothing to run yet: waits for somebody to clone.
@@ -333,6 +333,10 @@ impl Driver {
                 self.leave_half_received(look.replayed).await?;
                 if self.note_standby(&look, true).is_some() {
                     self.archive_is_quiet();
+                    if self.recovering.is_none() {
+                        // It may claim before the first look.
+                        self.mind_sessions(&look).await;
+                    }
                     return Ok(());
                 }
             }

@@ -229,16 +229,7 @@ impl Driver {
 
     /// What the user's files say of a setting.
     pub(super) async fn users_value(&self, name: &str) -> Result<String, Failed> {
-        let config = &self.setup.config;
-        let said = self
-            .setup
-            .programs
-            .run("postgres", |c| {
-                c.arg("-D").arg(&config.data_dir);
-                c.args(self.fixed_arguments(|_| None)).args(["-C", name]);
-            })
-            .await?;
-        Ok(said.trim_end_matches('\n').to_owned())
+        Ok(users_value(&self.setup.programs, &self.setup.config, name).await?)
     }
 
     pub(super) fn fixed_arguments(&self, user: impl Fn(&str) -> Option<String>) -> Vec<String> {
@@ -257,21 +248,22 @@ fn fixed_arguments(
     arguments
 }
 
-/// Whether a start here would take the configuration, as this agent starts it: asked of the program
-/// itself, which starts nothing.
+/// What the user's files say of a setting, in its base unit, to a server as this agent starts it:
+/// asked of the program itself, which starts nothing.
 ///
 /// # Errors
-/// What it says against it.
-pub async fn takes_configuration(
+/// What it says against the configuration.
+pub async fn users_value(
     programs: &Programs,
     config: &PostgresConfig,
-) -> Result<(), ProgramError> {
+    name: &str,
+) -> Result<String, ProgramError> {
     let arguments = fixed_arguments(programs, config, |_| None);
     let asked = programs.run("postgres", |c| {
         // Behind anything else it is refused to root.
-        c.args(["-C", "port", "-D"]).arg(&config.data_dir).args(arguments);
+        c.args(["-C", name, "-D"]).arg(&config.data_dir).args(arguments);
     });
-    asked.await.map(|_| ())
+    Ok(asked.await?.trim_end_matches('\n').to_owned())
 }
 
 /// The user's own value, or what the log demands if that is more.

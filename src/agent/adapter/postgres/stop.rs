@@ -80,7 +80,7 @@ impl Driver {
         self.exit = host::watch_exit(pid).map(|gone| (pid, gone));
         self.resource.ended = false;
         self.watch_files();
-        self.pulse.start(&self.setup.config, self.setup.write_check.std(), self.rest.clone());
+        self.pulse.start(&self.setup.config, self.setup.write_checks, self.rest.clone());
         if self.exit.is_some()
             && let Err(error) = self.setup.ours.note(pid)
         {
@@ -219,7 +219,6 @@ impl Driver {
         self.backlog.interrupt();
         self.facts.refuses.clear();
         self.following = None;
-        (self.resource.doubt, self.resource.excluded) = (None, vec![]);
         (self.resource.backed, self.resource.followers) = (false, vec![]);
         self.facts.standbys.clear();
         self.facts.receiving_from = None;
@@ -269,6 +268,8 @@ impl Driver {
         self.resource.writable = false;
         self.resource.position = final_position;
         self.resource.history = None;
+        // Not before: a holder whose stop is not proved renews on, and would take its doubt back.
+        (self.resource.doubt, self.resource.excluded) = (None, vec![]);
         self.inserted = None;
         self.find_data();
         self.resource.newest_timeline = self.resource.data.line.as_ref().map(|l| l.timeline);

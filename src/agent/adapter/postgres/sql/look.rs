@@ -209,9 +209,12 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
         return Ok(Look::Standby(look_standby(client).await?));
     }
     // Confirmations first, then who waits for one: see `waits`.
-    let rows = client.query(STANDBYS, &[]).await?;
-    let row = client.query_one(PRIMARY, &[]).await?;
-    let own = own_settings(client).await?;
+    let (rows, row, own) = tokio::try_join!(
+        biased;
+        client.query(STANDBYS, &[]),
+        client.query_one(PRIMARY, &[]),
+        own_settings(client)
+    )?;
     let full = is_full(client, &row).await?;
     let written = lsn(&row, "written");
     let segment: String = row.get("segment");

@@ -124,12 +124,10 @@ pub struct Archiver {
 /// # Errors
 /// [`LookError`].
 pub async fn write_path(client: &Session) -> Result<(), LookError> {
-    client
-        .execute(
-            "BEGIN; SET LOCAL synchronous_commit = local; SELECT \
-            pg_logical_emit_message(true, 'quorate', ''); COMMIT",
-        )
-        .await
+    // One statement: none that is refused leaves a transaction open.
+    let sql = "SELECT set_config('synchronous_commit', 'local', true), \
+        pg_logical_emit_message(true, 'quorate', '')::text";
+    client.query(sql, &[]).await.map(drop)
 }
 
 fn millis(row: &Row, column: &str) -> Option<Span> {

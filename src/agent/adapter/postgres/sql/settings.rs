@@ -68,10 +68,11 @@ pub async fn unreadable(client: &Session) -> Result<Option<String>, LookError> {
 /// # Errors
 /// [`LookError`].
 pub async fn unreadable_rule(client: &Session) -> Result<Option<String>, LookError> {
-    // From version 16 on it may stand in an included file.
+    // From version 16 on it may stand in an included file. One that has a type was read, and can
+    // only never match (`hostssl` without `ssl`).
     let sql = "SELECT coalesce(to_jsonb(r) ->> 'file_name', current_setting('hba_file')) || ':' || \
         line_number || ': ' || error AS what FROM pg_hba_file_rules r WHERE error IS NOT NULL \
-        ORDER BY line_number LIMIT 1";
+        AND type IS NULL ORDER BY line_number LIMIT 1";
     Ok(client.query(sql, &[]).await?.first().map(|row| row.get("what")))
 }
 

@@ -71,6 +71,9 @@ pub struct Kept {
     pub active: bool,
     /// The log that it was to keep is gone (`max_slot_wal_keep_size`).
     pub lost: bool,
+    /// It keeps dead rows for a peer that received by it once, and will not say again soon that
+    /// they may go.
+    pub stale: bool,
     /// Log that is kept for it, in bytes.
     pub holds: u64,
 }
@@ -90,7 +93,11 @@ pub async fn idle_slots(client: &Session) -> Result<Vec<String>, LookError> {
 /// # Errors
 /// [`LookError`].
 pub async fn kept_slots(client: &Session) -> Result<Vec<Kept>, LookError> {
+    // On a primary that peer is waited for until rows are old enough to be frozen.
     let sql = "SELECT slot_name::text AS name, active, coalesce(wal_status, '') = 'lost' AS lost, \
+        coalesce(greatest(age(xmin), age(catalog_xmin)) >= CASE WHEN NOT pg_is_in_recovery() \
+        AND current_setting('sync_replication_slots', true) = 'on' THEN 50000000 ELSE 0 END, \
+        false) AS stale, \
         greatest(coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN \
         pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, restart_lsn), 0), 0)::bigint \
         AS holds FROM pg_replication_slots WHERE slot_type = 'physical' \
@@ -99,6 +106,7 @@ pub async fn kept_slots(client: &Session) -> Result<Vec<Kept>, LookError> {
         name: r.get("name"),
         active: r.get("active"),
         lost: r.get("lost"),
+        stale: r.get("stale"),
         holds: u64::try_from(r.get::<_, i64>("holds")).unwrap_or(0),
     };
     Ok(client.query(sql, &[]).await?.iter().map(kept).collect())

@@ -4,6 +4,8 @@
 //! command, on each host, says what is there and what is missing; on the primary's, with the node's
 //! name typed, it begins: the server is stopped cleanly once, and the agents do the rest.
 
+mod habits;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -127,7 +129,15 @@ async fn look(config: &AgentConfig, postgres: &PostgresConfig) -> Look {
     let mut beware = vec![];
     let streams = match streams(postgres).await {
         Ok(streams) => {
-            missing.extend(lags_on_purpose(postgres).await);
+            missing.extend(habits::lags_on_purpose(postgres).await);
+            missing.extend(habits::given_at_its_start(postgres).await.unwrap_or_else(|error| {
+                vec![format!("what its command line says is not known: {error}")]
+            }));
+            if server == "primary" {
+                beware.extend(habits::unlogged(postgres).await.unwrap_or_else(|error| {
+                    Some(format!("unlogged tables would be emptied; which is not known: {error}"))
+                }));
+            }
             streams
         }
         Err(sql::LookError::Answered { code, message })
@@ -149,8 +159,10 @@ async fn look(config: &AgentConfig, postgres: &PostgresConfig) -> Look {
             vec![]
         }
     };
-    // The agent has to be able to start what is stopped, and nobody else may.
-    for finding in findings.iter().filter(|f| ["programs", "starters"].contains(&f.about)) {
+    // The agent has to be able to start what is stopped, nobody else may, and who reads its
+    // changes has to go on.
+    let needed = ["programs", "starters", "consumers"];
+    for finding in findings.iter().filter(|f| needed.contains(&f.about)) {
         if finding.verdict == Verdict::Wrong {
             missing.push(format!("{}: {}", finding.name, finding.advice));
         }
@@ -229,20 +241,6 @@ async fn look(config: &AgentConfig, postgres: &PostgresConfig) -> Look {
     }
     let node = config.node.node_id.clone();
     Look { node, server, streams, agents, findings, missing, beware }
-}
-
-/// A standby that replays late is none that commits can wait for: it is back only once it has
-/// replayed what is there.
-async fn lags_on_purpose(postgres: &PostgresConfig) -> Option<String> {
-    let client = Session::connect(postgres).await.ok()?;
-    let asked = "SELECT current_setting('recovery_min_apply_delay') WHERE pg_is_in_recovery()";
-    let rows = client.query(asked, &[]).await.ok()?;
-    let delay = rows.first().map(|row| row.get::<_, String>(0)).filter(|delay| delay != "0")?;
-    Some(format!(
-        "it replays {delay} late (recovery_min_apply_delay): after every start it would confirm \
-         nothing for so long, and as a member it would never be well. ALTER SYSTEM SET \
-         recovery_min_apply_delay = 0, or keep it out of cluster.yaml, as a standby of your own"
-    ))
 }
 
 /// Why that node's server would not let the agent here in: to receive log, and to rewind.

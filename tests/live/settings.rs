@@ -169,7 +169,7 @@ fn sessions_of_a_standby_keep_what_they_were_begun_under() {
 /// successor said "none (proved)" (day 6002490).
 #[test]
 fn voters_know_what_speaks_against_a_winner_before_it_writes() {
-    let mut cluster = Cluster::start(quick());
+    let cluster = Cluster::start(quick());
     let (primary, [winner, voter]) = cluster.others();
     cluster.ok(&primary, "CREATE ROLE app LOGIN; ALTER ROLE app SET synchronous_commit = off");
     let go = cluster.file(&winner, "go");

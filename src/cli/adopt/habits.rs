@@ -41,7 +41,8 @@ pub(super) async fn given_at_its_start(
         let (name, value, shown): (String, String, String) = (row.get(0), row.get(1), row.get(2));
         let Ok(files) = users_value(&programs, postgres, &name).await else { continue };
         let held = settings::known(programs.major).find(|setting| setting.name == name);
-        let same = match held.filter(|_| name != "restore_command") {
+        let held = held.filter(|s| s.kind != settings::Kind::Guarded && name != "restore_command");
+        let same = match held {
             Some(setting) => setting.value(postgres, &value) == setting.value(postgres, &files),
             None if row.get(3) => real(Path::new(&value)) == real(Path::new(&files)),
             None => value == files,

@@ -198,6 +198,15 @@ impl Driver {
         self.inherit_sessions(self.watch.outside.names());
     }
 
+    /// Log that only the promotion replayed may have brought a role's value: the first renewal as a
+    /// primary closes the epoch before, and has to say it.
+    pub(super) fn mind_promoted(&mut self, look: &PrimaryLook) {
+        let (wrong, _) = own_settings(&look.guarded.own, self.sync.k, &self.setup.unsynchronised);
+        if !wrong.is_empty() && self.watch.doubt.see(&Sight { wrong, ..Sight::default() }) {
+            self.say_doubt(self.resource.excluded.clone());
+        }
+    }
+
     /// The sessions of a standby outlive its promotion, whoever of its agents sees it through.
     fn inherit_sessions(&mut self, excluded: Vec<String>) {
         let standing = std::mem::take(&mut self.watch.standing);
@@ -211,6 +220,8 @@ impl Driver {
 
     /// What the sessions of this standby may have of a role's or database's value.
     pub(super) async fn mind_sessions(&mut self, look: &StandbyLook) {
+        // What is kept of before counts also where the question fails.
+        self.foresee();
         let Ok(client) = self.client().await else { return };
         let Ok(own) = own::own_settings(client).await else { return };
         let (wrong, listed) =
@@ -230,7 +241,9 @@ impl Driver {
 
     /// What a promotion would find in doubt is said with the claim.
     fn foresee(&mut self) {
-        let open = self.is_open().then(|| Suspicion { why: NOT_TAKEN_UP.into(), own_log: false });
+        // It claims with the file's number, whatever it last held the role with.
+        let open = self.setup.synchronous_standbys > 0 && self.watch.taken_up.is_open();
+        let open = open.then(|| Suspicion { why: NOT_TAKEN_UP.into(), own_log: false });
         self.resource.standing = self.watch.standing.suspicion().or(open);
         self.resource.excluded = self.watch.outside.names();
     }

@@ -170,8 +170,9 @@ impl Pace {
 
     /// The longest time between two looks at rest.
     fn unseen_max(&self, checks: WriteChecks) -> Span {
-        let marked = if self.unmarked { MARKED_EVERY } else { checks.at_rest };
-        overdue(checks.at_rest.min(marked))
+        let missed = overdue(checks.at_rest);
+        // No later: the next write check would come too soon after it, and so on for ever.
+        if self.unmarked { missed.min(MARKED_EVERY) } else { missed }
     }
 
     /// A look was taken; `quiet`: nothing about the server wants another one soon.
@@ -356,12 +357,24 @@ mod tests {
     fn log_that_came_too_soon_for_a_mark_is_looked_at_again_when_one_is_due() {
         let (mut pace, checks) = (Pace::default(), WriteChecks::for_lease(Span::secs(5)));
         let looks =
-            [(2_000, 100, 2_500), (2_200, 200, 1_250), (2_400, 200, 1_250), (3_650, 200, 2_500)];
+            [(2_000, 100, 2_500), (2_200, 200, 1_000), (2_400, 200, 1_000), (3_420, 200, 2_500)];
         for (ms, end, next) in looks {
             pace.has_checks_only(at(ms), Lsn(end), checks);
             pace.looked(at(ms), Lsn(end), true);
             assert_eq!(pace.unseen_max(checks), Span::millis(next), "at {ms}");
         }
+        let checked = (4_080..12_000).step_by(2_040).zip((300..).step_by(100));
+        let mut looked = 0;
+        for (ms, end) in checked {
+            pace.has_checks_only(at(ms), Lsn(end), checks);
+            pace.looked(at(ms), Lsn(end), true);
+            let again = ms + pace.unseen_max(checks).as_millis() + 20;
+            if again < ms + 2_040 {
+                pace.has_checks_only(at(again), Lsn(end), checks);
+                looked += 1;
+            }
+        }
+        assert_eq!(looked, 1, "the write checks alone need no looks in between");
     }
 
     #[test]

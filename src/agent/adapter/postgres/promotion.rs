@@ -143,6 +143,9 @@ impl Driver {
             return failed(why);
         }
         self.note_primary(&look);
+        if recovery {
+            self.mind_promoted(&look);
+        }
         self.resource.history = Some(history);
         self.pulse.expect_writes(true);
         // Whoever was promoted under it has acknowledged nothing under another.

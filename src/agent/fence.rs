@@ -14,16 +14,16 @@ use crate::model::{Span, Timestamp};
 const KILL_MAX: Span = Span::secs(30);
 
 /// The agent's end.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 pub struct Fence(Arc<Deadline<()>>);
 
 impl Fence {
     /// Starts the thread.
     ///
     /// # Errors
-    /// When the host starts no more threads.
+    /// When the host starts no more threads, or opens no more files.
     pub fn start(ours: Ours) -> std::io::Result<Self> {
-        let fence = Self::default();
+        let fence = Self(Arc::new(Deadline::new()?));
         let deadline = Arc::clone(&fence.0);
         std::thread::Builder::new().name("self-fence".into()).spawn(move || {
             loop {

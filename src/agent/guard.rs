@@ -53,7 +53,7 @@ pub fn run(state_dir: &Path) -> std::io::Result<()> {
     let listener = UnixListener::bind(&path)?;
     // For people and tools; the agent asks the socket who answers.
     let _ = std::fs::write(state_dir.join("guard.pid"), std::process::id().to_string());
-    let deadline = Arc::new(Deadline::<Folders>::default());
+    let deadline = Arc::new(Deadline::<Folders>::new()?);
     {
         let (deadline, state_dir) = (Arc::clone(&deadline), state_dir.to_owned());
         std::thread::spawn(move || watch(&deadline, &state_dir));

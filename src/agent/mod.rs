@@ -6,6 +6,7 @@
 //! lease was extended.
 
 pub mod adapter;
+mod beats;
 pub mod beside;
 pub mod copies;
 mod deadline;

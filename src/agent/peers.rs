@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::mpsc;
 
-use super::host;
+use super::{beats, host};
 use crate::config::AgentConfig;
 use crate::model::observation::PeerProbe;
 use crate::model::{NodeId, Span, Timestamp};
@@ -109,7 +109,7 @@ impl Peers {
                 Peer { queue: sender, closed: shut, answer: None, resource_runs: None, asking };
             all.insert(node.clone(), peer);
         }
-        let heartbeat = config.heartbeat;
+        let heartbeat = beats::heartbeat(config);
         Ok(Self { all, heartbeat, beats_at_rest: unasked_max(lease).0 / heartbeat.0 })
     }
 

@@ -140,8 +140,8 @@ pub struct AgentConfig {
     pub postgres: Option<PostgresConfig>,
     /// Ways to the peers.
     pub routes: BTreeMap<NodeId, Route>,
-    /// Time between two reports.
-    pub heartbeat: Span,
+    /// Time between two reports, where the file says one.
+    pub heartbeat: Option<Span>,
     /// The files that all this was read from.
     pub sources: Sources,
 }
@@ -184,10 +184,6 @@ fn initdb_args() -> Vec<String> {
 }
 fn forks_max_mb() -> u64 {
     10_240
-}
-/// Five in a lease, two in a second at least: a person reads them as well.
-fn heartbeat(lease: Span) -> Span {
-    Span((lease.0 / 5).clamp(Span::millis(100).0, Span::millis(500).0))
 }
 
 impl AgentConfig {
@@ -275,9 +271,7 @@ impl AgentConfig {
             resource: file.resource.value,
             postgres,
             routes,
-            heartbeat: file
-                .heartbeat_ms
-                .map_or(heartbeat(cluster.lease), |ms| Span::millis(ms.clamp(10, 60_000))),
+            heartbeat: file.heartbeat_ms.map(|ms| Span::millis(ms.clamp(10, 60_000))),
             cluster,
             sources,
         })

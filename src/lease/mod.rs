@@ -65,6 +65,11 @@ impl Terms {
         if promised <= self.duration { self.grace } else { Self::for_duration(promised).grace }
     }
 
+    /// Six chances to renew within a lease, at most one in 50 ms.
+    pub fn renew_interval(self) -> Span {
+        Span((self.duration.0 / 6).clamp(Span::millis(50).0, Span::secs(2).0))
+    }
+
     /// D+G.
     pub fn promise(self) -> Span {
         self.duration + self.grace

@@ -1,11 +1,13 @@
 //! This host: its suspend-aware clock, its disk, its processes, and who listens on it.
 
+mod alarm;
 pub mod listeners;
 pub mod memory;
 pub mod mounts;
 pub mod processes;
 pub mod stillness;
 
+pub use alarm::Alarm;
 pub use processes::{
     FolderId, Folders, Process, kill_all_in, pid, postmaster, processes_in, runs, signal, state_of,
     watch_exit,
@@ -40,10 +42,15 @@ fn nanos(clock: ClockId) -> u64 {
 }
 
 /// How long to sleep where `left` remains: the sleeper's clock may run a tenth slower than
-/// [`now`], and stands still while the machine sleeps. Whoever wakes looks again.
-pub fn nap(left: Span) -> Duration {
-    let nap = left.std().min(Duration::from_millis(500));
-    if nap > Duration::from_millis(5) { nap * 7 / 8 } else { nap }
+/// [`now`]. Whoever wakes looks again.
+fn short_of(left: Span) -> Duration {
+    let left = left.std();
+    if left > Duration::from_millis(5) { left * 7 / 8 } else { left }
+}
+
+/// The same on a clock that stands still while the machine sleeps.
+fn nap(left: Span) -> Duration {
+    short_of(left.min(Span::millis(500)))
 }
 
 /// The wall clock, for people.

@@ -6,14 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::fetching::Fetching;
 use super::{Effect, Goal, Machine, Tenure, Turn};
 use crate::lease::claim::Win;
-use crate::lease::{
-    Answer, Claim, ClaimRequest, Grant, Holder, Refusal, Standing, Voter, VoterRecord,
-};
+use crate::lease::{Answer, Claim, Grant, Holder, Refusal, Standing, Voter, VoterRecord};
 use crate::model::loss::Doubt;
 use crate::model::observation::{ArmedFacts, ArmedStage};
 use crate::model::plan::{Approval, Plan, PlanKind};
 use crate::model::planted::{Bug, planted};
-use crate::model::{Digest, Epoch, Member, NodeId, Span, SyncSet, SyncStage, Timestamp, VoterSet};
+use crate::model::{Digest, Epoch, Member, NodeId, Span, SyncSet, Timestamp, VoterSet};
 use crate::wire::message::PeerMessage;
 
 /// Why an epoch is claimed.
@@ -299,71 +297,6 @@ impl Machine {
         let own = self.voter.ask(now, &request, local);
         self.answered(own);
         self.broadcast(&PeerMessage::Ask(request), turn);
-    }
-
-    pub(super) fn request(&self, voters: &VoterSet, highest: Epoch) -> ClaimRequest {
-        let record = self.voter.record();
-        let timeline = self.resource.position.map_or(0, |p| u64::from(p.timeline));
-        let floor = voters.override_floor().unwrap_or_default();
-        let heard = record.history.last().map_or(Epoch(0), |e| e.epoch);
-        let used = record.epoch.max(highest).max(floor).max(record.given_back()).max(heard);
-        let used = used.max(record.taken);
-        let epoch = Epoch(used.0.max(timeline) + 1);
-        let (plan, approvals) = match self.attempt.as_ref().map(|a| &a.reason) {
-            Some(Reason::Armed { digest, approvals, .. }) => {
-                (Some(digest.clone()), approvals.clone())
-            }
-            Some(Reason::Reclaim | Reason::Found | Reason::Climb) | None => (None, vec![]),
-        };
-        let released = record.released.clone();
-        ClaimRequest {
-            voters: voters.clone(),
-            epoch,
-            candidate: self.setup.me.clone(),
-            duration: self.setup.terms.duration,
-            sync: self.claimed_sync(),
-            doubt: self.claimed_doubt(),
-            plan,
-            approvals,
-            released,
-            process: self.setup.first_round,
-        }
-    }
-
-    /// A holder that climbs has its renewals for that, and its epoch stays open until one is heard.
-    fn claimed_doubt(&self) -> Doubt {
-        if matches!(self.tenure, Tenure::Holding { .. }) || planted(Bug::ClaimsWithoutDoubt) {
-            return Doubt::default();
-        }
-        Doubt::foreseen(self.resource.standing.as_ref(), &self.resource.excluded)
-    }
-
-    /// More speaks against the account than that claim said: its server was not looked at before.
-    pub(super) fn claimed_too_little(&self, claim: &Claim) -> bool {
-        let (said, found) = (&claim.request().doubt, self.claimed_doubt());
-        found.why.is_some() && said.why.is_none()
-            || found.own_log && !said.own_log
-            || found.excluded.iter().any(|whose| !said.excluded.contains(whose))
-    }
-
-    /// The synchronous sets of the epoch it wants. A holder that climbs keeps its stage. Where
-    /// another number of standbys confirmed before, both numbers bind: the old acknowledgements are
-    /// only where the old number put them.
-    fn claimed_sync(&self) -> SyncStage {
-        if let (Tenure::Holding { holder, .. }, Some(Reason::Climb)) =
-            (&self.tenure, self.attempt.as_ref().map(|a| &a.reason))
-        {
-            return holder.sync().clone();
-        }
-        let set = self.sync_set();
-        let before = self.voter.record().last_held().and_then(|w| w.sync.sets.last()).map(|s| s.k);
-        match before.filter(|k| *k != set.k && *k > 0) {
-            Some(k) => SyncStage {
-                number: 0,
-                sets: vec![SyncSet { k: k.min(set.members.len()), ..set.clone() }, set],
-            },
-            None => set.into(),
-        }
     }
 
     fn claim(&mut self, now: Timestamp, turn: &mut Turn) {
@@ -734,48 +667,6 @@ impl Machine {
     fn decides_alone(&self) -> bool {
         let reason = self.attempt.as_ref().map(|a| &a.reason);
         matches!(reason, Some(Reason::Reclaim | Reason::Found))
-    }
-
-    /// It held the role last, as far as is known, and still has that database.
-    pub(super) fn is_incumbent(&self) -> bool {
-        self.resource.has_data
-            && self.data_fault().is_none()
-            && self.voter.record().last_held().is_some_and(|won| won.holder == self.setup.me)
-    }
-
-    /// A former holder takes the role back when nobody else did.
-    pub(super) fn mind_reclaim(&mut self, now: Timestamp, turn: &mut Turn) {
-        if self.idle_at.is_some_and(|at| now >= at) && !planted(Bug::StaysStopped) {
-            self.idle_at = None;
-            let idle = matches!(self.goal, Goal::Stopped(_))
-                && self.attempt.is_none()
-                && self.resource.stopped.is_some();
-            if idle && self.resource.has_data && self.is_settled() {
-                // Nobody can be followed: cut off but running, it can at least say where its log
-                // ends.
-                self.cut(turn);
-            }
-        }
-        let Some(at) = self.found_reclaim else { return };
-        let record = self.voter.record();
-        let another = record.is_won() && record.holder.as_ref() != Some(&self.setup.me);
-        if another && !record.is_released() {
-            self.found_reclaim = None;
-            return;
-        }
-        if now >= at && self.attempt.is_none() && matches!(self.tenure, Tenure::None) {
-            let never_held = self.setup.founder && self.is_unborn();
-            if self.is_incumbent() || never_held {
-                self.found_reclaim = None;
-                turn.effects.push(Effect::Note("nobody took the role: taking it back".into()));
-                self.cut(turn);
-                let reason = if never_held { Reason::Found } else { Reason::Reclaim };
-                self.attempt = Some(Attempt::new(now, reason, Epoch(0)));
-            } else {
-                // Not yet, or not any more: looked at again later.
-                self.found_reclaim = Some(now + self.setup.reclaim_after);
-            }
-        }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::model::planted::{Bug, planted};
 use crate::model::{DataFault, DataMark, Epoch, Member, Span, Timestamp};
 
 /// The mark of how far the log is flushed is made durable so often while it moves.
-const MARK_INTERVAL: Span = Span::secs(1);
+pub const MARK_INTERVAL: Span = Span::secs(1);
 /// A mark that takes so long holds up what is asked meanwhile.
 pub(super) const MARK_SLOW: Span = Span::millis(50);
 /// So many numbers above the newest epoch are believed to be a promotion's.

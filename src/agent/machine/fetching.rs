@@ -131,7 +131,7 @@ impl Machine {
 
     pub(super) fn mind_fetching(&mut self, now: Timestamp, turn: &mut Turn) {
         let (here, writable) = (self.resource.position, self.resource.writable);
-        let interval = self.renew_interval();
+        let interval = self.setup.terms.renew_interval();
         let system = self.voter.record().data.system;
         let receives = matches!(self.goal, Goal::Standby { upstream: Some(_), .. });
         let Some(fetching) = self.fetching() else { return };

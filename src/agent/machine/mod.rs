@@ -15,6 +15,8 @@ mod data;
 mod fetching;
 mod membership;
 mod orders;
+mod reclaim;
+mod request;
 mod sharing;
 mod stalemate;
 mod tenure;
@@ -33,6 +35,7 @@ mod tests;
 
 use attempt::fine;
 pub use attempt::{Attempt, Reason, Stage};
+pub use data::MARK_INTERVAL;
 pub use tenure::Tenure;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -417,7 +420,7 @@ impl Machine {
 
     /// Somebody holds the role and renews it here in time, and nothing moves.
     pub fn is_steady(&self, now: Timestamp) -> bool {
-        let left = self.voter.lease_left(now) + Span(self.renew_interval().0 * 3 / 2);
+        let left = self.voter.lease_left(now) + Span(self.setup.terms.renew_interval().0 * 3 / 2);
         left >= self.setup.terms.duration
             && !self.voter.record().is_released()
             && self.activity().is_empty()

@@ -75,11 +75,6 @@ impl Tenure {
 }
 
 impl Machine {
-    /// Six chances to renew within a lease, at most one in 50 ms.
-    pub(super) fn renew_interval(&self) -> Span {
-        Span((self.setup.terms.duration.0 / 6).clamp(Span::millis(50).0, Span::secs(2).0))
-    }
-
     pub(super) fn resume(&mut self, now: Timestamp, record: &VoterRecord, turn: &mut Turn) {
         let Some((voters, entry)) = record.voters.clone().zip(record.last_won().cloned()) else {
             return;
@@ -288,12 +283,12 @@ impl Machine {
             return Some("the database has not completed a write for a whole lease".into());
         }
         let unguarded = now.since(self.unguarded?);
-        (unguarded > self.renew_interval() && !planted(Bug::UnguardedForEver))
+        (unguarded > self.setup.terms.renew_interval() && !planted(Bug::UnguardedForEver))
             .then(|| format!("no guard has confirmed the end of the lease for {unguarded}"))
     }
 
     fn renew_due(&mut self, now: Timestamp, turn: &mut Turn) {
-        let (interval, line) = (self.renew_interval(), self.line_held());
+        let (interval, line) = (self.setup.terms.renew_interval(), self.line_held());
         let withheld = self.why_withheld(now);
         let (holder, renew_at, promoted) = match &mut self.tenure {
             Tenure::Holding { holder, renew_at, promoted, .. } => {
@@ -488,14 +483,5 @@ impl Machine {
         turn.effects.push(Effect::StandDown);
         self.idle_at = Some(now + self.setup.reclaim_after);
         self.plan_reclaim(now);
-    }
-
-    /// A person who wants to decide is not overtaken; a planned move that nobody completes is
-    /// undone, also by the process that comes after the one that began it.
-    pub(super) fn plan_reclaim(&mut self, now: Timestamp) {
-        let record = self.voter.record();
-        let handed = record.last_held().is_some_and(|won| record.handing == Some(won.epoch));
-        let by_itself = handed || self.setup.strategy != crate::model::topology::Strategy::Manual;
-        self.found_reclaim = by_itself.then(|| now + self.setup.reclaim_after);
     }
 }

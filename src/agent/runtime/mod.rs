@@ -12,6 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::start::{adopt, end_unguarded, end_unrecorded, own_server, setup, start_adapter};
+use super::beats::{Beats, heartbeat};
 use super::beside::{BESIDE_INTERVAL, Beside};
 use super::fence::Fence;
 use super::http::{self, RouterFacts};
@@ -82,10 +83,11 @@ struct Agent {
     record: Record,
     /// The guard's keeper and the self-fence; a witness has nothing to fence.
     keeper: Option<Keeper>,
-    fence: Fence,
+    fence: Option<Fence>,
     rooms: Rooms,
     credentials: Credentials,
     peers: Peers,
+    beats: Beats,
     adapter: adapter::Handle,
     facts: ResourceFacts,
     postmaster: Option<u32>,
@@ -179,10 +181,10 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         None => None,
     };
     let found = Found { beside: beside.is_some(), adopted: begun, ..found };
-    let (mut keeper, mut fence) = (None, Fence::default());
+    let (mut keeper, mut fence) = (None, None);
     if let Some(ours) = &ours {
         let threads = |e| other("the agent's threads", e);
-        fence = Fence::start(ours.clone()).map_err(threads)?;
+        let fence = fence.insert(Fence::start(ours.clone()).map_err(threads)?);
         if let Some(until) = armed.filter(|_| found.running_guarded) {
             fence.arm(until);
         }
@@ -209,7 +211,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     if let Some(plane) = &config.plane {
         server::attach(plane, config.cluster.lease, &credentials, requests_in, shown_out)?;
     }
-    let heartbeat = config.heartbeat.std();
+    let beats = Beats::new(heartbeat(&config), setup.terms);
     let mut agent = Agent {
         config,
         machine,
@@ -220,6 +222,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         rooms,
         credentials,
         peers,
+        beats,
         adapter,
         facts: ResourceFacts::default(),
         postmaster: None,
@@ -240,7 +243,6 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     tracing::info!(node = %agent.config.node.node_id, incarnation = %agent.setup.me.incarnation, "agent started");
     agent.perform(turn);
     agent.mind_record();
-    let mut beat_at = tokio::time::Instant::now();
     let mut beside = tokio::time::interval(BESIDE_INTERVAL);
     let mut end = signal(SignalKind::terminate()).map_err(|e| other("signals", e))?;
     // Of a service it is `systemctl reload`; a terminal that is closed ends what runs in it.
@@ -295,9 +297,10 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
                 let turn = agent.machine.wakeup(host::now());
                 agent.perform(turn);
             }
-            () = tokio::time::sleep_until(beat_at) => {
+            () = wait(Some(agent.beats.due())) => {
+                // A renewal that brought it, or the answer to one, leaves first.
+                tokio::task::yield_now().await;
                 agent.beat();
-                beat_at = tokio::time::Instant::now() + around(heartbeat, random());
             }
             _ = beside.tick(), if agent.beside.is_some() => agent.mind_beside(),
         }
@@ -309,13 +312,6 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         tracing::error!("{error}");
     }
     Ok(())
-}
-
-/// An interval up to a tenth shorter or longer, so that agents that were started together do not go
-/// on speaking together.
-fn around(interval: Duration, random: u8) -> Duration {
-    let span = interval / 5;
-    interval - span / 2 + span * u32::from(random) / u32::from(u8::MAX)
 }
 
 /// Anything; where the host has no randomness, the middle.
@@ -406,6 +402,7 @@ impl Agent {
         match effect {
             Effect::Send(to, message) => {
                 if self.may_send(&message) {
+                    self.note_passing(&message);
                     self.peers.send(&to, message);
                 }
             }
@@ -423,14 +420,14 @@ impl Agent {
                 self.hand_over_goal();
             }
             Effect::Guard(until) => {
-                self.fence.arm(until);
-                if let Some(keeper) = &mut self.keeper {
+                if let Some((fence, keeper)) = self.fence.as_ref().zip(self.keeper.as_mut()) {
+                    fence.arm(until);
                     keeper.order(Some(until));
                 }
             }
             Effect::StandDown => {
-                self.fence.stand_down();
-                if let Some(keeper) = &mut self.keeper {
+                if let Some((fence, keeper)) = self.fence.as_ref().zip(self.keeper.as_mut()) {
+                    fence.stand_down();
                     keeper.order(None);
                 }
             }
@@ -589,7 +586,15 @@ impl Agent {
         self.hand_over_goal();
     }
 
+    /// A message goes out or comes in.
+    fn note_passing(&mut self, message: &PeerMessage) {
+        if matches!(message, PeerMessage::Renew(_)) {
+            self.beats.note_renewal(host::now());
+        }
+    }
+
     fn beat(&mut self) {
+        self.beats.note_beat(host::now(), random());
         let kept = self.record.beat();
         self.note_broken(kept);
         self.mind_record();
@@ -622,16 +627,5 @@ mod tests {
         assert!(!adapter.has_changed().unwrap());
         tell_mark(&told, &DataMark { own: Some(2), ..moved });
         assert!(adapter.has_changed().unwrap());
-    }
-
-    /// The phase was random, the interval not: two agents that met once met at every beat.
-    #[test]
-    fn every_interval_is_another_within_a_tenth() {
-        let all = |random| around(Duration::from_secs(5), random);
-        assert_eq!(
-            (all(0), all(255)),
-            (Duration::from_millis(4_500), Duration::from_millis(5_500))
-        );
-        assert!((0..255).all(|r| all(r) < all(r + 1)));
     }
 }

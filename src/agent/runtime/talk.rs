@@ -27,6 +27,7 @@ impl Agent {
             Request::Peer(PeerMessage::Install(_), _)
                 if self.beside.as_ref().is_some_and(Beside::forbids_founding) => {}
             Request::Peer(message, answer) => {
+                self.note_passing(&message);
                 let approved = self.approved(&message);
                 let (turn, mut reply) = self.machine.message(now, message, approved);
                 if let PeerReply::Hello(hello) = &mut reply {

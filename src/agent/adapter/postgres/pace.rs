@@ -15,7 +15,7 @@ use tokio::net::unix::pipe;
 use super::data::is_in_production;
 use super::{Driver, Setup, WriteChecks};
 use crate::agent::host::{self, processes};
-use crate::agent::machine::Goal;
+use crate::agent::machine::{Goal, MARK_INTERVAL};
 use crate::model::observation::ResourceState;
 use crate::model::{Lsn, Span, Timestamp};
 
@@ -31,8 +31,6 @@ const WORK_BYTES: u64 = 4 << 10;
 const CHECK_BYTES: u64 = 160;
 /// So much more than that ends the rest; a checkpoint's records do not.
 const STIR_BYTES: u64 = 320;
-/// The voter marks how far the log is at a look, and no more often than this.
-const MARKED_EVERY: Span = Span::secs(1);
 /// Log that was written is flushed, received and replayed by then.
 const SETTLES: Duration = Duration::from_millis(20);
 
@@ -158,7 +156,7 @@ impl Pace {
     /// Whether the log, now at `at`, grows by the write checks: by no more, and no less.
     fn has_checks_only(&mut self, now: Timestamp, at: Lsn, checks: WriteChecks) -> bool {
         let (moved, passed) = (at.0.abs_diff(self.at.0), now.since(self.stir.1));
-        self.unmarked = (moved > 0 || self.unmarked) && passed < MARKED_EVERY;
+        self.unmarked = (moved > 0 || self.unmarked) && passed < MARK_INTERVAL;
         let explained = passed.0 / (checks.usual.0 / CHECK_BYTES).max(1);
         let stir = self.stir.0.saturating_add(moved).saturating_sub(explained);
         self.stir = (stir.min(2 * STIR_BYTES), now);
@@ -172,7 +170,7 @@ impl Pace {
     fn unseen_max(&self, checks: WriteChecks) -> Span {
         let missed = overdue(checks.at_rest);
         // No later: the next write check would come too soon after it, and so on for ever.
-        if self.unmarked { missed.min(MARKED_EVERY) } else { missed }
+        if self.unmarked { missed.min(MARK_INTERVAL) } else { missed }
     }
 
     /// A look was taken; `quiet`: nothing about the server wants another one soon.

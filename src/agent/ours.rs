@@ -317,6 +317,15 @@ impl Ours {
         found
     }
 
+    /// Somebody still works in its folder, and nobody who could write log: a command of the owner's
+    /// that goes on in the background, as WAL-G's reading ahead does, or somebody's shell.
+    pub fn has_bystanders_only(&self) -> bool {
+        let left = self.remaining();
+        !left.is_empty()
+            && self.attached().is_empty()
+            && !left.into_iter().any(host::processes::has_servers_name)
+    }
+
     fn is_ours(&self, pid: u32, folders: &Folders) -> bool {
         works_in(pid, folders) || self.server().is_some_and(|s| descends(pid, s.process))
     }

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::mpsc;
 
-use super::{beats, host};
+use super::beats::Beats;
+use super::host;
 use crate::config::AgentConfig;
 use crate::model::observation::PeerProbe;
 use crate::model::{NodeId, Span, Timestamp};
@@ -63,9 +64,10 @@ struct Asking {
 }
 
 impl Asking {
-    /// One of `every` heartbeats asks; each does while a peer owes an answer.
-    fn beat(&mut self, every: u64) -> bool {
-        let asks = !self.answered || self.left_out + 1 >= every;
+    /// One of `every` heartbeats asks at least; each does while a peer owes an answer. `next`: so
+    /// many come until the next one that is as good a moment as this.
+    fn beat(&mut self, every: u64, next: u64) -> bool {
+        let asks = !self.answered || self.left_out + 1 + next > every;
         if asks {
             (self.answered, self.left_out) = (false, 0);
         } else {
@@ -109,7 +111,7 @@ impl Peers {
                 Peer { queue: sender, closed: shut, answer: None, resource_runs: None, asking };
             all.insert(node.clone(), peer);
         }
-        let heartbeat = beats::heartbeat(config);
+        let heartbeat = Beats::of(config).every;
         Ok(Self { all, heartbeat, beats_at_rest: unasked_max(lease).0 / heartbeat.0 })
     }
 
@@ -126,11 +128,12 @@ impl Peers {
         }
     }
 
-    /// With each heartbeat: asks the peers how they are; `at_rest`, not every time.
-    pub fn probe(&mut self, at_rest: bool) {
+    /// With each heartbeat: asks the peers how they are; `at_rest`, not every time, and rather with
+    /// a renewal, for which they are awake. `next`: heartbeats until the next such moment.
+    pub fn probe(&mut self, at_rest: bool, next: u64) {
         let every = if at_rest { self.beats_at_rest } else { 1 };
         for peer in self.all.values_mut() {
-            if peer.asking.beat(every) {
+            if peer.asking.beat(every, next) {
                 let _ = peer.queue.try_send(PeerMessage::Hello);
             }
         }
@@ -201,9 +204,23 @@ mod tests {
     #[test]
     fn a_peer_that_owes_an_answer_is_asked_with_every_heartbeat_and_excused_no_further() {
         let mut asking = Asking { answered: true, ..Asking::default() };
-        let asked: Vec<bool> = (0..6).map(|_| asking.beat(4)).collect();
+        let asked: Vec<bool> = (0..6).map(|_| asking.beat(4, 1)).collect();
         assert_eq!((asked, asking.unasked), (vec![false, false, false, true, true, true], 3));
         asking.answered = true;
-        assert!(!asking.beat(4) && asking.beat(1), "the rest is over");
+        assert!(!asking.beat(4, 1) && asking.beat(1, 1), "the rest is over");
+    }
+
+    #[test]
+    fn hellos_at_rest_find_the_heartbeats_that_come_with_a_renewal() {
+        for left_out in 0..4 {
+            let mut asking = Asking { left_out, ..Asking::default() };
+            let asks = |beat: &u64| {
+                asking.answered = true;
+                asking.beat(4, if beat.is_multiple_of(2) { 2 } else { 1 })
+            };
+            let asked: Vec<u64> = (0..20).filter(asks).collect();
+            assert!(asked.iter().all(|beat| beat % 2 == 0), "{asked:?}");
+            assert!(asked.windows(2).all(|two| two[1] - two[0] == 4), "{asked:?}");
+        }
     }
 }

@@ -27,6 +27,9 @@ use crate::wire::{self, tls};
 
 /// Documents of this size and below are taken.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// A caller that is silent for so long is pinged. Only its connection is given up by that: whoever
+/// calls finds out by itself, and sooner.
+const CALLER_SILENT: std::time::Duration = std::time::Duration::from_secs(30);
 
 struct Service {
     config: Arc<AgentConfig>,
@@ -96,7 +99,7 @@ pub(super) fn start(
         refusals: Refusals::default(),
     });
     let server = tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(ping_after(config.cluster.lease) * 2))
+        .http2_keepalive_interval(Some(CALLER_SILENT))
         .http2_keepalive_timeout(Some(std::time::Duration::from_secs(4)))
         .add_service(
             PeerServer::from_arc(Arc::clone(&service)).max_decoding_message_size(MESSAGE_BYTES_MAX),

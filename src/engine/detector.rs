@@ -20,7 +20,7 @@ pub const SAMPLES_MIN: usize = 5;
 /// In a window of fewer than this one long gap would pass for the usual pace.
 const SAMPLES_FIRM: usize = 30;
 /// Below [`SAMPLES_MIN`] there is nothing to estimate: these fixed ages suspect and fail.
-pub const FEW_SUSPECT: Span = Span::millis(1_400);
+pub const FEW_SUSPECT: Span = Span::secs(1);
 /// See [`FEW_SUSPECT`].
 pub const FEW_FAILED: Span = Span::secs(3);
 /// φ × 1000 when the probability underflows.

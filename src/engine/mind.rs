@@ -211,7 +211,9 @@ impl NodeMind {
         }
         let missed = self.lags_missed(now);
         self.lags.extend(std::iter::repeat_n(None, missed));
-        self.lag_at = now;
+        // Reports come at another pace than samples are taken: whoever draws them counts on this one.
+        let due = self.lag_at + LAG_INTERVAL;
+        self.lag_at = if now.since(due) < LAG_INTERVAL { due } else { now };
         while self.lags.len() >= LAGS_MAX {
             self.lags.pop_front();
         }
@@ -245,4 +247,21 @@ fn is_news(a: &NodeReport, b: &NodeReport) -> bool {
         || a.resource.checkpoint != b.resource.checkpoint
         || streams(a) != streams(b)
         || a.armed != b.armed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every second report was left out, and half a minute of lag was drawn as eighteen seconds.
+    #[test]
+    fn lags_are_two_a_second_at_any_usual_pace_of_the_reports() {
+        for pace in [100, 333, 416, 500] {
+            let mut mind = NodeMind::new(&Detection::default());
+            for ms in (10_000..30_000).step_by(pace) {
+                mind.remember_lag(Timestamp(Span::millis(ms).0), Some(ms));
+            }
+            assert_eq!(mind.lags.len(), 40, "a report every {pace} ms");
+        }
+    }
 }

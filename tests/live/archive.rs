@@ -5,10 +5,12 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
+use quorate::agent::host::Process;
 use quorate::lab::measure::{Event, is_calm};
 use quorate::lab::{Options, What};
 use quorate::lease::VoterRecord;
 use quorate::model::Epoch;
+use quorate::model::view::ClusterView;
 use quorate::store::{Batch, Sqlite, Store as _};
 
 use crate::fencing::comes_true;
@@ -337,6 +339,77 @@ fn pgbackrest_archives_and_gives_through_failovers() {
     let words: Vec<&str> = get.split(' ').collect();
     cluster.postgres(words[0], &words[1..]);
     assert!(cluster.archive_folder().join("got").exists());
+}
+
+/// WAL-G is in no registry that the tests install from. This script does what it does beside copying:
+/// it keeps notes in `$PGDATA/pg_wal`, reads ahead into a folder beside `%p` by a process that
+/// outlives the command, and says "not there" with 74.
+const WAL_GS_HABITS: &str = r#"
+store=$(dirname "$0")
+case $1 in
+push)
+    test -d "$PGDATA/pg_wal" && mkdir -p "$PGDATA/pg_wal/walg_data/walg_archive_status" &&
+        cp "$2" "$store/$3.new" && mv "$store/$3.new" "$store/$3" ;;
+fetch)
+    ahead=$(dirname "$2")/.wal-g/prefetch/running
+    case $3 in *.history) ;; *)
+        mkdir -p "$ahead" && echo half >"$ahead/$3"
+        test -e "$store/reader" || { sleep 600 & echo $! >"$store/reader"; } ;;
+    esac
+    cp "$store/$3" "$2" || exit 74 ;;
+esac
+"#;
+
+#[test]
+fn an_archiver_with_wal_gs_habits_spoils_no_clean_stop_and_no_rewind() {
+    let mut cluster = Cluster::start(patient());
+    std::fs::write(cluster.archive_folder().join("tool"), WAL_GS_HABITS).unwrap();
+    let archive = cluster.archived_by(
+        |_| "sh ARCHIVE/tool push %p %f".into(),
+        |_| "sh ARCHIVE/tool fetch %p %f".into(),
+    );
+    let reader = || {
+        let pid = std::fs::read_to_string(archive.join("reader")).unwrap();
+        Process::of(pid.trim().parse().unwrap()).expect("it still reads ahead")
+    };
+    let ends_cleanly = |cluster: &Cluster, epoch: Epoch| {
+        let its = |view: &ClusterView| {
+            let reports = view.nodes.iter().flat_map(|n| &n.report);
+            reports.flat_map(|r| &r.vote.releases).find(|r| r.epoch == epoch).cloned()
+        };
+        let release = its(&cluster.until("its release", 60, |view| its(view).is_some())).unwrap();
+        assert!(release.final_position.is_some(), "where its log ends is not known: {release:?}");
+    };
+    let (primary, standby) = cluster.standby();
+    cluster.lab().kill(&standby, What::Host).unwrap();
+    let mark = cluster.mark(&standby);
+    cluster.much_log(&primary);
+    cluster.until_archived(&primary);
+    cluster.lab().heal(&standby).unwrap();
+    cluster.until_sql(&standby, "SELECT count(*) FROM filler", "70");
+    assert!(mark.exists(), "it was cloned although the archive had everything");
+
+    let (epoch, left) = (cluster.calm_at(&standby).epoch, reader());
+    cluster.runs(&["switchover", "--to", &primary, "--confirm", &standby]);
+    ends_cleanly(&cluster, epoch);
+    assert!(!left.still_runs());
+
+    // The same where a person stops it.
+    let epoch = cluster.calm_at(&standby).epoch;
+    let lingers = format!("sleep 600 >/dev/null 2>&1 & echo $! >{}/reader", archive.display());
+    cluster.ok(&standby, &format!("COPY (SELECT WHERE false) TO PROGRAM '{lingers}'"));
+    let left = reader();
+    quorate::agent::host::signal(cluster.server(&standby).pid, rustix::process::Signal::INT);
+    ends_cleanly(&cluster, epoch);
+    assert!(!left.still_runs());
+
+    cluster.until("another one holds it", 90, |view| is_calm(view) && view.epoch > epoch);
+    cluster.calm_at(&standby);
+    assert!(cluster.file(&standby, "data/pg_wal/.wal-g").exists());
+    nothing_lost(&cluster.once(Event::Kill));
+    cluster.calm();
+    let log = std::fs::read_to_string(cluster.dir(&standby).join("agent.log")).unwrap();
+    assert!(!log.contains("cloning instead"), "{log}");
 }
 
 /// The owner's bound stands over what is kept for a standby: its slot is made anew, and it is copied.

@@ -133,8 +133,22 @@ fn a_logical_slot_goes_along_with_the_role() {
     comes_true("the doctor to say so", 30, || {
         cluster.on_host(&other, "doctor", &[]).0.contains("no logical slot is carried over")
     });
+    // And has slots of the owner's waited for, by which no standby receives under an agent.
+    // One that runs would put that right.
+    cluster.lab().kill(&other, quorate::lab::What::Agent).unwrap();
+    cluster.ok(&other, "SELECT pg_create_physical_replication_slot('owners')::text");
+    cluster.ok(&other, "ALTER SYSTEM SET synchronized_standby_slots = 'owners'");
+    cluster.ok(&other, "SELECT pg_reload_conf()");
+    comes_true("the doctor to call it wrong", 30, || {
+        let (said, code) = cluster.on_host(&other, "doctor", &[]);
+        said.contains("would wait for owners for ever") && code != Some(0)
+    });
+    cluster.ok(&other, "ALTER SYSTEM RESET synchronized_standby_slots");
+    cluster.ok(&other, "SELECT pg_drop_replication_slot('owners')::text");
     cluster.ok(&other, "ALTER SYSTEM RESET sync_replication_slots");
     cluster.ok(&other, "SELECT pg_reload_conf()");
+    cluster.lab().heal(&other).unwrap();
+    cluster.calm();
     // Slots are looked at every ten seconds.
     comes_true("the plan knows that it is there", 30, || {
         let plan = cluster.runs(&["plan", "--to", &before, "--reason", "what is lost?"]);

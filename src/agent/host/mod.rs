@@ -7,7 +7,7 @@ pub mod mounts;
 pub mod processes;
 pub mod stillness;
 
-pub use alarm::Alarm;
+pub use alarm::{Alarm, Timer};
 pub use processes::{
     FolderId, Folders, Process, kill_all_in, pid, postmaster, processes_in, runs, signal, state_of,
     watch_exit,

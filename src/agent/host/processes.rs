@@ -220,7 +220,8 @@ pub(crate) fn with_descendants(of: impl Iterator<Item = u32>) -> Vec<u32> {
     all
 }
 
-pub(super) fn has_servers_name(raw: u32) -> bool {
+/// Whether the kernel knows it by a name of PostgreSQL's server.
+pub fn has_servers_name(raw: u32) -> bool {
     let name = super::read_text(format!("/proc/{raw}/comm"));
     name.is_ok_and(|name| POSTGRES.contains(&name.trim()))
 }

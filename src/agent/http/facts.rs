@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::agent::beats;
+use crate::agent::beats::Beats;
 use crate::agent::machine::{Goal, Machine};
 use crate::config::AgentConfig;
 use crate::lease::Holder;
@@ -50,7 +50,7 @@ impl RouterFacts {
         Self {
             node: config.node.node_id.as_str().into(),
             cluster: config.cluster.cluster_id.as_str().into(),
-            turns_within: Span::secs(5).max(Span(beats::heartbeat(config).0 * 3)),
+            turns_within: Span::secs(5).max(Span(Beats::of(config).every.0 * 3)),
             ..Self::default()
         }
     }

@@ -12,7 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::start::{adopt, end_unguarded, end_unrecorded, own_server, setup, start_adapter};
-use super::beats::{Beats, heartbeat};
+use super::beats::Beats;
 use super::beside::{BESIDE_INTERVAL, Beside};
 use super::fence::Fence;
 use super::http::{self, RouterFacts};
@@ -169,6 +169,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     };
     let listener = bind(&config.listen)?;
     let door = config.http.as_ref().map(bind).transpose()?;
+    let mut timer = host::Timer::new().map_err(|e| other("a timer", e))?;
     let credentials = Credentials::read(&config.tls)?;
     let record = Record::open(&config)?;
     let data_dir = config.postgres.as_ref().map(|p| p.data_dir.clone());
@@ -211,7 +212,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     if let Some(plane) = &config.plane {
         server::attach(plane, config.cluster.lease, &credentials, requests_in, shown_out)?;
     }
-    let beats = Beats::new(heartbeat(&config), setup.terms);
+    let beats = Beats::of(&config);
     let mut agent = Agent {
         config,
         machine,
@@ -265,7 +266,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         let (machine, found) = (&agent.machine, &agent.facts);
         agent.routers.send_modify(|facts| facts.turned(host::now(), machine, found));
         // Recomputed after every input, and never fed back as the present.
-        let wakeup = agent.machine.next_wakeup();
+        let (wakeup, beat) = (agent.machine.next_wakeup(), agent.beats.due());
         tokio::select! {
             biased;
             () = tokio::time::sleep(leaving::LOOK), if agent.leaving.is_some() => {}
@@ -293,14 +294,15 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
                 None => return Err(StartError::Other(UNDRIVEN.into())),
             },
             Some(answered) = answers.recv() => agent.answered(answered),
-            () = wait(wakeup) => {
-                let turn = agent.machine.wakeup(host::now());
-                agent.perform(turn);
-            }
-            () = wait(Some(agent.beats.due())) => {
-                // A renewal that brought it, or the answer to one, leaves first.
-                tokio::task::yield_now().await;
-                agent.beat();
+            () = timer.until(wakeup.map_or(beat, |wakeup| wakeup.min(beat))) => {
+                if wakeup.is_some_and(|wakeup| host::now() >= wakeup) {
+                    let turn = agent.machine.wakeup(host::now());
+                    agent.perform(turn);
+                } else {
+                    // A renewal that brought it, or the answer to one, leaves first.
+                    tokio::task::yield_now().await;
+                    agent.beat();
+                }
             }
             _ = beside.tick(), if agent.beside.is_some() => agent.mind_beside(),
         }
@@ -319,18 +321,6 @@ fn random() -> u8 {
     let mut byte = [u8::MAX / 2];
     let _ = getrandom::fill(&mut byte);
     byte[0]
-}
-
-async fn wait(until: Option<Timestamp>) {
-    match until {
-        Some(until) => {
-            // In one piece: every heartbeat reckons it anew, and the fence has its own clock.
-            while host::now() < until {
-                tokio::time::sleep(host::now().until(until).std()).await;
-            }
-        }
-        None => std::future::pending().await,
-    }
 }
 
 /// Whether the host ends, once that was asked.
@@ -594,12 +584,13 @@ impl Agent {
     }
 
     fn beat(&mut self) {
-        self.beats.note_beat(host::now(), random());
+        self.beats.note_beat(host::now(), random);
         let kept = self.record.beat();
         self.note_broken(kept);
         self.mind_record();
         self.mind_guarded();
-        self.peers.probe(self.adapter.rest.is_on() && self.machine.is_steady(host::now()));
+        let at_rest = self.adapter.rest.is_on() && self.machine.is_steady(host::now());
+        self.peers.probe(at_rest, self.beats.until_next_renewal());
         self.report_due = true;
     }
 }

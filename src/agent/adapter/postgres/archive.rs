@@ -1,7 +1,7 @@
 //! `restore_command` is the agent's, wrapping the user's. It is set only while a standby catches up
 //! from the archive because its upstream no longer has the log it needs; it gives nothing while the
-//! node is cut off, and only log of the lines that the node accepts; what it has started ends at
-//! the cut. So an archive that is slow, out of reach, or holds the log of a hand-promoted server
+//! node is cut off, and only log of the lines that the node accepts; a command that still runs
+//! ends at the cut. So an archive that is slow, out of reach, or holds the log of a hand-promoted server
 //! neither delays nor decides anything.
 
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::files;
 use crate::agent::host;
 use crate::model::{Lsn, TimelineHistory};
 
@@ -169,7 +170,7 @@ pub fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> bool {
     }
     // Without it the agent waits less long; no reason to give nothing.
     let mut fetching = Fetching::begin(state_dir).ok();
-    let ended = run(state_dir, &archive, &filled(archive.command(), name, path, restart));
+    let ended = run(state_dir, &archive, shell(&archive, name, path, restart));
     let good = ended
         && name.strip_suffix(".history").is_none_or(|timeline| {
             let text = std::fs::read_to_string(path).unwrap_or_default();
@@ -185,26 +186,27 @@ pub fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> bool {
     good
 }
 
-/// Whether the archive gives that file, whatever this node accepts: nothing is made of it.
-pub fn has(state_dir: &Path, data_dir: &Path, name: &str) -> bool {
+/// Whether the archive gives that file, whatever this node accepts: nothing is made of it. The
+/// command runs where and how the server would run it.
+pub fn has(state_dir: &Path, data_dir: &Path, config_file: Option<&Path>, name: &str) -> bool {
     // Whoever removes older log by `%r` removes none.
     const OLDEST: &str = "000000000000000000000000";
     let archive = Archive::load(state_dir);
     let asked = state_dir.join("restore.asked");
     let path = asked.display().to_string();
-    let command = filled(archive.command(), name, &path, OLDEST);
-    let given = archive.exists() && run_in(data_dir, state_dir, &archive, &command);
+    let mut command = shell(&archive, name, &path, OLDEST);
+    command.current_dir(data_dir).envs(files::environment(data_dir, config_file));
+    let given = archive.exists() && run(state_dir, &archive, command);
     std::fs::remove_file(asked).is_ok() && given
 }
 
-fn run(state_dir: &Path, archive: &Archive, command: &str) -> bool {
-    run_in(Path::new("."), state_dir, archive, command)
+fn shell(archive: &Archive, name: &str, path: &str, restart: &str) -> Command {
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(filled(archive.command(), name, path, restart)).stdin(Stdio::null());
+    shell
 }
 
-fn run_in(folder: &Path, state_dir: &Path, archive: &Archive, command: &str) -> bool {
-    let mut child = Command::new("sh");
-    child.current_dir(folder);
-    child.arg("-c").arg(command).stdin(Stdio::null());
+fn run(state_dir: &Path, archive: &Archive, mut child: Command) -> bool {
     // A group of its own: whatever it starts ends with it.
     std::os::unix::process::CommandExt::process_group(&mut child, 0);
     let Ok(mut child) = child.spawn() else { return false };

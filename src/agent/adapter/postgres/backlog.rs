@@ -245,7 +245,7 @@ async fn offer(setup: &Setup, command: &str, aside: &Path, name: &str) -> io::Re
     let words = aside.join("said");
     let said = std::fs::File::create(&words)?;
     let mut shell = setup.programs.shell(&archive::filled(command, name, &path, "%r"));
-    shell.envs(setup.config.config_file.as_deref().map_or(vec![], files::environment));
+    shell.envs(files::environment(folder, setup.config.config_file.as_deref()));
     shell.current_dir(folder).process_group(0).stdout(Stdio::null()).stderr(said);
     let mut group = Group(shell.spawn()?);
     let Ok(ended) = tokio::time::timeout(COMMAND_MAX, group.0.wait()).await else {

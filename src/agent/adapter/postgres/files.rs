@@ -1,6 +1,7 @@
 //! The files in a data directory that the agent writes: its settings, the standby signal, timeline
 //! placeholders; and the ones it reads: the control file, timeline history, the log segments.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use crate::agent::host;
@@ -115,11 +116,18 @@ pub fn auto_value(data_dir: &Path, name: &str) -> Option<String> {
     Some(value.replace("''", "'").replace("\\\\", "\\"))
 }
 
-/// What Debian's `pg_ctlcluster` gives a server from the file `environment` beside its
-/// configuration: an archive's credentials, for one. The syntax is that of `postgresql.conf`.
-pub fn environment(config_file: &Path) -> Vec<(String, String)> {
-    let text = host::read_text(config_file.with_file_name("environment"));
-    entries(&text.unwrap_or_default()).collect()
+/// Variables that the owner's commands find, by name.
+pub type Environment = Vec<(String, OsString)>;
+
+/// What a server had from whoever started it before an agent did, and its archive's commands rely on:
+/// `PGDATA` from `pg_ctl`, and from Debian's `pg_ctlcluster` the file `environment` beside its
+/// configuration, with an archive's credentials, for one. The syntax is that of `postgresql.conf`.
+pub fn environment(data_dir: &Path, config_file: Option<&Path>) -> Environment {
+    let text =
+        config_file.and_then(|file| host::read_text(file.with_file_name("environment")).ok());
+    let text = text.unwrap_or_default();
+    let given = entries(&text).map(|(name, value)| (name, value.into()));
+    given.chain([("PGDATA".to_owned(), data_dir.into())]).collect()
 }
 
 /// The lines of a configuration file: name and value, with or without `=` between them.
@@ -519,14 +527,15 @@ mod tests {
     fn a_servers_environment_is_read_as_debian_writes_it() {
         let folder = tempfile::tempdir().unwrap();
         let main = folder.path().join("postgresql.conf");
-        assert_eq!(environment(&main), []);
+        let data = Path::new("/srv/data");
+        assert_eq!(environment(data, Some(&main)), [("PGDATA".into(), data.into())]);
         let text = "# environment variables for postgres processes\n# FOO = 'x'\n\n\
             KRB5_KTNAME='/etc/krb5.keytab'  # the host's\nTOKEN = 'o''er=1'\nplain=7 # seven\n";
         std::fs::write(folder.path().join("environment"), text).unwrap();
-        let said = environment(&main);
-        let said: Vec<(&str, &str)> = said.iter().map(|(n, v)| (&**n, &**v)).collect();
+        let said = environment(data, Some(&main));
+        let said: Vec<_> = said.iter().map(|(n, v)| (&**n, v.to_str().unwrap())).collect();
         let wanted = [("KRB5_KTNAME", "/etc/krb5.keytab"), ("TOKEN", "o'er=1"), ("plain", "7")];
-        assert_eq!(said, wanted);
+        assert_eq!(said[..3], wanted);
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(super) struct Numbers {
 
 impl Numbers {
     /// Of a primary that archives. Asks in a thread of its own, for each number until it is there.
-    pub(super) fn look(&mut self, data_dir: &Path, state_dir: &Path) {
+    pub(super) fn look(&mut self, data_dir: &Path, config_file: Option<&Path>, state_dir: &Path) {
         if self.asks.as_ref().is_some_and(|asks| !asks.is_finished()) {
             return;
         }
@@ -53,9 +53,11 @@ impl Numbers {
         };
         self.again = Some((Instant::now() + pause, pause, known.len()));
         let (known, data_dir) = (Arc::clone(&self.known), data_dir.to_owned());
-        let state_dir = state_dir.to_owned();
+        let (state_dir, config_file) = (state_dir.to_owned(), config_file.map(Path::to_owned));
         let ask = move || {
-            let has = |timeline: u32| archive::has(&state_dir, &data_dir, &name(timeline));
+            let has = |timeline: u32| {
+                archive::has(&state_dir, &data_dir, config_file.as_deref(), &name(timeline))
+            };
             // What is there for certain: an archive that does not give it says nothing of the
             // others.
             if !has(newest) {
@@ -95,7 +97,11 @@ mod tests {
         for folder in [&status, &state, &store] {
             std::fs::create_dir_all(folder).unwrap();
         }
-        let command = format!("cp {}/%f %p", store.display());
+        // It is asked with what the server's own commands have.
+        let main = top.path().join("postgresql.conf");
+        let given = format!("STORE = '{}'\n", store.display());
+        std::fs::write(top.path().join("environment"), given).unwrap();
+        let command = "test -d \"$PGDATA/pg_wal\" && cp $STORE/%f %p".to_owned();
         archive::Archive { file: command, ..Default::default() }.save(&state).unwrap();
         files::place_timelines(&data, 1, 5).unwrap();
         std::fs::write(data.join("pg_wal/00000005.history"), "1\t0/3000000\twhy\n").unwrap();
@@ -104,7 +110,7 @@ mod tests {
         std::fs::write(status.join("00000004.history.done"), "").unwrap();
         let offered = |numbers: &mut Numbers| {
             numbers.again = None;
-            numbers.look(&data, &state);
+            numbers.look(&data, Some(&main), &state);
             numbers.asks.take().unwrap().join().unwrap();
             let entries = std::fs::read_dir(&status).unwrap().flatten();
             let mut names: Vec<String> =
@@ -122,16 +128,16 @@ mod tests {
         std::fs::write(store.join("00000004.history"), "").unwrap();
         let both = ["00000002.history.ready", "00000004.history.ready"];
         assert_eq!(offered(&mut numbers), both);
-        numbers.look(&data, &state);
+        numbers.look(&data, Some(&main), &state);
         assert!(numbers.asks.is_none(), "it was asked a moment ago");
         std::fs::write(store.join("00000002.history"), "").unwrap();
         assert_eq!(offered(&mut numbers), both);
         numbers.again = None;
-        numbers.look(&data, &state);
+        numbers.look(&data, Some(&main), &state);
         assert!(numbers.asks.is_none() && !numbers.mute, "all are there");
         archive::Archive::default().save(&state).unwrap();
         numbers.known.lock().unwrap().clear();
-        numbers.look(&data, &state);
+        numbers.look(&data, Some(&main), &state);
         assert!(numbers.asks.is_none() && numbers.mute, "nobody can ask it");
     }
 }

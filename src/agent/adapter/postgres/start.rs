@@ -77,7 +77,7 @@ impl Driver {
             .arg("-D")
             .arg(data_dir)
             .args(arguments)
-            .envs(config.config_file.as_deref().map_or(vec![], files::environment))
+            .envs(files::environment(data_dir, config.config_file.as_deref()))
             .env("LC_ALL", "C")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

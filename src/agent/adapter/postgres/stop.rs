@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 use super::data::is_shut_down;
 use super::programs::Programs;
@@ -118,12 +118,9 @@ impl Driver {
 
     /// Before a start: whatever of an earlier server remains, or still keeps its port, is ended.
     pub(super) async fn clear_the_way(&mut self) -> Done {
-        let ours = self.setup.ours.clone();
-        let until = host::now() + Span::secs(5);
         let running = host::postmaster(&self.setup.config.data_dir);
-        let stranger = running.filter(|pid| !ours.is_recorded(*pid));
-        let ended = tokio::task::spawn_blocking(move || ours.kill(until)).await?;
-        ended.map_err(Failed)?;
+        let stranger = running.filter(|pid| !self.setup.ours.is_recorded(*pid));
+        self.end_all().await?.map_err(Failed)?;
         if stranger.is_some() {
             self.note_found(STARTED_BY_OTHERS.into(), "ended, before its own is started".into());
         }
@@ -188,21 +185,24 @@ impl Driver {
                 why.map_or("found dead".to_owned(), |why| format!("found dead: {why}"))
             }
         };
+        let harmless =
+            is_shut_down(&self.setup.config.data_dir) && self.setup.ours.has_bystanders_only();
         if self.kill(&how).await.is_err() {
             self.state(ResourceState::Hung);
         } else {
-            self.note_clean_end();
+            self.note_clean_end(harmless);
         }
     }
 
     /// Somebody stopped it as one does (`pg_ctl stop`, its unit): then its control file says where
-    /// its log ends, and nobody has to guess what a failover loses.
-    fn note_clean_end(&mut self) {
+    /// its log ends, and nobody has to guess what a failover loses. `harmless`: none of those who
+    /// were killed was the server's.
+    fn note_clean_end(&mut self, harmless: bool) {
         let end = clean_end(&self.setup.config.data_dir);
         let Some((end, found)) = end.zip(self.resource.stopped.clone()) else { return };
         // What had to be killed may have written after it, and so may who was started meanwhile.
-        if found.killed == 0 && self.setup.ours.is_gone().is_some() {
-            let found = Stopped { killed: 0, looked: found.looked };
+        if (found.killed == 0 || harmless) && self.setup.ours.is_gone().is_some() {
+            let found = Stopped { killed: found.killed, looked: found.looked };
             self.stopped("shut down cleanly, not by its agent", found, Some(end));
         }
     }
@@ -242,15 +242,19 @@ impl Driver {
         if started {
             self.note_running(STARTED_BY_OTHERS);
         }
-        let ours = self.setup.ours.clone();
-        let until = host::now() + Span::secs(5);
-        let ended = tokio::task::spawn_blocking(move || ours.kill(until)).await?;
+        let ended = self.end_all().await?;
         self.forget_server();
         if started {
             self.note_ended(ended.as_ref().err());
         }
         self.stopped(how, ended.map_err(Failed)?, None);
         Ok(())
+    }
+
+    /// Kills, beside this thread; how that ended.
+    fn end_all(&self) -> JoinHandle<Result<Stopped, String>> {
+        let (ours, until) = (self.setup.ours.clone(), host::now() + Span::secs(5));
+        tokio::task::spawn_blocking(move || ours.kill(until))
     }
 
     pub(super) fn stopped(&mut self, how: &str, found: Stopped, final_position: Option<Position>) {
@@ -338,7 +342,13 @@ impl Driver {
         }
         consumers.abort_all();
         self.tell_ended().await;
-        let Some(found) = self.setup.ours.is_gone() else { return self.kill(how).await };
+        let found = match self.setup.ours.is_gone() {
+            Some(found) => found,
+            None if self.setup.ours.has_bystanders_only() => {
+                self.end_all().await?.map_err(Failed)?
+            }
+            None => return self.kill(how).await,
+        };
         self.forget_server();
         let end = clean_end(&folder);
         if cut_short {

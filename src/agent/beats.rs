@@ -108,7 +108,7 @@ mod tests {
         let every = |lease| Beats::new(None, Span::millis(lease)).every.as_millis();
         assert_eq!(
             [300, 2_000, 3_000, 5_000, 10_000, 30_000].map(every),
-            [100, 333, 500, 416, 416, 500]
+            [100, 333, 500, 500, 416, 500]
         );
     }
 

@@ -317,13 +317,23 @@ impl Ours {
         found
     }
 
-    /// Somebody still works in its folder, and nobody who could write log: a command of the owner's
-    /// that goes on in the background, as WAL-G's reading ahead does, or somebody's shell.
-    pub fn has_bystanders_only(&self) -> bool {
+    /// Ends who still works in its folder where none of them is the server's: a command of the
+    /// owner's that goes on in the background, as WAL-G's reading ahead does, or somebody's shell.
+    /// They write no log, so that a stop is as clean afterwards as it was.
+    pub fn end_bystanders(&self) {
         let left = self.remaining();
-        !left.is_empty()
-            && self.attached().is_empty()
-            && !left.into_iter().any(host::processes::has_servers_name)
+        let is_servers = |pid: &u32| host::processes::has_servers_name(*pid);
+        if left.is_empty() || left.iter().any(is_servers) || !self.attached().is_empty() {
+            return;
+        }
+        tracing::info!(?left, "processes that are not the server's work in its folder: ended");
+        for pid in &left {
+            host::signal(*pid, rustix::process::Signal::KILL);
+        }
+        let until = host::now() + ENDS_WITHIN;
+        while left.iter().any(|pid| host::runs(*pid)) && host::now() < until {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
     }
 
     fn is_ours(&self, pid: u32, folders: &Folders) -> bool {

@@ -268,7 +268,9 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 fn agent(config: &std::path::Path) -> color_eyre::Result<Outcome> {
-    let config = crate::config::AgentConfig::read(config)?;
+    let config = crate::config::AgentConfig::read(&crate::config::whole(config))?;
+    // Whoever works in the data directory is ended with its server: this process and its guard too.
+    std::env::set_current_dir("/")?;
     use crate::agent::runtime::{StartError, run};
     // One thread for the lease and the wire, and one for the database: a disk that hangs under the
     // data holds up no vote, and a calm node wakes nobody to hand work over.

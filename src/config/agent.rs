@@ -244,7 +244,7 @@ impl AgentConfig {
             return Err(Problem::at(path, &file.state_dir, what));
         }
         let postgres = file.postgres.map(|p| PostgresConfig {
-            bin_dir: p.bin_dir,
+            bin_dir: p.bin_dir.map(|folder| beside(path, &folder)),
             data_dir: beside(path, &p.data_dir),
             config_file: p.config_file.map(|f| beside(path, &f)),
             log_file: p.log_file.map(|f| beside(path, &f)),

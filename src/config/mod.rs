@@ -20,7 +20,7 @@ pub use identity::Identity;
 pub use plane::PlaneConfig;
 pub use problem::Problem;
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -50,7 +50,21 @@ fn beside(file: &Path, path: &Path) -> PathBuf {
         _ => path.to_owned(),
     };
     // What a server says of its folders is absolute.
-    std::path::absolute(&path).unwrap_or(path)
+    whole(&path)
+}
+
+/// The same place from anywhere. The way there does not lead through the working directory where it
+/// leaves that at once: that may be a folder which a rebuild takes away.
+pub fn whole(path: &Path) -> PathBuf {
+    let Some(mut whole) = std::env::current_dir().ok().filter(|_| path.is_relative()) else {
+        return path.components().collect();
+    };
+    let mut parts = path.components().filter(|part| *part != Component::CurDir).peekable();
+    while parts.next_if_eq(&Component::ParentDir).is_some() {
+        whole.pop();
+    }
+    whole.extend(parts);
+    whole
 }
 
 /// Certificate files of one identity.

@@ -65,9 +65,11 @@ impl Terms {
         if promised <= self.duration { self.grace } else { Self::for_duration(promised).grace }
     }
 
-    /// Six chances to renew within a lease, at most one in 50 ms.
+    /// Six chances to renew within a lease, at most one in 50 ms; five are enough where they are a
+    /// second apart. Renewals are most of what a calm node does.
     pub fn renew_interval(self) -> Span {
-        Span((self.duration.0 / 6).clamp(Span::millis(50).0, Span::secs(2).0))
+        let least = if self.duration >= Span::secs(5) { Span::secs(1) } else { Span::millis(50) };
+        Span(self.duration.0 / 6).clamp(least, Span::secs(2))
     }
 
     /// D+G.

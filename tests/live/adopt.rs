@@ -152,7 +152,7 @@ fn a_running_cluster_is_adopted_and_fails_over() {
 /// unlogged tables were empty.
 #[test]
 fn what_an_agents_start_would_end_is_said_before() {
-    let cluster = plain();
+    let mut cluster = plain();
     cluster.ok("node-1", "create unlogged table cache as select 1");
     let data = cluster.dir("node-1").join("data");
     let (rules, socket) = (cluster.file("node-1", "rules"), cluster.file("node-1", "socket"));
@@ -168,8 +168,22 @@ fn what_an_agents_start_would_end_is_said_before() {
     cluster.append("node-1", "data/postgresql.conf", "work_mem = 8192");
     let (data, log) = (data.display().to_string(), cluster.file("node-1", "plain.log"));
     let log = log.display().to_string();
-    cluster.postgres("pg_ctl", &["-D", &data, "-l", &log, "-o", &options, "-w", "restart"]);
+    let (pg_ctl, path) = (cluster.program("pg_ctl"), "PATH=/usr/bin:/bin:/opt/wal-g");
+    let unit = ["-i", path, "AWS_REGION=eu-1", "AWS_SECRET=s3cr3t", pg_ctl.to_str().unwrap()];
+    let restart = ["-D", &data, "-l", &log, "-o", &options, "-w", "restart"];
+    cluster.postgres("/usr/bin/env", &[&unit[..], &restart].concat());
+    cluster.lab().start_agent_in(&[("AWS_REGION", "eu-1")], "node-1").unwrap();
+    comes_true("its agent answers", 30, || cluster.adopt("node-1", &[]).0.contains("environment"));
     let said = cluster.adopt("node-1", &[]).0;
+    println!("{said}");
+    for (words, is_said) in [
+        ("/opt/wal-g on PATH", true),
+        ("AWS_SECRET", true),
+        ("AWS_REGION", false),
+        ("s3cr3t", false),
+    ] {
+        assert_eq!(said.contains(words), is_said, "{words}");
+    }
     let lines = said.lines().filter(|line| line.contains("on its command line, and"));
     let named: Vec<&str> = lines.filter_map(|line| line.split(' ').nth(1)).collect();
     assert_eq!(named, ["archive_mode", "hba_file", "wal_level"], "{said}");

@@ -10,7 +10,6 @@ use quorate::lab::measure::{Event, is_calm};
 use quorate::lab::{Options, What};
 use quorate::lease::VoterRecord;
 use quorate::model::Epoch;
-use quorate::model::view::ClusterView;
 use quorate::store::{Batch, Sqlite, Store as _};
 
 use crate::fencing::comes_true;
@@ -373,12 +372,10 @@ fn an_archiver_with_wal_gs_habits_spoils_no_clean_stop_and_no_rewind() {
         Process::of(pid.trim().parse().unwrap()).expect("it still reads ahead")
     };
     let ends_cleanly = |cluster: &Cluster, epoch: Epoch| {
-        let its = |view: &ClusterView| {
-            let reports = view.nodes.iter().flat_map(|n| &n.report);
-            reports.flat_map(|r| &r.vote.releases).find(|r| r.epoch == epoch).cloned()
-        };
-        let release = its(&cluster.until("its release", 60, |view| its(view).is_some())).unwrap();
-        assert!(release.final_position.is_some(), "where its log ends is not known: {release:?}");
+        let view = cluster.until("the next epoch", 90, |view| is_calm(view) && view.epoch > epoch);
+        let winner = cluster.dir(view.primary.unwrap().as_str());
+        let log = std::fs::read_to_string(winner.join("agent.log")).unwrap();
+        assert!(log.contains(&format!("stopped cleanly at {}:", epoch.0)), "its end is not known");
     };
     let (primary, standby) = cluster.standby();
     cluster.lab().kill(&standby, What::Host).unwrap();
@@ -403,7 +400,6 @@ fn an_archiver_with_wal_gs_habits_spoils_no_clean_stop_and_no_rewind() {
     ends_cleanly(&cluster, epoch);
     assert!(!left.still_runs());
 
-    cluster.until("another one holds it", 90, |view| is_calm(view) && view.epoch > epoch);
     cluster.calm_at(&standby);
     assert!(cluster.file(&standby, "data/pg_wal/.wal-g").exists());
     nothing_lost(&cluster.once(Event::Kill));

@@ -173,3 +173,31 @@ fn a_refused_standby_says_why_from_its_json_log_and_backs_off_until_the_next_mov
         cluster.until_sql(node, "SHOW wal_init_zero", "on");
     }
 }
+
+/// It ended itself with the server that it was to start, without a word.
+#[test]
+fn an_agent_may_be_started_in_the_data_directory() {
+    use std::os::unix::process::CommandExt as _;
+    struct Ends(std::process::Child);
+    impl Drop for Ends {
+        fn drop(&mut self) {
+            let _ = (self.0.kill(), self.0.wait());
+        }
+    }
+    let mut cluster = Cluster::start(quick());
+    let (_, [standby, _]) = cluster.others();
+    cluster.lab().kill(&standby, What::Host).unwrap();
+    let (data, lab) = (cluster.dir(&standby).join("data"), cluster.folder.path().join("lab"));
+    let owner = data.metadata().unwrap();
+    let mut agent = std::process::Command::new(lab.join("quorate"));
+    agent.args(["agent", "--config", "../agent.yaml"]).current_dir(&data);
+    let agent = Ends(agent.uid(owner.uid()).gid(owner.gid()).spawn().unwrap());
+    crate::fencing::comes_true("its server runs", 60, || {
+        assert!(quorate::agent::host::runs(agent.0.id()), "the agent has ended");
+        cluster.ask(&standby, "SELECT 1").is_ok()
+    });
+    cluster.calm();
+    assert_eq!(cluster.ok(&standby, "SHOW data_directory"), [data.display().to_string()]);
+    let command = std::fs::read(format!("/proc/{}/cmdline", cluster.server(&standby).pid)).unwrap();
+    assert!(!String::from_utf8_lossy(&command).contains("/../"), "a rebuild takes that way away");
+}

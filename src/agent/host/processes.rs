@@ -260,12 +260,18 @@ pub fn working_below(folder: &Path, program: &str) -> Vec<u32> {
     all().filter(|pid| below(pid) && named(pid) && runs(*pid)).collect()
 }
 
+/// Each `NAME=value` that it was started with.
+///
+/// # Errors
+/// When it is gone, or another user's.
+pub fn environment_of(raw: u32) -> std::io::Result<Vec<String>> {
+    let text = super::read_text(format!("/proc/{raw}/environ"))?;
+    Ok(text.split('\0').map(str::to_owned).collect())
+}
+
 /// Every process with this `NAME=value` in the environment it was started with, but this one.
 pub fn with_environment(entry: &str) -> Vec<u32> {
-    let has = |pid: &u32| {
-        let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-        environment.split(|b| *b == 0).any(|e| e == entry.as_bytes())
-    };
+    let has = |pid: &u32| environment_of(*pid).is_ok_and(|all| all.iter().any(|e| e == entry));
     all().filter(|pid| *pid != std::process::id() && has(pid) && runs(*pid)).collect()
 }
 

@@ -5,12 +5,19 @@ use std::path::Path;
 
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
-use crate::agent::adapter::postgres::{Programs, settings, users_value};
+use crate::agent::adapter::postgres::{Programs, Surroundings, settings, users_value};
+use crate::agent::host::{self, processes};
 use crate::config::agent::PostgresConfig;
 use crate::config::real;
 
 /// So many tables are named of each database.
 const NAMED_MAX: usize = 5;
+
+/// Variables of a login, of a service manager, of `pg_ctl` and of the server itself, whole or by how
+/// they begin: no command relies on their values.
+const OF_EVERY_START: &str = "_ HOME USER LOGNAME SHELL PWD OLDPWD SHLVL TERM MAIL HOSTNAME LANG* LC_* \
+    LS_COLORS SUDO_* SSH_* XDG_* DBUS_* TMUX* HIST* SYSTEMD_* INVOCATION_ID JOURNAL_STREAM NOTIFY_SOCKET \
+    MEMORY_PRESSURE_* PG_GRANDPARENT_PID PG_OOM_ADJUST_* PGLOCALEDIR PGSYSCONFDIR";
 
 /// A standby that replays late is none that commits can wait for: it is back only once it has
 /// replayed what is there.
@@ -59,6 +66,50 @@ pub(super) async fn given_at_its_start(
         }
     }
     Ok(lost)
+}
+
+/// Variables that the server was started with, and that this `agent` would not give it. Their values
+/// are not shown: they are an archive's credentials, as a rule.
+pub(super) fn environment(postgres: &PostgresConfig, agent: u32) -> Option<String> {
+    let its = processes::environment_of(host::postmaster(&postgres.data_dir)?);
+    let both = its.and_then(|its| Ok((its, processes::environment_of(agent)?)));
+    let (its, mut given) = match both {
+        Ok(both) => both,
+        Err(error) => return Some(format!("which variables it would lack is not known: {error}")),
+    };
+    let added = Surroundings::of(postgres).variables().into_iter();
+    given.extend(added.map(|(name, value)| format!("{name}={}", value.display())));
+    let lacking = lacking(&its, &given);
+    (!lacking.is_empty()).then(|| {
+        format!(
+            "its environment has {}, and its agent's has not, or not so. If archive_command or a \
+             library needs any: give it to the agent (systemctl edit quorate-agent, Environment=) \
+             and restart that",
+            lacking.join(", ")
+        )
+    })
+}
+
+/// The names of what `had` has and `given` has not; of `PATH` each folder counts by itself.
+fn lacking(had: &[String], given: &[String]) -> Vec<String> {
+    let is_usual = |name: &str| {
+        let fits =
+            |usual: &str| usual.strip_suffix('*').map_or(usual == name, |u| name.starts_with(u));
+        name == "PGDATA" || OF_EVERY_START.split_whitespace().any(fits)
+    };
+    let path = given.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or_default();
+    let mut names = vec![];
+    for entry in had.iter().filter(|entry| !given.contains(entry)) {
+        match entry.split_once('=') {
+            Some(("PATH", folders)) => {
+                let lost = folders.split(':').filter(|f| !path.split(':').any(|has| has == *f));
+                names.extend(lost.map(|folder| format!("{folder} on PATH")));
+            }
+            Some((name, _)) if !is_usual(name) => names.push(name.to_owned()),
+            _ => {}
+        }
+    }
+    names
 }
 
 /// Tables that every recovery empties, so every start by an agent (PostgreSQL, `reinit.c`).

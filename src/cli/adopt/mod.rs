@@ -176,6 +176,9 @@ async fn look(config: &AgentConfig, postgres: &PostgresConfig) -> Look {
         match hello(config, &node.node_id, address).await {
             Ok(report) => {
                 let waits = report.beside.as_str();
+                if own {
+                    beware.extend(habits::environment(postgres, report.pids.agent));
+                }
                 beside += usize::from(!own && waits == "standby");
                 agents.push(format!("{}: {}", node.node_id, in_words(&report)));
                 let fits = match node.role {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::files;
+use super::Surroundings;
 use crate::agent::host;
 use crate::model::{Lsn, TimelineHistory};
 
@@ -170,7 +170,9 @@ pub fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> bool {
     }
     // Without it the agent waits less long; no reason to give nothing.
     let mut fetching = Fetching::begin(state_dir).ok();
-    let ended = run(state_dir, &archive, shell(&archive, name, path, restart));
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(filled(archive.command(), name, path, restart)).stdin(Stdio::null());
+    let ended = run(state_dir, &archive, shell);
     let good = ended
         && name.strip_suffix(".history").is_none_or(|timeline| {
             let text = std::fs::read_to_string(path).unwrap_or_default();
@@ -186,24 +188,16 @@ pub fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> bool {
     good
 }
 
-/// Whether the archive gives that file, whatever this node accepts: nothing is made of it. The
-/// command runs where and how the server would run it.
-pub fn has(state_dir: &Path, data_dir: &Path, config_file: Option<&Path>, name: &str) -> bool {
+/// Whether the archive gives that file, whatever this node accepts: nothing is made of it.
+pub fn has(state_dir: &Path, server: &Surroundings, name: &str) -> bool {
     // Whoever removes older log by `%r` removes none.
     const OLDEST: &str = "000000000000000000000000";
     let archive = Archive::load(state_dir);
     let asked = state_dir.join("restore.asked");
     let path = asked.display().to_string();
-    let mut command = shell(&archive, name, &path, OLDEST);
-    command.current_dir(data_dir).envs(files::environment(data_dir, config_file));
+    let command = server.shell(&filled(archive.command(), name, &path, OLDEST));
     let given = archive.exists() && run(state_dir, &archive, command);
     std::fs::remove_file(asked).is_ok() && given
-}
-
-fn shell(archive: &Archive, name: &str, path: &str, restart: &str) -> Command {
-    let mut shell = Command::new("sh");
-    shell.arg("-c").arg(filled(archive.command(), name, path, restart)).stdin(Stdio::null());
-    shell
 }
 
 fn run(state_dir: &Path, archive: &Archive, mut child: Command) -> bool {

@@ -10,13 +10,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::Signal;
+use tokio::process::Command;
 use tokio::task::JoinSet;
 
 use super::clone::remove;
 use super::files::{self, Control};
 use super::settings::without_passwords;
 use super::slots::KEPT_ANYWAY;
-use super::{Driver, Failed, Setup, archive, failed, forks};
+use super::{Driver, Failed, Setup, Surroundings, archive, failed, forks};
 use crate::agent::host;
 use crate::model::serving::Owed;
 use crate::model::{Span, TimelineHistory, Timestamp};
@@ -244,9 +245,10 @@ async fn offer(setup: &Setup, command: &str, aside: &Path, name: &str) -> io::Re
     // No pipe: what it starts in the background would keep that open.
     let words = aside.join("said");
     let said = std::fs::File::create(&words)?;
-    let mut shell = setup.programs.shell(&archive::filled(command, name, &path, "%r"));
-    shell.envs(files::environment(folder, setup.config.config_file.as_deref()));
-    shell.current_dir(folder).process_group(0).stdout(Stdio::null()).stderr(said);
+    let line = archive::filled(command, name, &path, "%r");
+    let mut shell = Command::from(Surroundings::of(&setup.config).shell(&line));
+    setup.programs.mark(&mut shell);
+    shell.process_group(0).stdout(Stdio::null()).stderr(said);
     let mut group = Group(shell.spawn()?);
     let Ok(ended) = tokio::time::timeout(COMMAND_MAX, group.0.wait()).await else {
         return Err(io::Error::other(format!("no end within {} s", COMMAND_MAX.as_secs())));

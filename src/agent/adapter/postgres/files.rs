@@ -1,7 +1,6 @@
 //! The files in a data directory that the agent writes: its settings, the standby signal, timeline
 //! placeholders; and the ones it reads: the control file, timeline history, the log segments.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use crate::agent::host;
@@ -114,20 +113,6 @@ pub fn auto_value(data_dir: &Path, name: &str) -> Option<String> {
     let value = line.split_once('=')?.1.trim();
     let value = value.strip_prefix('\'').and_then(|v| v.strip_suffix('\'')).unwrap_or(value);
     Some(value.replace("''", "'").replace("\\\\", "\\"))
-}
-
-/// Variables that the owner's commands find, by name.
-pub type Environment = Vec<(String, OsString)>;
-
-/// What a server had from whoever started it before an agent did, and its archive's commands rely on:
-/// `PGDATA` from `pg_ctl`, and from Debian's `pg_ctlcluster` the file `environment` beside its
-/// configuration, with an archive's credentials, for one. The syntax is that of `postgresql.conf`.
-pub fn environment(data_dir: &Path, config_file: Option<&Path>) -> Environment {
-    let text =
-        config_file.and_then(|file| host::read_text(file.with_file_name("environment")).ok());
-    let text = text.unwrap_or_default();
-    let given = entries(&text).map(|(name, value)| (name, value.into()));
-    given.chain([("PGDATA".to_owned(), data_dir.into())]).collect()
 }
 
 /// The lines of a configuration file: name and value, with or without `=` between them.
@@ -521,21 +506,6 @@ mod tests {
         assert_eq!(auto_value(folder.path(), "work_mem").as_deref(), Some("7MB"));
         write_own(folder.path(), &[("work_mem", None)]).unwrap();
         assert_eq!(std::fs::read(&auto).unwrap(), theirs);
-    }
-
-    #[test]
-    fn a_servers_environment_is_read_as_debian_writes_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let main = folder.path().join("postgresql.conf");
-        let data = Path::new("/srv/data");
-        assert_eq!(environment(data, Some(&main)), [("PGDATA".into(), data.into())]);
-        let text = "# environment variables for postgres processes\n# FOO = 'x'\n\n\
-            KRB5_KTNAME='/etc/krb5.keytab'  # the host's\nTOKEN = 'o''er=1'\nplain=7 # seven\n";
-        std::fs::write(folder.path().join("environment"), text).unwrap();
-        let said = environment(data, Some(&main));
-        let said: Vec<_> = said.iter().map(|(n, v)| (&**n, v.to_str().unwrap())).collect();
-        let wanted = [("KRB5_KTNAME", "/etc/krb5.keytab"), ("TOKEN", "o'er=1"), ("plain", "7")];
-        assert_eq!(said[..3], wanted);
     }
 
     #[test]

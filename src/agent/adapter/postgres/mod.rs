@@ -44,6 +44,7 @@ pub mod sql;
 mod standby;
 mod start;
 mod stop;
+mod surroundings;
 mod taken_up;
 mod unfinished;
 mod upstream;
@@ -59,6 +60,7 @@ pub use serving::hangs;
 pub use start::users_value;
 pub(in crate::agent) use stop::end_for_restart;
 pub use stop::{waits_for_its_archiver, waits_for_receivers};
+pub use surroundings::Surroundings;
 pub use upstream::try_login;
 
 use std::collections::BTreeMap;

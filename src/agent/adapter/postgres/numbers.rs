@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::archive::{self, Archive};
-use super::files;
+use super::{Surroundings, files};
 
 /// An archive that did not get on is asked again after so long, then after twice as long.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -30,7 +30,8 @@ pub(super) struct Numbers {
 
 impl Numbers {
     /// Of a primary that archives. Asks in a thread of its own, for each number until it is there.
-    pub(super) fn look(&mut self, data_dir: &Path, config_file: Option<&Path>, state_dir: &Path) {
+    pub(super) fn look(&mut self, server: Surroundings, state_dir: &Path) {
+        let data_dir = &server.data_dir;
         if self.asks.as_ref().is_some_and(|asks| !asks.is_finished()) {
             return;
         }
@@ -52,12 +53,9 @@ impl Numbers {
             _ => PAUSE,
         };
         self.again = Some((Instant::now() + pause, pause, known.len()));
-        let (known, data_dir) = (Arc::clone(&self.known), data_dir.to_owned());
-        let (state_dir, config_file) = (state_dir.to_owned(), config_file.map(Path::to_owned));
+        let (known, state_dir) = (Arc::clone(&self.known), state_dir.to_owned());
         let ask = move || {
-            let has = |timeline: u32| {
-                archive::has(&state_dir, &data_dir, config_file.as_deref(), &name(timeline))
-            };
+            let has = |timeline: u32| archive::has(&state_dir, &server, &name(timeline));
             // What is there for certain: an archive that does not give it says nothing of the
             // others.
             if !has(newest) {
@@ -70,7 +68,7 @@ impl Numbers {
                 }
                 // It may have failed meanwhile. The next one follows once this one is there.
                 if has(newest)
-                    && let Err(error) = files::offer_history(&data_dir, timeline)
+                    && let Err(error) = files::offer_history(&server.data_dir, timeline)
                 {
                     tracing::debug!("{}: {error}", name(timeline));
                 }
@@ -99,6 +97,7 @@ mod tests {
         }
         // It is asked with what the server's own commands have.
         let main = top.path().join("postgresql.conf");
+        let server = Surroundings { data_dir: data.clone(), config_file: Some(main) };
         let given = format!("STORE = '{}'\n", store.display());
         std::fs::write(top.path().join("environment"), given).unwrap();
         let command = "test -d \"$PGDATA/pg_wal\" && cp $STORE/%f %p".to_owned();
@@ -110,7 +109,7 @@ mod tests {
         std::fs::write(status.join("00000004.history.done"), "").unwrap();
         let offered = |numbers: &mut Numbers| {
             numbers.again = None;
-            numbers.look(&data, Some(&main), &state);
+            numbers.look(server.clone(), &state);
             numbers.asks.take().unwrap().join().unwrap();
             let entries = std::fs::read_dir(&status).unwrap().flatten();
             let mut names: Vec<String> =
@@ -128,16 +127,16 @@ mod tests {
         std::fs::write(store.join("00000004.history"), "").unwrap();
         let both = ["00000002.history.ready", "00000004.history.ready"];
         assert_eq!(offered(&mut numbers), both);
-        numbers.look(&data, Some(&main), &state);
+        numbers.look(server.clone(), &state);
         assert!(numbers.asks.is_none(), "it was asked a moment ago");
         std::fs::write(store.join("00000002.history"), "").unwrap();
         assert_eq!(offered(&mut numbers), both);
         numbers.again = None;
-        numbers.look(&data, Some(&main), &state);
+        numbers.look(server.clone(), &state);
         assert!(numbers.asks.is_none() && !numbers.mute, "all are there");
         archive::Archive::default().save(&state).unwrap();
         numbers.known.lock().unwrap().clear();
-        numbers.look(&data, Some(&main), &state);
+        numbers.look(server.clone(), &state);
         assert!(numbers.asks.is_none() && numbers.mute, "nobody can ask it");
     }
 }

@@ -8,7 +8,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::sync::watch;
 
-use super::files;
+use super::{Surroundings, files};
 use crate::agent::host;
 use crate::config::agent::PostgresConfig;
 
@@ -25,6 +25,8 @@ const SUPPORTED: std::ops::RangeInclusive<u32> = 13..=18;
 pub struct Programs {
     folder: PathBuf,
     mark: Option<PathBuf>,
+    /// Those of the server that they work on or for.
+    surroundings: Option<Surroundings>,
     /// Major version.
     pub major: u32,
     /// As it says itself.
@@ -88,7 +90,8 @@ impl Programs {
     /// # Errors
     /// As [`Programs::find`].
     pub fn of(config: &PostgresConfig) -> Result<Self, ProgramError> {
-        Self::search(config.bin_dir.as_deref(), files::data_major(&config.data_dir))
+        let found = Self::search(config.bin_dir.as_deref(), files::data_major(&config.data_dir))?;
+        Ok(Self { surroundings: Some(Surroundings::of(config)), ..found })
     }
 
     fn search(folder: Option<&Path>, made_by: Option<u32>) -> Result<Self, ProgramError> {
@@ -152,7 +155,7 @@ impl Programs {
         let version = version_in(&said)?.to_owned();
         let major = version.split('.').next()?.parse().ok()?;
         Some(if SUPPORTED.contains(&major) {
-            Ok(Self { folder, mark: None, major, version })
+            Ok(Self { folder, mark: None, surroundings: None, major, version })
         } else {
             Err(ProgramError::Unsupported { found: said, folder: folder.display().to_string() })
         })
@@ -161,7 +164,8 @@ impl Programs {
     /// The version that is there now; `None` while it cannot be asked, as in the middle of an
     /// upgrade.
     pub async fn installed(&self) -> Option<String> {
-        let asked = self.command("postgres").arg("--version").output();
+        // It writes nowhere: a start that comes meanwhile need not end it.
+        let asked = self.command("postgres").env_remove(MARK).arg("--version").output();
         let output = tokio::time::timeout(ASKED_MAX, asked).await.ok()?.ok()?;
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         version_in(&said).filter(|_| output.status.success()).map(str::to_owned)
@@ -184,24 +188,20 @@ impl Programs {
         let mut command = Command::new(self.path(program));
         command
             .kill_on_drop(true)
+            .envs(self.surroundings.iter().flat_map(Surroundings::variables))
             .env("LC_ALL", "C")
             .env("PGCONNECT_TIMEOUT", "5")
             .stdin(Stdio::null());
         // A client of the server writes into no folder.
-        if let Some(mark) =
-            self.mark.as_ref().filter(|_| !["psql", "pg_isready"].contains(&program))
-        {
-            command.env(MARK, mark);
+        if !["psql", "pg_isready"].contains(&program) {
+            self.mark(&mut command);
         }
         command
     }
 
-    /// A command of the owner's, as the server would run it; it is a leftover as the others are.
-    pub fn shell(&self, line: &str) -> Command {
-        let mut command = Command::new("sh");
-        command.args(["-c", line]).stdin(Stdio::null());
+    /// What it starts is found as a leftover of this agent's.
+    pub(super) fn mark(&self, command: &mut Command) {
         command.envs(self.mark.iter().map(|mark| (MARK, mark)));
-        command
     }
 
     /// Runs a program to its end.
@@ -333,8 +333,13 @@ mod tests {
     use super::*;
 
     fn of(state: &str) -> Programs {
-        let programs =
-            Programs { folder: "/bin".into(), mark: None, major: 15, version: String::new() };
+        let programs = Programs {
+            folder: "/bin".into(),
+            mark: None,
+            surroundings: None,
+            major: 15,
+            version: String::new(),
+        };
         programs.of_agent(Path::new(state))
     }
 

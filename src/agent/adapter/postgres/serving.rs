@@ -311,11 +311,8 @@ impl Driver {
         {
             let dir = &self.setup.config.data_dir;
             if archiver.is_some() {
-                self.numbers.look(
-                    dir,
-                    self.setup.config.config_file.as_deref(),
-                    &self.setup.state_dir,
-                );
+                self.numbers
+                    .look(super::Surroundings::of(&self.setup.config), &self.setup.state_dir);
             }
             let fails = archiver.and_then(|a| a.fails.or_else(|| hangs(dir, a.took)));
             let said = |fails| ArchiveFails { said: self.archivers_words(), ..fails };

@@ -77,7 +77,7 @@ impl Driver {
             .arg("-D")
             .arg(data_dir)
             .args(arguments)
-            .envs(files::environment(data_dir, config.config_file.as_deref()))
+            .envs(super::Surroundings::of(&config).variables())
             .env("LC_ALL", "C")
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

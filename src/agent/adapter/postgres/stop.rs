@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
 use super::data::is_shut_down;
 use super::programs::Programs;
@@ -118,9 +118,12 @@ impl Driver {
 
     /// Before a start: whatever of an earlier server remains, or still keeps its port, is ended.
     pub(super) async fn clear_the_way(&mut self) -> Done {
+        let ours = self.setup.ours.clone();
+        let until = host::now() + Span::secs(5);
         let running = host::postmaster(&self.setup.config.data_dir);
-        let stranger = running.filter(|pid| !self.setup.ours.is_recorded(*pid));
-        self.end_all().await?.map_err(Failed)?;
+        let stranger = running.filter(|pid| !ours.is_recorded(*pid));
+        let ended = tokio::task::spawn_blocking(move || ours.kill(until)).await?;
+        ended.map_err(Failed)?;
         if stranger.is_some() {
             self.note_found(STARTED_BY_OTHERS.into(), "ended, before its own is started".into());
         }
@@ -185,24 +188,24 @@ impl Driver {
                 why.map_or("found dead".to_owned(), |why| format!("found dead: {why}"))
             }
         };
-        let harmless =
-            is_shut_down(&self.setup.config.data_dir) && self.setup.ours.has_bystanders_only();
+        if is_shut_down(&self.setup.config.data_dir) {
+            self.setup.ours.end_bystanders();
+        }
         if self.kill(&how).await.is_err() {
             self.state(ResourceState::Hung);
         } else {
-            self.note_clean_end(harmless);
+            self.note_clean_end();
         }
     }
 
     /// Somebody stopped it as one does (`pg_ctl stop`, its unit): then its control file says where
-    /// its log ends, and nobody has to guess what a failover loses. `harmless`: none of those who
-    /// were killed was the server's.
-    fn note_clean_end(&mut self, harmless: bool) {
+    /// its log ends, and nobody has to guess what a failover loses.
+    fn note_clean_end(&mut self) {
         let end = clean_end(&self.setup.config.data_dir);
         let Some((end, found)) = end.zip(self.resource.stopped.clone()) else { return };
         // What had to be killed may have written after it, and so may who was started meanwhile.
-        if (found.killed == 0 || harmless) && self.setup.ours.is_gone().is_some() {
-            let found = Stopped { killed: found.killed, looked: found.looked };
+        if found.killed == 0 && self.setup.ours.is_gone().is_some() {
+            let found = Stopped { killed: 0, looked: found.looked };
             self.stopped("shut down cleanly, not by its agent", found, Some(end));
         }
     }
@@ -242,19 +245,15 @@ impl Driver {
         if started {
             self.note_running(STARTED_BY_OTHERS);
         }
-        let ended = self.end_all().await?;
+        let ours = self.setup.ours.clone();
+        let until = host::now() + Span::secs(5);
+        let ended = tokio::task::spawn_blocking(move || ours.kill(until)).await?;
         self.forget_server();
         if started {
             self.note_ended(ended.as_ref().err());
         }
         self.stopped(how, ended.map_err(Failed)?, None);
         Ok(())
-    }
-
-    /// Kills, beside this thread; how that ended.
-    fn end_all(&self) -> JoinHandle<Result<Stopped, String>> {
-        let (ours, until) = (self.setup.ours.clone(), host::now() + Span::secs(5));
-        tokio::task::spawn_blocking(move || ours.kill(until))
     }
 
     pub(super) fn stopped(&mut self, how: &str, found: Stopped, final_position: Option<Position>) {
@@ -342,13 +341,12 @@ impl Driver {
         }
         consumers.abort_all();
         self.tell_ended().await;
-        let found = match self.setup.ours.is_gone() {
-            Some(found) => found,
-            None if self.setup.ours.has_bystanders_only() => {
-                self.end_all().await?.map_err(Failed)?
-            }
-            None => return self.kill(how).await,
-        };
+        let ours = &self.setup.ours;
+        let gone = ours.is_gone().or_else(|| {
+            ours.end_bystanders();
+            ours.is_gone()
+        });
+        let Some(found) = gone else { return self.kill(how).await };
         self.forget_server();
         let end = clean_end(&folder);
         if cut_short {

@@ -88,7 +88,9 @@ async fn prove(config: &PostgresConfig) -> Result<Span, LookError> {
     if !warning.is_empty() {
         return Err(LookError::Said(warning));
     }
-    let read: i64 = client.query_one("SELECT last_value FROM quorate.proved", &[]).await?.get(0);
+    // Not `SELECT … FROM quorate.proved`: the database owner could have replaced it with a view.
+    let read_back = "SELECT coalesce(pg_sequence_last_value('quorate.proved'), 0)";
+    let read: i64 = client.query_one(read_back, &[]).await?.get(0);
     if read == token {
         Ok(took)
     } else {

@@ -154,7 +154,8 @@ async fn slot_that_is_missing(
     let way = format!("{way} dbname={}", postgres.database);
     let question = format!("SELECT count(*) FROM pg_replication_slots WHERE slot_name = '{slot}'");
     let asked = programs.run("psql", |c| {
-        c.env_remove("HOME").args(["-X", "-A", "-t", "-w", "-d", &way, "-c", &question]);
+        c.env_remove("HOME").args(["-X", "-A", "-t", "-w", "-d", &way]);
+        c.args(super::session::PSQL_SEARCH_PATH).args(["-c", &question]);
     });
     let said = tokio::time::timeout(QUERY_TIMEOUT, asked).await.ok()?.ok()?;
     (said.trim() == "0").then_some(slot)

@@ -23,10 +23,19 @@ const ALWAYS: &str = "template1";
 /// everything on a standby, where no setting can be taken back. And what the agent asks several
 /// times a second is no news: an owner who logs every statement would have gigabytes of it a day
 /// (`auto_explain` and `pgaudit` need not be loaded for their settings to be taken).
-const OPTIONS: &str = "-c default_transaction_isolation=read\\ committed -c role=none \
+///
+/// The agent is a superuser, so `search_path` names only the system catalog: a database owner could
+/// otherwise shadow a catalog or a function and have their own code run with its privileges.
+const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp \
+    -c default_transaction_isolation=read\\ committed -c role=none \
     -c statement_timeout=0 -c lock_timeout=0 -c log_statement=none -c log_min_duration_statement=-1 \
     -c log_min_duration_sample=-1 -c log_transaction_sample_rate=0 -c log_duration=off \
     -c auto_explain.log_min_duration=-1 -c pgaudit.log=none -c log_disconnections=off";
+
+/// The same `search_path` for `psql`, as arguments that go before any other `-c`. It is not part of
+/// the connection string, where `options` in `replication_options` would replace it.
+pub(super) const PSQL_SEARCH_PATH: [&str; 3] =
+    ["-q", "-c", "SET search_path = pg_catalog, pg_temp"];
 
 /// Nor does a trigger that the owner has at every login turn the agent away, on a standby too,
 /// where nobody could drop it.

@@ -350,6 +350,7 @@ impl Driver {
         let mut question = ["-X", "-A", "-t", "-w", "-v", "ON_ERROR_STOP=1", "-d", &way]
             .map(ToOwned::to_owned)
             .to_vec();
+        question.extend(super::session::PSQL_SEARCH_PATH.map(ToOwned::to_owned));
         question.extend(commands.iter().flat_map(|c| ["-c".to_owned(), (*c).to_owned()]));
         Ok(question)
     }

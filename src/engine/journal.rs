@@ -3,7 +3,8 @@
 //! different.
 //!
 //! One JSON document a line. A checkpoint holds a whole engine; a journal that was cut at its
-//! beginning replays from the first checkpoint on.
+//! beginning replays from the first checkpoint on. The format version stands before each
+//! checkpoint, because one journal can span an upgrade.
 
 use std::path::Path;
 
@@ -16,10 +17,24 @@ use crate::model::topology::Policy;
 use crate::model::view::{Phase, Verdict};
 use crate::model::{Digest, Span, Timestamp, WallTime};
 
+/// The format version that this release writes. Lines before any [`Entry::Format`] are version 1.
+pub const VERSION: u32 = 2;
+
+/// Rewrites one line for the next format version.
+type Migration = fn(&mut serde_json::Value);
+
+/// Entry N turns a line of version N + 1 into version N + 2; `None` if it reads as it is.
+const MIGRATIONS: [Option<Migration>; VERSION as usize - 1] = [
+    // Version 2 only adds inputs.
+    None,
+];
+
 /// One line.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Entry {
+    /// The format version of the lines that follow.
+    Format(u32),
     /// The engine as it was here.
     Checkpoint(Box<Engine>),
     /// It was told this.
@@ -57,9 +72,9 @@ impl Entry {
 /// # Errors
 /// A [`Problem`] with the line that is not understood.
 pub fn parse(path: &Path, text: &str) -> Result<Vec<Entry>, Problem> {
-    let mut entries = vec![];
+    let (mut entries, mut version) = (vec![], 1);
     for (number, line) in text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty()) {
-        let entry = serde_json::from_str(line).map_err(|e| {
+        let mut entry = read_line(line, version).map_err(|e| {
             Problem::line(
                 path,
                 number as u64 + 1,
@@ -67,9 +82,29 @@ pub fn parse(path: &Path, text: &str) -> Result<Vec<Entry>, Problem> {
                 format!("not an entry of a journal: {e}"),
             )
         })?;
+        if let Entry::Format(found) = &mut entry {
+            if !(1..=VERSION).contains(found) {
+                let what = format!(
+                    "the journal has format version {found}, and this release reads 1 to {VERSION}"
+                );
+                return Err(Problem::line(path, number as u64 + 1, 1, what));
+            }
+            // The entries that follow are migrated as they are read.
+            version = std::mem::replace(found, VERSION);
+        }
         entries.push(entry);
     }
     Ok(entries)
+}
+
+fn read_line(line: &str, version: u32) -> serde_json::Result<Entry> {
+    let mut due = MIGRATIONS.iter().skip(version as usize - 1).flatten().peekable();
+    if due.peek().is_none() {
+        return serde_json::from_str(line);
+    }
+    let mut value = serde_json::from_str(line)?;
+    due.for_each(|migrate| migrate(&mut value));
+    serde_json::from_value(value)
 }
 
 /// What a replay came to.
@@ -94,6 +129,7 @@ pub fn replay(entries: &[Entry], policy: Option<&Policy>) -> Replayed {
     let mut last: Option<(Timestamp, Digest)> = None;
     for entry in entries {
         match (entry, &mut engine) {
+            (Entry::Format(_), _) => {}
             (Entry::Checkpoint(_), Some(_)) if policy.is_some() => {
                 // Under another policy the engine has gone its own way; a recorded one would bring
                 // it back.

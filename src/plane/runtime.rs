@@ -303,6 +303,7 @@ impl Plane {
         let wall = host::wall();
         if self.checkpoint_in == 0 {
             self.checkpoint_in = CHECKPOINT_EVERY;
+            self.journal.push(Entry::Format(crate::engine::journal::VERSION).line());
             self.journal.push(Entry::Checkpoint(Box::new(self.engine.clone())).line());
         }
         self.checkpoint_in -= 1;

@@ -4,6 +4,7 @@
 //!
 //! One append makes a whole decision durable and returns the receipt that releases its effects.
 
+pub mod format;
 mod memory;
 mod sqlite;
 
@@ -68,6 +69,18 @@ pub enum StoreError {
         place: String,
         /// Whose record is in it.
         whose: String,
+    },
+    /// A later release wrote it.
+    #[error(
+        "the store at {place} has format version {found}, and this release reads up to version {}. \
+         Hint: run the release that wrote it, or a later one",
+        format::VERSION
+    )]
+    TooNew {
+        /// Which file.
+        place: String,
+        /// Its format version.
+        found: u32,
     },
     /// What was read is not what was written.
     #[error("the store at {place} holds something unreadable as {what}: {why}")]

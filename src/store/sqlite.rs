@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, OptionalExtension, params};
 
-use super::{Batch, Receipt, Store, StoreError};
+use super::{Batch, Receipt, Store, StoreError, format};
 use crate::audit;
 use crate::model::record::ChainedRecord;
 
@@ -37,6 +37,8 @@ pub struct Sqlite {
     /// What is said to every connection first.
     first: &'static str,
     last: (u64, String),
+    /// The file's format version. The next write migrates an older one.
+    version: u32,
 }
 
 impl Sqlite {
@@ -69,10 +71,12 @@ impl Sqlite {
         let place = path.display().to_string();
         let failed = |source| StoreError::of(place.clone(), "be opened", source);
         let connection = Connection::open(path).map_err(failed)?;
-        connection
-            .execute_batch(first)
-            .and_then(|()| connection.execute_batch(SCHEMA))
-            .map_err(failed)?;
+        connection.execute_batch(first).map_err(failed)?;
+        let version = format::version(&connection).map_err(failed)?;
+        if version > format::VERSION {
+            return Err(StoreError::TooNew { place, found: version });
+        }
+        connection.execute_batch(SCHEMA).map_err(failed)?;
         let last = connection
             .query_row("SELECT number, hash FROM record ORDER BY number DESC LIMIT 1", [], |row| {
                 Ok((row.get::<_, i64>(0)?, row.get(1)?))
@@ -82,7 +86,7 @@ impl Sqlite {
             .map_or((0, audit::GENESIS.to_owned()), |(number, hash)| {
                 (u64::try_from(number).unwrap_or(0), hash)
             });
-        Ok(Self { connection, place, first, last })
+        Ok(Self { connection, place, first, last, version })
     }
 
     /// Writes everything to a new file, fsynced, which then takes the place of the present one:
@@ -136,10 +140,12 @@ fn remove_if_there(path: &Path) -> std::io::Result<()> {
 
 fn write(
     connection: &mut Connection,
+    version: u32,
     batch: &Batch<'_>,
     mut last: (u64, String),
 ) -> rusqlite::Result<(u64, String)> {
     let transaction = connection.transaction()?;
+    format::migrate(&transaction, version)?;
     for record in batch.records {
         let sealed = audit::seal(last.0 + 1, &last.1, record.clone());
         let body = serde_json::to_string(&sealed)
@@ -173,7 +179,9 @@ fn write(
 impl Store for Sqlite {
     fn append(&mut self, batch: &Batch<'_>) -> Result<Receipt, StoreError> {
         let failed = self.failed("make a decision durable");
-        self.last = write(&mut self.connection, batch, self.last.clone()).map_err(failed)?;
+        let last = self.last.clone();
+        self.last = write(&mut self.connection, self.version, batch, last).map_err(failed)?;
+        self.version = format::VERSION;
         Ok(Receipt { at: batch.at })
     }
 

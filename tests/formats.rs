@@ -1,0 +1,136 @@
+//! Data that earlier releases stored opens whole. `tests/formats/v1` was written by commit 5676be2
+//! and is never regenerated.
+
+#![allow(clippy::unwrap_used, reason = "a failed expectation is a failed test")]
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate::config::{AgentConfig, PlaneConfig};
+use quorate::engine::{Snapshot, journal};
+use quorate::lease::VoterRecord;
+use quorate::model::plan::Plan;
+use quorate::model::view::ClusterView;
+use quorate::store::{self, Batch, Sqlite, Store as _, StoreError};
+use serde_json::Value;
+
+/// A writable copy of the version 1 files, unpacked.
+fn version_1() -> tempfile::TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    for entry in std::fs::read_dir("tests/formats/v1").unwrap() {
+        let path = entry.unwrap().path();
+        let mut from: Box<dyn std::io::Read> = Box::new(std::fs::File::open(&path).unwrap());
+        let mut name = path.file_name().unwrap().to_str().unwrap();
+        if let Some(unpacked) = name.strip_suffix(".gz") {
+            (name, from) = (unpacked, Box::new(flate2::read::GzDecoder::new(from)));
+        }
+        let mut to = std::fs::File::create(copy.path().join(name)).unwrap();
+        std::io::copy(&mut from, &mut to).unwrap();
+    }
+    copy
+}
+
+/// Runs the program in `directory`, expects success, and returns all that it printed.
+fn quorate(directory: &Path, arguments: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output = command.args(arguments).current_dir(directory).output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success(), "{arguments:?}: {printed}");
+    printed
+}
+
+fn user_version(store: &Path) -> u32 {
+    let connection = rusqlite::Connection::open(store).unwrap();
+    connection.pragma_query_value(None, "user_version", |row| row.get(0)).unwrap()
+}
+
+/// Every key and value of `old` is still in `new`.
+fn assert_kept(old: &Value, new: &Value, at: &str) {
+    match old {
+        Value::Object(fields) => {
+            fields
+                .iter()
+                .for_each(|(key, old)| assert_kept(old, &new[key], &format!("{at}.{key}")));
+        }
+        Value::Array(items) => {
+            assert_eq!(Some(items.len()), new.as_array().map(Vec::len), "{at}");
+            items.iter().enumerate().for_each(|(i, old)| assert_kept(old, &new[i], at));
+        }
+        _ => assert_eq!(old, new, "{at}"),
+    }
+}
+
+fn assert_round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(text: &str) -> T {
+    let read: T = serde_json::from_str(text).unwrap();
+    assert_kept(&serde_json::from_str(text).unwrap(), &serde_json::to_value(&read).unwrap(), "");
+    read
+}
+
+#[test]
+fn a_version_1_plane_store_verifies_replays_and_takes_new_records() {
+    let files = version_1();
+    let path = files.path().join("plane.sqlite");
+    let replayed = quorate(files.path(), &["replay", "plane.sqlite"]);
+    assert!(replayed.contains("identical to the recorded ones"), "{replayed}");
+    assert_eq!(user_version(&path), 0, "reading does not migrate");
+
+    let mut store = Sqlite::open(&path).unwrap();
+    assert_eq!(store::verify(&store).unwrap(), Ok(60));
+    let snapshot: Snapshot = assert_round_trip(&store.document("engine").unwrap().unwrap());
+    let pending = snapshot.pending.unwrap();
+    assert_eq!(pending.plan.digest(), pending.digest);
+    assert!(snapshot.hold.is_some());
+
+    let record = store.records(60, 1).unwrap().remove(0).record;
+    store.append(&Batch { records: &[record], ..Batch::default() }).unwrap();
+    assert_eq!(store::verify(&store).unwrap(), Ok(61));
+    assert_eq!(user_version(&path), store::format::VERSION);
+}
+
+#[test]
+fn a_version_1_agent_store_keeps_its_vote() {
+    let files = version_1();
+    let store = Sqlite::open_alone(&files.path().join("agent.sqlite")).unwrap();
+    let vote: VoterRecord = assert_round_trip(&store.document("voter").unwrap().unwrap());
+    assert_eq!(vote.me.node.as_str(), "node-1");
+    assert_eq!(vote.voters.unwrap().members.len(), 3);
+}
+
+#[test]
+fn version_1_exports_and_plans_keep_their_hashes() {
+    let files = version_1();
+    let read = |name| std::fs::read_to_string(files.path().join(name)).unwrap();
+    let verified = quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl"]);
+    let records = read("audit.jsonl").lines().count();
+    assert!(verified.contains(&format!("record {records},")), "{verified}");
+    for name in ["plan.json", "plan-live.json"] {
+        let file: Value = serde_json::from_str(&read(name)).unwrap();
+        let plan: Plan = assert_round_trip(&file["plan"].to_string());
+        assert_eq!(plan.digest().as_str(), file["digest"], "{name}");
+    }
+    quorate(files.path(), &["execute", "--plan", "plan.json", "--dry-run"]);
+    assert_round_trip::<ClusterView>(&read("status.json"));
+}
+
+#[test]
+fn version_1_configuration_loads() {
+    let files = version_1();
+    let below = |name: &str| -> PathBuf {
+        let path = files.path().join("process").join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::rename(files.path().join(name), &path).unwrap();
+        path
+    };
+    assert_eq!(PlaneConfig::read(&below("plane.yaml")).unwrap().cluster.nodes.len(), 3);
+    assert_eq!(AgentConfig::read(&below("agent.yaml")).unwrap().node.node_id.as_str(), "node-1");
+}
+
+#[test]
+fn data_of_a_later_release_is_refused_with_its_version() {
+    let files = version_1();
+    let path = files.path().join("plane.sqlite");
+    rusqlite::Connection::open(&path).unwrap().pragma_update(None, "user_version", 99).unwrap();
+    assert!(matches!(Sqlite::open(&path), Err(StoreError::TooNew { found: 99, .. })));
+    let refused = journal::parse(Path::new("journal"), "\n{\"format\":99}\n").unwrap_err();
+    assert!(refused.to_string().starts_with("journal:2:1: the journal has format version 99"));
+}

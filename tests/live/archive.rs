@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use quorate::agent::host::Process;
+use quorate::lab::What;
 use quorate::lab::measure::{Event, is_calm};
-use quorate::lab::{Options, What};
 use quorate::lease::VoterRecord;
 use quorate::model::Epoch;
 use quorate::store::{Batch, Sqlite, Store as _};
@@ -18,11 +18,6 @@ use crate::{Cluster, NODES, nothing_lost, quick};
 /// Completes a segment, and says its name.
 const SWITCH: &str =
     "SELECT pg_walfile_name(pg_switch_wal() - 1) FROM pg_logical_emit_message(true, '', '')";
-
-/// A gigabyte of log is written within a lease, on a slow disk too.
-fn patient() -> Options {
-    Options { lease_ms: 5_000, ..quick() }
-}
 
 impl Cluster {
     fn archive_folder(&self) -> PathBuf {
@@ -259,7 +254,7 @@ fn an_archive_out_of_reach_stops_nobody() {
 /// A server asks the archive for each segment before it looks at its own.
 #[test]
 fn a_standby_that_starts_while_its_archive_hangs_does_not_wait_for_it() {
-    let mut cluster = Cluster::start(patient());
+    let mut cluster = Cluster::start(quick());
     let archive = cluster.archive("test ! -e ARCHIVE/hangs || sleep 1000; cp ARCHIVE/%f %p");
     let hangs = archive.join("hangs");
     let (primary, standby) = cluster.standby();
@@ -280,7 +275,7 @@ fn a_standby_that_starts_while_its_archive_hangs_does_not_wait_for_it() {
 
 #[test]
 fn log_that_the_primary_removed_comes_from_the_archive() {
-    let mut cluster = Cluster::start(patient());
+    let mut cluster = Cluster::start(quick());
     let archive = cluster.archive("cp ARCHIVE/%f %p");
     // A foreign line, as newer than ours as can be.
     std::fs::write(archive.join("000000FF.history"), "1\t0/2000000\tby hand\n").unwrap();
@@ -295,7 +290,7 @@ fn log_that_the_primary_removed_comes_from_the_archive() {
 /// catches up from it; the next primary goes on archiving, and the former one follows.
 #[test]
 fn pgbackrest_archives_and_gives_through_failovers() {
-    let mut cluster = Cluster::start(patient());
+    let mut cluster = Cluster::start(quick());
     cluster.calm();
     let primary = cluster.primary();
     cluster.archive_folder();
@@ -362,7 +357,7 @@ esac
 
 #[test]
 fn an_archiver_with_wal_gs_habits_spoils_no_clean_stop_and_no_rewind() {
-    let mut cluster = Cluster::start(patient());
+    let mut cluster = Cluster::start(quick());
     std::fs::write(cluster.archive_folder().join("tool"), WAL_GS_HABITS).unwrap();
     let archive = cluster.archived_by(
         |_| "sh ARCHIVE/tool push %p %f".into(),
@@ -405,7 +400,7 @@ fn an_archiver_with_wal_gs_habits_spoils_no_clean_stop_and_no_rewind() {
 /// The owner's bound stands over what is kept for a standby: its slot is made anew, and it is copied.
 #[test]
 fn a_slot_keeps_no_more_than_max_slot_wal_keep_size() {
-    let mut cluster = Cluster::start(patient());
+    let mut cluster = Cluster::start(quick());
     cluster.calm();
     let (primary, away) = cluster.standby();
     let slot =
@@ -427,7 +422,7 @@ fn a_slot_keeps_no_more_than_max_slot_wal_keep_size() {
 /// A cut-off standby that goes on reading from the archive is not cut off.
 #[test]
 fn a_standby_that_reads_from_the_archive_is_cut_off_when_its_primary_dies() {
-    let mut cluster = Cluster::start(patient());
+    let mut cluster = Cluster::start(quick());
     let archive = cluster.archive("test ! -e ARCHIVE/slow || sleep 5; cp ARCHIVE/%f %p");
     let slow = archive.join("slow");
     std::fs::write(&slow, "").unwrap();
@@ -452,7 +447,7 @@ fn a_standby_that_reads_from_the_archive_is_cut_off_when_its_primary_dies() {
 
 #[test]
 fn log_that_nobody_has_is_cloned_whatever_is_logged_where() {
-    let mut cluster = Cluster::start(patient());
+    let mut cluster = Cluster::start(quick());
     for node in NODES {
         cluster.set(node, "logging_collector = on\nlc_messages = 'C'");
     }
@@ -502,7 +497,7 @@ fn log_that_nobody_has_is_cloned_whatever_is_logged_where() {
 /// Anybody could write, before authentication, what made a standby destroy its good copy.
 #[test]
 fn nothing_is_rebuilt_for_a_phrase_in_a_log() {
-    let mut cluster = Cluster::start(patient());
+    let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
     let phrases = ["has already been removed", "could not receive timeline history file"];
     let mut marks = vec![];

@@ -8,7 +8,7 @@ use quorate::lab::{Options, What};
 use quorate::model::loss::LossAccount;
 use quorate::model::view::ClusterView;
 
-use crate::{Cluster, NODES, free_port, quick};
+use crate::{Cluster, NODES, free_port, quick, short_lease};
 
 /// Where PostgreSQL's programs are: those that the labs of these tests run.
 pub fn programs() -> Option<PathBuf> {
@@ -626,7 +626,7 @@ fn a_restored_store_makes_a_stranger() {
 
 #[test]
 fn asynchronous_a_server_restarted_by_hand_does_not_write_without_a_lease() {
-    let cluster = Cluster::start(Options { synchronous_standbys: 0, ..quick() });
+    let cluster = Cluster::start(Options { synchronous_standbys: 0, ..short_lease() });
     cluster.calm_at("node-1");
     cluster.ok("node-1", "create table e(i int primary key)");
     let (data, log) =

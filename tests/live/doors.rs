@@ -6,7 +6,7 @@ use quorate::agent::host;
 use quorate::model::view::{ClusterState, ClusterView, Verdict};
 use rustix::process::Signal;
 
-use crate::{Cluster, nothing_lost, quick};
+use crate::{Cluster, nothing_lost, quick, short_lease};
 
 fn verdict<'a>(view: &'a ClusterView, node: &str) -> (Verdict, &'a str) {
     let found = view.nodes.iter().find(|n| n.node.as_str() == node);
@@ -17,7 +17,7 @@ fn verdict<'a>(view: &'a ClusterView, node: &str) -> (Verdict, &'a str) {
 /// that had been opened before.
 #[test]
 fn a_postmaster_that_stands_still_loses_the_role() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     cluster.calm_at("node-1");
     let server = cluster.server("node-1");
     let load = cluster.load();

@@ -5,7 +5,7 @@ use quorate::lab::measure::Event;
 use quorate::model::record::ChainVerdict;
 use quorate::model::view::{ClusterView, Outcome};
 
-use crate::{Cluster, nothing_lost, quick};
+use crate::{Cluster, nothing_lost, quick, short_lease};
 
 #[test]
 fn the_primarys_postgres_is_killed() {
@@ -42,7 +42,7 @@ fn a_planned_switchover_loses_and_fails_nothing() {
 
 #[test]
 fn the_primarys_whole_host_dies() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     nothing_lost(&cluster.once(Event::Host));
     cluster.calm();
 }
@@ -81,7 +81,7 @@ fn a_standby_is_away_when_the_primary_fails() {
 
 #[test]
 fn the_primarys_agent_freezes_and_the_guard_fences() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     cluster.calm_at("node-1");
     nothing_lost(&cluster.once(Event::Freeze));
     let evidence = cluster.folder.path().join("lab/node-1/state/guard.evidence");
@@ -92,7 +92,7 @@ fn the_primarys_agent_freezes_and_the_guard_fences() {
 
 #[test]
 fn the_primary_is_cut_off_from_everyone() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     cluster.calm_at("node-1");
     nothing_lost(&cluster.once(Event::Cut));
     // Healed by then: it rejoins by itself, as a standby, its forked log kept.
@@ -103,7 +103,7 @@ fn the_primary_is_cut_off_from_everyone() {
 
 #[test]
 fn the_whole_cluster_restarts() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     let before = cluster.calm();
     for node in ["node-1", "node-2", "node-3"] {
         cluster.lab().kill(node, What::Host).unwrap();

@@ -15,14 +15,14 @@ use rustix::process::Signal;
 
 use crate::plane::Load;
 use crate::store::FailingDisk;
-use crate::{Cluster, free_port, quick};
+use crate::{Cluster, free_port, quick, short_lease};
 
 /// A standby starts with no less than its log was written with.
 const AS_BEFORE: &str = "-c max_wal_senders=16";
 
 /// Commits wait for nobody.
 fn asynchronous() -> Options {
-    Options { synchronous_standbys: 0, ..quick() }
+    Options { synchronous_standbys: 0, ..short_lease() }
 }
 
 /// Waits for a condition of this host.
@@ -403,7 +403,7 @@ fn an_agent_that_forgot_everything_leaves_its_guard_to_end_the_server() {
 /// At most one lease is held unguarded; the reason is on every screen.
 #[test]
 fn a_primary_without_a_guard_lets_its_lease_run_out() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     cluster.calm_at("node-1");
     let socket = cluster.node("node-1").join("state/guard.sock");
     let load = cluster.load();

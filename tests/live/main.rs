@@ -162,10 +162,16 @@ impl Drop for Cluster {
     }
 }
 
-/// With PostgreSQL's programs in the folder that QUORATE_TEST_POSTGRES names, where it names one.
+/// The usual lab. Its lease outlasts a stall of a busy machine, so the primary changes only when the
+/// test changes it. `QUORATE_TEST_POSTGRES` may name another directory of PostgreSQL programs.
 fn quick() -> Options {
     let postgres = std::env::var_os("QUORATE_TEST_POSTGRES").map(Into::into);
-    Options { stabilise_s: 1, postgres, ..Options::default() }
+    Options { stabilise_s: 1, lease_ms: 8_000, postgres, ..Options::default() }
+}
+
+/// The lab for tests that are about lease expiry.
+fn short_lease() -> Options {
+    Options { lease_ms: 2_000, ..quick() }
 }
 
 /// One that stays free until this test uses it.

@@ -8,7 +8,7 @@ use quorate::lab::load;
 use quorate::lab::{Target, What, measure};
 use quorate::model::Span;
 
-use crate::{Cluster, nothing_lost, quick};
+use crate::{Cluster, nothing_lost, quick, short_lease};
 
 /// Writers on all nodes, whoever holds the role.
 pub(crate) struct Load {
@@ -60,7 +60,7 @@ fn gone_for() -> Duration {
 
 #[test]
 fn without_a_plane_the_primary_stays_writable_and_nothing_fails_over() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     let before = cluster.calm();
     let load = cluster.load();
     cluster.lab().kill_plane().unwrap();

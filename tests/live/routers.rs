@@ -11,7 +11,7 @@ use quorate::lab::{What, measure};
 use tokio_postgres::NoTls;
 
 use crate::fencing::comes_true;
-use crate::{Cluster, NODES, free_port, quick};
+use crate::{Cluster, NODES, free_port, quick, short_lease};
 
 struct Router {
     process: Child,
@@ -150,7 +150,7 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
 
 #[test]
 fn every_path_tells_its_own_row() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     let view = cluster.calm_at("node-1");
     let paths = [
         "/",

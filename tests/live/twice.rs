@@ -10,7 +10,7 @@ use quorate::lab::{Options, What, measure};
 use quorate::model::view::ClusterState;
 use rustix::process::Signal;
 
-use crate::{Cluster, NODES, free_port, quick};
+use crate::{Cluster, NODES, free_port, short_lease};
 
 /// The copied host, with a process table of its own, as another machine has.
 struct Copied(Child, PathBuf);
@@ -106,7 +106,7 @@ impl Cluster {
 /// Both start from one record, at one moment: neither may count, and a person has a way out.
 #[test]
 fn a_primarys_host_that_comes_back_twice_costs_nothing_that_was_acknowledged() {
-    let mut cluster = Cluster::start(quick());
+    let mut cluster = Cluster::start(short_lease());
     cluster.calm_at("node-1");
     cluster.ok("node-1", "create table twice(row text primary key)");
     // Without a plane nobody moves the role meanwhile: it is node-1's to take back.
@@ -146,7 +146,7 @@ fn a_primarys_host_that_comes_back_twice_costs_nothing_that_was_acknowledged() {
 /// acknowledges nothing, and the original keeps the role.
 #[test]
 fn asynchronous_a_snapshot_of_the_primarys_host_acknowledges_nothing() {
-    let mut cluster = Cluster::start(Options { synchronous_standbys: 0, ..quick() });
+    let mut cluster = Cluster::start(Options { synchronous_standbys: 0, ..short_lease() });
     let before = cluster.calm_at("node-1");
     cluster.ok("node-1", "create table twice(row text primary key)");
     cluster.ok("node-1", "checkpoint");

@@ -173,7 +173,10 @@ fn what_an_agents_start_would_end_is_said_before() {
     let restart = ["-D", &data, "-l", &log, "-o", &options, "-w", "restart"];
     cluster.postgres("/usr/bin/env", &[&unit[..], &restart].concat());
     cluster.lab().start_agent_in(&[("AWS_REGION", "eu-1")], "node-1").unwrap();
-    comes_true("its agent answers", 30, || cluster.adopt("node-1", &[]).0.contains("environment"));
+    comes_true("its agent has looked at the server", 30, || {
+        let said = cluster.adopt("node-1", &[]).0;
+        said.contains("environment") && said.contains("every move: cache")
+    });
     let said = cluster.adopt("node-1", &[]).0;
     println!("{said}");
     for (words, is_said) in [

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 /// The rooms in the order of `src/lib.rs`: a room uses only rooms that stand above it. `cli` knows
 /// all.
 const ROOMS: &[&str] = &[
-    "model", "config", "lease", "engine", "picture", "access", "audit", "store", "wire", "agent",
-    "sim", "plane", "lab", "console", "cli",
+    "model", "config", "lease", "access", "engine", "runbook", "picture", "audit", "store", "wire",
+    "control", "agent", "sim", "plane", "lab", "console", "cli",
 ];
 /// Arrows that run up the list, each with its reason.
 const EXCEPTIONS: &[(&str, &str)] = &[];
@@ -105,9 +105,14 @@ fn every_file_says_what_it_is_for() {
 
 #[test]
 fn pure_rooms_have_their_lock_at_the_door() {
-    for door in
-        ["src/lease/mod.rs", "src/engine/mod.rs", "src/agent/machine/mod.rs", "src/sim/mod.rs"]
-    {
+    for door in [
+        "src/lease/mod.rs",
+        "src/engine/mod.rs",
+        "src/runbook/mod.rs",
+        "src/control/mod.rs",
+        "src/agent/machine/mod.rs",
+        "src/sim/mod.rs",
+    ] {
         let text = std::fs::read_to_string(door).unwrap();
         assert!(
             text.contains("#![deny(clippy::disallowed_methods, clippy::disallowed_types)]"),

@@ -11,7 +11,9 @@ use super::host;
 use super::peers::ping_after;
 use super::runtime::{ATTACH_RETRY, Request as Inward, Shown, StartError};
 use crate::config::AgentConfig;
+use crate::config::Allowlist;
 use crate::config::allowlist::Permission;
+use crate::config::rbac::Privilege;
 use crate::engine::picture;
 use crate::model::NotDone;
 use crate::model::observation::NodeReport;
@@ -56,9 +58,13 @@ impl Service {
         self.feed.publish(&self.view());
     }
 
-    fn allow<T>(&self, request: &Request<T>, permissions: &[Permission]) -> Result<String, Status> {
+    fn allow<T>(
+        &self,
+        request: &Request<T>,
+        may: fn(&Allowlist, &str) -> bool,
+    ) -> Result<String, Status> {
         let name = tls::caller(request)?;
-        if self.config.allowlist.allows(&name, permissions) {
+        if may(&self.config.allowlist, &name) {
             Ok(name)
         } else {
             let why =
@@ -141,7 +147,7 @@ async fn show(service: Arc<Service>) {
 #[tonic::async_trait]
 impl Peer for Service {
     async fn exchange(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
-        let name = self.allow(&request, &[Permission::Node])?;
+        let name = self.allow(&request, |list, name| list.allows(name, &[Permission::Node]))?;
         let message: PeerMessage = wire::open("peer", request.get_ref())?;
         // What is said in somebody's name is taken from that somebody only.
         let speaker = match &message {
@@ -172,10 +178,7 @@ impl Console for Service {
     type WatchStream = EventStream;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<EventStream>, Status> {
-        self.allow(
-            &request,
-            &[Permission::Viewer, Permission::Auditor, Permission::Operator, Permission::Approver],
-        )?;
+        self.allow(&request, |list, name| list.may(name, Privilege::ReadStatus))?;
         // While nobody watched it stood still.
         self.publish();
         let stream = self.feed.stream(request.get_ref());
@@ -184,18 +187,10 @@ impl Console for Service {
     }
 
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
-        self.allow(
-            &request,
-            &[Permission::Viewer, Permission::Auditor, Permission::Operator, Permission::Approver],
-        )?;
+        self.allow(&request, |list, name| list.may(name, Privilege::ReadStatus))?;
         let reply = match wire::open("call", request.get_ref())? {
             CallRequest::View => CallReply::View(Box::new(self.view())),
-            CallRequest::Order(_)
-            | CallRequest::Why { .. }
-            | CallRequest::DryRun { .. }
-            | CallRequest::Verify
-            | CallRequest::Lags { .. }
-            | CallRequest::Audit { .. } => CallReply::Refused(NotDone::new(
+            _ => CallReply::Refused(NotDone::new(
                 "plane",
                 format!(
                     "this is the agent of {}; plans and the audit are the plane's. Start a plane, \

@@ -108,7 +108,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
                     r.record.rule,
                     r.record.actor,
                     r.record.kind,
-                    r.record.text
+                    output::text(&r.record.text)
                 );
             }
             say!("the chain: {chain}");

@@ -10,9 +10,7 @@ use tokio::sync::mpsc;
 
 use super::Outcome;
 use super::person::Person;
-use crate::config::Identity;
-use crate::console::{self, Options, Source, Step, keymap, theme};
-use crate::lab::Lab;
+use crate::console::{self, Options, Source, keymap, theme};
 use crate::model::topology::Strategy;
 
 #[derive(Debug, Args)]
@@ -155,7 +153,7 @@ pub(super) fn alone(arguments: &Alone) -> Result<Outcome> {
     let (steps, inbox) = mpsc::channel(32);
     let making = {
         let folder = folder.clone();
-        std::thread::spawn(move || make(&folder, lab_options, &program, &steps))
+        std::thread::spawn(move || super::demo::run(&folder, lab_options, &program, &steps))
     };
     let left =
         runtime()?.block_on(console::run(Source::Starting(inbox), options)).map_err(|e| eyre!(e));
@@ -173,26 +171,4 @@ pub(super) fn alone(arguments: &Alone) -> Result<Outcome> {
         eprintln!("the lab's folder: {}", folder.display());
     }
     Ok(Outcome::Done)
-}
-
-fn make(
-    folder: &std::path::Path,
-    options: crate::lab::Options,
-    program: &std::path::Path,
-    steps: &mpsc::Sender<Result<Step, String>>,
-) -> Option<Lab> {
-    // The console may have gone; the lab is ended all the same.
-    let said = |text: &str| _ = steps.blocking_send(Ok(Step::Said(text.to_owned())));
-    let lab = match Lab::create(folder, options, program, said) {
-        Ok(lab) => lab,
-        Err(error) => {
-            let _ = steps.blocking_send(Err(error.to_string()));
-            return Lab::open(folder).ok();
-        }
-    };
-    let ready = Identity::read(&lab.identity("operator"))
-        .map(|i| Step::Ready(Box::new(i)))
-        .map_err(|e| e.to_string());
-    let _ = steps.blocking_send(ready);
-    Some(lab)
 }

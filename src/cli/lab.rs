@@ -12,6 +12,7 @@ use super::{Outcome, output::say};
 use crate::agent::adapter::postgres::{ProgramError, Programs};
 use crate::lab::load;
 use crate::lab::{Lab, Options, What, measure, net};
+use crate::model::text::counted;
 use crate::model::topology::Strategy;
 use crate::picture::SIMULATED;
 
@@ -46,6 +47,9 @@ enum Command {
         /// A person decides.
         #[arg(long)]
         manual: bool,
+        /// Require this many approvers for every plan that an operator executes (0 to 8).
+        #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=8))]
+        approvals: u8,
         /// Without a plane.
         #[arg(long)]
         no_plane: bool,
@@ -132,6 +136,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             asynchronous,
             lease,
             manual,
+            approvals,
             no_plane,
             simulated,
             postgres,
@@ -143,6 +148,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 synchronous_standbys: usize::from(!asynchronous),
                 lease_ms: u64::try_from(lease.as_millis())?,
                 strategy: if manual { Strategy::Manual } else { Strategy::Automatic },
+                approvals: approvals.into(),
                 plane: !no_plane,
                 simulated: simulated || (postgres.is_none() && must_simulate()?),
                 postgres: postgres.map(|p| p.canonicalize()).transpose()?,
@@ -163,6 +169,19 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             let person = lab.dir().join("operator");
             if person != std::path::Path::new(super::person::LAB) {
                 say!("Look at it with: quorate console --identity {}", person.display());
+            }
+            if approvals > 0 {
+                say!(
+                    "Plans need {}. Approve as another user:",
+                    counted(approvals.into(), "approval")
+                );
+                for name in lab.state.options.approvers() {
+                    let identity = lab.identity(name);
+                    say!(
+                        "  quorate approve DIGEST --reason TEXT --identity {}",
+                        identity.display()
+                    );
+                }
             }
         }
         Command::Status { output } => status(&Lab::open(&dir)?, &output)?,

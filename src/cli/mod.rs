@@ -2,9 +2,11 @@
 
 mod adopt;
 mod approval_key;
+mod approvals;
 mod audit;
 pub mod bytes;
 mod console;
+mod demo;
 mod doctor;
 mod evacuate;
 mod files;
@@ -20,6 +22,7 @@ mod release;
 mod replay;
 mod rolling;
 mod run;
+mod runbook;
 mod simulate;
 mod status;
 mod why;
@@ -28,6 +31,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+
+use crate::access::Verdict;
 
 /// Failover for replicated databases, with a console to trust at 3 a.m.
 #[derive(Debug, Parser)]
@@ -96,6 +101,16 @@ enum Command {
     Dismiss(run::DismissArguments),
     /// Plan and execute a planned move of the write role.
     Switchover(run::SwitchoverArguments),
+    /// List, check, start and follow runbooks.
+    Runbook(runbook::Arguments),
+    /// Show the plan that awaits approval, and open break-glass reviews.
+    Approvals(approvals::ListArguments),
+    /// Sign your approval of the pending plan. This does not execute it.
+    Approve(approvals::DecideArguments),
+    /// Reject the pending plan.
+    Reject(approvals::DecideArguments),
+    /// Close the review of another operator's break-glass execution.
+    CloseReview(approvals::DecideArguments),
     /// Many clusters leave a region in waves, or follow each other into a warm standby.
     Evacuate(evacuate::Arguments),
     /// Why is it as it is, and why did nothing happen?
@@ -190,6 +205,11 @@ pub fn main() -> ExitCode {
         Some(Command::Execute(arguments)) => run::execute(&arguments),
         Some(Command::Dismiss(arguments)) => run::dismiss(&arguments),
         Some(Command::Switchover(arguments)) => run::switchover(&arguments),
+        Some(Command::Runbook(arguments)) => runbook::run(arguments),
+        Some(Command::Approvals(arguments)) => approvals::list(&arguments),
+        Some(Command::Approve(arguments)) => approvals::decide(&arguments, Verdict::Approve),
+        Some(Command::Reject(arguments)) => approvals::decide(&arguments, Verdict::Reject),
+        Some(Command::CloseReview(arguments)) => approvals::close_review(&arguments),
         Some(Command::Evacuate(arguments)) => evacuate::run(&arguments),
         Some(Command::Why(arguments)) => why::why(&arguments),
         Some(Command::Doctor(arguments)) => doctor::run(&arguments),
@@ -224,7 +244,7 @@ pub fn main() -> ExitCode {
                 eprintln!("quorate: refused (role): {refused}");
                 return ExitCode::from(3);
             }
-            eprintln!("quorate: {error:#}");
+            eprintln!("quorate: {}", output::lines(&format!("{error:#}")));
             ExitCode::from(1)
         }
     }

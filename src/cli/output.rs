@@ -3,6 +3,8 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
+pub(super) use crate::model::text::visible as text;
+
 /// How to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
@@ -53,8 +55,14 @@ pub(super) fn line(text: &str) {
     }
 }
 
+/// The text with its line breaks kept and every other control character escaped. Text that users
+/// wrote goes through [`text`] first, so that it cannot start a line either.
+pub(super) fn lines(printed: &str) -> String {
+    printed.split('\n').map(text).collect::<Vec<_>>().join("\n")
+}
+
 macro_rules! say {
-    ($($arg:tt)*) => { $crate::cli::output::line(&format!($($arg)*)) };
+    ($($arg:tt)*) => { $crate::cli::output::line(&$crate::cli::output::lines(&format!($($arg)*))) };
 }
 pub(super) use say;
 

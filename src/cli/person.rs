@@ -6,8 +6,10 @@ use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
 
+use super::Outcome;
 use crate::access::ApprovalKey;
 use crate::config::Identity;
+use crate::model::NotDone;
 use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -89,6 +91,30 @@ impl Person {
     pub(super) async fn call(client: &Client, request: CallRequest) -> Result<CallReply> {
         Ok(client.call(&request).await?)
     }
+
+    /// Sends a change once. A refusal or a lost reply is reported here, and becomes the outcome.
+    pub(super) async fn change(
+        client: &Client,
+        request: CallRequest,
+    ) -> Result<Result<CallReply, Outcome>> {
+        match client.call(&request).await {
+            Ok(CallReply::Refused(refusal)) => Ok(Err(refused(&refusal))),
+            Ok(reply) => Ok(Ok(reply)),
+            Err(lost) if lost.outcome_unknown => {
+                eprintln!(
+                    "quorate: unknown: {lost}; it may have been done. Check before you retry"
+                );
+                Ok(Err(Outcome::Unknown))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Reports a refusal.
+pub(super) fn refused(refusal: &NotDone) -> Outcome {
+    eprintln!("quorate: {}", super::output::text(&refusal.to_string()));
+    Outcome::Refused
 }
 
 /// Where this person's files are.

@@ -84,7 +84,7 @@ pub(super) fn replay(arguments: &ReplayArguments) -> Result<Outcome> {
                     record.wall.rfc3339(),
                     record.rule,
                     record.kind,
-                    record.text
+                    output::text(&record.text)
                 );
             }
             say!("");

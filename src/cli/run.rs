@@ -8,22 +8,28 @@ use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
 
+use super::approvals::Listing;
 use super::files::Files;
 use super::output::{self, Format, Output, say};
-use super::person::{Person, approval_key};
+use super::person::{Person, approval_key, refused};
 use super::{Outcome, simulate};
 use crate::agent::host;
 use crate::config::Identity;
 use crate::engine::PersonOrder;
+use crate::model::approval::break_glass_digest;
 use crate::model::plan::{Plan, Proposal};
+use crate::model::text::counted;
 use crate::model::view::{self, RunView};
-use crate::model::{Digest, NodeId, WallTime};
+use crate::model::{Digest, NodeId, NotDone, WallTime};
 use crate::wire::Client;
 use crate::wire::changing::GOOD_FOR_MS;
 use crate::wire::message::{CallReply, CallRequest};
 
 /// A move of which no end is seen by then is looked after by a person.
 pub(super) const PATIENCE: Duration = Duration::from_secs(180);
+
+/// The reason of an execution whose operator gave none.
+const CONFIRMED: &str = "confirmed on the command line";
 
 #[derive(Debug, Args)]
 pub(super) struct PlanArguments {
@@ -108,9 +114,13 @@ pub(super) struct ExecuteArguments {
     /// The name of the node that the plan demotes; asked for on a terminal.
     #[arg(long)]
     confirm: Option<String>,
-    /// Why, for the audit.
-    #[arg(long, default_value = "confirmed on the command line")]
-    reason: String,
+    /// Why, for the audit; asked for on a terminal unless --confirm is given.
+    #[arg(long)]
+    reason: Option<String>,
+    /// Execute a failover without its approvers, if rbac.yaml lets you. Another approver has to
+    /// review it afterwards.
+    #[arg(long, requires = "reason", conflicts_with_all = ["dry_run", "cluster"])]
+    break_glass: bool,
     /// `table` or `json`; a table on a terminal.
     #[arg(long, value_enum)]
     output: Option<Format>,
@@ -195,17 +205,24 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
     }
     let identity = arguments.person.identity()?;
     let client_identity = identity.clone();
-    let reply = super::runtime()?.block_on(async {
+    let (reply, missing) = super::runtime()?.block_on(async {
         let client = Person::client(&client_identity)?;
-        propose(&client, arguments.wanted.proposal()).await
+        let reply = propose(&client, arguments.wanted.proposal()).await?;
+        let missing = match &reply {
+            Ok((_, digest)) => missing_approvals(&client, digest, &identity.name).await,
+            Err(_) => None,
+        };
+        Ok::<_, color_eyre::Report>((reply, missing))
     })?;
     match reply {
         Ok((plan, digest)) => {
             let written = Written { digest, plan, drawn: None };
             if present(&written, arguments.output.as_ref())? == Format::Table {
                 let demoted = written.plan.demoted().map_or("", |n| n.as_str());
+                say!("");
+                missing.iter().for_each(|missing| say!("{missing}"));
                 say!(
-                    "\nto execute it: quorate execute {} --confirm {demoted}",
+                    "to execute it: quorate execute {} --confirm {demoted}",
                     written.digest.short()
                 );
             }
@@ -274,7 +291,7 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
         let wanted = Proposal {
             to: arguments.to.as_deref().map(NodeId::new),
             away: arguments.away.iter().map(NodeId::new).collect(),
-            reason: arguments.reason.clone(),
+            reason: arguments.reason.clone().unwrap_or_else(|| CONFIRMED.into()),
             accept_unknown_loss: arguments.accept_unknown_loss,
             ..Proposal::default()
         };
@@ -297,17 +314,12 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
             );
             return Ok(Outcome::Refused);
         };
-        let digest = plan.digest();
-        confirm_and_run(
-            &client,
-            &identity,
-            &plan,
-            digest,
-            arguments.confirm.clone(),
-            &arguments.reason,
-            arguments.output,
-        )
-        .await
+        let confirmation = Confirmation {
+            demoted: arguments.confirm.clone(),
+            reason: arguments.reason.clone(),
+            break_glass: arguments.break_glass,
+        };
+        confirm_and_run(&client, &identity, &plan, confirmation, arguments.output).await
     })
 }
 
@@ -445,7 +457,8 @@ pub(super) async fn move_role(
         show(&plan, &digest);
         say!("");
     }
-    confirm_and_run(client, identity, &plan, digest, confirm, &reason, output).await
+    let confirmation = Confirmation { demoted: confirm, reason: Some(reason), break_glass: false };
+    confirm_and_run(client, identity, &plan, confirmation, output).await
 }
 
 async fn propose(
@@ -463,19 +476,47 @@ async fn propose(
     }
 }
 
+/// What the executor gave on the command line; the rest is asked for on a terminal.
+struct Confirmation {
+    demoted: Option<String>,
+    reason: Option<String>,
+    break_glass: bool,
+}
+
+/// What to do about a plan that still needs approvals; `None` if it needs none, or if the plane is
+/// an older release without approvals.
+async fn missing_approvals(client: &Client, digest: &Digest, executor: &str) -> Option<String> {
+    let request = Listing::fetch(client).await.ok()?.approvals.request?;
+    let missing = request.missing_for(executor);
+    (request.plan == *digest && missing > 0).then(|| {
+        let (plan, needed) = (digest.short(), counted(missing, "more approval"));
+        format!(
+            "plan {plan} needs {needed} from another user: quorate approve {plan} --reason TEXT"
+        )
+    })
+}
+
 async fn confirm_and_run(
     client: &Client,
     identity: &Identity,
     plan: &Plan,
-    digest: Digest,
-    confirm: Option<String>,
-    reason: &str,
+    Confirmation { demoted, mut reason, break_glass }: Confirmation,
     format: Option<Format>,
 ) -> Result<Outcome> {
-    let key = approval_key(identity)?;
-    let demoted = match confirm {
+    let (key, digest) = (approval_key(identity)?, plan.digest());
+    let demoted = match demoted {
         Some(name) => name,
-        None if std::io::stdin().is_terminal() => ask(plan)?,
+        None if std::io::stdin().is_terminal() => {
+            // Do not ask for a confirmation that is bound to be refused.
+            let missing = missing_approvals(client, &digest, &identity.name).await;
+            if let Some(why) = missing.filter(|_| !break_glass) {
+                return Ok(refused(&NotDone::new("approval", why)));
+            }
+            if reason.is_none() {
+                reason = Some(prompt("reason for the audit log")?);
+            }
+            ask(plan)?
+        }
         None => {
             eprintln!(
                 "quorate: nothing was done: name the node that is demoted ({}) with --confirm",
@@ -485,8 +526,9 @@ async fn confirm_and_run(
         }
     };
     let expires = WallTime(host::wall().0 + GOOD_FOR_MS);
+    let signed = if break_glass { break_glass_digest(&digest) } else { digest.clone() };
     let approval = key
-        .approve(digest.clone(), &identity.name, reason, expires)
+        .approve(signed, &identity.name, reason.as_deref().unwrap_or(CONFIRMED), expires)
         .map_err(|e| eyre!("signing: {e}"))?;
     let request =
         CallRequest::Order(PersonOrder::Execute { plan: digest.clone(), demoted, approval });
@@ -507,20 +549,24 @@ async fn confirm_and_run(
     }
 }
 
-fn ask(plan: &Plan) -> Result<String> {
-    let demoted = plan.demoted().map_or("", |n| n.as_str());
-    print!("type the name of the node that is demoted to confirm (Enter alone cancels): ");
+fn prompt(question: &str) -> Result<String> {
+    print!("{question} (Enter alone cancels): ");
     std::io::stdout().flush()?;
     let mut line = String::new();
     std::io::stdin().lock().read_line(&mut line)?;
-    let typed = line.trim();
-    if typed.is_empty() {
-        return Err(eyre!("cancelled; nothing was done"));
+    match line.trim() {
+        "" => Err(eyre!("cancelled; nothing was done")),
+        typed => Ok(typed.to_owned()),
     }
+}
+
+fn ask(plan: &Plan) -> Result<String> {
+    let demoted = plan.demoted().map_or("", |n| n.as_str());
+    let typed = prompt("type the name of the node that is demoted to confirm")?;
     if typed != demoted {
         return Err(eyre!("{typed:?} is not the node that is demoted; nothing was done"));
     }
-    Ok(typed.to_owned())
+    Ok(typed)
 }
 
 /// Follows a run to its end. Losing the plane is not the end: the agents go on, and so does the
@@ -591,6 +637,7 @@ fn end(run: &RunView) {
         say!("  confidence {} of 100 ({})", run.confidence, view::band(run.confidence));
     }
     let times = run.times.map_or(String::new(), |t| format!(" ({t})"));
+    run.authority.iter().for_each(|authority| say!("  {authority}"));
     say!("{outcome}: RTO {rto}{times}; lost: {rpo}");
 }
 

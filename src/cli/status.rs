@@ -12,7 +12,7 @@ use crate::agent::host;
 use crate::engine::certificates;
 use crate::model::Span;
 use crate::model::view::{ClusterState, ClusterView, NodeView};
-use crate::picture::{SIMULATED, band};
+use crate::picture::{SIMULATED, approval, band};
 use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::tls::Credentials;
@@ -155,7 +155,7 @@ fn table(view: &ClusterView, from_plane: bool) {
             resource.map_or(String::new(), |r| r.position.to_string()),
         );
         if !node.why.is_empty() {
-            say!("             {}", node.why);
+            say!("             {}", output::text(&node.why));
         }
     }
     super::why::ways(&view.phase);
@@ -164,12 +164,29 @@ fn table(view: &ClusterView, from_plane: bool) {
     }
     say!("");
     if !view.outlook.plan_news.is_empty() {
-        say!("note  {}", view.outlook.plan_news);
+        say!("note  {}", output::text(&view.outlook.plan_news));
     }
     // In the same words as on the console; the state stands above.
     for line in band::of(view, Span::ZERO) {
         if line.label.word() != view.state.word() {
             say!("{:<12}{}", line.label.word(), line.said);
         }
+    }
+    super::approvals::print_warnings(&view.approvals);
+    if let Some(request) = view.approvals.request.as_ref().filter(|request| request.required > 0) {
+        say!("{:<12}plan {}: {}", "approvals", request.plan.short(), approval::progress(request));
+    }
+    for run in view.runbooks.open() {
+        let step = run.at().map_or("", |(_, step)| &step.id);
+        say!(
+            "{:<12}run {} of {} is {} at step {step}",
+            "runbook",
+            run.run,
+            run.runbook,
+            run.state.word()
+        );
+    }
+    for runbook in view.runbooks.suggested() {
+        say!("{:<12}quorate runbook start {}", "suggested", runbook.id);
     }
 }

@@ -29,6 +29,7 @@ struct File {
     cluster: PathBuf,
     policy: PathBuf,
     allowlist: PathBuf,
+    rbac: Option<PathBuf>,
     state_dir: Spanned<PathBuf>,
     listen: String,
     #[serde(default)]
@@ -194,10 +195,14 @@ impl AgentConfig {
     pub fn read(path: &Path) -> Result<Self, Problem> {
         let file: File = super::read(path)?;
         let others = [&file.cluster, &file.policy, &file.allowlist].map(|f| beside(path, f));
-        let sources = Sources::of([path.to_owned()].into_iter().chain(others));
+        let allowlist = beside(path, &file.allowlist);
+        let rbac = super::rbac_file(path, file.rbac.as_deref(), &allowlist);
+        // An rbac.yaml that appears later is a change too.
+        let watched = rbac.clone().unwrap_or_else(|| allowlist.with_file_name("rbac.yaml"));
+        let sources = Sources::of([path.to_owned(), watched].into_iter().chain(others));
         let cluster = super::cluster::read(&beside(path, &file.cluster))?;
         let policy = super::policy::read(&beside(path, &file.policy), &cluster)?;
-        let allowlist = Allowlist::read(&beside(path, &file.allowlist))?;
+        let allowlist = Allowlist::read_with_rbac(&allowlist, rbac.as_deref())?;
         let Some(node) = cluster.node(&NodeId::new(&file.node_id.value)).cloned() else {
             let known: Vec<_> = cluster.nodes.iter().map(|n| n.node_id.as_str()).collect();
             let what = format!(

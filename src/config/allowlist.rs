@@ -1,14 +1,17 @@
 //! `allowlist.yaml`: who may connect, as what, and with which key they approve. Deny by default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
 use serde_saphyr::Spanned;
 
 use super::Problem;
+use super::rbac::{Privilege, Rbac, Workflow};
+use crate::model::plan::digest_of;
+use crate::model::text::counted;
 
-/// What an identity may do.
+/// The built-in roles. [`Allowlist::may`] also covers those of `rbac.yaml`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Permission {
@@ -38,24 +41,43 @@ struct File {
 #[serde(deny_unknown_fields)]
 struct Entry {
     name: Spanned<String>,
-    roles: Vec<Permission>,
+    roles: Vec<Spanned<String>>,
     #[serde(default)]
     approval_key: Option<Spanned<String>>,
 }
 
-/// Who may connect.
+#[derive(Clone, Debug)]
+struct Member {
+    roles: BTreeSet<String>,
+    privileges: BTreeSet<Privilege>,
+    key: Option<[u8; 32]>,
+}
+
+/// Who may connect and what they may do, with the roles and workflows of `rbac.yaml`.
 #[derive(Clone, Debug, Default)]
 pub struct Allowlist {
-    identities: BTreeMap<String, (Vec<Permission>, Option<[u8; 32]>)>,
+    identities: BTreeMap<String, Member>,
+    rbac: Rbac,
+    workflow_digest: String,
 }
 
 impl Allowlist {
-    /// Reads `allowlist.yaml`.
+    /// Reads `allowlist.yaml` with only the built-in roles.
     ///
     /// # Errors
     /// A [`Problem`] with file, line and column.
     pub fn read(path: &Path) -> Result<Self, Problem> {
-        Self::check(path, super::read(path)?)
+        Self::read_with_rbac(path, None)
+    }
+
+    /// Reads `allowlist.yaml` and `rbac.yaml`, and checks that the listed users can satisfy every
+    /// workflow.
+    ///
+    /// # Errors
+    /// As [`Allowlist::read`].
+    pub fn read_with_rbac(path: &Path, rbac: Option<&Path>) -> Result<Self, Problem> {
+        let rbac = rbac.map(Rbac::read).transpose()?.unwrap_or_default();
+        Self::check(path, super::read(path)?, rbac)
     }
 
     /// Parses the text of `allowlist.yaml`; `path` is for messages.
@@ -63,10 +85,18 @@ impl Allowlist {
     /// # Errors
     /// As [`Allowlist::read`].
     pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
-        Self::check(path, super::parse(path, text)?)
+        Self::parse_with_rbac(path, text, Rbac::default())
     }
 
-    fn check(path: &Path, file: File) -> Result<Self, Problem> {
+    /// The same, with the roles and workflows of an `rbac.yaml`.
+    ///
+    /// # Errors
+    /// As [`Allowlist::read`].
+    pub fn parse_with_rbac(path: &Path, text: &str, rbac: Rbac) -> Result<Self, Problem> {
+        Self::check(path, super::parse(path, text)?, rbac)
+    }
+
+    fn check(path: &Path, file: File, rbac: Rbac) -> Result<Self, Problem> {
         let mut identities = BTreeMap::new();
         for entry in file.identities {
             let key = match &entry.approval_key {
@@ -91,7 +121,11 @@ impl Allowlist {
                 );
                 return Err(Problem::at(path, &entry.name, what));
             }
-            if identities.insert(entry.name.value.clone(), (entry.roles, key)).is_some() {
+            entry.roles.iter().try_for_each(|role| rbac.check_role(path, role))?;
+            let roles: BTreeSet<String> = entry.roles.into_iter().map(|role| role.value).collect();
+            let privileges = roles.iter().flat_map(|role| rbac.privileges(role)).collect();
+            let member = Member { roles, privileges, key };
+            if identities.insert(entry.name.value.clone(), member).is_some() {
                 return Err(Problem::at(
                     path,
                     &entry.name,
@@ -99,20 +133,136 @@ impl Allowlist {
                 ));
             }
         }
-        Ok(Self { identities })
+        let mut allowlist = Self { identities, rbac, workflow_digest: String::new() };
+        allowlist.check_satisfiable(path)?;
+        allowlist.workflow_digest = allowlist.digest_workflows();
+        Ok(allowlist)
     }
 
-    /// Whether `name` has one of `permissions` (an admin has all that people have).
+    /// A workflow that cannot be satisfied would block every manual failover.
+    fn check_satisfiable(&self, path: &Path) -> Result<(), Problem> {
+        let problem = |place, what| Err(Problem { place, ..Problem::file(&self.rbac.file, what) });
+        let listed = |roles: &BTreeSet<String>| Vec::from_iter(roles.clone()).join(" or ");
+        let file = path.display();
+        for Workflow { name, required, roles, place, .. } in self.rbac.workflows() {
+            let approvers = self.keys(roles);
+            let executors = self.users().filter(|user| self.may_execute_approved(user));
+            let mut executors = executors.filter_map(|user| self.approval_key(user));
+            let others = |executor| approvers.iter().filter(|key| **key != executor).count();
+            if !executors.any(|executor| others(executor) >= *required) {
+                let what = format!(
+                    "workflow {name} cannot be satisfied: it needs {} with role {} and another user \
+                     who executes, each with their own approval_key; {file} has {} with such a role",
+                    counted(*required, "approver"),
+                    listed(roles),
+                    counted(approvers.len(), "key"),
+                );
+                return problem(*place, what);
+            }
+        }
+        let (roles, place) = (&self.rbac.break_glass, self.rbac.break_glass_place);
+        if place.is_some() && self.keys(roles).is_empty() {
+            let what = format!(
+                "break_glass cannot be used: {file} has no user with an approval_key and role {}",
+                listed(roles)
+            );
+            return problem(place, what);
+        }
+        Ok(())
+    }
+
+    fn keys(&self, roles: &BTreeSet<String>) -> BTreeSet<[u8; 32]> {
+        self.signers(roles).filter_map(|name| self.approval_key(name)).collect()
+    }
+
+    fn digest_workflows(&self) -> String {
+        let workflows = self.rbac.workflows().map(|w| (w.name, w.required, self.keys(&w.roles)));
+        let workflows: Vec<_> = workflows.collect();
+        if workflows.is_empty() {
+            return String::new();
+        }
+        digest_of(&(workflows, self.keys(&self.rbac.break_glass))).short().to_owned()
+    }
+
+    /// Identifies the workflows and the keys that can satisfy them; empty if there are none. The
+    /// control plane compares it with each agent's.
+    pub fn workflow_digest(&self) -> &str {
+        &self.workflow_digest
+    }
+
+    /// The roles and workflows.
+    pub fn rbac(&self) -> &Rbac {
+        &self.rbac
+    }
+
+    /// Whether `name` has one of these built-in roles (an admin has all that users have).
     pub fn allows(&self, name: &str, permissions: &[Permission]) -> bool {
-        let person = permissions.iter().any(|p| !matches!(p, Permission::Node | Permission::Plane));
-        self.identities.get(name).is_some_and(|(roles, _)| {
-            roles.iter().any(|r| permissions.contains(r))
-                || (person && roles.contains(&Permission::Admin))
+        let has = |role: &&str| self.identities.get(name).is_some_and(|m| m.roles.contains(*role));
+        permissions.iter().any(|permission| {
+            let roles: &[&str] = match permission {
+                Permission::Node => &["node"],
+                Permission::Plane => &["plane"],
+                Permission::Viewer => &["viewer", "admin"],
+                Permission::Auditor => &["auditor", "admin"],
+                Permission::Operator => &["operator", "sre_oncall", "admin"],
+                Permission::Approver => &["approver", "sre_oncall", "admin"],
+                Permission::Admin => &["admin"],
+            };
+            roles.iter().any(has)
         })
+    }
+
+    /// Whether one of the user's roles has this permission.
+    pub fn may(&self, name: &str, privilege: Privilege) -> bool {
+        self.identities.get(name).is_some_and(|member| member.privileges.contains(&privilege))
+    }
+
+    /// Whether the user may execute a plan that has its approvals. The built-in `operator` may,
+    /// although it may not execute a plan alone.
+    pub fn may_execute_approved(&self, name: &str) -> bool {
+        self.may(name, Privilege::TriggerManualFailover)
+            || self.allows(name, &[Permission::Operator])
+    }
+
+    /// Whether there is any plan that the user may execute.
+    pub fn may_sign(&self, name: &str) -> bool {
+        self.may(name, Privilege::TriggerManualFailover)
+            || self.rbac.workflows().next().is_some() && self.may_execute_approved(name)
+            || self.has_role(name, &self.rbac.break_glass)
+    }
+
+    /// Whether the user may approve under any workflow.
+    pub fn is_approver(&self, name: &str) -> bool {
+        self.rbac.workflows().any(|workflow| self.has_role(name, &workflow.roles))
+    }
+
+    /// Whether `name` has any role at all.
+    pub fn is_member(&self, name: &str) -> bool {
+        self.identities.get(name).is_some_and(|member| !member.roles.is_empty())
+    }
+
+    /// Whether `name` has one of these roles.
+    pub fn has_role(&self, name: &str, roles: &BTreeSet<String>) -> bool {
+        self.identities.get(name).is_some_and(|member| !member.roles.is_disjoint(roles))
+    }
+
+    /// Every identity's name.
+    pub fn users(&self) -> impl Iterator<Item = &str> {
+        self.identities.keys().map(String::as_str)
+    }
+
+    /// The users who have one of these roles and an approval key.
+    pub fn signers<'a>(&'a self, roles: &'a BTreeSet<String>) -> impl Iterator<Item = &'a str> {
+        self.users().filter(|name| self.has_role(name, roles) && self.approval_key(name).is_some())
+    }
+
+    /// Whether two names are one user, or share an approval key.
+    pub fn is_same_signer(&self, one: &str, other: &str) -> bool {
+        one == other || self.approval_key(one).is_some_and(|k| self.approval_key(other) == Some(k))
     }
 
     /// The key with which `name` approves.
     pub fn approval_key(&self, name: &str) -> Option<[u8; 32]> {
-        self.identities.get(name).and_then(|(_, key)| *key)
+        self.identities.get(name)?.key
     }
 }

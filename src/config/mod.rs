@@ -13,6 +13,7 @@ mod number;
 pub mod plane;
 pub mod policy;
 pub mod problem;
+pub mod rbac;
 
 pub use agent::AgentConfig;
 pub use allowlist::Allowlist;
@@ -30,6 +31,46 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Problem> {
     let text = std::fs::read_to_string(path)
         .map_err(|e| Problem::file(path, format!("cannot be read: {e}")))?;
     parse(path, &text)
+}
+
+/// Reads a UTF-8 file of at most `limit` bytes, without a byte order mark.
+pub(crate) fn read_limited(path: &Path, limit: u64) -> Result<String, Problem> {
+    use std::io::Read as _;
+    let mut bytes = vec![];
+    std::fs::File::open(path)
+        .and_then(|file| file.take(limit + 1).read_to_end(&mut bytes))
+        .map_err(|e| Problem::file(path, format!("cannot be read: {e}")))?;
+    if bytes.len() as u64 > limit {
+        return Err(Problem::file(
+            path,
+            format!("is larger than the limit of {} KiB", limit / 1024),
+        ));
+    }
+    match std::str::from_utf8(&bytes) {
+        Ok(text) => Ok(text.trim_start_matches('\u{feff}').to_owned()),
+        Err(error) => {
+            let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
+            let column = valid.rsplit('\n').next().unwrap_or_default().chars().count();
+            let line = valid.matches('\n').count();
+            let what = "the text is not UTF-8; save the file as UTF-8";
+            Err(Problem::line(path, line as u64 + 1, column as u64 + 1, what))
+        }
+    }
+}
+
+/// The path that a config file names, or else `default` if there is anything at it. A dangling link
+/// counts, so that it is reported instead of switching approvals off.
+fn named_or_present(file: &Path, named: Option<&Path>, default: PathBuf) -> Option<PathBuf> {
+    let absent = |e: std::io::Error| e.kind() == std::io::ErrorKind::NotFound;
+    match named {
+        Some(named) => Some(beside(file, named)),
+        None => (!default.symlink_metadata().is_err_and(absent)).then_some(default),
+    }
+}
+
+/// The `rbac.yaml` of a process: the one that its config names, or the one beside its allowlist.
+fn rbac_file(file: &Path, named: Option<&Path>, allowlist: &Path) -> Option<PathBuf> {
+    named_or_present(file, named, allowlist.with_file_name("rbac.yaml"))
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, Problem> {
@@ -89,5 +130,7 @@ impl TlsFiles {
     }
 }
 
+#[cfg(test)]
+mod rbac_tests;
 #[cfg(test)]
 mod tests;

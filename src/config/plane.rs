@@ -13,6 +13,8 @@ struct File {
     cluster: PathBuf,
     policy: PathBuf,
     allowlist: PathBuf,
+    rbac: Option<PathBuf>,
+    runbooks: Option<PathBuf>,
     state_dir: PathBuf,
     listen: String,
     tls: TlsFiles,
@@ -29,6 +31,8 @@ pub struct PlaneConfig {
     pub policy: Policy,
     /// Who may connect.
     pub allowlist: Allowlist,
+    /// The directory of the user's own runbooks, if there is one.
+    pub runbooks: Option<PathBuf>,
     /// Where records, journal and plans are kept.
     pub state_dir: PathBuf,
     /// `host:port` to listen on.
@@ -48,9 +52,13 @@ impl PlaneConfig {
         let file: File = super::read(path)?;
         let cluster = super::cluster::read(&beside(path, &file.cluster))?;
         super::cluster::driven(path, &cluster)?;
+        let allowlist = beside(path, &file.allowlist);
+        let rbac = super::rbac_file(path, file.rbac.as_deref(), &allowlist);
+        let runbooks = beside(path, Path::new("runbooks"));
         Ok(Self {
             policy: super::policy::read(&beside(path, &file.policy), &cluster)?,
-            allowlist: Allowlist::read(&beside(path, &file.allowlist))?,
+            allowlist: Allowlist::read_with_rbac(&allowlist, rbac.as_deref())?,
+            runbooks: super::named_or_present(path, file.runbooks.as_deref(), runbooks),
             state_dir: beside(path, &file.state_dir),
             listen: file.listen,
             tls: file.tls.beside(path),

@@ -32,7 +32,7 @@ impl Problem {
         Self { place: Some((line, column)), ..Self::file(file, what) }
     }
     /// With the nearest of the words that are valid here.
-    pub(super) fn nearest<'a>(
+    pub(crate) fn nearest<'a>(
         mut self,
         wrong: &str,
         valid: impl IntoIterator<Item = &'a str>,
@@ -78,7 +78,10 @@ impl Problem {
             .trim_start_matches("one of ")
             .to_owned();
         let problem = Self { place: error.location().and_then(place), ..Self::file(file, what) };
-        problem.nearest(&wrong, valid.split([',', ' ', '`']).filter(|word| !word.is_empty()))
+        // A syntax error names no word, so none is near.
+        let valid =
+            valid.split([',', ' ', '`']).filter(|word| !word.is_empty() && !wrong.is_empty());
+        problem.nearest(&wrong, valid)
     }
 }
 

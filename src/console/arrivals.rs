@@ -105,19 +105,34 @@ pub(super) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             if here {
                 go::to(model, Screen::Plan);
             }
-            model.tell(
-                format!(
-                    "plan {} waits; nothing has begun: read its loss, then :execute",
-                    digest.short()
-                ),
-                false,
-            );
+            let next = match model.view().is_some_and(|view| view.approvals.configured) {
+                true => ":approvals shows who has to approve it",
+                false => "read its loss, then :execute",
+            };
+            model.tell(format!("plan {} waits; nothing has begun: {next}", digest.short()), false);
+        }
+        Ok(CallReply::Runbook(run)) => {
+            if here {
+                model.guided.run = Some(run.run);
+                // The selection follows the current step again.
+                model.selected.remove(&(Screen::Runbook, "steps"));
+                model.scroll.remove(&(Screen::Runbook, "step"));
+                go::to(model, Screen::Runbook);
+            }
+            let step =
+                run.at().map(|(_, step)| format!(" at step {}", step.id)).unwrap_or_default();
+            model.tell(format!("run {} is {}{step}", run.run, run.state.word()), false);
         }
         Ok(CallReply::Accepted { plan }) => {
             model.tell(
                 match (asked, plan.short()) {
                     (Some(Action::Hold), plan) => held(plan),
                     (_, "") => "done: the plane took it".to_owned(),
+                    (Some(Action::Approve), plan) => format!("you approved plan {plan}"),
+                    (Some(Action::Reject), plan) => format!("you rejected plan {plan}"),
+                    (Some(Action::CloseReview), plan) => {
+                        format!("you closed the review of plan {plan}")
+                    }
                     (Some(Action::Dismiss), plan) => {
                         format!("plan {plan} is dropped; nothing was changed")
                     }
@@ -151,6 +166,8 @@ pub(super) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             CallReply::View(_)
             | CallReply::Audit { .. }
             | CallReply::Lags { .. }
+            | CallReply::Approvals { .. }
+            | CallReply::RunbookSource(_)
             | CallReply::Why(_),
         ) => {}
         Err(failed) if failed.outcome_unknown => unknown(model, failed.why, here),

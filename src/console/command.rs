@@ -3,6 +3,7 @@
 
 use super::event::Link;
 use super::model::{Access, Model, Screen};
+use crate::model::text::counted;
 use crate::wire::changing::NodeChange;
 
 macro_rules! actions {
@@ -62,7 +63,7 @@ actions! {
     AcceptLoss "accept-loss" "accept loss" "plan a move whose loss is unknown: accept-loss [NODE]";
     Failback "failback" "failback" "make a plan that moves it back where it is preferred";
     Resume "resume" "resume" "plan that its last holder takes the write role back";
-    Execute "execute" "execute" "run the plan that waits; a name is typed before";
+    Execute "execute" "execute" "confirm and run the pending plan: execute [REASON]";
     Dismiss "dismiss" "dismiss" "drop a plan that waits, or has begun nothing yet";
     Acknowledge "acknowledge" "acknowledge" "what happened is known, cooldown anew: acknowledge WORDS";
     Hold "hold" "hold" "nothing moves by itself for a while: hold 2h WORDS; hold end";
@@ -73,9 +74,9 @@ actions! {
     Remove "remove" "remove" "a node neither votes nor confirms any more: remove NODE";
     Readmit "readmit" "readmit" "a reinstalled node takes its former place: readmit NODE";
     Verify "verify" "verify" "prove the present state with a real write, read back";
-    Approvals "approvals" "approvals" "plans that wait for another person's word";
+    Approvals "approvals" "approvals" "the plan that awaits approval, and break-glass reviews";
     Region "region" "region" "a region: its clusters, and what leaves if it is lost";
-    Runbook "runbook" "runbook" "a runbook, step by step";
+    Runbook "runbook" "runbook" "the open runbook run, or the list of runbooks: runbook [ID]";
     Drill "drill" "drill" "a drill on a cluster that is not production";
     Replay "replay" "replay" "an incident as it was, decision by decision";
     WarRoom "war-room" "war room" "the incident in big letters, to share";
@@ -94,6 +95,19 @@ actions! {
     Theme "theme" "theme" "the next theme";
     Suspend "suspend" "suspend" "into the shell's background; runs go on";
     Quit "quit" "leave" "leave; a run goes on without the console";
+    Start "start" "start" "start a runbook, or join its run: start ID [NAME=VALUE]";
+    Done "done" "done" "mark the runbook's current task as done: done [NOTE]";
+    Answer "answer" "answer" "answer the runbook's question: answer OPTION [NOTE]";
+    Request "request" "request" "send the step's command, or request its plan: request [REASON]";
+    Waive "waive" "waive" "go on although the simulation has not passed: waive REASON";
+    RetryStep "retry-step" "retry step" "continue a paused run by entering its step again";
+    Skip "skip" "skip" "go on without completing the current step: skip REASON";
+    Note "note" "note" "add a note to the run and the audit log: note TEXT";
+    Abort "abort" "abort" "end the run early; nothing is undone: abort REASON";
+    Approve "approve" "approve" "sign your approval of the plan on the screen: approve REASON";
+    Reject "reject" "reject" "reject the plan on the screen: reject REASON";
+    BreakGlass "break-glass" "break glass" "execute a failover without approvers; it is reviewed later";
+    CloseReview "close-review" "close review" "close a break-glass review: close-review TEXT";
 }
 
 impl Action {
@@ -111,7 +125,16 @@ impl Action {
                 | Action::Acknowledge
                 | Action::Hold
                 | Action::Verify
+                | Action::BreakGlass
         ) || self.of_a_node().is_some()
+            || self.is_guided()
+    }
+
+    /// It acts on a runbook run or an approval request.
+    pub(super) fn is_guided(self) -> bool {
+        use Action::*;
+        matches!(self, Start | Done | Answer | Request | Waive | RetryStep | Skip | Note | Abort)
+            || matches!(self, Approve | Reject | CloseReview)
     }
 
     /// What it asks of one node: done as soon as it is said.
@@ -137,9 +160,7 @@ impl Action {
     pub fn is_reserved(self) -> bool {
         matches!(
             self,
-            Action::Approvals
-                | Action::Region
-                | Action::Runbook
+            Action::Region
                 | Action::Drill
                 | Action::Replay
                 | Action::WarRoom
@@ -191,6 +212,13 @@ impl Action {
             Action::Add => "quorate node add NODE",
             Action::Remove => "quorate node remove NODE",
             Action::Readmit => "quorate node readmit NODE",
+            Action::Runbook => "quorate runbook status",
+            Action::Start => "quorate runbook start ID",
+            Action::Approvals => "quorate approvals",
+            Action::Approve => "quorate approve DIGEST --reason TEXT",
+            Action::Reject => "quorate reject DIGEST --reason TEXT",
+            Action::BreakGlass => "quorate execute DIGEST --break-glass --reason TEXT",
+            Action::CloseReview => "quorate close-review DIGEST --reason TEXT",
             Action::Why => "quorate why",
             Action::Audit => "quorate audit",
             Action::Cluster => "quorate status",
@@ -201,6 +229,7 @@ impl Action {
     /// Whether it takes a person's signature.
     fn is_signed(self) -> bool {
         matches!(self, Action::Execute | Action::Add | Action::Remove | Action::Readmit)
+            || matches!(self, Action::Approve | Action::Reject | Action::BreakGlass)
     }
 
     /// Why it is not possible here and now; `None` when it is.
@@ -256,13 +285,26 @@ impl Action {
         let runs = view.run.as_ref().filter(|r| r.outcome.is_none());
         match self {
             Action::Acknowledge | Action::Verify | Action::Hold => None,
+            _ if self.is_guided() => None,
             // Whether it can still be stopped, the plane says.
             Action::Dismiss if runs.is_some() => None,
             _ if let Some(run) = runs => {
                 Some(format!("a run is under way: plan {}", run.plan.short()))
             }
-            Action::Execute | Action::Dismiss if view.plan.is_none() => {
+            Action::Execute | Action::BreakGlass | Action::Dismiss if view.plan.is_none() => {
                 Some("no plan waits; :switchover NODE makes one".into())
+            }
+            Action::Execute => {
+                let missing = view.approvals.request.as_ref()?.missing_for(&model.door().who);
+                let needed = counted(missing, "more approval");
+                (missing > 0)
+                    .then(|| format!("the plan needs {needed} from another user; see :approvals"))
+            }
+            Action::BreakGlass if !view.approvals.break_glass.contains(&model.door().who) => {
+                Some("break_glass in rbac.yaml does not allow any of your roles".into())
+            }
+            Action::BreakGlass if view.plan.as_ref()?.kind.is_planned() => {
+                Some("it applies only to a failover or resume".into())
             }
             _ => None,
         }
@@ -283,7 +325,7 @@ mod tests {
         assert_eq!(Action::parse("switchover node-2 now"), Ok((Action::Switchover, "node-2 now")));
         assert_eq!(Action::parse("exe").map(|(a, _)| a), Ok(Action::Execute));
         assert_eq!(Action::parse("remove node-2"), Ok((Action::Remove, "node-2")));
-        for unknown in ["start", "stop node-1", "show", ""] {
+        for unknown in ["launch", "stop node-1", "show", ""] {
             assert!(Action::parse(unknown).is_err(), "{unknown:?}");
         }
         assert!(Action::parse("audti").unwrap_err().contains("did you mean audit?"));

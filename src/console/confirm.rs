@@ -1,7 +1,8 @@
-//! The gate before an execution: the person types the name of the node that is demoted. Arming
+//! The gate before an execution: the person gives a reason and types the name of the node that is demoted. Arming
 //! binds to cluster, epoch and plan digest, never to a cursor; when any of it changes, or the data
 //! grows stale, the field closes and the gate says what changed.
 
+use crate::model::approval::break_glass_digest;
 use crate::model::plan::Plan;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Digest, Epoch, NodeId, Span, Timestamp};
@@ -21,9 +22,19 @@ const UNKNOWN: &str = "unknown";
 pub struct TypedProof {
     plan: Digest,
     demoted: NodeId,
+    reason: String,
+    break_glass: bool,
 }
 
 impl TypedProof {
+    /// The reason that was typed.
+    pub fn reason(&self) -> &str {
+        &self.reason
+    }
+    /// The digest to sign: the plan's, or its break-glass form.
+    pub fn signed_digest(&self) -> Digest {
+        if self.break_glass { break_glass_digest(&self.plan) } else { self.plan.clone() }
+    }
     /// The plan that was read.
     pub fn plan(&self) -> &Digest {
         &self.plan
@@ -41,6 +52,8 @@ pub enum Field {
     Loss,
     /// The name of the node that loses the role.
     Name,
+    /// The reason, for the audit log. It comes first.
+    Reason,
 }
 
 /// The gate while it is open.
@@ -53,6 +66,10 @@ pub struct Confirm {
     opened: Timestamp,
     /// The plan in question.
     pub plan: Plan,
+    /// The executor's reason; empty until it has been typed.
+    pub reason: String,
+    /// The executor bypasses the approvers.
+    pub break_glass: bool,
     /// Which word is typed now.
     pub field: Field,
     /// What was typed.
@@ -79,7 +96,7 @@ pub enum Entered {
     Cancelled,
     /// Another word.
     Wrong(String),
-    /// The loss was accepted by its word; the name comes next.
+    /// The reason or the loss was accepted; the next field follows.
     Next,
     /// The name.
     Proof(TypedProof),
@@ -93,7 +110,6 @@ impl Confirm {
     pub fn open(view: &ClusterView, now: Timestamp) -> Result<Self, String> {
         let plan = view.plan.clone().ok_or("no plan waits; :switchover NODE makes one")?;
         let demoted = plan.demoted().cloned().ok_or("the plan demotes nobody")?;
-        let unknown = matches!(plan.loss, crate::model::loss::LossAccount::Unknown { .. });
         Ok(Self {
             cluster: view.cluster.clone(),
             epoch: view.epoch,
@@ -101,11 +117,24 @@ impl Confirm {
             demoted,
             opened: now,
             plan,
-            field: if unknown { Field::Loss } else { Field::Name },
+            reason: String::new(),
+            break_glass: false,
+            field: Field::Reason,
             typed: String::new(),
             hint: String::new(),
             broken: None,
         })
+    }
+
+    /// Takes the reason, and moves on to the next field.
+    pub fn give_reason(&mut self, reason: &str) {
+        reason.trim().clone_into(&mut self.reason);
+        let unknown = matches!(self.plan.loss, crate::model::loss::LossAccount::Unknown { .. });
+        self.field = match () {
+            () if self.reason.is_empty() => Field::Reason,
+            () if unknown => Field::Loss,
+            () => Field::Name,
+        };
     }
 
     /// What no longer holds, if something does not.
@@ -161,9 +190,10 @@ impl Confirm {
     pub fn cluster(&self) -> &ClusterId {
         &self.cluster
     }
-    /// What has to be typed now.
+    /// What has to be typed now; empty for the reason, which is free text.
     pub fn wanted(&self) -> &str {
         match self.field {
+            Field::Reason => "",
             Field::Loss => UNKNOWN,
             Field::Name => self.demoted.as_str(),
         }
@@ -184,13 +214,18 @@ impl Confirm {
         if self.broken.is_some() || self.typed.is_empty() {
             return Entered::Cancelled;
         }
+        if self.field == Field::Reason {
+            let typed = std::mem::take(&mut self.typed);
+            self.give_reason(&typed);
+            return Entered::Next;
+        }
         if self.typed != self.wanted() {
             let why = match self.field {
                 Field::Loss => format!("{:?} is not the word {UNKNOWN}", self.typed),
                 Field::Name if self.typed == self.plan.to.node.as_str() => {
                     format!("{} is the one that gets the role", self.typed)
                 }
-                Field::Name => format!("{:?} is not the node that loses the role", self.typed),
+                _ => format!("{:?} is not the node that loses the role", self.typed),
             };
             return Entered::Wrong(why);
         }
@@ -202,6 +237,11 @@ impl Confirm {
         if now < self.ready_at() {
             return Entered::Wrong(READ_FIRST.into());
         }
-        Entered::Proof(TypedProof { plan: self.digest.clone(), demoted: self.demoted.clone() })
+        Entered::Proof(TypedProof {
+            plan: self.digest.clone(),
+            demoted: self.demoted.clone(),
+            reason: self.reason.clone(),
+            break_glass: self.break_glass,
+        })
     }
 }

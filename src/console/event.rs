@@ -6,8 +6,10 @@ use crossterm::event::KeyEvent;
 use super::confirm::TypedProof;
 use super::model::Access;
 use super::settings::Settings;
+use crate::access::Verdict;
 use crate::model::plan::Proposal;
 use crate::model::record::ChainedRecord;
+use crate::model::runbook::RunbookRequest;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Digest, NodeId, Span, Timestamp, WallTime};
 use crate::wire::changing::{Changed, NodeChange};
@@ -110,6 +112,26 @@ pub enum Change {
     Verify,
     /// Change one node, for that reason.
     Node(NodeChange, NodeId, String),
+    /// Start a runbook, or act on a run.
+    Runbook(RunbookRequest),
+    /// Sign an approval or a rejection.
+    Decide {
+        /// Which of the two.
+        verdict: Verdict,
+        /// The digest of the plan that was on the screen.
+        plan: Digest,
+        /// When its request expires.
+        deadline: WallTime,
+        /// Why.
+        reason: String,
+    },
+    /// Close a break-glass review.
+    CloseReview {
+        /// The plan that was executed.
+        plan: Digest,
+        /// The reviewer's conclusion.
+        reason: String,
+    },
 }
 
 /// What the console asks the world to do.

@@ -7,7 +7,7 @@ use super::command::Action;
 use super::event::Command;
 use super::model::{Model, Overlay, Screen};
 use super::settings::{Bell, Settings};
-use super::{keymap, theme, view};
+use super::{guided, keymap, theme, view};
 use crate::model::NodeId;
 
 /// Goes to a screen.
@@ -21,9 +21,12 @@ pub(super) fn to(model: &mut Model, screen: Screen) {
 }
 
 pub(super) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
-    use Action::{Audit, Cluster, Earlier, Later, Plan, Run, WhatIf, Why};
+    use Action::{Approvals, Audit, Cluster, Earlier, Later, Plan, Run, Runbook, WhatIf, Why};
     if model.place() == Screen::Fleet
-        && matches!(action, Cluster | Plan | Run | Audit | Why | WhatIf | Earlier | Later)
+        && matches!(
+            action,
+            Cluster | Plan | Run | Audit | Why | WhatIf | Earlier | Later | Approvals | Runbook
+        )
         && let Some(id) = view::selected_cluster(model)
     {
         choose_cluster(model, id);
@@ -55,6 +58,8 @@ pub(super) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Comm
         Action::Plan => to(model, Screen::Plan),
         Action::Run => to(model, Screen::Run),
         Action::Audit => to(model, Screen::Audit),
+        Action::Approvals => to(model, Screen::Approvals),
+        Action::Runbook => guided::show_runbook(model, argument),
         Action::WhatIf if model.place() == Screen::Why => {
             let simulated = model.view().is_some_and(|v| v.outlook.forecast.is_some());
             model.tell(
@@ -160,6 +165,7 @@ fn choose_cluster(model: &mut Model, id: crate::model::ClusterId) {
         model.cluster = Some(id);
         model.frozen = None;
         model.node = None;
+        model.guided.run = None;
         // What was selected there has no meaning here.
         model.selected.retain(|(screen, _), _| *screen == Screen::Fleet);
         model.scroll.clear();
@@ -174,7 +180,15 @@ fn back(model: &mut Model) {
     match place {
         Screen::Fleet => {}
         Screen::Cluster => to(model, Screen::Fleet),
-        Screen::Node | Screen::Plan | Screen::Run | Screen::Audit | Screen::Why => {
+        Screen::Runbook => to(model, Screen::Runbooks),
+        Screen::Approvals if model.before == Screen::Runbook => to(model, Screen::Runbook),
+        Screen::Node
+        | Screen::Plan
+        | Screen::Run
+        | Screen::Audit
+        | Screen::Why
+        | Screen::Approvals
+        | Screen::Runbooks => {
             to(model, Screen::Cluster);
         }
         Screen::Log | Screen::Settings => {
@@ -194,6 +208,9 @@ fn open(model: &mut Model) -> Vec<Command> {
         let Some(panel) = page.focused(model) else { return vec![] };
         (panel.id, panel.selected(model))
     };
+    if guided::open(model, panel, key.as_deref()) {
+        return vec![];
+    }
     let Some(key) = key else {
         model.overlay = Some(Overlay::ReadAll { scroll: 0 });
         return vec![];

@@ -9,6 +9,7 @@ use crate::access::ApprovalKey;
 use crate::agent::host;
 use crate::config::Identity;
 use crate::engine::PersonOrder;
+use crate::model::approval::ApprovalRequest;
 use crate::model::{NodeId, WallTime};
 use crate::wire::changing::{Changed, GOOD_FOR_MS, NodeChange, Signer};
 use crate::wire::message::{CallReply, CallRequest};
@@ -43,15 +44,31 @@ impl Hands {
                     .ask(|client| async move { client.prove("asked for in the console").await });
             }
             Change::Node(change, node, reason) => return self.change_node(change, node, reason),
-            Change::Execute(proof) => match self.sign(&proof) {
-                Ok(order) => order,
-                Err(why) => {
-                    let failed = CallFailed { why, outcome_unknown: false };
-                    return self.tell(Event::Reply(self.door, Err(failed)));
-                }
-            },
+            Change::Execute(proof) => return self.send(self.sign(&proof).map(CallRequest::Order)),
+            Change::Runbook(request) => return self.send(Ok(CallRequest::Runbook(request))),
+            Change::Decide { verdict, plan, deadline, reason } => {
+                let name = &self.identity.name;
+                let signed = self.approval_key();
+                let signed =
+                    signed.and_then(|key| key.decide(verdict, plan, name, &reason, deadline));
+                return self.send(signed.map(CallRequest::Approval));
+            }
+            Change::CloseReview { plan, reason } => {
+                let request = ApprovalRequest::CloseReview { plan, reason };
+                return self.send(Ok(CallRequest::Approval(request)));
+            }
         };
-        self.ask(move |client| async move { client.call(&CallRequest::Order(order)).await });
+        self.send(Ok(CallRequest::Order(order)));
+    }
+
+    /// Sends a request, or reports why it could not be signed.
+    fn send(&self, request: Result<CallRequest, String>) {
+        match request {
+            Ok(request) => self.ask(move |client| async move { client.call(&request).await }),
+            Err(why) => {
+                self.tell(Event::Reply(self.door, Err(CallFailed { why, outcome_unknown: false })));
+            }
+        }
     }
 
     fn tell(&self, event: Event) {
@@ -68,9 +85,8 @@ impl Hands {
 
     fn sign(&self, proof: &TypedProof) -> Result<PersonOrder, String> {
         let expires = WallTime(host::wall().0 + GOOD_FOR_MS);
-        let (plan, name) = (proof.plan().clone(), &self.identity.name);
-        let approval =
-            self.approval_key()?.approve(plan, name, "confirmed in the console", expires)?;
+        let (signed, name) = (proof.signed_digest(), &self.identity.name);
+        let approval = self.approval_key()?.approve(signed, name, proof.reason(), expires)?;
         Ok(PersonOrder::Execute {
             plan: proof.plan().clone(),
             demoted: proof.demoted().as_str().to_owned(),

@@ -24,6 +24,7 @@ pub mod event;
 pub mod export;
 mod go;
 mod ground;
+mod guided;
 mod hands;
 mod history;
 mod kept;

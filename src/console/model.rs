@@ -35,11 +35,14 @@ pub enum Screen {
     Why,
     Log,
     Settings,
+    Approvals,
+    Runbooks,
+    Runbook,
 }
 
 impl Screen {
     /// All of them.
-    pub const ALL: [Screen; 9] = [
+    pub const ALL: [Screen; 12] = [
         Screen::Fleet,
         Screen::Cluster,
         Screen::Node,
@@ -49,6 +52,9 @@ impl Screen {
         Screen::Why,
         Screen::Log,
         Screen::Settings,
+        Screen::Approvals,
+        Screen::Runbooks,
+        Screen::Runbook,
     ];
     /// Its name.
     pub fn name(self) -> &'static str {
@@ -62,6 +68,9 @@ impl Screen {
             Screen::Why => "why",
             Screen::Log => "messages",
             Screen::Settings => "settings",
+            Screen::Approvals => "approvals",
+            Screen::Runbooks => "runbooks",
+            Screen::Runbook => "runbook",
         }
     }
 }
@@ -299,6 +308,8 @@ pub struct Model {
     pub(super) runs: BTreeMap<ClusterId, RunView>,
     /// What the call under way is about, where its answer alone does not tell.
     pub(super) asked: Option<Action>,
+    /// What is followed of runbooks and approvals.
+    pub(super) guided: super::guided::Guided,
     /// Steps of a lab that is being started.
     pub starting: Vec<String>,
     /// Keys of a sequence that is not complete, and since when.
@@ -358,6 +369,7 @@ impl Model {
             unsure: false,
             runs: BTreeMap::new(),
             asked: None,
+            guided: super::guided::Guided::default(),
             starting: vec![],
             prefix: None,
             settings: Settings::default(),
@@ -410,6 +422,7 @@ impl Model {
     pub fn place(&self) -> Screen {
         match self.screen {
             Screen::Node if self.node_view().is_none() => Screen::Cluster,
+            Screen::Runbook if self.runbook_run().is_none() => Screen::Runbooks,
             other => other,
         }
     }

@@ -7,14 +7,16 @@ use tui_input::backend::crossterm::EventHandler as _;
 use super::command::Action;
 use super::confirm::Confirm;
 use super::event::{Change, Command};
-use super::go;
 use super::model::{Model, Overlay, Screen};
 use super::sure::Sure;
+use super::{go, guided};
 use crate::model::plan::Proposal;
 use crate::model::view::ClusterView;
 use crate::model::{NodeId, Span};
 use crate::wire::changing::NodeChange;
 
+/// The longest line that can be typed, in bytes.
+pub(super) const TYPED_MAX: usize = 400;
 /// What is said to an Enter that came with the text before it.
 pub(super) const TOGETHER: &str = "Enter came together with the text: press it by itself";
 
@@ -74,7 +76,7 @@ pub(super) fn on_palette(
         }
         _ => {
             let before = input.value().len();
-            if before < 128 || key.code == KeyCode::Backspace {
+            if before < TYPED_MAX || key.code == KeyCode::Backspace {
                 input.handle_event(&crossterm::event::Event::Key(*key));
             }
             if input.value().len() != before {
@@ -138,15 +140,21 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
         | Action::Resume => {
             return propose(model, argument, action);
         }
-        Action::Execute => {
-            go::to(model, Screen::Plan);
-            if let Some(seen) = model.seen() {
-                match Confirm::open(&seen.view, model.moment.now) {
-                    Ok(confirm) => model.overlay = Some(Overlay::Confirm(Box::new(confirm))),
-                    Err(why) => model.tell(why, true),
+        Action::Execute | Action::BreakGlass => {
+            if model.place() != Screen::Runbook {
+                go::to(model, Screen::Plan);
+            }
+            match model.seen().map(|seen| Confirm::open(&seen.view, model.moment.now)) {
+                Some(Ok(mut confirm)) => {
+                    confirm.break_glass = action == Action::BreakGlass;
+                    confirm.give_reason(argument);
+                    model.overlay = Some(Overlay::Confirm(Box::new(confirm)));
                 }
+                Some(Err(why)) => model.tell(why, true),
+                None => {}
             }
         }
+        _ if action.is_guided() => return guided::act(model, action, argument),
         Action::Dismiss => {
             let view = model.view();
             let runs = view.and_then(|v| v.run.as_ref()).filter(|run| run.outcome.is_none());

@@ -188,7 +188,10 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     let mut starting = None;
     match source {
         Source::Identities(identities) => runner.connect(identities),
-        Source::Starting(steps) => starting = Some(steps),
+        Source::Starting(steps) => {
+            runner.model.guided.demo = true;
+            starting = Some(steps);
+        }
     }
     let over_ssh = std::env::var_os("SSH_CONNECTION").is_some();
     let mut frame = FRAME;

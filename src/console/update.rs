@@ -6,13 +6,13 @@ use tui_input::backend::crossterm::EventHandler as _;
 
 use super::arrivals::{on_changed, on_reply, on_view};
 use super::command::Action;
-use super::confirm::{Confirm, Entered};
+use super::confirm::{Confirm, Entered, Field};
 use super::event::{Change, Command, Event, Moment};
 use super::keymap::{Found, Key};
 use super::model::{Model, Overlay, Screen, Seen};
-use super::palette::{TOGETHER, act, on_palette};
+use super::palette::{TOGETHER, TYPED_MAX, act, on_palette};
 use super::sure::Sure;
-use super::{doors, go, view};
+use super::{doors, go, guided, view};
 use crate::model::Span;
 use crate::wire::changing::NodeChange;
 
@@ -29,6 +29,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
     if model.told.as_ref().is_some_and(|t| !t.bad && moment.now.since(t.at) > TOLD_FOR) {
         model.told = None;
     }
+    let was_typing = matches!(model.overlay, Some(Overlay::Palette { .. }));
     let mut commands = match event {
         Event::Key(key) => on_key(model, &key),
         Event::Paste(text) => {
@@ -109,6 +110,9 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
             vec![]
         }
     };
+    if !was_typing && matches!(model.overlay, Some(Overlay::Palette { .. })) {
+        guided::pin(model);
+    }
     disarm(model);
     commands.extend(model.wants_past());
     commands.extend(model.wants_day());
@@ -135,6 +139,10 @@ fn disarm(model: &mut Model) {
 
 fn on_paste(model: &mut Model, text: &str) {
     match &mut model.overlay {
+        Some(Overlay::Confirm(confirm)) if confirm.field == Field::Reason => {
+            let room = TYPED_MAX.saturating_sub(confirm.typed.chars().count());
+            confirm.typed.extend(text.chars().filter(|c| !c.is_control()).take(room));
+        }
         Some(Overlay::Confirm(confirm)) => {
             confirm.typed.clear();
             "a paste is not taken here: type the name".clone_into(&mut confirm.hint);
@@ -145,7 +153,7 @@ fn on_paste(model: &mut Model, text: &str) {
         }
         // A filter and a command are only text: control characters are left out.
         Some(Overlay::Palette { input, .. } | Overlay::Filter(input)) => {
-            for c in text.chars().filter(|c| !c.is_control()).take(128) {
+            for c in text.chars().filter(|c| !c.is_control()).take(TYPED_MAX) {
                 input.handle(tui_input::InputRequest::InsertChar(c));
             }
             let text = input.value().to_owned();
@@ -185,7 +193,10 @@ fn on_key(model: &mut Model, key: &KeyEvent) -> Vec<Command> {
     model.burst =
         (model.moment.now, if model.moment.now.since(last) > BURST_GAP { 1 } else { count + 1 });
     // In a line of text it is text, and runs nothing.
-    let line = matches!(model.overlay, Some(Overlay::Palette { .. } | Overlay::Filter(_)));
+    let line = match &model.overlay {
+        Some(Overlay::Confirm(confirm)) => confirm.field == Field::Reason,
+        other => matches!(other, Some(Overlay::Palette { .. } | Overlay::Filter(_))),
+    };
     if model.burst.1 > BURST_KEYS && !(line && matches!(key.code, KeyCode::Char(_))) {
         on_paste(model, "");
         return vec![];
@@ -367,7 +378,10 @@ fn on_confirm(model: &mut Model, key: &KeyEvent, mut confirm: Box<Confirm>) -> V
             Entered::Proof(proof) => {
                 model.calling = Some(model.moment.now);
                 model.awaited = model.cluster.clone().zip(Some(confirm.digest().clone()));
-                go::to(model, Screen::Run);
+                // A runbook shows the execution in its own step.
+                if model.place() != Screen::Runbook {
+                    go::to(model, Screen::Run);
+                }
                 return vec![Command::Change(Change::Execute(proof))];
             }
         },
@@ -380,7 +394,8 @@ fn on_confirm(model: &mut Model, key: &KeyEvent, mut confirm: Box<Confirm>) -> V
             "a held key is not typing".clone_into(&mut confirm.hint);
         }
         KeyCode::Char(c)
-            if !key.modifiers.contains(KeyModifiers::CONTROL) && confirm.typed.len() < 256 =>
+            if !key.modifiers.contains(KeyModifiers::CONTROL)
+                && confirm.typed.len() < TYPED_MAX =>
         {
             confirm.typed.push(c);
         }

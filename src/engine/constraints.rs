@@ -56,7 +56,7 @@ impl Engine {
         Check { age, ..found.check(reachable >= needed) }
     }
 
-    fn window_check(&self) -> Check {
+    pub(super) fn window_check(&self) -> Check {
         let windows = self.policy.constraints.windows.clone();
         let open = windows.iter().any(|w| w.contains(self.wall));
         Finding::Window { now: self.wall, windows }.check(open)

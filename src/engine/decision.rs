@@ -42,6 +42,20 @@ pub struct Decision {
 }
 
 impl Decision {
+    /// A decision without records or effects, to which others can be appended.
+    pub(crate) fn empty(at: Timestamp, cause: &'static str) -> Self {
+        Self { at, cause, records: vec![], effects: vec![] }
+    }
+    /// Adds a later decision, so that both are stored in one batch and released by one receipt.
+    pub(crate) fn append(&mut self, mut later: Decision) {
+        self.at = later.at;
+        self.records.append(&mut later.records);
+        self.effects.append(&mut later.effects);
+    }
+    /// Adds a record that was made beside the engine.
+    pub(crate) fn push(&mut self, record: Record) {
+        self.records.push(record);
+    }
     /// When.
     pub fn at(&self) -> Timestamp {
         self.at
@@ -78,7 +92,7 @@ pub(super) struct Making {
 
 impl Making {
     pub(super) fn new(at: Timestamp, wall: WallTime, cause: &'static str) -> Self {
-        Self { wall, decision: Decision { at, cause, records: vec![], effects: vec![] } }
+        Self { wall, decision: Decision::empty(at, cause) }
     }
 
     #[expect(

@@ -7,7 +7,7 @@ use super::refused::RefusedRequest;
 use crate::model::command::{CommandReply, HistoryOrder, OverrideOrder, VoterOrder};
 use crate::model::observation::{Certificate, NodeReport, Room};
 use crate::model::plan::{Approval, Proposal};
-use crate::model::{Digest, NodeId, Span};
+use crate::model::{Digest, NodeId, Span, WallTime};
 
 /// One fact with its source. Stale, duplicate and reordered ones are normal: an older report than
 /// the newest of the same agent process is dropped.
@@ -30,6 +30,24 @@ pub enum Input {
         /// What.
         order: PersonOrder,
     },
+    /// Execute the pending plan; its signatures and approvals have been checked.
+    Authorized {
+        /// The plan.
+        plan: Digest,
+        /// The demoted node's name as the executor typed it.
+        demoted: String,
+        /// The operator who requested it.
+        requested_by: String,
+        /// The executor's signature, then the approvals that count.
+        signatures: Vec<Approval>,
+    },
+    /// Sets the deadline of the pending plan's approval workflow.
+    Deadline {
+        /// The plan.
+        plan: Digest,
+        /// When it expires; `None` if no workflow covers it.
+        expires: Option<WallTime>,
+    },
     /// What the fleet's guard concludes: why automatic action pauses; empty: it goes on.
     Fleet(String),
     /// A request was refused: at the door, or by a check before it got here.
@@ -48,7 +66,8 @@ impl Input {
         match self {
             Input::Report(_) => "report",
             Input::Reply { .. } => "reply",
-            Input::Person { .. } => "person",
+            Input::Person { .. } | Input::Authorized { .. } => "person",
+            Input::Deadline { .. } => "deadline",
             Input::Fleet(_) => "fleet",
             Input::Refused(_) => "refused",
             Input::Certificates(_) => "certificates",

@@ -67,6 +67,47 @@ impl Entry {
     }
 }
 
+/// A whole engine is journaled after this many inputs, so that a journal whose beginning was
+/// dropped still replays.
+const CHECKPOINT_EVERY: u32 = 20_000;
+
+/// Feeds inputs to an engine and keeps the journal's lines. It begins with a checkpoint.
+#[derive(Clone, Debug, Default)]
+pub struct Writer {
+    lines: Vec<String>,
+    /// Inputs until the next checkpoint.
+    checkpoint_in: u32,
+}
+
+impl Writer {
+    /// [`Engine::handle`], journaled.
+    pub fn handle(
+        &mut self,
+        engine: &mut Engine,
+        at: Timestamp,
+        wall: WallTime,
+        input: Input,
+    ) -> Decision {
+        if self.checkpoint_in == 0 {
+            self.checkpoint_in = CHECKPOINT_EVERY;
+            self.lines.push(Entry::Format(VERSION).line());
+            self.lines.push(Entry::Checkpoint(Box::new(engine.clone())).line());
+        }
+        self.checkpoint_in -= 1;
+        self.lines.push(Entry::Input { at, wall, input: Box::new(input.clone()) }.line());
+        let decision = engine.handle(at, wall, input);
+        if !decision.is_empty() {
+            self.lines.push(Entry::decided(&decision).line());
+        }
+        decision
+    }
+
+    /// The lines since the last call.
+    pub fn take(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.lines)
+    }
+}
+
 /// Parses the text of a journal; `path` is for messages.
 ///
 /// # Errors

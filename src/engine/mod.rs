@@ -9,6 +9,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod account;
+mod authorized;
 pub mod candidates;
 pub mod certificates;
 mod constraints;
@@ -61,6 +62,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::approval::Authority;
 use crate::model::constraints::AutomationOff;
 use crate::model::loss::Doubt;
 use crate::model::observation::{Certificate, Room};
@@ -97,6 +99,10 @@ pub struct Pending {
     pub digest: Digest,
     /// Since when it waits.
     pub since: Timestamp,
+    /// The deadline of its approval workflow, which a restart does not move. Without one, the
+    /// policy's `approval_timeout` counts from `since`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<WallTime>,
 }
 
 /// A plan being carried out.
@@ -129,6 +135,9 @@ pub struct Run {
     /// Log that its candidate has to replay first, and when that became less.
     #[serde(default)]
     pub replays: Option<(u64, Timestamp)>,
+    /// Who requested, approved and executed it; `None` if the policy runs it automatically.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authority: Option<Authority>,
 }
 
 /// What must survive: written with every decision that has records.
@@ -438,6 +447,15 @@ impl Engine {
             Input::Person { who, order } => {
                 judge = true;
                 self.person(&mut making, &who, order);
+            }
+            Input::Authorized { plan, demoted, requested_by, signatures } => {
+                judge = true;
+                self.execute(&mut making, &plan, &demoted, Some(requested_by), signatures);
+            }
+            Input::Deadline { plan, expires } => {
+                if let Some(pending) = self.durable.pending.as_mut().filter(|p| p.digest == plan) {
+                    pending.expires = expires;
+                }
             }
             Input::Fleet(why) => {
                 judge = true;

@@ -191,7 +191,12 @@ impl Engine {
             true => p.plan.demoted().is_some_and(failed),
             false => self.loss_moved(&p.plan).is_some(),
         };
-        let Some(pending) = self.durable.pending.clone().filter(|p| ours(p) || pointless(p)) else {
+        // Approvers are not asked to sign a plan whose epoch is over.
+        let outdated = |p: &Pending| p.expires.is_some() && p.plan.epoch != self.durable.epoch;
+        let droppable = |p: &&Pending| {
+            outdated(p) || (ours(p) || pointless(p)) && !self.keeps_plan_after_restart()
+        };
+        let Some(pending) = self.durable.pending.as_ref().filter(droppable).cloned() else {
             self.moved_since = None;
             return;
         };
@@ -289,7 +294,7 @@ impl Engine {
                     self.wait_for_a_person(plan, digest);
                     self.set_phase(Phase::AwaitingApproval);
                 } else {
-                    self.begin(making, plan, vec![], None);
+                    self.begin(making, plan, None, None);
                 }
             }
             Err(refusal) => {
@@ -367,7 +372,7 @@ impl Engine {
                     let lost = lost.map_or(String::new(), |slots| format!("; {slots}"));
                     let text = format!("plan {}: {summary}{lost}", digest.short());
                     self.note(making, rules::PLAN_RUNS, "plane", "plan", text, data);
-                    self.begin(making, plan, vec![], None);
+                    self.begin(making, plan, None, None);
                 }
             }
             Err(refusal) => {
@@ -466,7 +471,7 @@ impl Engine {
     fn wait_for_a_person(&mut self, plan: Plan, digest: Digest) {
         let now = self.now;
         self.plan_news = self.plan_news.take().filter(|(_, at)| now.since(*at) < MOVED_FOR);
-        self.durable.pending = Some(Pending { plan, digest, since: now });
+        self.durable.pending = Some(Pending { plan, digest, since: now, expires: None });
     }
 
     /// The plan that waits is no more.
@@ -488,12 +493,14 @@ impl Engine {
 
     fn expire_pending(&mut self, making: &mut Making) {
         let Some(pending) = &self.durable.pending else { return };
-        if self.now.since(pending.since) >= self.policy.approval_timeout {
-            let text = format!(
-                "plan {} was not approved within {}",
-                pending.digest.short(),
-                self.policy.approval_timeout
-            );
+        if self.plan_time_left() == Some(Span::ZERO) {
+            let plan = pending.digest.short();
+            let text = match pending.expires {
+                Some(deadline) => format!("plan {plan} was not executed by {}", deadline.clock()),
+                None => {
+                    format!("plan {plan} was not approved within {}", self.policy.approval_timeout)
+                }
+            };
             self.say_of_plan(format!("{text}, and expired; ask for a new one"));
             self.durable.pending = None;
             // Nobody is waited for where clients can write.

@@ -314,21 +314,14 @@ impl Engine {
                             ));
                         }
                         self.note(making, rules::PROPOSED, who, "plan", text, data);
-                        self.durable.pending = Some(Pending { plan, digest, since: self.now });
+                        self.durable.pending =
+                            Some(Pending { plan, digest, since: self.now, expires: None });
                     }
                     Err(refusal) => self.refusal = refusal.why.to_string(),
                 }
             }
             PersonOrder::Execute { plan, demoted, approval } => {
-                if let Err(refused) = self.would_execute(&plan, &demoted) {
-                    self.refusal = refused.why;
-                    return;
-                }
-                let Some(pending) = self.durable.pending.take() else { return };
-                let text = format!("{who} confirmed plan {}: {}", plan.short(), approval.reason);
-                let data = serde_json::to_value(&approval).unwrap_or_default();
-                self.note(making, rules::EXECUTED, who, "approval", text, data);
-                self.begin(making, pending.plan, vec![approval], Some(pending.since));
+                self.execute(making, &plan, &demoted, None, vec![approval]);
             }
             PersonOrder::Verify { reason } if self.shares_traffic() => {
                 self.verify_everywhere(making, who, &reason)

@@ -147,6 +147,8 @@ pub fn from_agents(
         records: vec![],
         record_count: 0,
         chain: ChainVerdict::Elsewhere,
+        approvals: Default::default(),
+        runbooks: Default::default(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The numbered rules: which transition happened, and the sentence for it. The number is in every
-//! record. Sections: 1xx evidence, 2xx suspicion, 3xx deciding, 4xx a run, 5xx afterwards, 9xx the
-//! plane itself.
+//! record. Sections: 1xx evidence, 2xx suspicion, 3xx deciding, 4xx a run, 5xx afterwards, 6xx
+//! approvals, 7xx runbooks, 9xx the plane itself.
 
 use super::RuleId;
 
@@ -76,6 +76,25 @@ rules! {
     RESTARTED = 507, "A person has the server of a standby restarted.";
     HELD = 508, "A person holds it: nothing moves by itself until the moment that they named.";
     HOLD_OVER = 509, "What may move by itself does again.";
+    APPROVAL_REQUESTED = 601, "A plan needs approval, or an operator requested the policy's plan.";
+    APPROVED = 602, "An approver signed the pending plan.";
+    REJECTED = 603, "An approver rejected the pending plan.";
+    APPROVAL_REMINDER = 604, "Half of a request's time has passed, and it still needs approval.";
+    APPROVAL_ENDED = 605, "A request was withdrawn, expired or was invalidated. Its approvals are \
+        discarded.";
+    BREAK_GLASS = 606, "An operator executed a failover without approvers, which opens a review.";
+    REVIEW_CLOSED = 607, "An approver closed a break-glass review.";
+    RUNBOOK_STARTED = 701, "An operator started a runbook. The record holds its text and parameters.";
+    RUNBOOK_STEP_DONE = 702, "A runbook step was completed.";
+    RUNBOOK_STEP_FAILED = 703, "A runbook step failed.";
+    RUNBOOK_STEP_SKIPPED = 704, "A runbook step was skipped or superseded.";
+    RUNBOOK_PLAN = 705, "A runbook step sent its request, or its plan or simulation changed state.";
+    RUNBOOK_PAUSED = 706, "A run is paused until an operator retries, skips or aborts.";
+    RUNBOOK_RETRIED = 707, "An operator retried a paused step.";
+    RUNBOOK_RESOLVED = 708, "A runbook's resolved condition became true, and its run jumped ahead.";
+    RUNBOOK_NOTICE = 709, "A runbook step has a message, or reminds operators that it is waiting.";
+    RUNBOOK_NOTE = 710, "An operator joined a run or added a note.";
+    RUNBOOK_ENDED = 711, "A run was completed or aborted.";
     RESTORED = 901, "The plane started again from its records.";
 }
 

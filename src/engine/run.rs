@@ -6,6 +6,7 @@ use super::decision::Making;
 use super::proof::confidence;
 use super::standing::Standing;
 use super::{Engine, Moved, RETRY_AFTER, Run, rules};
+use crate::model::approval::Authority;
 use crate::model::command::{Command, Order};
 use crate::model::observation::{ArmedStage, NodeReport};
 use crate::model::plan::{Approval, Plan, PlanKind, StepKind};
@@ -21,14 +22,16 @@ const REFUSED_MAX: u32 = 3;
 const RESEND: Span = Span::millis(300);
 
 impl Engine {
-    /// `waited`: since when the plan was there to be read.
+    /// `signed`: who executes it, unless the policy does. `waited`: since when the plan was there
+    /// to be read.
     pub(super) fn begin(
         &mut self,
         making: &mut Making,
         plan: Plan,
-        approvals: Vec<Approval>,
+        signed: Option<(Authority, Vec<Approval>)>,
         waited: Option<Timestamp>,
     ) {
+        let (authority, approvals) = signed.unzip();
         let steps = plan
             .steps
             .iter()
@@ -71,7 +74,8 @@ impl Engine {
         self.durable.run = Some(Run {
             plan,
             digest,
-            approvals,
+            approvals: approvals.unwrap_or_default(),
+            authority,
             steps,
             step_since: now,
             since: now,
@@ -508,6 +512,7 @@ impl Engine {
             fence,
             verification,
             confidence,
+            authority: run.authority,
         });
         self.durable.run = None;
         if outcome != Outcome::Aborted {

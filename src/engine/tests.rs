@@ -79,8 +79,15 @@ impl World {
             expires: WallTime(0),
             signature: String::new(),
         };
+        let authority = Authority {
+            requested_by: "ann".into(),
+            approved_by: vec![],
+            executed_by: "ann".into(),
+            reason: String::new(),
+            break_glass: false,
+        };
         let mut making = decision::Making::new(self.now, WallTime(0), "test");
-        self.engine.begin(&mut making, plan, vec![approval], None);
+        self.engine.begin(&mut making, plan, Some((authority, vec![approval])), None);
         let decision = self.engine.finish(making);
         self.take(decision);
     }
@@ -224,6 +231,7 @@ pub(super) fn report(node: &str) -> NodeReport {
         unguarded: String::new(),
         copies: vec![],
         stale: vec![],
+        workflows: String::new(),
         activity: String::new(),
         complaint: String::new(),
         data: crate::model::DataFound::default(),
@@ -813,7 +821,7 @@ fn a_planned_move_begins_when_the_holders_pages_are_on_its_disk() {
     world.input(Input::Person { who: "alice".into(), order: asked });
     let plan = world.engine.view().plan.clone().expect("it waits");
     let mut making = Making::new(world.now, WallTime(0), "test");
-    world.engine.begin(&mut making, plan, vec![], None);
+    world.engine.begin(&mut making, plan, None, None);
     let decision = world.engine.finish(making);
     world.take(decision);
     for _ in 0..600 {
@@ -967,7 +975,7 @@ fn the_policy_judges_what_the_machine_took_and_not_how_long_a_person_read() {
     let plan = world.engine.snapshot().pending.clone().unwrap().plan;
     let begun = world.now;
     let mut making = Making::new(world.now, WallTime(0), "test");
-    world.engine.begin(&mut making, plan.clone(), vec![], None);
+    world.engine.begin(&mut making, plan.clone(), None, None);
     drop(world.engine.finish(making));
     world.pass(600);
     let run = world.engine.durable.run.take().unwrap();

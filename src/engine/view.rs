@@ -1,6 +1,6 @@
 //! The picture for people, drawn anew after every input.
 
-use super::{Engine, JUDGE_INTERVAL, Pending, sharing};
+use super::{Engine, JUDGE_INTERVAL, sharing};
 use crate::model::observation::ResourceState;
 use crate::model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
 use crate::model::plan::{Candidate, PlanKind};
@@ -53,6 +53,8 @@ pub(super) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         records: vec![],
         record_count: 0,
         chain: ChainVerdict::NotChecked,
+        approvals: Default::default(),
+        runbooks: Default::default(),
     }
 }
 
@@ -167,6 +169,7 @@ impl Engine {
             fence: armed.and_then(|a| a.fence),
             verification: vec![],
             confidence: 0,
+            authority: run.authority.clone(),
         })
     }
 
@@ -189,13 +192,9 @@ impl Engine {
                 )
             }
             (Phase::Steady, None) => (Owner::Nobody, None, None),
-            (Phase::AwaitingApproval, None) => (
-                Owner::Person,
-                self.durable.pending.as_ref().map(|p| {
-                    Span(self.policy.approval_timeout.0.saturating_sub(self.now.since(p.since).0))
-                }),
-                Some(AtDeadline::Drops),
-            ),
+            (Phase::AwaitingApproval, None) => {
+                (Owner::Person, self.plan_time_left(), Some(AtDeadline::Drops))
+            }
             (Phase::Suspecting, None) if self.is_stuck() => (Owner::Person, None, None),
             (Phase::Suspecting, None) => (Owner::Observers, None, None),
             (Phase::Stabilising | Phase::Aborted | Phase::RolledBack, None) => {
@@ -231,8 +230,8 @@ impl Engine {
             && self.now.since(self.durable.phase_since) >= STUCK_AFTER
     }
 
-    /// What became of a plan lately.
-    fn plan_news(&self) -> String {
+    /// What became of the previous pending plan, if it ended recently; otherwise empty.
+    pub fn plan_news(&self) -> String {
         let news = self.plan_news.as_ref();
         let fresh = news.filter(|(_, at)| self.now.since(*at) < self.policy.approval_timeout);
         fresh.map_or(String::new(), |(news, _)| news.clone())
@@ -303,8 +302,6 @@ impl Engine {
         let held = self.automation_off().is_some();
         let by_itself = self.policy.strategy != Strategy::Manual && !held;
         let pending = self.durable.pending.as_ref();
-        let timeout = self.policy.approval_timeout.0;
-        let expires = |p: &Pending| Span(timeout.saturating_sub(self.now.since(p.since).0));
         match self.durable.phase {
             Phase::Steady if pending.is_none() => {
                 // Of one that holds the role and gets on nothing is judged, whatever else is amiss.
@@ -323,8 +320,8 @@ impl Engine {
             Phase::Suspecting if held => Next::Person { retry: None },
             Phase::Suspecting => Next::Suspected { by_itself },
             Phase::Deciding => Next::Decided,
-            Phase::AwaitingApproval => Next::Waits { by_itself, left: pending.map(expires) },
-            _ if let Some(pending) = pending => Next::Pending { left: expires(pending) },
+            Phase::AwaitingApproval => Next::Waits { by_itself, left: self.plan_time_left() },
+            _ if let Some(left) = self.plan_time_left() => Next::Pending { left },
             Phase::NeedsPerson if self.refusal.is_empty() => {
                 let left = self.retry_at.since(self.now);
                 let retry = self.has_failed(primary) && left > Span::ZERO;

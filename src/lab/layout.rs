@@ -38,6 +38,25 @@ pub struct Options {
     /// PostgreSQL's programs; `None`: to be found.
     #[serde(default)]
     pub postgres: Option<PathBuf>,
+    /// How many approvers a plan needs, at most 8; 0 writes no `rbac.yaml`.
+    #[serde(default)]
+    pub approvals: usize,
+    /// The second identity is named [`SCRIPTED_APPROVER`], because a program signs with it.
+    #[serde(default)]
+    pub scripted_approver: bool,
+}
+
+/// The name of the identity that approves requests in the demo.
+pub const SCRIPTED_APPROVER: &str = "scripted-approver";
+
+impl Options {
+    /// The identities besides `operator` that can approve. There is always one, because overrides
+    /// take two users.
+    pub fn approvers(&self) -> impl Iterator<Item = &'static str> {
+        let second = if self.scripted_approver { SCRIPTED_APPROVER } else { "second" };
+        let names = [second, "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth"];
+        names.into_iter().take(self.approvals.max(1))
+    }
 }
 
 fn yes() -> bool {
@@ -58,6 +77,8 @@ impl Default for Options {
             stabilise_s: 5,
             reclaim_after_s: 10,
             postgres: None,
+            approvals: 0,
+            scripted_approver: false,
         }
     }
 }
@@ -101,8 +122,7 @@ pub(super) fn write(
     ports: &Ports,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let authority = Authority::new("quorate lab")?;
-    let key = ApprovalKey::generate()?;
-    let second = ApprovalKey::generate()?;
+    let signers: Vec<&str> = std::iter::once("operator").chain(options.approvers()).collect();
     let regions: Vec<String> = match options.regions {
         0 | 1 => vec!["local".into()],
         several => (1..=several.min(nodes.len())).map(|n| format!("region-{n}")).collect(),
@@ -140,19 +160,27 @@ pub(super) fn write(
     for node in nodes {
         writeln!(allowlist, "  - {{name: {node}, roles: [node]}}")?;
     }
-    writeln!(
-        allowlist,
-        "  - {{name: operator, roles: [operator, approver], approval_key: \"{}\"}}",
-        key.public_hex()
-    )?;
-    // Some things take two persons.
-    writeln!(
-        allowlist,
-        "  - {{name: second, roles: [operator, approver], approval_key: \"{}\"}}",
-        second.public_hex()
-    )?;
+    for name in &signers {
+        let key = ApprovalKey::generate()?;
+        std::fs::create_dir_all(dir.join(name))?;
+        write_secret(&dir.join(name).join("approval.key"), &key.to_hex())?;
+        writeln!(
+            allowlist,
+            "  - {{name: {name}, roles: [operator, approver], approval_key: \"{}\"}}",
+            key.public_hex()
+        )?;
+    }
     writeln!(allowlist, "  - {{name: auditor, roles: [auditor, viewer]}}")?;
     std::fs::write(dir.join("allowlist.yaml"), allowlist)?;
+    if options.approvals > 0 {
+        let rbac = format!(
+            "rbac:\n  approval_workflows:\n    manual_failover:\n      required_approvers: {}\n      \
+             allowed_roles: [approver]\n      timeout_sec: 600\n  break_glass:\n    \
+             allowed_roles: [approver]\n",
+            options.approvals
+        );
+        std::fs::write(dir.join("rbac.yaml"), rbac)?;
+    }
     for node in nodes {
         let folder = dir.join(node);
         authority.issue(node, &folder.join("tls"))?;
@@ -189,7 +217,7 @@ pub(super) fn write(
         ports.plane, options.simulated
     );
     std::fs::write(dir.join("plane/plane.yaml"), plane)?;
-    for person in ["operator", "second", "auditor"] {
+    for person in signers.into_iter().chain(["auditor"]) {
         let folder = dir.join(person);
         authority.issue(person, &folder)?;
         let mut targets = format!("name: {person}\nplane: 127.0.0.1:{}\nagents:\n", ports.plane);
@@ -198,7 +226,5 @@ pub(super) fn write(
         }
         std::fs::write(folder.join("identity.yaml"), targets)?;
     }
-    write_secret(&dir.join("operator/approval.key"), &key.to_hex())?;
-    write_secret(&dir.join("second/approval.key"), &second.to_hex())?;
     Ok(())
 }

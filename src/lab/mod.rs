@@ -15,5 +15,5 @@ mod process;
 mod world;
 
 pub use client::Target;
-pub use layout::{Options, User};
+pub use layout::{Options, SCRIPTED_APPROVER, User};
 pub use world::{Lab, LabError, NodeState, State, What};

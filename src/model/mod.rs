@@ -2,6 +2,7 @@
 //! concludes, plans, records and the views that windows draw. Values only: nothing here reads a
 //! clock, a file or a socket.
 
+pub mod approval;
 pub mod command;
 pub mod constraints;
 pub mod data;
@@ -15,9 +16,11 @@ pub mod planted;
 pub mod position;
 pub mod reason;
 pub mod record;
+pub mod runbook;
 pub mod serving;
 pub mod share;
 pub mod testimony;
+pub mod text;
 pub mod time;
 pub mod topology;
 pub mod view;

@@ -55,6 +55,9 @@ pub struct NodeReport {
     /// Configuration files that were changed since its agent was started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale: Vec<String>,
+    /// The digest of the approval workflows that its agent enforces; empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub workflows: String,
     /// What it is doing, in words; empty when nothing.
     pub activity: String,
     /// Why it last refused or gave up something, in words; empty when nothing.

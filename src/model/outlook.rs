@@ -340,6 +340,24 @@ pub struct Rehearsed {
     pub stayed: u64,
 }
 
+impl Rehearsed {
+    /// The result in one sentence.
+    pub fn summary(&self) -> String {
+        let Self { runs, outage_p50, outage_max, read_only, stayed, .. } = self;
+        let mut parts = vec![];
+        if *read_only > 0 {
+            parts.push(format!("{read_only} end without a writable primary"));
+        }
+        if *stayed > 0 {
+            parts.push(format!("{stayed} end on the old primary"));
+        }
+        if read_only < runs {
+            parts.push(format!("downtime about {outage_p50}, at most {outage_max}"));
+        }
+        format!("{runs} runs: {}", parts.join(", "))
+    }
+}
+
 /// What many simulated runs from the present state came to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ForecastView {

@@ -105,6 +105,11 @@ impl fmt::Debug for Timestamp {
 pub struct WallTime(pub i64);
 
 impl WallTime {
+    /// How long until `later`; zero if it is past.
+    pub fn until(self, later: WallTime) -> Span {
+        let millis = u64::try_from(later.0.saturating_sub(self.0)).unwrap_or(0);
+        Span(millis.saturating_mul(1_000_000))
+    }
     /// `03:07:12Z`.
     pub fn clock(self) -> String {
         self.format("%H:%M:%SZ")
@@ -120,6 +125,12 @@ impl WallTime {
     fn format(self, pattern: &str) -> String {
         chrono::DateTime::from_timestamp_millis(self.0)
             .map_or_else(|| "unknown".into(), |t| t.format(pattern).to_string())
+    }
+}
+impl Add<Span> for WallTime {
+    type Output = WallTime;
+    fn add(self, span: Span) -> WallTime {
+        WallTime(self.0.saturating_add_unsigned(span.as_millis()))
     }
 }
 impl fmt::Debug for WallTime {

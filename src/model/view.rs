@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::approval::{ApprovalsView, Authority};
 use super::constraints::AutomationOff;
 use super::loss::LossAccount;
 use super::observation::NodeReport;
@@ -10,6 +11,7 @@ use super::outlook::{Answer, Outlook};
 use super::plan::{Candidate, Plan, StepKind};
 use super::reason::{NodeReason, StateReason};
 use super::record::{ChainVerdict, ChainedRecord};
+use super::runbook::RunbooksView;
 use super::topology::{Role, Strategy};
 use super::way::WayOut;
 use super::{ClusterId, Digest, Epoch, NodeId, Span, WallTime};
@@ -423,6 +425,9 @@ pub struct RunView {
     /// How sure the verification is, 0 to 100.
     #[serde(default)]
     pub confidence: u64,
+    /// Who requested, approved and executed it; `None` if the policy ran it automatically.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authority: Option<Authority>,
 }
 
 impl RunView {
@@ -551,6 +556,12 @@ pub struct ClusterView {
     pub record_count: u64,
     /// Whether the chain verified when it was last checked.
     pub chain: ChainVerdict,
+    /// The pending plan's approvals, and open break-glass reviews. Empty in an agent's view.
+    #[serde(default)]
+    pub approvals: ApprovalsView,
+    /// The runbooks and their runs. Empty in an agent's view.
+    #[serde(default)]
+    pub runbooks: RunbooksView,
 }
 
 impl ClusterView {

@@ -5,12 +5,14 @@ use super::said::{Gauge, Ink, SPARE, Said};
 use super::summary::{Attention, attention};
 use super::votes::{bound_for, votes};
 use super::{ground, number, outlook, ways};
+use crate::model::approval::RequestView;
 use crate::model::constraints::AutomationOff;
 use crate::model::loss::LossAccount;
 use crate::model::observation::ResourceState;
 use crate::model::outlook::{Answer, Next};
 use crate::model::plan::{Plan, PlanKind, StepKind};
 use crate::model::reason::{Amiss, LastLease, NodeReason, StateReason};
+use crate::model::text::counted;
 use crate::model::view::{
     AtDeadline, ClusterState, ClusterView, Maker, NodeView, Outcome, Owner, Phase, RunView,
     StepState, Verdict,
@@ -143,9 +145,10 @@ pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
     }
     let mut said = Said::new()
         .say(Ink::Strong, run.body.nodes("→"))
-        .say(Ink::Text, format!(" {} ago by ", number::lasting(age)))
-        .say(Ink::Text, if run.body.is_by_policy() { "policy" } else { &run.body.requested_by });
-    if !run.body.reason.is_empty() {
+        .say(Ink::Text, format!(" {} ago {}", number::lasting(age), by_whom(run)));
+    if let Some(authority) = run.authority.as_ref().filter(|_| run.body.is_by_policy()) {
+        said = said.then(1, " ").say(Ink::Text, format!("(“{}”)", authority.reason));
+    } else if !run.body.reason.is_empty() {
         // By a policy that is what was seen of the node.
         let seen = run.body.kind == PlanKind::Failover && run.body.is_by_policy();
         let subject = run.body.demoted().filter(|n| seen && !names(&run.body.reason, n.as_str()));
@@ -166,6 +169,22 @@ pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
     said = said.then(0, " · ").say(Ink::Text, "nothing moves now");
     said = said.then(SPARE, " · ").say(Ink::Key, ":run").say(Ink::Text, " shows how");
     Some(Line::quiet("last move", said))
+}
+
+/// Who is behind a role change: the policy, one operator, or everyone who took part.
+fn by_whom(run: &RunView) -> String {
+    match &run.authority {
+        Some(who)
+            if who.approved_by.is_empty()
+                && !who.break_glass
+                && who.requested_by == who.executed_by =>
+        {
+            format!("by {}", who.executed_by)
+        }
+        Some(who) => who.to_string(),
+        None if run.body.is_by_policy() => "by policy".to_owned(),
+        None => format!("by {}", run.body.requested_by),
+    }
 }
 
 /// What is true for writers, and because of what.
@@ -374,11 +393,17 @@ fn stopped(view: &ClusterView) -> Said {
 pub fn yours(view: &ClusterView) -> Said {
     if let Some(plan) = &view.plan {
         let from = plan.demoted().map_or("nobody", |n| n.as_str());
+        let request = view.approvals.request.as_ref().filter(|request| request.required > 0);
+        let waits = match request.map(RequestView::missing) {
+            None => " waits for a person".to_owned(),
+            Some(0) => " is approved and waits for :execute".to_owned(),
+            Some(missing) => format!(" needs {}", counted(missing, "approval")),
+        };
         let said = Said::new()
             .say(Ink::Text, plan.kind.word())
             .say(Ink::Text, format!(" {from} → "))
             .say(Ink::Strong, plan.to.node.as_str())
-            .say(Ink::Text, " waits for a person")
+            .say(Ink::Text, waits)
             .then(0, " · loss ")
             .and(0, "", ways::loss(&plan.loss));
         let frees = plan.frees_replay().then(|| Said::text("it ends whatever holds replay up"));
@@ -443,8 +468,7 @@ pub fn next(view: &ClusterView, since: Span) -> Said {
             // Whoever was called wants to know first what was moved.
             let run = view.run.as_ref().filter(|r| r.rto.is_some());
             let moved = run.map_or_else(Said::new, |r| {
-                let by = if r.body.is_by_policy() { "policy" } else { &r.body.requested_by };
-                let by = format!(" by {by}, done");
+                let by = format!(" {}, done", by_whom(r));
                 let said = Said::new().say(Ink::Strong, r.body.nodes("→")).say(Ink::Text, by);
                 let lost = r.rpo.as_ref().map(ways::loss);
                 let said =

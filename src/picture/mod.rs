@@ -11,12 +11,14 @@
 //! Deliberately absent: colours, keys, a terminal, and any conclusion of its own: what is not known
 //! to the engine is not known here.
 
+pub mod approval;
 pub mod band;
 pub mod check;
 pub mod ground;
 pub mod number;
 pub mod outlook;
 pub mod rail;
+pub mod runbook;
 mod said;
 pub mod summary;
 pub mod votes;

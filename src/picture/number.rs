@@ -59,6 +59,11 @@ pub fn countdown(span: Span) -> String {
     }
 }
 
+/// The time left, without a countdown's padding.
+pub fn left(span: Span) -> String {
+    countdown(span).trim_start().to_owned()
+}
+
 /// In a table, at most five cells: `<2 s` (the beat of a calm plane and its agents), `9.8 s`, `52
 /// s`, `6:18`, `3:05h`, `11 d`.
 pub fn age(age: Span) -> String {

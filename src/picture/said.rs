@@ -1,12 +1,14 @@
 //! Decisive text: clauses with ranks. It wraps; whole clauses go where room is short, never
 //! letters.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use unicode_segmentation::UnicodeSegmentation as _;
 use unicode_width::UnicodeWidthStr as _;
 
 use crate::model::record::UNITS;
+use crate::model::text::visible;
 
 /// What a piece of text means; a window gives it a look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,10 +122,14 @@ impl Said {
         }
         said
     }
-    /// Adds words to the present clause.
+    /// Adds words to the present clause. Control characters in them are shown as escapes.
     #[must_use]
     pub fn say(mut self, ink: Ink, words: impl Into<String>) -> Self {
-        self.last().push(Piece::Words(ink, words.into()));
+        let mut words = words.into();
+        if let Cow::Owned(escaped) = visible(&words) {
+            words = escaped;
+        }
+        self.last().push(Piece::Words(ink, words));
         self
     }
     /// Adds a gauge to the present clause.

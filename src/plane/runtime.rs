@@ -3,25 +3,26 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::day::Day;
 use super::server;
-use crate::access;
 use crate::agent::host;
 use crate::audit::Verifier;
 use crate::config::PlaneConfig;
-use crate::engine::journal::Entry;
+use crate::control::{Answer, Controller, Saved, Setup};
 use crate::engine::rooms::is_short;
-use crate::engine::{Decision, Effect, Engine, Input, PersonOrder, RefusedRequest, Snapshot};
+use crate::engine::{Decision, Effect, Input};
 use crate::model::observation::{Certificate, Room};
 use crate::model::reason::StateReason;
 use crate::model::record::{ChainVerdict, ChainedRecord};
 use crate::model::topology::Policy;
 use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
-use crate::model::{Digest, NodeId, NotDone, Span, Timestamp};
+use crate::model::{NodeId, NotDone, Span, Timestamp};
+use crate::runbook::Library;
 use crate::store::{self, Batch, Sqlite, Store, StoreError};
 use crate::wire::feed::Feed;
 use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
@@ -48,10 +49,8 @@ pub(super) enum Request {
     Attached(NodeId, mpsc::Sender<ToAgent>),
     /// An agent said something.
     Said(NodeId, FromAgent),
-    /// A person's request; their identity was checked.
-    Call { who: String, request: CallRequest, answer: oneshot::Sender<CallReply> },
-    /// A request was refused at the door.
-    Refused(RefusedRequest),
+    /// A request of the authenticated user `who`. The error is why their roles do not permit it.
+    Call { who: String, request: CallRequest, answer: oneshot::Sender<Result<CallReply, String>> },
     /// How much longer the certificates here are good.
     Certificates(Vec<Certificate>),
     /// The room in its own folder, whenever there is too little or enough again.
@@ -69,14 +68,10 @@ const CALM_INTERVAL: Span = Span::secs(1);
 const NEWS_WITHIN: Span = Span::millis(100);
 /// Inputs that decide nothing are journaled together at least this often.
 const JOURNAL_INTERVAL: Span = Span::secs(1);
-/// A whole engine is journaled this often, so that a journal whose beginning was dropped still
-/// replays.
-const CHECKPOINT_EVERY: u32 = 20_000;
 /// Certificate files are looked at so often.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(1);
 /// The same for the room in its folder.
 const ROOM_INTERVAL: Duration = Duration::from_secs(5);
-const SNAPSHOT: &str = "engine";
 
 /// What windows are told without waiting for the beat.
 type News = (ClusterState, Phase, Option<NodeId>, Vec<Verdict>);
@@ -88,16 +83,14 @@ fn news(view: &ClusterView) -> News {
 
 struct Plane {
     config: PlaneConfig,
-    engine: Engine,
+    setup: Setup,
+    controller: Controller,
     /// What nobody decides by.
     day: Day,
     store: Sqlite,
     last: Timestamp,
     agents: BTreeMap<NodeId, mpsc::Sender<ToAgent>>,
-    journal: Vec<String>,
     journaled: Timestamp,
-    /// Inputs until the next checkpoint.
-    checkpoint_in: u32,
     feed: Feed,
     published: Timestamp,
     told: News,
@@ -117,6 +110,13 @@ struct Plane {
 /// [`StartError`], before anything was touched; or when the disk failed under its store.
 pub async fn run(config: PlaneConfig) -> Result<(), StartError> {
     let other = |what: String, e: std::io::Error| StartError::Other(format!("{what}: {e}"));
+    let library = Library::load(config.runbooks.as_deref());
+    let setup = Setup {
+        cluster: config.cluster.clone(),
+        policy: config.policy.clone(),
+        allowlist: Arc::new(config.allowlist.clone()),
+        library: Arc::new(library.map_err(|problem| StartError::Other(problem.to_string()))?),
+    };
     std::fs::create_dir_all(&config.state_dir)
         .map_err(|e| other(config.state_dir.display().to_string(), e))?;
     let listener = std::net::TcpListener::bind(&config.listen).map_err(|e| {
@@ -127,16 +127,15 @@ pub async fn run(config: PlaneConfig) -> Result<(), StartError> {
     })?;
     let store = Sqlite::open(&config.state_dir.join("plane.sqlite"))?;
     let now = host::now();
-    let (engine, first) = begin(&config, &store, now)?;
-    let feed = Feed::new(format!("plane-{}", now.0), engine.view());
+    let (controller, first) = begin(&config, &setup, &store, now)?;
+    let feed = Feed::new(format!("plane-{}", now.0), &controller.view());
     let mut plane = Plane {
-        engine,
+        setup,
+        controller,
         store,
         last: now,
         agents: BTreeMap::new(),
-        journal: vec![],
         journaled: now,
-        checkpoint_in: 0,
         feed: feed.clone(),
         published: now,
         told: News::default(),
@@ -157,9 +156,7 @@ pub async fn run(config: PlaneConfig) -> Result<(), StartError> {
     tokio::spawn(look_at_room(folder, policy, requests_in.clone()));
     server::start(&plane.config, listener, &credentials, requests_in, feed)?;
     tracing::info!(cluster = %plane.config.cluster.cluster_id, listen = %plane.config.listen, "plane started");
-    if let Some(decision) = first {
-        plane.settle(decision);
-    }
+    plane.settle(first);
     let (forecasts, mut forecast) = mpsc::channel(1);
     let stage = (plane.config.cluster.clone(), plane.config.policy.clone());
     let (pictures, pictures_out) = watch::channel(None);
@@ -173,7 +170,7 @@ pub async fn run(config: PlaneConfig) -> Result<(), StartError> {
         }
         // Recomputed after every input; the wake-up carries no time, the present is read at the
         // call.
-        let (wakeup, _reason) = plane.engine.next_wakeup();
+        let wakeup = plane.controller.next_wakeup();
         let news_due = plane.news_due;
         tokio::select! {
             biased;
@@ -183,17 +180,19 @@ pub async fn run(config: PlaneConfig) -> Result<(), StartError> {
             }
             Some(request) = requests.recv() => plane.take(request),
             Some(made) = forecast.recv() => match made {
-                super::whatif::Made::Death(made) => plane.engine.show_forecast(made),
-                super::whatif::Made::Plan(made) => plane.engine.show_rehearsal(made),
+                super::whatif::Made::Death(made) => plane.controller.show_forecast(made),
+                super::whatif::Made::Plan(made) => plane.controller.show_simulation(made),
             },
             _ = look.tick() => {
-                let view = plane.engine.view().clone();
+                let view = plane.controller.engine().view().clone();
                 plane.day.note(&view);
                 pictures.send_replace(Some(view));
             }
             () = host::sleep_until(wakeup) => {
-                plane.input(Input::Wakeup);
-                assert!(plane.engine.next_wakeup().0 > wakeup, "a wake-up moves its deadline");
+                let now = plane.now().max(wakeup);
+                let decision = plane.controller.wake(now, host::wall());
+                plane.settle(decision);
+                assert!(plane.controller.next_wakeup() > wakeup, "a wake-up moves its deadline");
             }
         }
     }
@@ -245,24 +244,18 @@ async fn look_at_room(folder: PathBuf, policy: Policy, requests: mpsc::Sender<Re
 
 fn begin(
     config: &PlaneConfig,
+    setup: &Setup,
     store: &Sqlite,
     now: Timestamp,
-) -> Result<(Engine, Option<Decision>), StartError> {
-    let Some(text) = store.document(SNAPSHOT)? else {
-        return Ok((
-            Engine::new(config.cluster.clone(), config.policy.clone(), now, host::wall()),
-            None,
-        ));
+) -> Result<(Controller, Decision), StartError> {
+    let unreadable = |name: &str, e| {
+        let place = config.state_dir.display();
+        StartError::Other(format!("the {name} snapshot in {place} is unreadable: {e}"))
     };
-    let snapshot: Snapshot = serde_json::from_str(&text).map_err(|e| {
-        StartError::Other(format!(
-            "the snapshot in {} is unreadable: {e}",
-            config.state_dir.display()
-        ))
-    })?;
-    let (engine, decision) =
-        Engine::restore(config.cluster.clone(), config.policy.clone(), snapshot, now, host::wall());
-    Ok((engine, Some(decision)))
+    let saved = Saved::load(|name| Ok(store.document(name)?), unreadable)?;
+    let (mut controller, decision) = Controller::start(setup.clone(), saved, now, host::wall());
+    controller.restart_journal();
+    Ok((controller, decision))
 }
 
 impl Plane {
@@ -280,14 +273,12 @@ impl Plane {
             Request::Said(node, FromAgent::Reply(reply)) => {
                 self.input(Input::Reply { node, reply })
             }
-            Request::Refused(refused) => self.input(Input::Refused(refused)),
             Request::Certificates(found) => self.input(Input::Certificates(found)),
             Request::Room(found) => self.input(Input::Room(found)),
             Request::Call { who, request, answer } => {
-                let orders = matches!(request, CallRequest::Order(_));
-                let reply = self.call(&who, request);
+                let reply = self.call(&who, &request);
                 // Who is answered finds it in the picture.
-                if orders || self.news_due.is_some() {
+                if request.is_change() || self.news_due.is_some() {
                     self.publish();
                 }
                 // The person may have gone.
@@ -296,54 +287,35 @@ impl Plane {
         }
     }
 
+    fn now(&self) -> Timestamp {
+        host::now().max(self.last + Span(1))
+    }
+
     /// One input: decide, record, act.
     fn input(&mut self, input: Input) {
-        let now = host::now().max(self.last + Span(1));
-        self.last = now;
-        let wall = host::wall();
-        if self.checkpoint_in == 0 {
-            self.checkpoint_in = CHECKPOINT_EVERY;
-            self.journal.push(Entry::Format(crate::engine::journal::VERSION).line());
-            self.journal.push(Entry::Checkpoint(Box::new(self.engine.clone())).line());
-        }
-        self.checkpoint_in -= 1;
-        let entry = Entry::Input { at: now, wall, input: Box::new(input.clone()) };
-        self.journal.push(entry.line());
-        let decision = self.engine.handle(now, wall, input);
-        if !decision.is_empty() {
-            self.journal.push(Entry::decided(&decision).line());
-        }
+        let decision = self.controller.input(self.now(), host::wall(), input);
         self.settle(decision);
     }
 
-    fn settle(&mut self, decision: Decision) {
-        let now = self.last;
+    /// Stores a decision and releases its effects; `false` if the store failed.
+    fn settle(&mut self, decision: Decision) -> bool {
+        let now = decision.at();
+        self.last = now;
         if decision.is_empty() {
-            if now.since(self.journaled) >= JOURNAL_INTERVAL && !self.journal.is_empty() {
-                self.journaled = now;
-                let journal = std::mem::take(&mut self.journal);
-                if let Err(error) =
-                    self.store.append(&Batch { at: now, journal: &journal, ..Batch::default() })
-                {
-                    self.store_failed(error);
-                    // Inputs are missing from here on: a replay begins anew.
-                    self.checkpoint_in = 0;
-                } else {
-                    self.trouble.clear();
-                }
+            if now.since(self.journaled) >= JOURNAL_INTERVAL {
+                self.flush_journal(now);
             }
-            let moves = self.engine.view().phase.phase != Phase::Steady;
+            let moves = self.controller.engine().view().phase.phase != Phase::Steady;
             let interval = if moves { MOVING_INTERVAL } else { CALM_INTERVAL };
-            if news(self.engine.view()) != self.told {
+            if news(self.controller.engine().view()) != self.told {
                 self.news_due.get_or_insert(now + NEWS_WITHIN);
             } else if self.news_due.is_none() && now.since(self.published) >= interval {
                 self.publish();
             }
-            return;
+            return true;
         }
-        let journal = std::mem::take(&mut self.journal);
-        let snapshot = serde_json::to_string(self.engine.snapshot()).unwrap_or_default();
-        let documents = [(SNAPSHOT, snapshot)];
+        let journal = self.controller.take_journal();
+        let documents = self.controller.documents(&decision);
         let batch = Batch {
             at: decision.at(),
             records: decision.records(),
@@ -355,6 +327,7 @@ impl Plane {
                 for record in decision.records() {
                     tracing::info!(rule = record.rule, "{}", record.text);
                 }
+                let advanced = Controller::advances_runs(&decision);
                 for effect in decision.release(&receipt) {
                     self.act(effect);
                 }
@@ -363,18 +336,39 @@ impl Plane {
                     tracing::error!("{error}");
                 }
                 self.news_due.get_or_insert(now + NEWS_WITHIN);
+                // A runbook's next step is shown at once, unless that would delay a failover.
+                if advanced && self.controller.engine().snapshot().run.is_none() {
+                    self.news_due = Some(now);
+                }
+                true
             }
             Err(error) => {
                 // No receipt, no effect. In memory the engine is ahead of what is durable, so it
                 // starts again from there.
                 self.store_failed(error);
                 if self.broken.is_none()
-                    && let Ok((engine, _)) = begin(&self.config, &self.store, now)
+                    && let Ok((controller, _)) = begin(&self.config, &self.setup, &self.store, now)
                 {
-                    self.engine = engine;
-                    self.checkpoint_in = 0;
+                    self.controller = controller;
                 }
                 self.publish();
+                false
+            }
+        }
+    }
+
+    fn flush_journal(&mut self, now: Timestamp) {
+        let journal = self.controller.take_journal();
+        if journal.is_empty() {
+            return;
+        }
+        self.journaled = now;
+        match self.store.append(&Batch { at: now, journal: &journal, ..Batch::default() }) {
+            Ok(_) => self.trouble.clear(),
+            Err(error) => {
+                self.store_failed(error);
+                // Inputs are missing from here on: a replay begins anew.
+                self.controller.restart_journal();
             }
         }
     }
@@ -418,7 +412,7 @@ impl Plane {
     }
 
     fn picture(&self) -> ClusterView {
-        let mut view = self.engine.view().clone();
+        let mut view = self.controller.view();
         view.simulated |= self.config.simulated;
         view.records = self.records.iter().cloned().collect();
         view.record_count = self.verifier.so_far().0;
@@ -431,64 +425,34 @@ impl Plane {
 
     fn publish(&mut self) {
         (self.published, self.news_due) = (self.last, None);
-        self.told = news(self.engine.view());
+        self.told = news(self.controller.engine().view());
         self.feed.publish(&self.picture());
     }
 
-    fn call(&mut self, who: &str, request: CallRequest) -> CallReply {
-        match request {
-            CallRequest::View => CallReply::View(Box::new(self.picture())),
-            CallRequest::Order(order) => {
-                let asked = order.words();
-                let reply = self.order(who, order);
-                if let CallReply::Refused(NotDone { check, why, .. }) = &reply {
-                    self.input(Input::Refused(RefusedRequest {
-                        who: who.to_owned(),
-                        stranger: false,
-                        asked,
-                        why: format!("{check}: {why}"),
-                    }));
-                }
-                reply
-            }
+    fn call(&mut self, who: &str, request: &CallRequest) -> Result<CallReply, String> {
+        let (answer, decision) = self.controller.request(self.now(), host::wall(), who, request);
+        let stored = decision.is_empty() || self.settle(decision);
+        match answer {
+            Answer::Denied(why) => Err(why),
+            Answer::Permitted => Ok(self.read(request)),
+            Answer::Reply(reply) if stored || matches!(reply, CallReply::Refused(_)) => Ok(reply),
+            Answer::Reply(_) => Ok(CallReply::Refused(NotDone::new("store", self.trouble.clone()))),
+        }
+    }
+
+    /// Answers a permitted read from the data that this loop keeps.
+    fn read(&self, request: &CallRequest) -> CallReply {
+        match *request {
             CallRequest::Why { within } => {
-                let mut explanation = self.engine.explain();
+                let mut explanation = self.controller.engine().explain();
                 let since = host::wall().0 - i64::try_from(within.as_millis()).unwrap_or(i64::MAX);
                 let lately =
                     |r: &&ChainedRecord| r.record.wall.0 >= since && r.record.kind != "command";
                 explanation.recent = self.records.iter().filter(lately).cloned().collect();
                 CallReply::Why(Box::new(explanation))
             }
-            CallRequest::DryRun { plan } => {
-                match self
-                    .engine
-                    .snapshot()
-                    .pending
-                    .as_ref()
-                    .filter(|p| p.digest.as_str().starts_with(&plan))
-                {
-                    None => CallReply::Refused(NotDone::new(
-                        "plan",
-                        format!("no plan {plan} waits; make one with `quorate plan`"),
-                    )),
-                    Some(pending) => {
-                        let demoted = pending.plan.demoted().map_or("", |n| n.as_str());
-                        match self.engine.would_execute(&pending.digest, demoted) {
-                            Ok(()) => CallReply::Plan {
-                                plan: Box::new(pending.plan.clone()),
-                                digest: pending.digest.clone(),
-                            },
-                            Err(refused) => CallReply::Refused(refused),
-                        }
-                    }
-                }
-            }
-            CallRequest::Verify => {
-                let (parts, confidence) = self.engine.verify();
-                CallReply::Verified { parts, confidence }
-            }
-            CallRequest::Lags { node } => {
-                CallReply::Lags { cell: super::day::CELL, worst: self.day.of(&node) }
+            CallRequest::Lags { ref node } => {
+                CallReply::Lags { cell: super::day::CELL, worst: self.day.of(node) }
             }
             CallRequest::Audit { first, limit } => {
                 let verdict = match store::verify(&self.store) {
@@ -501,131 +465,8 @@ impl Plane {
                     Err(error) => CallReply::Refused(NotDone::new("store", error.to_string())),
                 }
             }
+            _ => CallReply::View(Box::new(self.picture())),
         }
-    }
-
-    fn order(&mut self, who: &str, order: PersonOrder) -> CallReply {
-        let refused = |check: &str, why: String| CallReply::Refused(NotDone::new(check, why));
-        let plan = match &order {
-            PersonOrder::Propose(what) => {
-                if let Err(refused) = self.engine.would_propose(who, what) {
-                    return CallReply::Refused(refused);
-                }
-                let before = self.engine.snapshot().plans;
-                self.input(Input::Person { who: who.to_owned(), order });
-                return match &self.engine.snapshot().pending {
-                    Some(pending) if self.engine.snapshot().plans > before => CallReply::Plan {
-                        plan: Box::new(pending.plan.clone()),
-                        digest: pending.digest.clone(),
-                    },
-                    _ => refused("plan", self.why_refused()),
-                };
-            }
-            PersonOrder::Execute { plan, demoted, approval } => {
-                if approval.by != who {
-                    return refused(
-                        "identity",
-                        format!("{who} cannot hand in {}'s approval", approval.by),
-                    );
-                }
-                if let Err(why) =
-                    access::check_approval(approval, plan, &self.config.allowlist, host::wall())
-                {
-                    return refused("approval", why);
-                }
-                if let Err(refused) = self.engine.would_execute(plan, demoted) {
-                    return CallReply::Refused(refused);
-                }
-                plan.clone()
-            }
-            PersonOrder::Dismiss { plan, .. } => {
-                if let Err(refused) = self.engine.would_dismiss(plan) {
-                    return CallReply::Refused(refused);
-                }
-                plan.clone()
-            }
-            PersonOrder::Voters { order, approval } => {
-                if let Err(why) = access::check_signed(
-                    &order.digest(),
-                    std::slice::from_ref(approval),
-                    1,
-                    &self.config.allowlist,
-                    host::wall(),
-                ) {
-                    return refused("approval", why);
-                }
-                if let Err(refused) = self.engine.would_change_voters(order) {
-                    return CallReply::Refused(refused);
-                }
-                order.digest()
-            }
-            PersonOrder::Override { order, approvals } => {
-                if let Err(why) = access::check_signed(
-                    &order.digest(),
-                    approvals,
-                    2,
-                    &self.config.allowlist,
-                    host::wall(),
-                ) {
-                    return refused("approval", why);
-                }
-                if let Err(refused) = self.engine.would_override(order) {
-                    return CallReply::Refused(refused);
-                }
-                order.digest()
-            }
-            PersonOrder::History { order, approvals } => {
-                if let Err(why) = access::check_signed(
-                    &order.digest(),
-                    approvals,
-                    2,
-                    &self.config.allowlist,
-                    host::wall(),
-                ) {
-                    return refused("approval", why);
-                }
-                let would = self.engine.would_take_history(order);
-                if let Err(refused) = would.and_then(|()| self.engine.no_lease_runs()) {
-                    return CallReply::Refused(refused);
-                }
-                order.digest()
-            }
-            PersonOrder::Drain { node, reason } => {
-                if let Err(refused) = self.engine.would_drain(node, reason.is_some()) {
-                    return CallReply::Refused(refused);
-                }
-                Digest::new("")
-            }
-            PersonOrder::Hold { lasts, .. } => {
-                if let Err(refused) = self.engine.would_hold(*lasts) {
-                    return CallReply::Refused(refused);
-                }
-                Digest::new("")
-            }
-            PersonOrder::Restart { node, .. } => {
-                if let Err(refused) = self.engine.would_drain(node, true) {
-                    return CallReply::Refused(refused);
-                }
-                Digest::new("")
-            }
-            PersonOrder::Acknowledge { .. } | PersonOrder::Verify { .. } => Digest::new(""),
-        };
-        let holds = matches!(order, PersonOrder::Hold { lasts: Some(_), .. });
-        self.input(Input::Person { who: who.to_owned(), order });
-        if self.trouble.is_empty() {
-            // What had begun when it was held goes on.
-            let goes_on = self.engine.run_by_policy().filter(|_| holds).cloned();
-            CallReply::Accepted { plan: goes_on.unwrap_or(plan) }
-        } else {
-            refused("store", self.trouble.clone())
-        }
-    }
-
-    fn why_refused(&self) -> String {
-        if !self.trouble.is_empty() {
-            return self.trouble.clone();
-        }
-        self.engine.refusal().to_owned()
     }
 }
 

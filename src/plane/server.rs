@@ -1,5 +1,5 @@
 //! The plane's door: agents attach, windows watch, people call. Every caller is named by
-//! certificate and looked up in the allowlist; what is not allowed there is refused.
+//! certificate; whether a user may make a request is decided by `control`.
 
 use std::sync::Arc;
 
@@ -12,18 +12,15 @@ use tonic::{Request, Response, Status, Streaming};
 use super::runtime::{AGENT_SILENCE_MAX, Request as Inward, StartError};
 use crate::config::PlaneConfig;
 use crate::config::allowlist::Permission;
-use crate::engine::{PersonOrder, RefusedRequest};
+use crate::config::rbac::Privilege;
 use crate::model::NodeId;
 use crate::wire::feed::{EventStream, Feed, MAY};
-use crate::wire::message::{CallRequest, FromAgent};
+use crate::wire::message::{CallReply, CallRequest, FromAgent};
 use crate::wire::proto::attach_server::{Attach, AttachServer};
 use crate::wire::proto::console_server::{Console, ConsoleServer};
 use crate::wire::proto::{Envelope, WatchRequest};
 use crate::wire::refusals::Refusals;
 use crate::wire::{self, channel::DOCUMENT_BYTES_MAX, tls};
-
-const LOOKERS: &[Permission] =
-    &[Permission::Viewer, Permission::Auditor, Permission::Operator, Permission::Approver];
 
 struct Service {
     config: PlaneConfig,
@@ -33,29 +30,34 @@ struct Service {
 }
 
 impl Service {
-    fn allow<T>(&self, request: &Request<T>, permissions: &[Permission]) -> Result<String, Status> {
-        let name = tls::caller(request)?;
-        if self.config.allowlist.allows(&name, permissions) {
-            Ok(name)
-        } else {
-            let why = format!("{name} is not in the plane's allowlist for this");
-            self.refusals.say(&name, &why);
-            Err(Status::permission_denied(why))
-        }
+    fn deny(&self, name: &str, why: String) -> Status {
+        self.refusals.say(name, &why);
+        Status::permission_denied(why)
     }
-}
 
-impl Service {
-    /// Who was refused what is told to the loop, which records it.
-    async fn refused<T>(&self, request: &Request<T>, asked: String, status: Status) -> Status {
-        let Ok(who) = tls::caller(request) else { return status };
-        let known = [LOOKERS, &[Permission::Node]].concat();
-        let stranger = !self.config.allowlist.allows(&who, &known);
-        let why = status.message().to_owned();
-        let refused = RefusedRequest { who, stranger, asked, why };
-        // A plane that is ending records nothing more.
-        let _ = self.requests.send(Inward::Refused(refused)).await;
-        status
+    /// Hands a user's request to the decision loop, and waits for the reply.
+    async fn ask(&self, who: &str, request: CallRequest) -> Result<CallReply, Status> {
+        let (answer, wait) = oneshot::channel();
+        let ending = || Status::unavailable("the plane is ending");
+        let call = Inward::Call { who: who.to_owned(), request, answer };
+        self.requests.send(call).await.map_err(|_| ending())?;
+        wait.await.map_err(|_| ending())?.map_err(|why| self.deny(who, why))
+    }
+
+    /// Tells a console which commands to offer. Each request is still checked.
+    fn offers(&self, name: &str) -> &'static str {
+        let list = &self.config.allowlist;
+        let any = |privileges: [Privilege; 2]| privileges.iter().any(|p| list.may(name, *p));
+        if list.may_sign(name)
+            || list.is_approver(name)
+            || any([Privilege::ManageCluster, Privilege::EmergencyOverride])
+        {
+            "approve"
+        } else if any([Privilege::GeneratePlan, Privilege::Operate]) {
+            "operate"
+        } else {
+            "look"
+        }
     }
 }
 
@@ -99,7 +101,12 @@ impl Attach for Service {
         &self,
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
-        let name = self.allow(&request, &[Permission::Node])?;
+        let name = tls::caller(&request)?;
+        if !self.config.allowlist.allows(&name, &[Permission::Node]) {
+            return Err(
+                self.deny(&name, format!("{name} is not in the plane's allowlist for this"))
+            );
+        }
         let node = NodeId::new(&name);
         if self.config.cluster.node(&node).is_none() {
             return Err(Status::permission_denied(format!(
@@ -137,53 +144,16 @@ impl Console for Service {
     type WatchStream = EventStream;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<EventStream>, Status> {
-        let name = match self.allow(&request, LOOKERS) {
-            Ok(name) => name,
-            Err(status) => {
-                return Err(self.refused(&request, "the picture".into(), status).await);
-            }
-        };
-        let may = |permission| self.config.allowlist.allows(&name, &[permission]);
-        let may = match () {
-            () if may(Permission::Approver) => "approve",
-            () if may(Permission::Operator) => "operate",
-            () => "look",
-        };
+        let name = tls::caller(&request)?;
+        self.ask(&name, CallRequest::View).await?;
         let mut answer = Response::new(self.feed.stream(request.get_ref()));
-        answer.metadata_mut().insert(MAY, MetadataValue::from_static(may));
+        answer.metadata_mut().insert(MAY, MetadataValue::from_static(self.offers(&name)));
         Ok(answer)
     }
 
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let call: CallRequest = wire::open("call", request.get_ref())?;
-        let allowed = match &call {
-            CallRequest::View
-            | CallRequest::Why { .. }
-            | CallRequest::DryRun { .. }
-            | CallRequest::Verify
-            | CallRequest::Lags { .. }
-            | CallRequest::Audit { .. } => self.allow(&request, LOOKERS),
-            CallRequest::Order(
-                PersonOrder::Execute { .. }
-                | PersonOrder::Voters { .. }
-                | PersonOrder::Override { .. }
-                | PersonOrder::History { .. },
-            ) => self.allow(&request, &[Permission::Approver]),
-            CallRequest::Order(_) => {
-                self.allow(&request, &[Permission::Operator, Permission::Approver])
-            }
-        };
-        let who = match allowed {
-            Ok(who) => who,
-            Err(status) => return Err(self.refused(&request, call.words(), status).await),
-        };
-        let (answer, wait) = oneshot::channel();
-        let ending = || Status::unavailable("the plane is ending");
-        self.requests
-            .send(Inward::Call { who, request: call, answer })
-            .await
-            .map_err(|_| ending())?;
-        let reply = wait.await.map_err(|_| ending())?;
+        let reply = self.ask(&tls::caller(&request)?, call).await?;
         Ok(Response::new(wire::seal("call", &reply)))
     }
 }

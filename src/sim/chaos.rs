@@ -572,7 +572,7 @@ impl World {
                 db.position(),
             );
         }
-        if let Some(engine) = &self.planes[0].engine {
+        if let Some(engine) = self.planes[0].engine() {
             let _ = write!(text, "plane: {} {}", engine.snapshot().phase.word(), engine.refusal());
         }
         text

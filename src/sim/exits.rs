@@ -41,7 +41,7 @@ impl World {
     pub(super) fn check_exits(&mut self, plane: usize) {
         let wall = self.wall();
         let here = &self.planes[plane];
-        let Some(engine) = &here.engine else { return };
+        let Some(engine) = here.engine() else { return };
         if is_calm(engine.view()) {
             self.planes[plane].waits_since = None;
             return;
@@ -84,7 +84,7 @@ impl World {
     /// first, or, where that did not help before, the next. What it was, in words.
     pub(super) fn person_takes_a_way_out(&mut self, before: usize) -> Option<String> {
         let plane = (0..self.planes.len()).find(|p| self.planes[*p].is_up())?;
-        let view = self.planes[plane].engine.as_ref()?.view();
+        let view = self.planes[plane].engine()?.view();
         let takes = |w: &&WayOut| {
             matches!(
                 w.act,
@@ -98,7 +98,7 @@ impl World {
         match way.act {
             Act::Propose(what) => {
                 self.person_proposes(what);
-                let pending = self.planes[plane].engine.as_ref()?.snapshot().pending.as_ref()?;
+                let pending = self.planes[plane].engine()?.snapshot().pending.as_ref()?;
                 let digest = pending.digest.clone();
                 self.person_approves(plane, &digest);
             }

@@ -215,7 +215,7 @@ impl World {
     }
 
     fn check_screen(&mut self, plane: usize) {
-        let Some(engine) = &self.planes[plane].engine else { return };
+        let Some(engine) = self.planes[plane].engine() else { return };
         let view = engine.view();
         let mut wrong = vec![];
         for node in view.nodes.iter().filter(|n| n.verdict == Verdict::Healthy) {

@@ -40,6 +40,8 @@ mod world;
 mod written;
 
 #[cfg(test)]
+mod operations;
+#[cfg(test)]
 mod tests;
 
 pub use exits::Walked;

@@ -712,6 +712,7 @@ impl World {
             unguarded: if here.can_guard { String::new() } else { "none can be started".into() },
             copies: vec![],
             stale: vec![],
+            workflows: self.allowlist.workflow_digest().to_owned(),
             activity: agent.machine.activity(),
             complaint: match agent.is_saved() {
                 true => agent.machine.complaint().to_owned(),

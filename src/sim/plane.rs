@@ -1,14 +1,18 @@
 //! Planes around the real engine, the clients, and the person who confirms plans.
 
+use std::sync::Arc;
+
 use super::fault::Membership;
 use super::net::Carries;
 use super::random::Random;
 use super::world::{Event, OPERATOR, SECOND, World};
-use crate::engine::{Decision, Durable, Effect, Engine, Input, PersonOrder, Snapshot};
+use crate::control::{Answer, Controller, Saved, Setup};
+use crate::engine::{Decision, Durable, Effect, Engine, Input, PersonOrder};
 use crate::model::command::{CommandReply, HistoryOrder, OverrideOrder, VoterOrder};
 use crate::model::observation::NodeReport;
-use crate::model::plan::Proposal;
-use crate::model::{Digest, Member, Span, Timestamp, VoterSet, WallTime};
+use crate::model::plan::{Plan, Proposal};
+use crate::model::{Digest, Member, NotDone, Span, Timestamp, VoterSet, WallTime};
+use crate::wire::message::{CallReply, CallRequest};
 
 /// An approval of the simulated person is good for so long, in milliseconds.
 const APPROVAL_MS: i64 = 600_000;
@@ -19,9 +23,10 @@ const CLIENT_PATIENCE: Span = Span::secs(1);
 #[derive(Clone, Debug)]
 pub(super) struct Plane {
     offset: u64,
-    pub(super) engine: Option<Engine>,
+    /// `None` while it is down.
+    pub(super) controller: Option<Controller>,
     /// On its disk.
-    snapshot: Option<Snapshot>,
+    saved: Option<Saved>,
     pub(super) last: Timestamp,
     started: u64,
     paused: bool,
@@ -50,8 +55,8 @@ impl Plane {
         let last = Timestamp(0);
         Self {
             offset,
-            engine: None,
-            snapshot: None,
+            controller: None,
+            saved: None,
             last,
             started: 0,
             paused: false,
@@ -64,7 +69,18 @@ impl Plane {
         }
     }
     pub(super) fn is_up(&self) -> bool {
-        self.engine.is_some()
+        self.controller.is_some()
+    }
+    pub(super) fn engine(&self) -> Option<&Engine> {
+        self.controller.as_ref().map(Controller::engine)
+    }
+    /// Replaces what is on its disk by what the JSON documents of that state read back as.
+    #[cfg(test)]
+    pub(super) fn reload_from_json(&mut self) {
+        let documents = self.saved.as_ref().unwrap().documents();
+        let find =
+            |name: &str| Ok(documents.iter().find(|(n, _)| *n == name).map(|(_, d)| d.clone()));
+        self.saved = Saved::load(find, |_, error| error).unwrap();
     }
     pub(super) fn is_paused(&self) -> bool {
         self.paused
@@ -82,20 +98,20 @@ impl World {
         let now = here.clock(world_now);
         here.started += 1;
         here.paused = false;
-        let (cluster, policy) = ((*self.cluster).clone(), (*self.policy).clone());
-        match here.snapshot.clone() {
-            Some(snapshot) => {
-                let (engine, decision) = Engine::restore(cluster, policy, snapshot, now, wall);
-                here.engine = Some(engine);
-                self.settle_decision(plane, decision);
-            }
-            None => here.engine = Some(Engine::new(cluster, policy, now, wall)),
-        }
+        let setup = Setup {
+            cluster: (*self.cluster).clone(),
+            policy: (*self.policy).clone(),
+            allowlist: Arc::clone(&self.allowlist),
+            library: Arc::clone(&self.library),
+        };
+        let (controller, decision) = Controller::start(setup, here.saved.clone(), now, wall);
+        here.controller = Some(controller);
+        self.settle_decision(plane, decision);
         self.schedule_plane(plane);
     }
 
     pub(super) fn kill_plane(&mut self, plane: usize) {
-        self.planes[plane].engine = None;
+        self.planes[plane].controller = None;
     }
 
     pub(super) fn pause_plane(&mut self, plane: usize, paused: bool) {
@@ -107,8 +123,8 @@ impl World {
 
     fn schedule_plane(&mut self, plane: usize) {
         let here = &mut self.planes[plane];
-        let Some(engine) = &here.engine else { return };
-        let at = Timestamp(engine.next_wakeup().0.0.saturating_sub(here.offset))
+        let Some(controller) = &here.controller else { return };
+        let at = Timestamp(controller.next_wakeup().0.saturating_sub(here.offset))
             .max(self.now + Span(100_000));
         here.wake = at;
         let started = here.started;
@@ -117,11 +133,9 @@ impl World {
 
     pub(super) fn plane_wakes(&mut self, plane: usize, started: u64) {
         let here = &self.planes[plane];
-        if here.started != started || here.paused || here.engine.is_none() || here.wake != self.now
-        {
-            return;
+        if here.started == started && here.wake == self.now {
+            self.plane_step(plane, |controller, now, wall| ((), controller.wake(now, wall)));
         }
-        self.plane_input(plane, Input::Wakeup);
     }
 
     pub(super) fn plane_hears(&mut self, plane: usize, report: NodeReport) {
@@ -134,21 +148,50 @@ impl World {
     }
 
     pub(super) fn plane_input(&mut self, plane: usize, input: Input) {
+        self.plane_step(plane, |controller, now, wall| ((), controller.input(now, wall, input)));
+    }
+
+    /// A user's request, through the same entry as the gRPC server's.
+    pub(super) fn plane_request(
+        &mut self,
+        plane: usize,
+        who: &str,
+        request: &CallRequest,
+    ) -> Result<CallReply, NotDone> {
+        match self
+            .plane_step(plane, |controller, now, wall| controller.request(now, wall, who, request))
+        {
+            Some(Answer::Reply(CallReply::Refused(refusal))) => Err(refusal),
+            Some(Answer::Reply(reply)) => Ok(reply),
+            Some(Answer::Denied(why)) => Err(NotDone::new("role", why)),
+            Some(Answer::Permitted) => Err(NotDone::new("plane", "a simulated plane has no store")),
+            None => Err(NotDone::new("plane", "the control plane does not answer")),
+        }
+    }
+
+    /// One call of a plane's controller; `None` if the plane is down or paused.
+    fn plane_step<T>(
+        &mut self,
+        plane: usize,
+        call: impl FnOnce(&mut Controller, Timestamp, WallTime) -> (T, Decision),
+    ) -> Option<T> {
         let (wall, world_now) = (self.wall(), self.now);
         let here = &mut self.planes[plane];
-        if here.paused || here.engine.is_none() {
-            return;
+        if here.paused || !here.is_up() {
+            return None;
         }
         let now = here.clock(world_now);
-        let Some(engine) = &mut here.engine else { return };
-        let before = engine.next_wakeup().0;
-        let decision = engine.handle(now, wall, input);
-        assert!(engine.next_wakeup().0 > now, "a wake-up moves its deadline");
-        let moved = engine.next_wakeup().0 != before;
+        let controller = here.controller.as_mut()?;
+        let before = controller.next_wakeup();
+        let (result, decision) = call(controller, now, wall);
+        let engine = controller.engine();
+        assert!(engine.next_wakeup().0 >= engine.snapshot().at, "a wake-up moves its deadline");
+        let moved = controller.next_wakeup() != before;
         self.settle_decision(plane, decision);
         if moved {
             self.schedule_plane(plane);
         }
+        Some(result)
     }
 
     /// Recorded, then done.
@@ -157,7 +200,7 @@ impl World {
             return;
         }
         let here = &mut self.planes[plane];
-        here.snapshot = here.engine.as_ref().map(|e| e.snapshot().clone());
+        here.saved = here.controller.as_ref().map(Controller::saved);
         if self.keep_facts {
             for record in decision.records() {
                 self.fact(
@@ -185,11 +228,8 @@ impl World {
     fn mind_pending(&mut self, plane: usize) {
         let Some(after) = self.approve_after else { return };
         let here = &mut self.planes[plane];
-        let pending = here
-            .engine
-            .as_ref()
-            .and_then(|e| e.snapshot().pending.as_ref())
-            .map(|p| p.digest.clone());
+        let pending =
+            here.engine().and_then(|e| e.snapshot().pending.as_ref()).map(|p| p.digest.clone());
         if pending.is_some() && pending != here.asked {
             here.asked.clone_from(&pending);
             if let Some(digest) = pending {
@@ -201,7 +241,7 @@ impl World {
     pub(super) fn person_approves(&mut self, plane: usize, digest: &Digest) {
         let nonce = u128::from(self.now.0).to_be_bytes();
         let expires = WallTime(self.wall().0 + APPROVAL_MS);
-        let Some(engine) = &self.planes[plane].engine else { return };
+        let Some(engine) = self.planes[plane].engine() else { return };
         let Some(pending) = engine.snapshot().pending.as_ref().filter(|p| p.digest == *digest)
         else {
             return;
@@ -209,30 +249,44 @@ impl World {
         let demoted = pending.plan.demoted().map_or(String::new(), |n| n.as_str().to_owned());
         let approval = self.key.approve_with(digest.clone(), OPERATOR, "simulated", expires, nonce);
         let order = PersonOrder::Execute { plan: digest.clone(), demoted, approval };
-        self.plane_input(plane, Input::Person { who: OPERATOR.into(), order });
+        let _ = self.operator_sends(plane, order);
     }
 
     /// A person asks for a plan, and confirms it a second later.
     pub(super) fn person_proposes(&mut self, proposal: Proposal) {
-        let Some(plane) = (0..self.planes.len()).find(|p| self.planes[*p].is_up()) else { return };
         let before = self.approve_after;
         self.approve_after = Some(before.unwrap_or(Span::secs(1)));
-        let order = PersonOrder::Propose(Proposal { reason: "simulated".into(), ..proposal });
-        self.plane_input(plane, Input::Person { who: OPERATOR.into(), order });
+        self.person_orders(PersonOrder::Propose(Proposal {
+            reason: "simulated".into(),
+            ..proposal
+        }));
         self.approve_after = before;
-        let refusal =
-            self.planes[plane].engine.as_ref().map(|e| e.refusal().to_owned()).unwrap_or_default();
-        if !refusal.is_empty() {
-            self.fact(OPERATOR, 0, format!("refused: {refusal}"));
+    }
+
+    /// The simulated operator's order. A refusal becomes a fact of the run.
+    fn operator_sends(&mut self, plane: usize, order: PersonOrder) -> Result<CallReply, NotDone> {
+        let reply = self.plane_request(plane, OPERATOR, &CallRequest::Order(order));
+        reply.inspect_err(|refusal| self.fact(OPERATOR, 0, refusal.to_string()))
+    }
+
+    /// The plan that the operator's proposal yields.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub(super) fn operator_plans(
+        &mut self,
+        plane: usize,
+        order: PersonOrder,
+    ) -> Result<Plan, String> {
+        match self.operator_sends(plane, order).map_err(|refusal| refusal.why)? {
+            CallReply::Plan { plan, .. } => Ok(*plan),
+            _ => Err("the order makes no plan".into()),
         }
     }
 
     /// The last run that any plane saw to its end.
     pub(super) fn last_run(&self) -> Option<crate::model::view::RunView> {
-        self.planes
-            .iter()
-            .find_map(|p| p.engine.as_ref())
-            .and_then(|e| e.snapshot().last_run.clone())
+        self.planes.iter().find_map(|p| p.engine()).and_then(|e| e.snapshot().last_run.clone())
     }
 
     /// A person asks for a move and confirms it at once; the number of its plan.
@@ -246,11 +300,8 @@ impl World {
         let order = shown.order("rehearsal");
         let plane =
             (0..self.planes.len()).find(|p| self.planes[*p].is_up()).ok_or("no plane runs")?;
-        self.plane_input(plane, Input::Person { who: OPERATOR.into(), order });
-        let engine = self.planes[plane].engine.as_ref().ok_or("no plane runs")?;
-        let pending = engine.snapshot().pending.as_ref().filter(|_| engine.refusal().is_empty());
-        let plan = pending.map(|p| &p.plan).ok_or_else(|| engine.refusal().to_owned())?;
-        crate::engine::evacuation::still_fits(shown, plan)?;
+        let plan = self.operator_plans(plane, order)?;
+        crate::engine::evacuation::still_fits(shown, &plan)?;
         let (number, digest) = (plan.number, plan.digest());
         self.person_approves(plane, &digest);
         Ok(number)
@@ -258,7 +309,7 @@ impl World {
 
     pub(super) fn person_orders(&mut self, order: PersonOrder) {
         if let Some(plane) = (0..self.planes.len()).find(|p| self.planes[*p].is_up()) {
-            self.plane_input(plane, Input::Person { who: OPERATOR.into(), order });
+            let _ = self.operator_sends(plane, order);
         }
     }
 
@@ -266,7 +317,7 @@ impl World {
         let pending = self
             .planes
             .iter()
-            .filter_map(|p| p.engine.as_ref())
+            .filter_map(|p| p.engine())
             .find_map(|e| e.snapshot().pending.as_ref());
         if let Some(plan) = pending.map(|p| p.digest.clone()) {
             self.person_orders(PersonOrder::Dismiss { plan, reason: "simulated".into() });
@@ -287,7 +338,7 @@ impl World {
         let remove: Vec<Member> = voters.members.iter().filter(named).cloned().collect();
         let cluster = self.cluster.cluster_id.clone();
         let members = voters.members.iter().filter(|m| !remove.contains(m)).cloned().collect();
-        let Some(engine) = self.planes.iter().find_map(|p| p.engine.as_ref()) else { return };
+        let Some(engine) = self.planes.iter().find_map(|p| p.engine()) else { return };
         let view = engine.view();
         let newest = view
             .nodes
@@ -303,10 +354,6 @@ impl World {
             accept_unknown_loss: true,
             reason: "simulated".into(),
         };
-        if let Err(refused) = engine.would_override(&order) {
-            self.fact(OPERATOR, 0, refused.to_string());
-            return;
-        }
         let (nonce, expires) =
             (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
         let sign =
@@ -318,7 +365,7 @@ impl World {
     /// Two persons sign that what this node has is the cluster's history.
     pub(super) fn persons_sign_history(&mut self, host: usize) {
         let here = &self.hosts[host];
-        let Some(engine) = self.planes.iter().find_map(|p| p.engine.as_ref()) else { return };
+        let Some(engine) = self.planes.iter().find_map(|p| p.engine()) else { return };
         let order = HistoryOrder {
             cluster: self.cluster.cluster_id.clone(),
             member: here.record.me.clone(),
@@ -327,10 +374,6 @@ impl World {
             over: engine.view().last_epoch(),
             reason: "simulated".into(),
         };
-        if let Err(refused) = engine.would_take_history(&order) {
-            self.fact(OPERATOR, 0, refused.to_string());
-            return;
-        }
         let (nonce, expires) =
             (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
         let sign =
@@ -342,7 +385,7 @@ impl World {
     /// A person changes who votes, by way of the plane.
     pub(super) fn person_changes_voters(&mut self, what: Membership, host: usize) {
         let Some(plane) = (0..self.planes.len()).find(|p| self.planes[*p].is_up()) else { return };
-        let Some(engine) = &self.planes[plane].engine else { return };
+        let Some(engine) = self.planes[plane].engine() else { return };
         let view = engine.view();
         let node = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref());
         let Some(holder) = node.and_then(|n| n.report.as_ref()) else { return };
@@ -361,17 +404,10 @@ impl World {
             add,
             reason: "simulated".into(),
         };
-        if let Err(refused) = engine.would_change_voters(&order) {
-            self.fact(OPERATOR, 0, refused.to_string());
-            return;
-        }
         let (nonce, expires) =
             (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
         let approval = self.key.approve_with(order.digest(), OPERATOR, "simulated", expires, nonce);
-        self.plane_input(
-            plane,
-            Input::Person { who: OPERATOR.into(), order: PersonOrder::Voters { order, approval } },
-        );
+        self.person_orders(PersonOrder::Voters { order, approval });
     }
 
     pub(super) fn client_writes(&mut self) {

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::oracle::Violation;
 use super::scenario::{Expectation, Scenario};
 use super::world::{Conditions, Event, Fact, World};
-use crate::engine::{Engine, Input, PersonOrder};
+use crate::engine::{Engine, PersonOrder};
 use crate::model::loss::{FenceRung, LossAccount};
 use crate::model::plan::Plan;
 use crate::model::topology::{Cluster, Policy};
@@ -128,8 +128,7 @@ impl Stand {
     }
     fn engine(&self) -> &Engine {
         self.world.planes[0]
-            .engine
-            .as_ref()
+            .engine()
             .unwrap_or_else(|| unreachable!("a stand is made with a plane that runs"))
     }
     /// The plane's picture of it.
@@ -149,11 +148,7 @@ impl Stand {
     /// # Errors
     /// Why there is none, in words.
     pub fn propose(&self, order: PersonOrder) -> Result<Plan, String> {
-        let mut world = self.world.clone();
-        world.plane_input(0, Input::Person { who: super::world::OPERATOR.into(), order });
-        let engine = world.planes[0].engine.as_ref();
-        let pending = engine.and_then(|e| e.snapshot().pending.as_ref()).map(|p| p.plan.clone());
-        pending.ok_or_else(|| engine.map_or(String::new(), |e| e.refusal().to_owned()))
+        self.world.clone().operator_plans(0, order)
     }
 
     /// A real order of a person to write and read back, and whether it all holds together then.
@@ -193,9 +188,8 @@ impl Stand {
     }
 
     fn confirmed(self, order: &PersonOrder, seed: u64) -> Result<(Plan, Outcome), String> {
-        let plan = self.propose(order.clone())?;
-        let (mut world, order) = (self.world, order.clone());
-        world.plane_input(0, Input::Person { who: super::world::OPERATOR.into(), order });
+        let mut world = self.world;
+        let plan = world.operator_plans(0, order.clone())?;
         world.person_approves(0, &plan.digest());
         let scenario = Scenario {
             name: "dry run".into(),
@@ -251,7 +245,7 @@ fn play(mut world: World, scenario: &Scenario, seed: u64) -> Outcome {
         world.oracle.settle(end, name.as_str(), &db);
     }
     world.check_last_drain();
-    let engine = world.planes.iter().find_map(|p| p.engine.as_ref());
+    let engine = world.planes.iter().find_map(|p| p.engine());
     let last_run = engine.and_then(|e| e.snapshot().last_run.clone());
     let several = world.has_several_writers();
     let name = |i: Option<usize>| i.filter(|_| !several).map(|i| world.name(i));
@@ -376,7 +370,7 @@ impl World {
     fn is_at_rest(&self) -> bool {
         let writes = self.client.interval == Span::ZERO
             || self.now.since(self.oracle.last_ack()) < Span::millis(200);
-        let planes = self.planes.iter().filter_map(|p| p.engine.as_ref()).all(|e| {
+        let planes = self.planes.iter().filter_map(|p| p.engine()).all(|e| {
             let s = e.snapshot();
             s.run.is_none()
                 && matches!(

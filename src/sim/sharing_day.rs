@@ -143,7 +143,7 @@ impl World {
                 self.hosts[*h].db.primary
             ));
         }
-        let engine = self.planes[0].engine.as_ref()?;
+        let engine = self.planes[0].engine()?;
         let drained = &engine.snapshot().drained;
         #[expect(
             clippy::cast_possible_truncation,

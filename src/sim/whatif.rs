@@ -99,16 +99,19 @@ pub fn stand(cluster: &Cluster, policy: &Policy, view: &ClusterView) -> Stand {
 /// plane would not make it. What it loses is the plan's own account: simulated standbys begin
 /// without lag. `rest`: before each run.
 pub fn rehearse(stand: &Stand, plan: &Plan, made: WallTime, rest: impl Fn()) -> Option<Rehearsed> {
-    let (failback, resume) = (plan.kind == PlanKind::Failback, plan.kind == PlanKind::Resume);
-    let to = (!failback && !resume).then(|| plan.to.node.clone());
+    // A failback has the steps of a switchover. As a failback it would be refused, because the
+    // simulated target has not been healthy for long enough.
+    let kind = if plan.kind.is_planned() { PlanKind::Switchover } else { plan.kind };
+    let resume = kind == PlanKind::Resume;
+    let to = (!resume).then(|| plan.to.node.clone());
     let accept_unknown_loss = plan.accept_unknown_loss;
-    let asked = Proposal { to, failback, resume, accept_unknown_loss, ..Proposal::default() };
+    let asked = Proposal { to, resume, accept_unknown_loss, ..Proposal::default() };
     let order = PersonOrder::Propose(asked);
     let samples: Option<Vec<Sample>> = (0..RUNS)
         .map(|seed| {
             rest();
             let (made, outcome) = stand.rehearse(&order, seed).ok()?;
-            let same = made.kind == plan.kind && made.to.node == plan.to.node;
+            let same = made.kind == kind && made.to.node == plan.to.node;
             same.then(|| Sample::from(&outcome))
         })
         .collect();

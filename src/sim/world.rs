@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use super::database::{Chunk, Entry, Waiting};
 use super::guard::Guard;
@@ -25,6 +26,7 @@ use crate::model::{
     Digest, Epoch, Lsn, Member, Members, NodeId, Position, Span, SyncSet, Timestamp, VoterSet,
     WallTime,
 };
+use crate::runbook::Library;
 use crate::wire::message::{PeerMessage, PeerReply};
 
 /// What everybody agrees on about a simulated cluster before anything happens.
@@ -182,7 +184,9 @@ pub struct World {
     pub(super) oracle: Oracle,
     pub(super) born: u64,
     pub(super) connections: u64,
-    pub(super) allowlist: Rc<Allowlist>,
+    pub(super) allowlist: Arc<Allowlist>,
+    /// The runbooks of planes that start from now on.
+    pub(super) library: Arc<Library>,
     pub(super) key: Rc<ApprovalKey>,
     /// How long the person takes to confirm a plan; `None`: nobody is there.
     pub(super) approve_after: Option<Span>,
@@ -368,7 +372,8 @@ impl World {
             oracle: Oracle::default(),
             born: 0,
             connections: 0,
-            allowlist: Rc::new(allowlist),
+            allowlist: Arc::new(allowlist),
+            library: Arc::default(),
             key: Rc::new(key),
             approve_after: None,
             keep_facts: true,

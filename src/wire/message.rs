@@ -7,10 +7,13 @@ use crate::lease::{
     Ack, Answer, ClaimRequest, EpochSync, Grant, Refusal, ReleaseNotice, Renew, VoterChange,
     VoterRecord,
 };
+use crate::model::approval::{ApprovalRequest, ApprovalsView};
 use crate::model::command::{Command, CommandReply};
 use crate::model::observation::NodeReport;
+use crate::model::outlook::Rehearsed;
 use crate::model::plan::Plan;
 use crate::model::record::{ChainVerdict, ChainedRecord};
+use crate::model::runbook::{RunbookRequest, RunbookRun};
 use crate::model::share::Shares;
 use crate::model::view::{ClusterView, Explanation};
 use crate::model::words::Part;
@@ -143,7 +146,6 @@ pub enum ToAgent {
 /// A person's request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(clippy::large_enum_variant, reason = "one at a time, on its way to one plane")]
 pub enum CallRequest {
     /// The picture, once.
     View,
@@ -173,9 +175,25 @@ pub enum CallRequest {
         /// Which.
         node: NodeId,
     },
+    /// The pending plan with its approvals, and the open break-glass reviews.
+    Approvals,
+    /// Approve or reject the pending plan, or close a break-glass review.
+    Approval(ApprovalRequest),
+    /// Start a runbook, or act on a run.
+    Runbook(RunbookRequest),
+    /// The text of a runbook.
+    RunbookSource {
+        /// Its id.
+        runbook: String,
+    },
 }
 
 impl CallRequest {
+    /// Whether it asks for a change; the others only read.
+    pub fn is_change(&self) -> bool {
+        matches!(self, Self::Order(_) | Self::Approval(_) | Self::Runbook(_))
+    }
+
     /// In words, for records.
     pub fn words(&self) -> String {
         match self {
@@ -186,6 +204,10 @@ impl CallRequest {
             CallRequest::Verify => "a look at the verification".into(),
             CallRequest::Audit { .. } => "records of the audit".into(),
             CallRequest::Lags { node } => format!("the lag of {node}"),
+            CallRequest::Approvals => "the list of approvals".into(),
+            CallRequest::Approval(request) => request.words(),
+            CallRequest::Runbook(request) => request.words(),
+            CallRequest::RunbookSource { .. } => "the text of a runbook".into(),
         }
     }
 }
@@ -233,4 +255,17 @@ pub enum CallReply {
         /// Whether the whole chain verifies.
         chain: ChainVerdict,
     },
+    /// The state of approvals.
+    Approvals {
+        /// The request, reviews and history.
+        approvals: Box<ApprovalsView>,
+        /// The pending plan.
+        plan: Option<Box<Plan>>,
+        /// Its simulation, once there is one.
+        simulation: Option<Rehearsed>,
+    },
+    /// A run, after the request was applied.
+    Runbook(Box<RunbookRun>),
+    /// The text of a runbook.
+    RunbookSource(String),
 }

@@ -108,6 +108,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         unguarded: String::new(),
         copies: vec![],
         stale: vec![],
+        workflows: String::new(),
         activity: String::new(),
         complaint: String::new(),
         data: quorate::model::DataFound::default(),

@@ -85,17 +85,12 @@ fn the_first_command_asks_nothing() {
         terminal.wait("SIMULATED");
         terminal.wait("apt-get install postgresql");
     }
-    terminal.write(":switchover node-2");
-    terminal.wait(":switchover node-2_");
-    terminal.keys(&["Enter"]);
+    terminal.keys(&["2"]);
+    terminal.wait(":start planned-maintenance");
+    terminal.command("switchover node-2");
     terminal.wait("LOSS        ✓ none (proved)");
-    terminal.write(":execute");
-    terminal.wait(":execute_");
-    terminal.keys(&["Enter"]);
-    terminal.wait("Type the name of the node");
-    terminal.write("node-1");
-    terminal.wait("Enter executes it");
-    terminal.keys(&["Enter"]);
+    terminal.wait("approved by scripted-approver");
+    terminal.execute("trying it", "node-1");
     terminal.wait("VERIFIED");
     terminal.keys(&["q"]);
 }

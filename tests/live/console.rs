@@ -48,6 +48,24 @@ impl Terminal {
     pub(crate) fn write(&self, text: &str) {
         self.tmux(&["send-keys", "-t", "t", "-l", text]);
     }
+    /// Types a command into the palette, and Enter once it is on the screen.
+    pub(crate) fn command(&self, text: &str) {
+        self.write(&format!(":{text}"));
+        self.wait(&format!(":{text}_"));
+        self.keys(&["Enter"]);
+    }
+    /// Confirms the pending plan: `:execute`, the reason, and the demoted node's name.
+    pub(crate) fn execute(&self, reason: &str, demoted: &str) {
+        self.command("execute");
+        self.wait("Type your reason");
+        self.write(reason);
+        self.wait(&format!("{reason}_"));
+        self.keys(&["Enter"]);
+        self.wait("Type the name of the node");
+        self.write(demoted);
+        self.wait("Enter executes it");
+        self.keys(&["Enter"]);
+    }
     pub(crate) fn wait(&self, words: &str) -> String {
         let end = Instant::now() + Duration::from_secs(30);
         loop {
@@ -85,9 +103,7 @@ fn a_person_fails_over_from_the_console() {
     terminal.keys(&["3"]);
     terminal.wait("LOSS        ✓ none (proved)");
 
-    terminal.write(":execute");
-    terminal.wait(":execute_");
-    terminal.keys(&["Enter"]);
+    terminal.command("execute a test");
     terminal.wait("Type the name of the node");
     // Another name does not do it, and Enter alone cancels.
     terminal.write("node-2");
@@ -97,14 +113,7 @@ fn a_person_fails_over_from_the_console() {
     terminal.keys(&["Enter"]);
     terminal.wait("cancelled; nothing was done");
 
-    terminal.write(":execute");
-    terminal.wait(":execute_");
-    terminal.keys(&["Enter"]);
-    terminal.wait("Type the name of the node");
-    terminal.write("node-1");
-    terminal.wait("demote  node-1_");
-    terminal.wait("Enter executes it");
-    terminal.keys(&["Enter"]);
+    terminal.execute("node-1 crashed", "node-1");
     terminal.wait("VERIFIED");
     terminal.wait("measured    RTO ");
     terminal.wait("loss none (proved) · fence:");

@@ -155,6 +155,7 @@ impl Agent {
             unguarded: self.unguarded.clone(),
             copies: self.rooms.copies(),
             stale: self.rooms.stale(),
+            workflows: self.config.allowlist.workflow_digest().to_owned(),
             certificates: {
                 let mut all = self.credentials.certificates(host::wall());
                 let serving = self.facts.serving.as_ref();

@@ -32,7 +32,14 @@ fn all() -> Vec<ClusterView> {
     vec![night::failing_over(), night::orders_eu(), night::ledger_us()]
 }
 
-const SCENES: [Scene; 32] = [
+const SCENES: [Scene; 35] = [
+    ("approvals", |s| at(s, &[guided::awaiting_approval()], Screen::Approvals)),
+    ("runbooks", |s| at(s, &[guided::with_runbook(None)], Screen::Runbooks)),
+    ("runbook", |s| {
+        let mut m = model(s, &[guided::with_runbook(Some(2))]);
+        press(&mut m, 0, KeyCode::Char('8'));
+        m
+    }),
     ("fleet", |s| at(s, &all(), Screen::Fleet)),
     ("fleet_of_forty", |s| {
         let well = (0..37).map(|i| night::another(&format!("billing-shard-{i:02}")));

@@ -2,6 +2,7 @@
 //! themes and keymaps.
 
 mod gate;
+mod guided;
 mod look;
 mod night;
 mod places;
@@ -59,7 +60,7 @@ fn command(model: &mut Model, ms: u64, text: &str) -> Vec<Command> {
     press(model, ms + 20 * (text.len() as u64 + 2), KeyCode::Enter)
 }
 fn open_gate(model: &mut Model, ms: u64) {
-    command(model, ms, "execute");
+    command(model, ms, "execute x");
     assert!(matches!(model.overlay, Some(Overlay::Confirm(_))), "{:?}", model.told);
 }
 

@@ -171,6 +171,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         unguarded: String::new(),
         copies: vec![],
         stale: vec![],
+        workflows: String::new(),
         activity: String::new(),
         complaint: String::new(),
         data: crate::model::DataFound::default(),
@@ -349,6 +350,8 @@ pub(super) fn pay_ledger() -> ClusterView {
         ),
         record_count: 1_204_771,
         chain: ChainVerdict::Verified { to: 1_204_771 },
+        approvals: Default::default(),
+        runbooks: Default::default(),
     }
 }
 
@@ -489,6 +492,7 @@ pub(super) fn failing_over() -> ClusterView {
         fence: None,
         verification: vec![],
         confidence: 0,
+        authority: None,
     });
     view.outlook.next = Next::Runs;
     view.records = records(

@@ -169,7 +169,7 @@ fn only_names_are_commands() {
     // A word that only stands in a description leads nowhere.
     assert_eq!(suggestions("production"), []);
     let mut m = model((80, 24), &[night::pay_ledger()]);
-    assert_eq!(command(&mut m, 0, "start"), []);
+    assert_eq!(command(&mut m, 0, "launch"), []);
     assert_eq!(m.screen, Screen::Cluster);
     assert!(text(&m).contains("there is no command"), "{}", text(&m));
     press(&mut m, 400, KeyCode::Esc);
@@ -217,7 +217,7 @@ fn keys_after_a_prefix_are_shown_and_lead_there() {
     press(&mut m, 220, KeyCode::Char('l'));
     assert_eq!(m.screen, Screen::Audit);
     // A screen that does not exist yet says so in one sentence.
-    press(&mut m, 240, KeyCode::Char('8'));
+    press(&mut m, 240, KeyCode::Char('9'));
     assert_eq!(m.screen, Screen::Audit);
     assert!(text(&m).contains("this version does not have it"), "{}", text(&m));
 }

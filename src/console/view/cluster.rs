@@ -39,7 +39,8 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     // What may be done says what is wrong as well.
     let calm = matches!(view.phase.phase, Phase::Steady | Phase::Stabilising);
     let asked = !yours && !ways.is_empty() && calm;
-    let mut panels = vec![];
+    let mut panels = Vec::from_iter(super::runbook::offer(model, view, width));
+    panels.extend(super::approvals::mismatch(model, view, width));
     if yours {
         if !ways.is_empty() {
             panels.push(may_do(model, &ways, width));

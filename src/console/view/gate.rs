@@ -127,6 +127,7 @@ fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         return parts::said(model, &said, 2, width);
     }
     let (prompt, label) = match confirm.field {
+        Field::Reason => (Said::text("Type your reason, for the audit log:"), " reason "),
         Field::Loss => (
             Said::text("What is lost is ")
                 .say(Ink::Bad, "unknown")
@@ -147,14 +148,17 @@ fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         ),
     };
     let mut lines = parts::said(model, &prompt, 2, width);
+    let typed = super::page::tail(&confirm.typed, width.saturating_sub(label.len() + 4));
     lines.push(Line::from(vec![
         Text::raw("  "),
         Text::styled(label, model.theme.style(Role::BadBadge)),
-        piece(model, Ink::Strong, format!(" {}_", confirm.typed)),
+        piece(model, Ink::Strong, format!(" {typed}_")),
     ]));
     let (same, of) = confirm.matching();
     let said = if !confirm.hint.is_empty() {
         Said::new().say(Ink::Bad, confirm.hint.clone()).say(Ink::Text, ". Nothing was changed.")
+    } else if confirm.field == Field::Reason {
+        Said::new().say(Ink::Muted, "The confirmation comes next · Enter alone or Esc cancels")
     } else if same == of && model.moment.now >= confirm.ready_at() {
         Said::new().say(Ink::Warn, "Enter executes it").say(Ink::Muted, " · Esc cancels")
     } else {
@@ -181,6 +185,14 @@ fn armed(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         let (mark, ink) = model.glyphs.held(broken != Some(part));
         said = said.say(ink, format!("{mark}\u{a0}{} ", words.replace(' ', "\u{a0}")));
         said = said.say(Ink::Text, " ");
+    }
+    // Approvals share this row, so that a plan that fits a terminal without them fits with them.
+    let request = model.view().and_then(|view| view.approvals.request.as_ref());
+    if confirm.break_glass {
+        said = said.say(Ink::Bad, "BREAK-GLASS");
+    } else if request.is_some_and(|request| request.required > 0) {
+        let (mark, ink) = model.glyphs.held(request.is_some_and(|r| r.missing() == 0));
+        said = said.say(ink, format!("{mark}\u{a0}approved"));
     }
     parts::said(model, &said, 2, width)
 }

@@ -2,6 +2,7 @@
 //! keys. `page` is what a sheet is made of; one file a screen. At 80×24 everything essential is
 //! there; a wider screen adds, it never rearranges.
 
+mod approvals;
 mod audit;
 mod chart;
 mod cluster;
@@ -14,6 +15,7 @@ mod page;
 mod parts;
 mod plan;
 mod run;
+mod runbook;
 mod settings;
 mod ways;
 mod why;
@@ -251,6 +253,9 @@ pub(super) fn page(model: &Model) -> Page<'_> {
         Screen::Why => why::page(model, view),
         Screen::Log => settings::log(model),
         Screen::Settings => settings::page(model),
+        Screen::Approvals => approvals::page(model, view),
+        Screen::Runbook if let Some(run) = model.runbook_run() => runbook::page(model, view, run),
+        Screen::Runbook | Screen::Runbooks => runbook::list(model, view),
     };
     if matches!(model.door().link, Link::Lost { .. }) && model.place() != Screen::Settings {
         page.keys.insert(0, Action::Retry);
@@ -280,7 +285,10 @@ fn too_small(model: &Model, frame: &mut Frame<'_>, area: Rect) {
 
 /// One styled piece.
 pub(crate) fn piece(model: &Model, ink: Ink, text: impl Into<String>) -> Text<'static> {
-    let text: String = text.into();
+    let mut text: String = text.into();
+    if let std::borrow::Cow::Owned(escaped) = crate::model::text::visible(&text) {
+        text = escaped;
+    }
     let text = if model.glyphs == Glyphs::Ascii {
         text.replace(" · ", " - ").replace('⏎', "Enter")
     } else {

@@ -516,6 +516,7 @@ fn palette(
     let (before, after) = input.value().split_at(
         input.value().char_indices().nth(input.cursor()).map_or(input.value().len(), |(i, _)| i),
     );
+    let before = super::page::tail(before, width.saturating_sub(4));
     let mut lines = vec![Line::from(vec![
         piece(model, Ink::Key, " :"),
         piece(model, Ink::Strong, format!("{before}_{after}")),

@@ -655,6 +655,11 @@ pub(crate) fn fit(label: &str, width: usize) -> String {
     out
 }
 
+/// As much of the end of a typed line as fits, so that the cursor stays in sight.
+pub(crate) fn tail(typed: &str, width: usize) -> String {
+    taken(typed.graphemes(true).rev(), width).into_iter().rev().collect()
+}
+
 /// A label in a column of `width` cells, at the left.
 pub(crate) fn left(label: &str, width: usize) -> String {
     let mut out = fit(label, width);

@@ -5,6 +5,7 @@ use ratatui::text::Line;
 use super::super::model::Model;
 use super::page::{Panel, left};
 use super::piece;
+use crate::model::WallTime;
 use crate::model::plan::{Candidate, Check};
 use crate::model::record::ChainedRecord;
 use crate::model::words::Part;
@@ -69,6 +70,12 @@ pub(super) fn labelled(
         first.spans[0] = piece(model, label_ink, super::page::left(&format!(" {label}"), indent));
     }
     all
+}
+
+/// A time, then a sentence with a hanging indent.
+pub(super) fn dated(model: &Model, at: WallTime, text: &Said, width: usize) -> Vec<Line<'static>> {
+    let clock = model.clock(at);
+    labelled(model, &clock, Ink::Muted, text, clock.len() + 2, width)
 }
 
 /// A gauge and nothing else.

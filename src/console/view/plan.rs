@@ -10,7 +10,7 @@ use crate::model::loss::LossAccount;
 use crate::model::plan::{Candidate, Plan};
 use crate::model::view::ClusterView;
 use crate::picture::band::{self, Mark};
-use crate::picture::{Ink, Said, number, outlook, ways};
+use crate::picture::{Ink, Said, approval, number, outlook, ways};
 
 pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<band::Line> {
     let Some(plan) = &view.plan else {
@@ -58,6 +58,10 @@ pub(super) fn loss(model: &Model, account: &LossAccount, width: usize) -> Vec<Li
 
 fn costs(model: &Model, view: &ClusterView, plan: &Plan, width: usize) -> Vec<Line<'static>> {
     let mut lines = loss(model, &plan.loss, width);
+    if let Some(request) = view.approvals.request.as_ref().filter(|r| r.required > 0) {
+        let said = approval::progress(request);
+        lines.extend(parts::labelled(model, "APPROVAL", Ink::Strong, &said, 13, width));
+    }
     if let Some(said) = ways::instead(view, plan) {
         lines.extend(parts::labelled(model, "INSTEAD", Ink::Good, &said, 13, width));
     }

@@ -352,7 +352,13 @@ fn the_plan(model: &Model, run: &RunView, width: usize) -> Vec<Line<'static>> {
         lines.extend(parts::labelled(model, label, Ink::Muted, &Said::text(words), 13, width));
     };
     say("plan", run.plan.short().to_owned());
-    say("asked by", run.body.requested_by.clone());
+    match &run.authority {
+        Some(authority) => {
+            say("who", authority.to_string());
+            say("reason", authority.reason.clone());
+        }
+        None => say("asked by", run.body.requested_by.clone()),
+    }
     say("why", run.body.reason.clone());
     say("way back", run.body.way_back.clone());
     lines

@@ -7,7 +7,7 @@ use ratatui::text::{Line, Span as Text};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::super::command::Action;
-use super::super::confirm::STALE;
+use super::super::confirm::{Field, STALE};
 use super::super::event::Link;
 use super::super::model::{Access, Door, Model, Overlay, Screen, Seen};
 use super::super::theme::Role;
@@ -75,7 +75,13 @@ fn crumbs(model: &Model) -> Vec<(Ink, String)> {
                     format!("run {}", digest.unwrap_or_default()).trim_end().to_owned(),
                 ));
             }
-            Screen::Audit | Screen::Why => crumbs.push((Ink::Muted, place.name().to_owned())),
+            Screen::Runbook => {
+                let run = model.runbook_run().map_or("", |run| &run.runbook);
+                crumbs.push((Ink::Muted, format!("runbook {run}")));
+            }
+            Screen::Audit | Screen::Why | Screen::Approvals | Screen::Runbooks => {
+                crumbs.push((Ink::Muted, place.name().to_owned()))
+            }
             _ => {}
         }
     } else if place != Screen::Fleet {
@@ -118,6 +124,11 @@ pub(super) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let reads = if of_many { model.doors.iter().all(reads) } else { reads(model.door()) };
     if reads && model.view().is_some() {
         left.push(Text::styled(" READ-ONLY ", modes));
+    }
+    let unreviewed = |view: &ClusterView| !view.approvals.reviews.is_empty();
+    let anywhere = || model.clusters.values().any(|seen| unreviewed(&seen.view));
+    if view.is_some_and(unreviewed) || model.place() == Screen::Fleet && anywhere() {
+        left.push(Text::styled(" BREAK-GLASS ", model.theme.style(Role::BadBadge)));
     }
     if let Some(off) = view.and_then(|v| v.automation_off.as_ref()) {
         // A time of another day would be read as one of today.
@@ -248,6 +259,11 @@ fn of_place(model: &Model, view: &ClusterView) -> Vec<band::Line> {
         Screen::Audit => super::audit::band(model, view),
         Screen::Why => super::why::band(model, view),
         Screen::Settings => super::settings::band(model),
+        Screen::Approvals => super::approvals::band(model, view),
+        Screen::Runbook if let Some(run) = model.runbook_run() => {
+            super::runbook::band(model, view, run)
+        }
+        Screen::Runbook | Screen::Runbooks => super::runbook::list_band(view),
         Screen::Cluster | Screen::Log => band::of(view, model.since()),
     }
 }
@@ -303,9 +319,12 @@ pub(super) fn tries(model: &Model, door: &Door) -> Said {
 }
 
 fn connecting(model: &Model) -> Vec<band::Line> {
+    if model.door().link == Link::Idle && !model.starting.is_empty() {
+        let what = Said::text("The demo cluster is starting; this takes a few seconds");
+        return vec![band::Line::badge(Mark::Running, Ink::Unknown, "STARTING", what)];
+    }
     let what = match &model.door().link {
-        Link::Idle if model.starting.is_empty() => Said::text("starting"),
-        Link::Idle => Said::text("the lab is being made"),
+        Link::Idle => Said::text("starting"),
         Link::Live { target, .. } => {
             Said::text(format!("connected to {target}, waiting for the first picture"))
         }
@@ -412,6 +431,9 @@ pub(super) fn keys(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: 
     let mut hints: Vec<(Ink, String, String)> = match &model.overlay {
         Some(Overlay::Confirm(confirm)) if confirm.broken.is_some() => {
             vec![typed("Esc", "close; nothing happened")]
+        }
+        Some(Overlay::Confirm(confirm)) if confirm.field == Field::Reason => {
+            vec![typed("type a reason", ""), typed("Enter", "next"), typed("Esc", "cancel")]
         }
         Some(Overlay::Confirm(_) | Overlay::Sure(_)) => vec![
             typed("type the name", ""),

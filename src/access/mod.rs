@@ -1,13 +1,29 @@
 //! Approvals: an Ed25519 signature over a plan's digest, checked again by whoever acts on it.
 
+pub mod workflow;
+
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 
 use crate::config::Allowlist;
-use crate::config::allowlist::Permission;
+use crate::config::rbac::Privilege;
+use crate::model::approval::{ApprovalRequest, rejection_digest};
 use crate::model::command::Order;
 use crate::model::plan::{Approval, Plan};
 use crate::model::topology::Strategy;
-use crate::model::{Digest, WallTime};
+use crate::model::{Digest, Span, WallTime};
+
+/// An approver's signature stays valid this long after the request's deadline, because agents check
+/// it again after a checkpoint of up to ten minutes.
+const VALID_PAST_DEADLINE: Span = Span::secs(15 * 60);
+
+/// An approver's decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The plan may be executed.
+    Approve,
+    /// The request ends.
+    Reject,
+}
 
 /// A person's key for approvals.
 #[derive(Debug)]
@@ -56,6 +72,27 @@ impl ApprovalKey {
         Ok(self.approve_with(plan, by, reason, expires, nonce))
     }
 
+    /// Signs an approver's decision on the request for `plan`, which expires at `deadline`.
+    ///
+    /// # Errors
+    /// When the system has no randomness for the nonce.
+    pub fn decide(
+        &self,
+        verdict: Verdict,
+        plan: Digest,
+        by: &str,
+        reason: &str,
+        deadline: WallTime,
+    ) -> Result<ApprovalRequest, String> {
+        let sign = |digest| self.approve(digest, by, reason, deadline + VALID_PAST_DEADLINE);
+        Ok(match verdict {
+            Verdict::Approve => ApprovalRequest::Approve(sign(plan)?),
+            Verdict::Reject => {
+                ApprovalRequest::Reject { signature: sign(rejection_digest(&plan))?, plan }
+            }
+        })
+    }
+
     /// Signs with a nonce that the caller knows to be new.
     pub fn approve_with(
         &self,
@@ -86,11 +123,26 @@ fn signed_bytes(approval: &Approval) -> Vec<u8> {
     serde_json::to_vec(&fields).unwrap_or_default()
 }
 
-/// Whether one approval is good for this digest now.
+/// Whether this is a valid signature by a user who may execute a plan alone.
 ///
 /// # Errors
 /// In words, for the person who reads the refusal.
 pub fn check_approval(
+    approval: &Approval,
+    plan: &Digest,
+    allowlist: &Allowlist,
+    now: WallTime,
+) -> Result<(), String> {
+    let needed = (1, Privilege::TriggerManualFailover);
+    check_signers(plan, std::slice::from_ref(approval), needed, allowlist, now)
+}
+
+/// Whether a signature is over this digest, has not expired and matches its signer's key. It does
+/// not check what the signer may do.
+///
+/// # Errors
+/// Which of those fails.
+pub fn check_signature(
     approval: &Approval,
     plan: &Digest,
     allowlist: &Allowlist,
@@ -106,9 +158,6 @@ pub fn check_approval(
     }
     if approval.expires < now {
         return Err(format!("{by}'s approval expired at {}", approval.expires.rfc3339()));
-    }
-    if !allowlist.allows(by, &[Permission::Approver]) {
-        return Err(format!("{by} is not an approver in the allowlist"));
     }
     let key = allowlist
         .approval_key(by)
@@ -151,10 +200,7 @@ pub fn check_authority(
             ));
         }
     }
-    let Some(first) = approvals.first() else {
-        return Err("the plan needs a person's approval and has none".into());
-    };
-    check_approval(first, digest, allowlist, now)
+    workflow::check_plan(plan, digest, approvals, allowlist, now)
 }
 
 /// Whether an order carries the authority it needs.
@@ -174,7 +220,7 @@ pub fn check_order(
             check_authority(plan, &plan.digest(), approvals, policy, allowlist, now)
         }
         Order::Voters { order, approvals } => {
-            check_signed(&order.digest(), approvals, 1, allowlist, now)
+            check_signers(&order.digest(), approvals, (1, Privilege::ManageCluster), allowlist, now)
         }
         Order::Override { order, approvals } => {
             check_signed(&order.digest(), approvals, 2, allowlist, now)
@@ -186,7 +232,7 @@ pub fn check_order(
     }
 }
 
-/// Whether so many different persons signed this digest.
+/// Whether this many different users who may sign an override signed the digest.
 ///
 /// # Errors
 /// In words, for the person who reads the refusal.
@@ -197,9 +243,29 @@ pub fn check_signed(
     allowlist: &Allowlist,
     now: WallTime,
 ) -> Result<(), String> {
+    check_signers(digest, approvals, (persons, Privilege::EmergencyOverride), allowlist, now)
+}
+
+/// Whether this many different users with this permission signed the digest.
+///
+/// # Errors
+/// The first signature that is invalid or not permitted, or how many are missing.
+pub fn check_signers(
+    digest: &Digest,
+    approvals: &[Approval],
+    (persons, privilege): (usize, Privilege),
+    allowlist: &Allowlist,
+    now: WallTime,
+) -> Result<(), String> {
     let mut by = std::collections::BTreeSet::new();
     for approval in approvals {
-        check_approval(approval, digest, allowlist, now)?;
+        if !allowlist.may(&approval.by, privilege) {
+            let (by, needed) = (&approval.by, privilege.word());
+            return Err(format!(
+                "{by} is not an approver in the allowlist (no role with {needed})"
+            ));
+        }
+        check_signature(approval, digest, allowlist, now)?;
         by.insert(approval.by.as_str());
     }
     if by.len() < persons {
@@ -208,8 +274,8 @@ pub fn check_signed(
     Ok(())
 }
 
-/// What a voter checks of a claim: every approval it carries, and that there is one where the
-/// policy is manual. A holder's own reclaim or climb has no plan.
+/// What a voter checks of a claim: that its signatures satisfy a workflow, and that it has some
+/// if the policy is manual. A holder's own reclaim or climb has no plan.
 ///
 /// # Errors
 /// In words, for the person who reads the refusal.
@@ -224,8 +290,10 @@ pub fn check_claim(
         Some(_) if approvals.is_empty() && strategy == Strategy::Manual => {
             Err("the policy is manual and the claim carries no approval".into())
         }
-        Some(plan) => approvals.iter().try_for_each(|a| check_approval(a, plan, allowlist, now)),
-        None => Ok(()),
+        Some(plan) if !approvals.is_empty() => {
+            workflow::check_digest(plan, approvals, allowlist, now)
+        }
+        _ => Ok(()),
     }
 }
 

@@ -1,0 +1,191 @@
+//! `quorate approvals`, `approve`, `reject` and `close-review`.
+
+use clap::Args;
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use serde::Serialize;
+
+use super::Outcome;
+use super::output::{self, Format, say};
+use super::person::{Person, approval_key, refused};
+use crate::access::Verdict;
+use crate::agent::host;
+use crate::model::NotDone;
+use crate::model::approval::{ApprovalRequest, ApprovalsView};
+use crate::model::outlook::Rehearsed;
+use crate::model::plan::Plan;
+use crate::picture::approval;
+use crate::wire::Client;
+use crate::wire::message::{CallReply, CallRequest};
+
+#[derive(Debug, Args)]
+pub(super) struct ListArguments {
+    #[command(flatten)]
+    person: Person,
+    /// `table` or `json`; a table on a terminal.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DecideArguments {
+    #[command(flatten)]
+    list: ListArguments,
+    /// The plan's digest, or at least its first 8 characters.
+    #[arg(value_parser = digest_prefix)]
+    digest: String,
+    /// Why, for the audit log.
+    #[arg(long)]
+    reason: String,
+}
+
+/// A shorter prefix could match a plan that replaced the one the approver read.
+fn digest_prefix(text: &str) -> Result<String, String> {
+    let valid = text.len() >= 8 && text.chars().all(|c| c.is_ascii_hexdigit());
+    valid.then(|| text.to_lowercase()).ok_or_else(|| "expected at least 8 hex digits".into())
+}
+
+/// The state of approvals, with the pending plan.
+#[derive(Debug, Serialize)]
+pub(super) struct Listing {
+    #[serde(flatten)]
+    pub(super) approvals: ApprovalsView,
+    pub(super) plan: Option<Box<Plan>>,
+    simulation: Option<Rehearsed>,
+}
+
+impl Listing {
+    pub(super) async fn fetch(client: &Client) -> Result<Self> {
+        match Person::call(client, CallRequest::Approvals).await? {
+            CallReply::Approvals { approvals, plan, simulation } => {
+                Ok(Self { approvals: *approvals, plan, simulation })
+            }
+            other => Err(eyre!("unexpected answer: {other:?}")),
+        }
+    }
+
+    fn print_request(&self) {
+        let Some((request, plan)) = self.approvals.request.as_ref().zip(self.plan.as_ref()) else {
+            return say!("No plan is pending.");
+        };
+        for (label, text) in approval::card(request, plan, self.simulation.as_ref(), host::wall()) {
+            say!("{label:<12}{text}");
+        }
+        for (at, change) in approval::changes(request).iter().enumerate() {
+            say!("{:<12}{change}", if at == 0 { "since then" } else { "" });
+        }
+        say!("{:<12}{}", "approvals", approval::progress(request));
+        for given in &request.approvals {
+            say!("{:<12}{} {}: {}", "", given.at.clock(), given.by, output::text(&given.text));
+        }
+        let (short, demoted) = (request.plan.short(), plan.demoted().map_or("", |n| n.as_str()));
+        match request.missing() {
+            0 => say!("\nTo execute it: quorate execute {short} --confirm {demoted} --reason TEXT"),
+            _ => say!("\nTo decide: quorate approve|reject {short} --reason TEXT"),
+        }
+    }
+}
+
+pub(super) fn list(arguments: &ListArguments) -> Result<Outcome> {
+    let identity = arguments.person.identity()?;
+    let listing =
+        super::runtime()?.block_on(async { Listing::fetch(&Person::client(&identity)?).await })?;
+    if Format::or_default(arguments.output) == Format::Json {
+        output::json(&listing);
+        return Ok(Outcome::Done);
+    }
+    if !listing.approvals.configured {
+        say!("No approval workflow is configured: one approver can plan and execute alone.");
+    }
+    print_warnings(&listing.approvals);
+    listing.print_request();
+    if !listing.approvals.history.is_empty() {
+        say!("\nRecent requests:");
+    }
+    for past in listing.approvals.history.iter().rev() {
+        say!("  {}  {}", past.ended.at.seconds(), output::text(&past.to_string()));
+    }
+    Ok(Outcome::Done)
+}
+
+/// Open break-glass reviews, and agents with other workflows.
+pub(super) fn print_warnings(approvals: &ApprovalsView) {
+    for review in &approvals.reviews {
+        let command = format!("quorate close-review {} --reason TEXT", review.plan.short());
+        say!("BREAK-GLASS {}: {command}", approval::review(review));
+    }
+    if let Some(warning) = approval::mismatch(approvals) {
+        say!("warning     {warning}");
+    }
+}
+
+pub(super) fn decide(arguments: &DecideArguments, verdict: Verdict) -> Result<Outcome> {
+    let identity = arguments.list.person.identity()?;
+    send(arguments, |listing| {
+        // The digest is computed here, from the plan that is shown.
+        let digest = listing.plan.as_ref().map(|plan| plan.digest());
+        let named = digest.filter(|digest| digest.as_str().starts_with(&arguments.digest));
+        let Some((plan, request)) = named.zip(listing.approvals.request.as_ref()) else {
+            let mut history = listing.approvals.history.iter();
+            let past = history.find(|past| past.plan.as_str().starts_with(&arguments.digest));
+            let unknown =
+                format!("plan {} is not pending; see `quorate approvals`", arguments.digest);
+            return Ok(Err(NotDone::new("plan", past.map_or(unknown, ToString::to_string))));
+        };
+        let (key, reason) = (approval_key(&identity)?, &arguments.reason);
+        let signed = key.decide(verdict, plan, &identity.name, reason, request.expires);
+        Ok(Ok(signed.map_err(|e| eyre!("signing: {e}"))?))
+    })
+}
+
+pub(super) fn close_review(arguments: &DecideArguments) -> Result<Outcome> {
+    send(arguments, |listing| {
+        let mut plans = listing.approvals.reviews.iter().map(|review| &review.plan);
+        Ok(match plans.find(|plan| plan.as_str().starts_with(&arguments.digest)) {
+            Some(plan) => Ok(ApprovalRequest::CloseReview {
+                plan: plan.clone(),
+                reason: arguments.reason.clone(),
+            }),
+            None => {
+                let why = format!("plan {} has no open break-glass review", arguments.digest);
+                Err(NotDone::new("review", why))
+            }
+        })
+    })
+}
+
+/// Sends the request that `make` builds from the current state, and prints the state after it.
+fn send(
+    arguments: &DecideArguments,
+    make: impl Fn(&Listing) -> Result<Result<ApprovalRequest, NotDone>>,
+) -> Result<Outcome> {
+    let identity = arguments.list.person.identity()?;
+    super::runtime()?.block_on(async {
+        let client = Person::client(&identity)?;
+        let request = match make(&Listing::fetch(&client).await?)? {
+            Ok(request) => request,
+            Err(refusal) => return Ok(refused(&refusal)),
+        };
+        let plan = match Person::change(&client, CallRequest::Approval(request.clone())).await? {
+            Ok(CallReply::Accepted { plan }) => plan,
+            Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),
+            Err(outcome) => return Ok(outcome),
+        };
+        let listing = Listing::fetch(&client).await?;
+        match (Format::or_default(arguments.list.output), request) {
+            (Format::Json, _) => output::json(&listing),
+            (_, ApprovalRequest::Approve(_)) => {
+                say!(
+                    "Approved plan {}. Nothing runs until an operator executes it.\n",
+                    plan.short()
+                );
+                listing.print_request();
+            }
+            (_, ApprovalRequest::Reject { .. }) => say!("Rejected plan {}.", plan.short()),
+            (_, ApprovalRequest::CloseReview { .. }) => {
+                say!("Closed the break-glass review of plan {}.", plan.short());
+            }
+        }
+        Ok(Outcome::Done)
+    })
+}

@@ -1,0 +1,79 @@
+//! The demo behind `quorate` without a command: a lab that requires one approval, and the scripted
+//! identity that gives it.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use tokio::sync::mpsc;
+
+use super::approvals::Listing;
+use super::person::{Person, approval_key};
+use crate::access::Verdict;
+use crate::config::Identity;
+use crate::console::Step;
+use crate::lab::{Lab, Options, SCRIPTED_APPROVER, measure};
+use crate::wire::message::CallRequest;
+
+/// The console opens after this long even if the cluster is not healthy, and shows why.
+const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
+/// The scripted approver waits this long, so that the user sees the request waiting.
+const READING_TIME: Duration = Duration::from_secs(4);
+const POLL: Duration = Duration::from_millis(250);
+
+type Steps = mpsc::Sender<Result<Step, String>>;
+
+/// Builds the lab, hands it to the console once it is healthy, and approves requests until the
+/// console has closed. Returns the lab, if there is one to take down.
+pub(super) fn run(folder: &Path, options: Options, program: &Path, steps: &Steps) -> Option<Lab> {
+    // The console may have gone; the lab is taken down all the same.
+    let progress = |text: &str| _ = steps.blocking_send(Ok(Step::Said(text.to_owned())));
+    let fail = |why: String| _ = steps.blocking_send(Err(why));
+    let options = Options { approvals: 1, scripted_approver: true, ..options };
+    let lab = match Lab::create(folder, options, program, progress) {
+        Ok(lab) => lab,
+        Err(error) => {
+            fail(error.to_string());
+            return Lab::open(folder).ok();
+        }
+    };
+    progress("initialising the primary and cloning the standbys");
+    let serve = || {
+        super::runtime()?.block_on(async {
+            tokio::select! {
+                () = steps.closed() => Ok(()),
+                failed = serve(&lab, steps) => failed,
+            }
+        })
+    };
+    if let Err(error) = serve() {
+        fail(error.to_string());
+    }
+    Some(lab)
+}
+
+async fn serve(lab: &Lab, steps: &Steps) -> Result<()> {
+    let identity = Identity::read(&lab.identity(SCRIPTED_APPROVER))?;
+    let (client, key) = (Person::client(&identity)?, approval_key(&identity)?);
+    let _ = measure::until(&client, HEALTHY_WITHIN, "a healthy cluster", measure::is_calm).await;
+    let operator = Identity::read(&lab.identity("operator"))?;
+    let _ = steps.send(Ok(Step::Ready(Box::new(operator)))).await;
+    let mut seen = None;
+    loop {
+        tokio::time::sleep(POLL).await;
+        let listing = Listing::fetch(&client).await.ok();
+        let request = listing.and_then(|listing| listing.approvals.request);
+        let Some(request) = request.filter(|request| request.missing() > 0) else { continue };
+        seen.take_if(|(plan, _)| *plan != request.plan);
+        let (_, since) = seen.get_or_insert_with(|| (request.plan.clone(), Instant::now()));
+        if since.elapsed() >= READING_TIME {
+            let reason = "scripted approval for the demo";
+            let signed =
+                key.decide(Verdict::Approve, request.plan, &identity.name, reason, request.expires);
+            // If it does not arrive, the request is still there next time.
+            let _ = client.call(&CallRequest::Approval(signed.map_err(|e| eyre!(e))?)).await;
+            seen = None;
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! `quorate runbook`: its arguments, and the commands that act on a run.
+
+mod definitions;
+mod status;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+
+use super::Outcome;
+use super::output::{self, Format};
+use super::person::{Person, refused};
+use crate::config::problem::nearest;
+use crate::model::NotDone;
+use crate::model::runbook::{RunbookRequest, RunbookRun, RunbooksView, StepInput, StepRef};
+use crate::wire::Client;
+use crate::wire::message::{CallReply, CallRequest};
+
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Args)]
+struct Common {
+    #[command(flatten)]
+    person: Person,
+    /// `table` or `json`; a table on a terminal.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+}
+
+#[derive(Debug, Args)]
+struct OnRun {
+    /// The runbook's id, or the run's number.
+    run: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+struct OnStep {
+    #[command(flatten)]
+    run: OnRun,
+    /// The step's id. If another operator has already ended that step, nothing is done.
+    step: String,
+    /// Act only on this attempt of the step; default: its latest.
+    #[arg(long)]
+    attempt: Option<u32>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List the runbooks, and mark those that are suggested now.
+    List {
+        /// Read this directory and the built-in runbooks instead of asking the control plane.
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Print a runbook. This also works while the control plane is down.
+    Show {
+        /// The runbook's id, or a file.
+        runbook: String,
+        /// Read this directory and the built-in runbooks instead of asking the control plane.
+        #[arg(long)]
+        dir: Option<PathBuf>,
+        /// Print the YAML, to start your own runbook from.
+        #[arg(long, conflicts_with = "output")]
+        yaml: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Validate runbook files or directories. Exits 1 if any has a problem.
+    Check {
+        /// Files, or directories of .yaml files.
+        #[arg(required = true)]
+        paths: Vec<PathBuf>,
+        /// `table` or `json`; a table on a terminal.
+        #[arg(long, value_enum)]
+        output: Option<Format>,
+    },
+    /// Start a runbook, or join its open run.
+    Start {
+        /// The runbook's id.
+        runbook: String,
+        /// Its parameters.
+        #[arg(value_name = "NAME=VALUE", value_parser = parameter)]
+        params: Vec<(String, String)>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show a run and what to do next; without RUN, every open run.
+    Status {
+        /// The runbook's id, or the run's number.
+        run: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Mark a task or notify step as done.
+    Done {
+        #[command(flatten)]
+        on: OnStep,
+        /// A note for the audit log.
+        #[arg(long)]
+        note: Option<String>,
+    },
+    /// Answer an ask step.
+    Answer {
+        #[command(flatten)]
+        on: OnStep,
+        /// The option's number.
+        option: usize,
+        /// A note for the audit log.
+        #[arg(long)]
+        note: Option<String>,
+    },
+    /// Send the command of an action step, or request the plan of a move step.
+    Request {
+        #[command(flatten)]
+        on: OnStep,
+        /// Why, for the approvers and the audit log.
+        #[arg(long)]
+        reason: Option<String>,
+    },
+    /// Go on although a move step's simulation has not passed.
+    Waive {
+        #[command(flatten)]
+        on: OnStep,
+        /// Why, for the audit log.
+        #[arg(long)]
+        reason: String,
+    },
+    /// Continue a paused run by entering its step again.
+    Retry {
+        #[command(flatten)]
+        on: OnStep,
+    },
+    /// Go on without completing a step.
+    Skip {
+        #[command(flatten)]
+        on: OnStep,
+        /// Why, for the audit log.
+        #[arg(long)]
+        reason: String,
+    },
+    /// Add a note to a run.
+    Note {
+        #[command(flatten)]
+        on: OnRun,
+        /// The note.
+        text: String,
+    },
+    /// End a run early. Nothing is undone, but a pending plan that it requested is withdrawn.
+    Abort {
+        #[command(flatten)]
+        on: OnRun,
+        /// Why, for the audit log.
+        #[arg(long)]
+        reason: String,
+    },
+}
+
+fn parameter(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
+    let text = Option::unwrap_or_default;
+    match arguments.command {
+        Command::List { dir, common } => definitions::list(dir.as_deref(), &common),
+        Command::Show { runbook, dir, yaml, common } => {
+            definitions::show(&runbook, dir.as_deref(), yaml, &common)
+        }
+        Command::Check { paths, output } => definitions::check(&paths, output),
+        Command::Status { run, common } => status::run(run.as_deref(), &common),
+        Command::Start { runbook, params, common } => {
+            let params = params.into_iter().collect();
+            send(&common, |_| Ok(RunbookRequest::Start { runbook, params }))
+        }
+        Command::Done { on, note } => on.send(StepInput::Done { note: text(note) }),
+        Command::Answer { on, option, note } => {
+            on.send(StepInput::Answer { option, note: text(note) })
+        }
+        Command::Request { on, reason } => on.send(StepInput::Request { reason: text(reason) }),
+        Command::Waive { on, reason } => on.send(StepInput::Waive { reason }),
+        Command::Retry { on } => on.send(StepInput::Retry),
+        Command::Skip { on, reason } => on.send(StepInput::Skip { reason }),
+        Command::Note { on, text } => {
+            send(&on.common, |all| Ok(RunbookRequest::Note { run: find(all, &on.run)?.run, text }))
+        }
+        Command::Abort { on, reason } => send(&on.common, |all| {
+            Ok(RunbookRequest::Abort { run: find(all, &on.run)?.run, reason })
+        }),
+    }
+}
+
+impl OnStep {
+    fn send(&self, input: StepInput) -> Result<Outcome> {
+        send(&self.run.common, |all| {
+            let run = find(all, &self.run.run)?;
+            let step = run.steps.iter().find(|step| step.id == self.step).ok_or_else(|| {
+                let hint = nearest(&self.step, run.steps.iter().map(|step| step.id.as_str()));
+                let hint = hint.map(|near| format!("; did you mean {near:?}?")).unwrap_or_default();
+                NotDone::new(
+                    "runbook",
+                    format!("{} has no step {:?}{hint}", run.runbook, self.step),
+                )
+            })?;
+            let attempt = self.attempt.unwrap_or(step.attempt);
+            let at = StepRef { run: run.run, step: step.id.clone(), attempt };
+            Ok(RunbookRequest::Step { at, input })
+        })
+    }
+}
+
+fn find<'a>(all: &'a RunbooksView, name: &str) -> Result<&'a RunbookRun, NotDone> {
+    all.find(name).ok_or_else(|| {
+        let why = format!("there is no open or recent run {name:?}; see `quorate runbook status`");
+        NotDone::new("runbook", why)
+    })
+}
+
+async fn fetch(client: &Client) -> Result<RunbooksView> {
+    match Person::call(client, CallRequest::View).await? {
+        CallReply::View(view) => Ok(view.runbooks),
+        other => Err(eyre!("unexpected answer: {other:?}")),
+    }
+}
+
+/// Sends the request that `make` builds from the current runs, and prints the run after it.
+fn send(
+    common: &Common,
+    make: impl FnOnce(&RunbooksView) -> Result<RunbookRequest, NotDone>,
+) -> Result<Outcome> {
+    let identity = common.person.identity()?;
+    super::runtime()?.block_on(async {
+        let client = Person::client(&identity)?;
+        let request = match make(&fetch(&client).await?) {
+            Ok(request) => request,
+            Err(refusal) => return Ok(refused(&refusal)),
+        };
+        let run = match Person::change(&client, CallRequest::Runbook(request.clone())).await? {
+            Ok(CallReply::Runbook(run)) => run,
+            Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),
+            Err(outcome) => return Ok(outcome),
+        };
+        match Format::or_default(common.output) {
+            Format::Json => output::json(&run),
+            Format::Table => status::print(&run),
+        }
+        // The cluster refused the step's own command or plan.
+        if let RunbookRequest::Step { at, input: StepInput::Request { .. } } = &request
+            && let Some(why) = run.failure_of(&at.step)
+        {
+            return Ok(refused(&NotDone::new("step", why)));
+        }
+        Ok(Outcome::Done)
+    })
+}

@@ -1,0 +1,81 @@
+//! `quorate runbook status`: a run's steps, and the command that moves it on.
+
+use color_eyre::Result;
+
+use super::super::Outcome;
+use super::super::output::{self, Format, say, text};
+use super::super::person::{Person, refused};
+use super::{Common, fetch, find};
+use crate::agent::host;
+use crate::model::runbook::{Awaits, Progress, RunbookRun};
+use crate::picture::runbook::{details, mark, outcome, waiting_for};
+
+pub(super) fn run(name: Option<&str>, common: &Common) -> Result<Outcome> {
+    let identity = common.person.identity()?;
+    let all =
+        super::super::runtime()?.block_on(async { fetch(&Person::client(&identity)?).await })?;
+    let run = match name.map(|name| find(&all, name)).transpose() {
+        Ok(run) => run,
+        Err(refusal) => return Ok(refused(&refusal)),
+    };
+    match (Format::or_default(common.output), run) {
+        (Format::Json, Some(run)) => output::json(run),
+        (Format::Json, None) => output::json(&all.open().collect::<Vec<_>>()),
+        (Format::Table, Some(run)) => print(run),
+        (Format::Table, None) if all.open().next().is_none() => {
+            say!("No run is open. `quorate runbook list` shows the runbooks.");
+        }
+        (Format::Table, None) => all.open().for_each(|run| {
+            print(run);
+            say!("");
+        }),
+    }
+    Ok(Outcome::Done)
+}
+
+pub(super) fn print(run: &RunbookRun) {
+    say!("Run {} of {} ({}): {}", run.run, run.runbook, text(&run.title), run.state.word());
+    say!("Started {}; operators: {}", run.started.seconds(), run.participants.join(", "));
+    for (name, value) in &run.params {
+        say!("  {name} = {}", text(value));
+    }
+    say!("");
+    let width = run.steps.iter().map(|step| step.id.len()).max().unwrap_or(0);
+    for step in &run.steps {
+        let result = step.result.as_ref().filter(|_| step.state != Progress::Active);
+        let at = result.map(|result| format!(" {}", result.at.clock())).unwrap_or_default();
+        let (mark, title) = (mark(step.state).0, text(&step.title));
+        say!(
+            "{}",
+            format!("{mark} {:<width$}  {title:<38} {}{at}", step.id, outcome(step)).trim_end()
+        );
+        if let Some(result) = result.filter(|result| !result.text.is_empty()) {
+            say!("    {:<width$}    {}", "", text(&result.text));
+        }
+    }
+    for note in &run.notes {
+        say!("Note {} {}: {}", note.at.clock(), note.by, text(&note.text));
+    }
+    if !run.left_behind.is_empty() {
+        say!("\nStill in effect when the run ended: {}", run.left_behind.join("; "));
+    }
+    let Some((current, step)) = run.at() else { return };
+    say!("\nStep {} of {}: {}", current.number, run.steps.len(), text(&step.title));
+    for (label, said) in details(run, host::wall()) {
+        let width = if label.is_empty() { 0 } else { 14 };
+        say!("{}", format!("  {label:<width$}{said}").trim_end());
+    }
+    say!("\nWaiting for {}.", waiting_for(current, host::wall()));
+    let on = |verb: &str| format!("quorate runbook {verb} {} {}", run.runbook, step.id);
+    let plan = current.plan.as_ref().map_or("", |plan| plan.short());
+    match current.awaits {
+        Awaits::Done => say!("Next: {} [--note TEXT]", on("done")),
+        Awaits::Answer => say!("Next: {} OPTION", on("answer")),
+        Awaits::Request => say!("Next: {} [--reason TEXT]", on("request")),
+        Awaits::Simulation => say!("To go on without it: {} --reason TEXT", on("waive")),
+        Awaits::Approval => say!("Next, an approver: quorate approve {plan} --reason TEXT"),
+        Awaits::Execution => say!("Next: quorate execute {plan}"),
+        Awaits::Retry => say!("Next: {}, or skip or abort with --reason", on("retry")),
+        Awaits::Cluster => {}
+    }
+}

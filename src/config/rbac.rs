@@ -1,0 +1,298 @@
+//! `rbac.yaml`: roles with their permissions, approval workflows and break-glass.
+//!
+//! The allowlist assigns these roles to identities, so the two files are checked together
+//! ([`super::Allowlist::read_with_rbac`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use serde_saphyr::Spanned;
+
+use super::Problem;
+use super::number::Whole;
+use crate::model::Span;
+
+/// The largest `rbac.yaml`, in bytes.
+pub const FILE_MAX: u64 = 256 * 1024;
+
+macro_rules! privileges {
+    ($($(#[$doc:meta])* $name:ident $word:literal,)*) => {
+        /// One of the `permissions` of a role.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Privilege { $($(#[$doc])* $name,)* }
+
+        impl Privilege {
+            /// All of them: `continuity:*`.
+            pub const ALL: &[Privilege] = &[$(Self::$name),*];
+
+            /// Its name in `rbac.yaml`.
+            pub fn word(self) -> &'static str {
+                match self { $(Self::$name => concat!("continuity:", $word),)* }
+            }
+        }
+    };
+}
+
+privileges! {
+    /// See the cluster's status, explanations and runbooks.
+    ReadStatus "read_status",
+    /// Read and export the audit log.
+    ViewAudit "view_audit",
+    /// See the pending plan and its approvals.
+    ListPlans "list_plans",
+    /// Ask for a dry run of the pending plan.
+    Simulate "simulate",
+    /// Request and withdraw plans.
+    GeneratePlan "generate_plan",
+    /// Hold, drain, restart, verify and acknowledge.
+    Operate "operate",
+    /// Execute plans.
+    TriggerManualFailover "trigger_manual_failover",
+    /// Request a plan that accepts unknown data loss.
+    OverrideConstraints "override_constraints",
+    /// Add, remove and readmit voters.
+    ManageCluster "manage_cluster",
+    /// Sign voter overrides and history orders.
+    EmergencyOverride "emergency_override",
+    /// Change the policy. No request needs it, because the policy is read from its file.
+    ConfigurePolicy "configure_policy",
+}
+
+const EVERYTHING: &str = "continuity:*";
+
+/// The roles that exist without `rbac.yaml`. `node` and `plane` are for processes.
+const BUILT_IN: [&str; 8] =
+    ["node", "plane", "viewer", "auditor", "operator", "approver", "sre_oncall", "admin"];
+
+fn built_in(role: &str) -> BTreeSet<Privilege> {
+    use Privilege::*;
+    let read = [ReadStatus, ViewAudit, ListPlans, Simulate].into_iter();
+    let operate = read.clone().chain([GeneratePlan, Operate, OverrideConstraints]);
+    match role {
+        "viewer" | "auditor" => read.collect(),
+        "operator" => operate.collect(),
+        "approver" | "sre_oncall" => {
+            operate.chain([TriggerManualFailover, ManageCluster, EmergencyOverride]).collect()
+        }
+        "admin" => Privilege::ALL.iter().copied().collect(),
+        _ => BTreeSet::new(),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    rbac: Section,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Section {
+    #[serde(default)]
+    roles: Vec<RoleEntry>,
+    #[serde(default)]
+    approval_workflows: Workflows,
+    break_glass: Option<BreakGlassEntry>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RoleEntry {
+    name: Spanned<String>,
+    permissions: Vec<Spanned<String>>,
+    #[serde(default, rename = "description")]
+    _description: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Workflows {
+    #[serde(default, deserialize_with = "present")]
+    manual_failover: Option<WorkflowEntry>,
+    #[serde(default, deserialize_with = "present")]
+    emergency_override: Option<WorkflowEntry>,
+}
+
+/// A workflow whose lines were cut off is an error. Read as absent, it would switch approvals off.
+fn present<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<WorkflowEntry>, D::Error> {
+    WorkflowEntry::deserialize(from).map(Some)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WorkflowEntry {
+    required_approvers: Spanned<Whole<16>>,
+    allowed_roles: Vec<Spanned<String>>,
+    timeout_sec: Spanned<Whole<604_800>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BreakGlassEntry {
+    allowed_roles: Spanned<Vec<Spanned<String>>>,
+}
+
+/// Who has to approve a plan, and how soon.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Workflow {
+    /// `manual_failover` or `emergency_override`.
+    pub name: &'static str,
+    /// How many approvers have to sign, besides the executor. At least 1.
+    pub required: usize,
+    /// The roles that may approve.
+    pub roles: BTreeSet<String>,
+    /// How long a plan waits, from the moment it was made.
+    pub timeout: Span,
+    /// Line and column of `required_approvers`.
+    pub(super) place: Option<(u64, u64)>,
+}
+
+/// The contents of `rbac.yaml`. The default has only the built-in roles and needs no approvals.
+#[derive(Clone, Debug, Default)]
+pub struct Rbac {
+    pub(super) file: PathBuf,
+    roles: BTreeMap<String, BTreeSet<Privilege>>,
+    /// The workflow for every plan that an operator executes.
+    pub manual_failover: Option<Workflow>,
+    /// The workflow that replaces it for plans that accept unknown data loss.
+    pub emergency_override: Option<Workflow>,
+    /// The roles that may execute a failover without approvers.
+    pub break_glass: BTreeSet<String>,
+    /// Line and column of those roles; `None` if break-glass is not configured.
+    pub(super) break_glass_place: Option<(u64, u64)>,
+}
+
+impl Rbac {
+    /// Reads `rbac.yaml`.
+    ///
+    /// # Errors
+    /// A [`Problem`] with file, line, column and the nearest valid word.
+    pub fn read(path: &Path) -> Result<Self, Problem> {
+        Self::parse(path, &super::read_limited(path, FILE_MAX)?)
+    }
+
+    /// Parses the text of `rbac.yaml`; `path` is for messages.
+    ///
+    /// # Errors
+    /// As [`Rbac::read`].
+    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+        let File { rbac: file } = super::parse(path, text)?;
+        let mut rbac = Self { file: path.to_owned(), ..Self::default() };
+        for role in file.roles {
+            let name = &role.name.value;
+            // A site may define its own `sre_oncall`.
+            let reserved = BUILT_IN.contains(&name.as_str()) && name != "sre_oncall";
+            if reserved || rbac.roles.contains_key(name) {
+                let how = if rbac.roles.contains_key(name) { "defined twice" } else { "built in" };
+                let what = format!("role {name:?} is {how}: choose another name");
+                return Err(Problem::at(path, &role.name, what));
+            }
+            rbac.roles.insert(role.name.value, privileges(path, &role.permissions)?);
+        }
+        let Workflows { manual_failover, emergency_override } = file.approval_workflows;
+        rbac.manual_failover = rbac.workflow("manual_failover", manual_failover)?;
+        rbac.emergency_override = rbac.workflow("emergency_override", emergency_override)?;
+        if let Some(BreakGlassEntry { allowed_roles }) = file.break_glass {
+            if rbac.workflows().next().is_none() {
+                let what = "break_glass bypasses an approval workflow, and none is configured";
+                return Err(Problem::at(path, &allowed_roles, what));
+            }
+            rbac.break_glass = rbac.user_roles(&allowed_roles.value)?;
+            rbac.break_glass_place = Problem::at(path, &allowed_roles, "").place;
+        }
+        Ok(rbac)
+    }
+
+    fn workflow(
+        &self,
+        name: &'static str,
+        entry: Option<WorkflowEntry>,
+    ) -> Result<Option<Workflow>, Problem> {
+        let Some(entry) = entry else { return Ok(None) };
+        let (required, timeout) = (&entry.required_approvers, &entry.timeout_sec);
+        let at_required = Problem::at(
+            &self.file,
+            required,
+            format!("required_approvers must be at least 1; to require none, remove {name}"),
+        );
+        if required.value.0 == 0 {
+            return Err(at_required);
+        }
+        if timeout.value.0 == 0 {
+            return Err(Problem::at(&self.file, timeout, "timeout_sec must be at least 1"));
+        }
+        Ok(Some(Workflow {
+            name,
+            required: usize::try_from(required.value.0).unwrap_or(usize::MAX),
+            roles: self.user_roles(&entry.allowed_roles)?,
+            timeout: Span::secs(timeout.value.0),
+            place: at_required.place,
+        }))
+    }
+
+    fn user_roles(&self, names: &[Spanned<String>]) -> Result<BTreeSet<String>, Problem> {
+        for name in names {
+            self.check_role(&self.file, name)?;
+            if matches!(name.value.as_str(), "node" | "plane") {
+                let what = format!("role {:?} is for processes and cannot approve", name.value);
+                return Err(Problem::at(&self.file, name, what));
+            }
+        }
+        Ok(names.iter().map(|name| name.value.clone()).collect())
+    }
+
+    fn role_names(&self) -> impl Iterator<Item = &str> {
+        BUILT_IN.into_iter().chain(self.roles.keys().map(String::as_str))
+    }
+
+    /// Refuses a role that is neither built in nor defined; `file` is where it is named.
+    pub(super) fn check_role(&self, file: &Path, role: &Spanned<String>) -> Result<(), Problem> {
+        if self.role_names().any(|known| known == role.value) {
+            return Ok(());
+        }
+        let known = self.role_names().collect::<Vec<_>>().join(", ");
+        let what = format!(
+            "unknown role {:?}: expected one of {known}, or a role defined in rbac.yaml",
+            role.value
+        );
+        Err(Problem::at(file, role, what).nearest(&role.value, self.role_names()))
+    }
+
+    /// What a role may do.
+    pub fn privileges(&self, role: &str) -> BTreeSet<Privilege> {
+        self.roles.get(role).cloned().unwrap_or_else(|| built_in(role))
+    }
+
+    /// The workflows that are configured.
+    pub fn workflows(&self) -> impl Iterator<Item = &Workflow> {
+        self.manual_failover.iter().chain(&self.emergency_override)
+    }
+
+    /// The workflow for a plan; `None` if it needs no approval.
+    pub fn workflow_for(&self, accepts_unknown_loss: bool) -> Option<&Workflow> {
+        let emergency = self.emergency_override.as_ref().filter(|_| accepts_unknown_loss);
+        emergency.or(self.manual_failover.as_ref())
+    }
+}
+
+fn privileges(path: &Path, names: &[Spanned<String>]) -> Result<BTreeSet<Privilege>, Problem> {
+    let mut granted = BTreeSet::new();
+    for name in names {
+        let matches = |p: &&Privilege| name.value == EVERYTHING || name.value == p.word();
+        if !Privilege::ALL.iter().any(|p| matches(&p)) {
+            let known = || Privilege::ALL.iter().map(|p| p.word()).chain([EVERYTHING]);
+            let what = format!("unknown permission {:?}", name.value);
+            let meant = format!("continuity:{}", name.value.rsplit(':').next().unwrap_or_default());
+            return Err(Problem::at(path, name, what).nearest(&meant, known()));
+        }
+        granted.extend(Privilege::ALL.iter().filter(matches));
+    }
+    // Whoever may change the primary or the voters may also do the routine work around it.
+    if granted.contains(&Privilege::TriggerManualFailover)
+        || granted.contains(&Privilege::ManageCluster)
+    {
+        granted.insert(Privilege::Operate);
+    }
+    Ok(granted)
+}

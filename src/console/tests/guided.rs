@@ -1,0 +1,160 @@
+//! The Runbook and Approvals screens, and the commands typed on them.
+
+use std::path::Path;
+
+use super::super::model::Screen;
+use super::*;
+use crate::access::Verdict;
+use crate::model::Span;
+use crate::model::approval::{ApprovalsView, Remark, RequestView, Review, break_glass_digest};
+use crate::model::runbook::{RunbookRequest, StepInput, StepRef};
+use crate::runbook::{Facts, Library, Runbook, Runs};
+
+const RUNBOOK: &str = "id: patching
+title: Patch the primary's host
+when: cluster.writable
+contacts: [database on-call]
+steps:
+  - {id: backup, task: Confirm that a recent backup exists.}
+  - {id: announce, notify: 'The primary of ${cluster.id} will change.'}
+  - {id: switchover, move: {kind: switchover}, help: No commit is lost.}
+  - {id: watch, check: {that: cluster.writable, for: 5m, timeout: 30m}}
+";
+
+/// A switchover that `sre-lead` requested and that needs one approval.
+pub(super) fn awaiting_approval() -> ClusterView {
+    let mut view = night::ledger_us();
+    let request = RequestView {
+        plan: view.plan.as_ref().unwrap().digest(),
+        workflow: Some("manual_failover".into()),
+        required: 1,
+        requested_by: Some("sre-lead".into()),
+        reason: "kernel update, CHG-4471".into(),
+        expires: view.made + Span::secs(161),
+        approvals: vec![],
+        eligible: vec!["admin-2".into(), "oncall-ab".into()],
+        changes: vec![],
+        blocked: None,
+        replaces: None,
+    };
+    view.approvals =
+        ApprovalsView { configured: true, request: Some(request), ..ApprovalsView::default() };
+    view
+}
+
+/// The same cluster with a runbook; `sre-lead` has done this many steps of it, if it is started.
+pub(super) fn with_runbook(steps_done: Option<usize>) -> ClusterView {
+    let mut view = awaiting_approval();
+    let library = Library::of([Runbook::parse(Path::new("patching.yaml"), RUNBOOK).unwrap()]);
+    let facts =
+        Facts { view: &view, approvals: &view.approvals, verification: &[], wall: view.made };
+    let mut runs = Runs::default();
+    if let Some(steps) = steps_done {
+        runs.start("sre-lead", library.get("patching").unwrap(), &Default::default(), facts)
+            .unwrap();
+        runs.note("sre-lead", 1, "payments told\x1b[2J\nFAKE ROW", view.made).unwrap();
+        for _ in 0..steps {
+            let at = runs.view(facts)[0].step_ref().unwrap();
+            runs.input("sre-lead", &at, &StepInput::Done { note: String::new() }, facts).unwrap();
+            runs.advance(facts);
+        }
+    }
+    (view.runbooks.runs, view.runbooks.available) =
+        (runs.view(facts), library.summaries(Some(&view)));
+    view
+}
+
+fn sent(commands: Vec<Command>) -> Change {
+    match <[Command; 1]>::try_from(commands) {
+        Ok([Command::Change(change)]) => change,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_cluster_screen_offers_a_runbook_and_enter_only_fills_in_its_start() {
+    let mut m = model((80, 24), &[with_runbook(None)]);
+    assert!(text(&m).contains("Press 8 to open Patch the primary's host"), "{}", text(&m));
+    press(&mut m, 0, KeyCode::Char('8'));
+    assert_eq!(press(&mut m, 100, KeyCode::Enter), []);
+    let start = RunbookRequest::Start { runbook: "patching".into(), params: Default::default() };
+    assert_eq!(sent(press(&mut m, 200, KeyCode::Enter)), Change::Runbook(start));
+    let Change::Runbook(RunbookRequest::Start { params, .. }) =
+        sent(command(&mut m, 300, "start patching ticket=CHG 4471 node=a"))
+    else {
+        panic!()
+    };
+    assert_eq!((params["ticket"].as_str(), params["node"].as_str()), ("CHG 4471", "a"));
+}
+
+#[test]
+fn a_command_applies_to_the_step_that_was_shown_when_typing_began() {
+    let mut m = model((80, 24), &[with_runbook(Some(0))]);
+    assert_eq!(command(&mut m, 0, "done"), [], "the run was not on the screen");
+    assert_eq!(m.place(), Screen::Runbook);
+    write(&mut m, 500, ":done ok");
+    feed(&mut m, 800, Event::View(0, Box::new(with_runbook(Some(1)))));
+    let at = StepRef { run: 1, step: "backup".into(), attempt: 1 };
+    let expected = RunbookRequest::Step { at, input: StepInput::Done { note: "ok".into() } };
+    assert_eq!(sent(press(&mut m, 900, KeyCode::Enter)), Change::Runbook(expected));
+    assert!(text(&m).contains(r"payments told\u{1b}[2J\nFAKE ROW"), "{}", text(&m));
+}
+
+#[test]
+fn an_approval_signs_the_plan_that_was_shown_when_typing_began() {
+    let view = awaiting_approval();
+    let shown = view.plan.as_ref().unwrap().digest();
+    let mut m = model((80, 24), std::slice::from_ref(&view));
+    assert_eq!(command(&mut m, 0, "approve ok"), [], "the plan was not on the screen");
+    assert_eq!(m.place(), Screen::Approvals);
+    assert_eq!(command(&mut m, 400, "approve"), [], "a reason is required");
+    write(&mut m, 800, ":approve ok");
+    let mut replaced = view;
+    replaced.plan.as_mut().unwrap().number += 1;
+    feed(&mut m, 1_100, Event::View(0, Box::new(replaced)));
+    let change = sent(press(&mut m, 1_200, KeyCode::Enter));
+    assert!(
+        matches!(change, Change::Decide { verdict: Verdict::Approve, plan, .. } if plan == shown)
+    );
+}
+
+#[test]
+fn the_confirmation_asks_for_a_reason_and_opens_only_with_enough_approvals() {
+    let mut view = awaiting_approval();
+    let mut m = model((80, 24), std::slice::from_ref(&view));
+    command(&mut m, 0, "execute");
+    assert!(m.overlay.is_none() && text(&m).contains("needs 1 more approval"), "{}", text(&m));
+    let approval = Remark { by: "admin-2".into(), at: view.made, text: "ok".into() };
+    view.approvals.request.as_mut().unwrap().approvals.push(approval);
+    feed(&mut m, 300, Event::View(0, Box::new(view)));
+    command(&mut m, 300, "execute");
+    assert!(
+        text(&m).contains("Type your reason") && text(&m).contains("✓ approved"),
+        "{}",
+        text(&m)
+    );
+    write(&mut m, 600, "pg-iad-1");
+    assert_eq!(press(&mut m, 1_800, KeyCode::Enter), [], "that was the reason");
+    write(&mut m, 1_900, "pg-iad-1");
+    let Change::Execute(proof) = sent(press(&mut m, 2_200, KeyCode::Enter)) else { panic!() };
+    assert_eq!((proof.reason(), &proof.signed_digest()), ("pg-iad-1", proof.plan()));
+}
+
+#[test]
+fn break_glass_signs_its_own_digest_and_its_review_shows_on_every_screen() {
+    let mut view = awaiting_approval();
+    view.plan.as_mut().unwrap().kind = crate::model::plan::PlanKind::Failover;
+    view.approvals.break_glass = vec!["oncall-ab".into()];
+    let plan = view.plan.as_ref().unwrap().digest();
+    let executed = Remark { by: "admin-2".into(), at: view.made, text: "alone".into() };
+    view.approvals.reviews.push(Review { plan: plan.clone(), summary: String::new(), executed });
+    let mut m = model((80, 24), &[view]);
+    for screen in Screen::ALL {
+        m.screen = screen;
+        assert!(text(&m).lines().next().unwrap().contains("BREAK-GLASS"), "{screen:?}");
+    }
+    command(&mut m, 0, "break-glass now");
+    write(&mut m, 1_500, "pg-iad-1");
+    let Change::Execute(proof) = sent(press(&mut m, 2_000, KeyCode::Enter)) else { panic!() };
+    assert_eq!(proof.signed_digest(), break_glass_digest(&plan));
+}

@@ -1,0 +1,157 @@
+//! The Approvals screen: the pending plan as an approver has to know it, and open reviews.
+
+use ratatui::text::Line;
+
+use super::super::command::Action;
+use super::super::model::{Access, Model};
+use super::page::{Page, Panel};
+use super::parts;
+use crate::model::approval::RequestView;
+use crate::model::text::counted;
+use crate::model::view::ClusterView;
+use crate::picture::band::{self, Mark};
+use crate::picture::{Ink, Said, approval, number};
+
+/// What this user can do with the request: the command, if any, and a sentence.
+fn part(model: &Model, request: &RequestView) -> (Option<&'static str>, Said) {
+    let (who, key) = (&model.door().who, |text| Said::new().say(Ink::Key, text));
+    if model.door().access != Access::Approver {
+        (None, Said::text("this session can read the request, but cannot sign"))
+    } else if request.missing_for(who) == 0 {
+        (Some(":execute"), key(":execute").say(Ink::Text, " opens the confirmation"))
+    } else if request.missing() == 0 {
+        (None, Said::text("you approved it, so another operator has to execute it"))
+    } else if request.eligible.contains(who) {
+        let decide = key(":approve REASON").say(Ink::Text, " or ").say(Ink::Key, ":reject REASON");
+        (Some(":approve"), decide.then(1, "; ").say(Ink::Text, "approving does not execute it"))
+    } else if request.requested_by.as_ref() == Some(who) {
+        (
+            None,
+            Said::text("you requested it, so you cannot approve it; ")
+                .say(Ink::Key, ":dismiss")
+                .say(Ink::Text, " withdraws it"),
+        )
+    } else {
+        (None, Said::text("waiting for other approvers"))
+    }
+}
+
+pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<band::Line> {
+    let cluster = super::runbook::cluster_line(view);
+    let Some((request, plan)) = view.approvals.request.as_ref().zip(view.plan.as_ref()) else {
+        let first = match view.approvals.reviews.len() {
+            0 => band::Line::quiet("approvals", Said::text("No plan is pending")),
+            open => {
+                let text = format!("{} open", counted(open, "break-glass review"));
+                band::Line::badge(Mark::Yours, Ink::Bad, "REVIEW", Said::text(text))
+            }
+        };
+        return vec![first, cluster];
+    };
+    let what = Said::text(format!("{} ", plan.kind.word()))
+        .say(Ink::Strong, plan.nodes(model.glyphs.to()))
+        .and(0, ": ", approval::progress(request));
+    let first = match request.missing() {
+        0 => band::Line::badge(Mark::Holds, Ink::Good, "READY", what),
+        _ => band::Line::badge(Mark::Yours, Ink::Warn, "APPROVAL", what),
+    };
+    let left = number::left((view.made + model.since()).until(request.expires));
+    vec![
+        first,
+        band::Line::quiet("expires", Said::text(format!("in {left}, unless it is executed"))),
+        band::Line::quiet("you", part(model, request).1),
+        cluster,
+    ]
+}
+
+fn paragraphs(
+    model: &Model,
+    all: impl IntoIterator<Item = Said>,
+    width: usize,
+) -> Vec<Line<'static>> {
+    all.into_iter().flat_map(|said| parts::said(model, &said, 1, width)).collect()
+}
+
+pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
+    let (width, side) = super::widths(model);
+    let approvals = &view.approvals;
+    let mut page = Page::new(vec![]);
+    if !approvals.reviews.is_empty() {
+        let lines = paragraphs(model, approvals.reviews.iter().map(approval::review), width);
+        let panel = Panel::lines("reviews", "BREAK-GLASS REVIEWS", lines).ink(Ink::Bad);
+        page.panels.push(panel.fact(Ink::Muted, ":close-review TEXT closes the first").least(3));
+        page.typed = Some(":close-review".into());
+    }
+    page.panels.extend(mismatch(model, view, width));
+    match approvals.request.as_ref().zip(view.plan.as_ref()) {
+        Some((request, plan)) => {
+            let rows = approval::card(request, plan, view.outlook.rehearsed.as_ref(), view.made);
+            // The band counts the time down.
+            let rows = rows.iter().filter(|(label, _)| *label != "expires");
+            let row = |(label, said): &(&str, Said)| {
+                parts::labelled(model, label, Ink::Muted, said, 12, width)
+            };
+            let card: Vec<_> = rows.flat_map(row).collect();
+            let (least, workflow) = (card.len(), request.workflow.clone().unwrap_or_default());
+            let title = format!("PLAN {}", plan.digest().short());
+            page.panels
+                .push(Panel::lines("request", title, card).fact(Ink::Muted, workflow).least(least));
+            let changes = paragraphs(model, approval::changes(request), width);
+            page.panels.push(Panel::lines("changes", "SINCE THE REQUEST", changes).least(3));
+            page.panels.push(approvers(model, request, width));
+            page.typed = part(model, request).0.map(Into::into).or(page.typed);
+            if let Some(side) = side {
+                let impact = paragraphs(model, plan.blast_radius.iter().map(Said::text), side);
+                page.side.push(Panel::lines("impact", "CLIENT IMPACT", impact).least(4));
+                let rollback = paragraphs(model, [Said::text(&plan.way_back)], side);
+                page.side.push(Panel::lines("rollback", "ROLLBACK", rollback).least(3));
+            }
+        }
+        None => {
+            let text = match approvals.configured {
+                true => "A plan appears here as soon as an operator or the policy requests it.",
+                false => {
+                    "No approval workflow is configured (rbac.yaml), so plans need no approval."
+                }
+            };
+            page.panels.push(
+                Panel::lines("request", "NO REQUEST", paragraphs(model, [Said::text(text)], width))
+                    .least(2),
+            );
+        }
+    }
+    let past = approvals.history.iter().rev().flat_map(|past| {
+        parts::dated(model, past.ended.at, &Said::text(format!("{past} ({})", past.summary)), width)
+    });
+    if !approvals.history.is_empty() {
+        page.panels.push(Panel::lines("history", "RECENT REQUESTS", past.collect()));
+    }
+    page.keys =
+        vec![Action::Plan, Action::Runbook, Action::NextPanel, Action::ReadAll, Action::Back];
+    page.foot = super::cluster::picture_age(model, view);
+    page
+}
+
+fn approvers(model: &Model, request: &RequestView, width: usize) -> Panel<'static> {
+    let mut lines = vec![];
+    for given in &request.approvals {
+        let said = Said::new()
+            .say(Ink::Good, format!("{} approved: ", given.by))
+            .say(Ink::Text, &given.text);
+        lines.extend(parts::dated(model, given.at, &said, width));
+    }
+    let rest = match request.missing() {
+        _ if request.required == 0 => Some("This plan needs no approval.".to_owned()),
+        0 => None,
+        _ => Some(format!("May approve: {}", request.eligible.join(", "))),
+    };
+    lines.extend(paragraphs(model, rest.map(Said::text), width));
+    let fact = format!("{} of {}", request.approvals.len(), request.required);
+    Panel::lines("approvers", "APPROVERS", lines).fact(Ink::Muted, fact).least(2)
+}
+
+/// The warning that some agents enforce other workflows.
+pub(super) fn mismatch(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'static>> {
+    let lines = parts::said(model, &approval::mismatch(&view.approvals)?, 1, width);
+    Some(Panel::lines("mismatch", "WARNING", lines).ink(Ink::Warn))
+}

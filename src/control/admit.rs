@@ -1,0 +1,338 @@
+//! The one check that every request passes: permission, then signatures and approvals, then
+//! preconditions. It changes nothing.
+
+use super::Controller;
+use crate::access::{self, workflow};
+use crate::config::Allowlist;
+use crate::config::rbac::Privilege;
+use crate::engine::PersonOrder;
+use crate::model::approval::{ApprovalRequest, break_glass_digest, rejection_digest};
+use crate::model::plan::{Approval, Plan};
+use crate::model::runbook::{RunbookRequest, StepInput};
+use crate::model::text::{TEXT_MAX, counted};
+use crate::model::{Digest, NotDone, WallTime};
+use crate::wire::message::CallRequest;
+
+/// Why a request is not admitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    /// The requester's roles do not permit it.
+    Denied(String),
+    /// A signature, an approval or a precondition is missing.
+    Refused(NotDone),
+}
+
+impl From<NotDone> for Rejection {
+    fn from(refusal: NotDone) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+fn refused<T>(check: &str, why: impl Into<String>) -> Result<T, NotDone> {
+    Err(NotDone::new(check, why))
+}
+
+fn approval_refused(why: String) -> NotDone {
+    NotDone::new("approval", why)
+}
+
+impl Controller {
+    /// Whether `who` may make this request now.
+    ///
+    /// # Errors
+    /// The first check that fails.
+    pub fn admit(&self, who: &str, request: &CallRequest, wall: WallTime) -> Result<(), Rejection> {
+        permit(&self.allowlist, who, request).map_err(Rejection::Denied)?;
+        match request {
+            CallRequest::Order(order) => self.admit_order(who, order, wall)?,
+            CallRequest::Approval(request) => self.admit_approval(who, request, wall)?,
+            CallRequest::Runbook(request) => admit_texts(request)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn admit_order(&self, who: &str, order: &PersonOrder, wall: WallTime) -> Result<(), NotDone> {
+        let engine = &self.engine;
+        let signed = |digest: Digest, signatures: &[Approval], signers, privilege| {
+            access::check_signers(&digest, signatures, (signers, privilege), &self.allowlist, wall)
+                .map_err(approval_refused)
+        };
+        match order {
+            PersonOrder::Propose(proposal) => {
+                within_limit("the reason", &proposal.reason)?;
+                self.approvals.protect()?;
+                engine.would_propose(who, proposal)
+            }
+            PersonOrder::Execute { plan, demoted, approval } => {
+                self.admit_execution(who, plan, demoted, approval, wall)
+            }
+            PersonOrder::Dismiss { plan, .. } => engine.would_dismiss(plan),
+            PersonOrder::Voters { order, approval } => {
+                let signatures = std::slice::from_ref(approval);
+                signed(order.digest(), signatures, 1, Privilege::ManageCluster)?;
+                engine.would_change_voters(order)
+            }
+            PersonOrder::Override { order, approvals } => {
+                signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
+                engine.would_override(order)
+            }
+            PersonOrder::History { order, approvals } => {
+                signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
+                engine.would_take_history(order).and_then(|()| engine.no_lease_runs())
+            }
+            PersonOrder::Drain { node, reason } => engine.would_drain(node, reason.is_some()),
+            PersonOrder::Restart { node, .. } => engine.would_drain(node, true),
+            PersonOrder::Hold { lasts, .. } => engine.would_hold(*lasts),
+            PersonOrder::Acknowledge { .. } | PersonOrder::Verify { .. } => Ok(()),
+        }
+    }
+
+    fn admit_execution(
+        &self,
+        who: &str,
+        digest: &Digest,
+        demoted: &str,
+        signature: &Approval,
+        wall: WallTime,
+    ) -> Result<(), NotDone> {
+        let breaks_glass = signature.plan == break_glass_digest(digest);
+        let signed = if breaks_glass { &signature.plan } else { digest };
+        self.check_own_signature(who, signature, signed, wall)?;
+        self.engine.would_execute(digest, demoted)?;
+        let plan = self.pending(digest, wall)?;
+        if breaks_glass {
+            required("a reason", &signature.reason)?;
+        } else {
+            self.check_approvers(who, plan, digest, wall)?;
+            self.runs.check_simulation(digest)?;
+        }
+        // The agents make this same check; making it here refuses the plan before it starts.
+        let signatures = self.signatures(digest, signature, wall);
+        workflow::check_plan(plan, digest, &signatures, &self.allowlist, wall)
+            .map_err(approval_refused)?;
+        // Approvals take time, and the window may have closed meanwhile.
+        match self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) {
+            Some(_) if plan.kind.is_planned() => self.engine.check_window(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses an execution that lacks approvals, and says how to get them.
+    fn check_approvers(
+        &self,
+        who: &str,
+        plan: &Plan,
+        digest: &Digest,
+        wall: WallTime,
+    ) -> Result<(), NotDone> {
+        let Some(workflow) = self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) else {
+            return Ok(());
+        };
+        let given = self.counting(digest, Some(who), wall).len();
+        if given >= workflow.required {
+            return Ok(());
+        }
+        let own = given < self.counting(digest, None, wall).len();
+        let own = if own { "; the executor's own approval does not count" } else { "" };
+        let mut eligible = self.eligible(workflow);
+        eligible.retain(|name| name != who);
+        let hint = match eligible.as_slice() {
+            [] => "another operator has to execute it".to_owned(),
+            names => format!(
+                "ask {} to run `quorate approve {} --reason TEXT`",
+                names.join(" or "),
+                digest.short()
+            ),
+        };
+        let needed = counted(workflow.required, "approval");
+        let why =
+            format!("plan {} needs {needed} and has {given}{own}. Hint: {hint}", digest.short());
+        refused("approval", why)
+    }
+
+    fn admit_approval(
+        &self,
+        who: &str,
+        request: &ApprovalRequest,
+        wall: WallTime,
+    ) -> Result<(), NotDone> {
+        let (digest, signature, signed) = match request {
+            ApprovalRequest::Approve(approval) => (&approval.plan, approval, approval.plan.clone()),
+            ApprovalRequest::Reject { plan, signature } => {
+                (plan, signature, rejection_digest(plan))
+            }
+            ApprovalRequest::CloseReview { plan, reason } => {
+                required("a reason", reason)?;
+                let executor = self.approvals.executor_under_review(plan)?;
+                if self.allowlist.is_same_signer(who, executor) {
+                    let why =
+                        format!("{who} used break-glass, so another approver has to review it");
+                    return refused("approval", why);
+                }
+                return Ok(());
+            }
+        };
+        required("a reason", &signature.reason)?;
+        self.check_own_signature(who, signature, &signed, wall)?;
+        let plan = self.pending(digest, wall)?;
+        let short = digest.short();
+        let Some(workflow) = self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) else {
+            return refused("approval", format!("plan {short} needs no approval"));
+        };
+        workflow::check_approver(who, workflow, &self.allowlist).map_err(approval_refused)?;
+        if self.approvals.requester().is_some_and(|r| self.allowlist.is_same_signer(who, r)) {
+            return refused(
+                "approval",
+                match request {
+                    ApprovalRequest::Approve(_) => {
+                        format!("{who} requested plan {short} and cannot approve it")
+                    }
+                    _ => format!(
+                        "{who} requested plan {short}; withdraw it with `quorate dismiss {short}`"
+                    ),
+                },
+            );
+        }
+        let given = self.counting(digest, None, wall);
+        match given.iter().find(|given| self.allowlist.is_same_signer(who, &given.by)) {
+            Some(first) if matches!(request, ApprovalRequest::Approve(_)) => refused(
+                "approval",
+                format!("{} has already approved plan {short}; each key counts once", first.by),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether `who` may become the requester of the plan that the policy proposed.
+    pub(super) fn admit_take_up(
+        &self,
+        who: &str,
+        digest: &Digest,
+        wall: WallTime,
+    ) -> Result<(), Rejection> {
+        let plan = self.pending(digest, wall)?;
+        require(&self.allowlist, who, &[Privilege::GeneratePlan]).map_err(Rejection::Denied)?;
+        let short = digest.short();
+        if let Some(requester) = self.approvals.requester() {
+            return Ok(refused("plan", format!("{requester} has already requested plan {short}"))?);
+        }
+        let given = self.counting(&plan.digest(), None, wall);
+        if given.iter().any(|given| self.allowlist.is_same_signer(who, &given.by)) {
+            let why = format!("{who} approved plan {short}, so another operator has to request it");
+            return Ok(refused("approval", why)?);
+        }
+        Ok(())
+    }
+
+    fn check_own_signature(
+        &self,
+        who: &str,
+        signature: &Approval,
+        digest: &Digest,
+        wall: WallTime,
+    ) -> Result<(), NotDone> {
+        if signature.by != who {
+            return refused(
+                "identity",
+                format!("{who} cannot submit {}'s signature", signature.by),
+            );
+        }
+        within_limit("the reason", &signature.reason)?;
+        access::check_signature(signature, digest, &self.allowlist, wall).map_err(approval_refused)
+    }
+
+    /// The pending plan, if it has this digest and its deadline has not passed.
+    fn pending(&self, digest: &Digest, wall: WallTime) -> Result<&Plan, NotDone> {
+        match self.engine.snapshot().pending.as_ref().filter(|p| p.digest == *digest) {
+            Some(pending) if pending.expires.is_some_and(|deadline| deadline <= wall) => {
+                refused("plan", format!("plan {} has expired", digest.short()))
+            }
+            Some(pending) => Ok(&pending.plan),
+            None => refused("plan", self.approvals.why_gone(digest)),
+        }
+    }
+}
+
+/// Whether the requester's roles permit this kind of request at all.
+fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(), String> {
+    use Privilege::*;
+    let rbac = allowlist.rbac();
+    let any_of: &[Privilege] = match request {
+        CallRequest::View
+        | CallRequest::Why { .. }
+        | CallRequest::Verify
+        | CallRequest::Lags { .. }
+        | CallRequest::RunbookSource { .. } => &[ReadStatus],
+        CallRequest::Approvals => &[ListPlans, ReadStatus],
+        CallRequest::DryRun { .. } => &[Simulate],
+        CallRequest::Audit { .. } => &[ViewAudit],
+        CallRequest::Runbook(_) => &[GeneratePlan, Operate],
+        CallRequest::Approval(_) if allowlist.is_approver(who) => return Ok(()),
+        CallRequest::Approval(_) if rbac.workflows().next().is_none() => {
+            return Err("no approval workflow is configured, so there is nothing to approve".into());
+        }
+        CallRequest::Approval(_) => {
+            return Err(format!("{who} has no role that an approval workflow allows"));
+        }
+        CallRequest::Order(order) => match order {
+            PersonOrder::Propose(proposal) if proposal.accept_unknown_loss => {
+                require(allowlist, who, &[OverrideConstraints])?;
+                &[GeneratePlan]
+            }
+            PersonOrder::Propose(_) | PersonOrder::Dismiss { .. } => &[GeneratePlan],
+            // Which plan they may execute depends on its workflow, which is checked next.
+            PersonOrder::Execute { .. } if allowlist.may_sign(who) => return Ok(()),
+            PersonOrder::Execute { .. } => &[TriggerManualFailover],
+            PersonOrder::Voters { .. } => &[ManageCluster],
+            PersonOrder::Override { .. } | PersonOrder::History { .. } => &[EmergencyOverride],
+            PersonOrder::Verify { .. }
+            | PersonOrder::Acknowledge { .. }
+            | PersonOrder::Hold { .. }
+            | PersonOrder::Drain { .. }
+            | PersonOrder::Restart { .. } => &[Operate],
+        },
+    };
+    require(allowlist, who, any_of)
+}
+
+fn require(allowlist: &Allowlist, who: &str, any_of: &[Privilege]) -> Result<(), String> {
+    if any_of.iter().any(|privilege| allowlist.may(who, *privilege)) {
+        return Ok(());
+    }
+    let needed: Vec<&str> = any_of.iter().map(|privilege| privilege.word()).collect();
+    Err(format!("{who} has no role in the plane's allowlist with {}", needed.join(" or ")))
+}
+
+/// The limits on a runbook request's text. Whether it fits the run is the run's own check.
+fn admit_texts(request: &RunbookRequest) -> Result<(), NotDone> {
+    match request {
+        RunbookRequest::Start { params, .. } => params.iter().try_for_each(|(name, value)| {
+            within_limit("a parameter's name", name)?;
+            within_limit(name, value)
+        }),
+        RunbookRequest::Step {
+            input: StepInput::Skip { reason } | StepInput::Waive { reason },
+            ..
+        }
+        | RunbookRequest::Abort { reason, .. } => required("a reason", reason),
+        RunbookRequest::Step { input, .. } => within_limit("the text", input.text()),
+        RunbookRequest::Note { text, .. } => required("a note", text),
+    }
+}
+
+fn required(what: &str, text: &str) -> Result<(), NotDone> {
+    if text.trim().is_empty() {
+        return refused("input", format!("{what} is required"));
+    }
+    within_limit("the text", text)
+}
+
+fn within_limit(what: &str, text: &str) -> Result<(), NotDone> {
+    match text.chars().count() {
+        ..=TEXT_MAX => Ok(()),
+        length => {
+            refused("input", format!("{what} has {length} characters; the limit is {TEXT_MAX}"))
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! The pure core of the control plane for one cluster: the engine, with approvals and runbook runs
+//! beside it.
+//!
+//! Two things go in: inputs from the cluster ([`Controller::input`], [`Controller::wake`]) and
+//! requests from users ([`Controller::request`]). Each call returns one [`Decision`], whose records
+//! the caller stores together with [`Controller::documents`] before it releases the effects.
+//!
+//! Every request passes one function, [`Controller::admit`], which checks permissions, signatures,
+//! approvals and preconditions. The gRPC server, runbook steps and the simulator have no other way
+//! to change anything.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod admit;
+mod approvals;
+mod approvals_view;
+mod requests;
+mod runbooks;
+
+pub use admit::Rejection;
+pub use approvals::Approvals;
+pub use requests::Answer;
+
+use std::sync::Arc;
+
+use crate::config::Allowlist;
+use crate::engine::journal::Writer;
+use crate::engine::{Decision, Engine, Input, RuleId, Snapshot};
+use crate::model::outlook::{ForecastView, Rehearsed};
+use crate::model::record::Record;
+use crate::model::runbook::RunbooksView;
+use crate::model::topology::{Cluster, Policy};
+use crate::model::view::ClusterView;
+use crate::model::{Span, Timestamp, WallTime};
+use crate::runbook::{Library, Runs};
+
+/// While a run is open, its conditions and deadlines are evaluated this often.
+const RUNBOOK_INTERVAL: Span = Span::millis(100);
+
+/// The names of the store's documents.
+const ENGINE: &str = "engine";
+const APPROVALS: &str = "approvals";
+const RUNBOOKS: &str = "runbooks";
+
+/// The configuration of one cluster.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// Its nodes.
+    pub cluster: Cluster,
+    /// Its failover policy.
+    pub policy: Policy,
+    /// Identities, roles and approval workflows.
+    pub allowlist: Arc<Allowlist>,
+    /// The runbooks that can be started.
+    pub library: Arc<Library>,
+}
+
+/// The state that survives a restart.
+#[derive(Clone, Debug)]
+pub struct Saved {
+    engine: Snapshot,
+    approvals: Approvals,
+    runs: Runs,
+}
+
+/// Plain data: it serialises without failing.
+fn json(document: &impl serde::Serialize) -> String {
+    serde_json::to_string(document).unwrap_or_default()
+}
+
+impl Saved {
+    /// All of it, as (name, contents).
+    #[cfg(test)]
+    pub(crate) fn documents(&self) -> [(&'static str, String); 3] {
+        [
+            (ENGINE, json(&self.engine)),
+            (APPROVALS, json(&self.approvals)),
+            (RUNBOOKS, json(&self.runs)),
+        ]
+    }
+
+    /// Reads what [`Controller::documents`] wrote; `None` if nothing has been stored yet.
+    ///
+    /// # Errors
+    /// The store's own, or `unreadable` with a document's name.
+    pub fn load<E>(
+        document: impl Fn(&str) -> Result<Option<String>, E>,
+        unreadable: impl Fn(&str, serde_json::Error) -> E,
+    ) -> Result<Option<Self>, E> {
+        fn parse<T: serde::de::DeserializeOwned>(
+            text: Option<String>,
+        ) -> serde_json::Result<Option<T>> {
+            text.as_deref().map(serde_json::from_str).transpose()
+        }
+        let Some(engine) = parse(document(ENGINE)?).map_err(|e| unreadable(ENGINE, e))? else {
+            return Ok(None);
+        };
+        let approvals = parse(document(APPROVALS)?).map_err(|e| unreadable(APPROVALS, e))?;
+        let runs = parse(document(RUNBOOKS)?).map_err(|e| unreadable(RUNBOOKS, e))?;
+        Ok(Some(Self {
+            engine,
+            approvals: approvals.unwrap_or_default(),
+            runs: runs.unwrap_or_default(),
+        }))
+    }
+}
+
+/// The engine, approvals and runbook runs of one cluster.
+#[derive(Clone, Debug)]
+pub struct Controller {
+    engine: Engine,
+    approvals: Approvals,
+    runs: Runs,
+    allowlist: Arc<Allowlist>,
+    library: Arc<Library>,
+    /// `None` unless the caller stores a journal.
+    journal: Option<Writer>,
+    /// When open runs are evaluated next.
+    runbooks_at: Timestamp,
+}
+
+/// One call's work. However many inputs it feeds to the engine, it is stored as one batch.
+struct Transaction {
+    wall: WallTime,
+    decision: Decision,
+}
+
+impl Transaction {
+    fn new(now: Timestamp, wall: WallTime, cause: &'static str) -> Self {
+        Self { wall, decision: Decision::empty(now, cause) }
+    }
+}
+
+impl Controller {
+    /// Starts afresh, or continues from what was stored.
+    pub fn start(
+        setup: Setup,
+        saved: Option<Saved>,
+        now: Timestamp,
+        wall: WallTime,
+    ) -> (Self, Decision) {
+        let Setup { cluster, policy, allowlist, library } = setup;
+        let mut transaction = Transaction::new(now, wall, "restart");
+        let (engine, approvals, mut runs) = match saved {
+            Some(Saved { engine, approvals, runs }) => {
+                let (engine, restored) = Engine::restore(cluster, policy, engine, now, wall);
+                transaction.decision.append(restored);
+                (engine, approvals, runs)
+            }
+            None => {
+                (Engine::new(cluster, policy, now, wall), Approvals::default(), Runs::default())
+            }
+        };
+        runs.resume(wall);
+        let mut controller =
+            Self { engine, approvals, runs, allowlist, library, journal: None, runbooks_at: now };
+        controller.track_request(&mut transaction);
+        (controller, transaction.decision)
+    }
+
+    /// From now on, keeps the engine's inputs for [`Controller::take_journal`], beginning with a
+    /// checkpoint. Call it again after lines were lost.
+    pub fn restart_journal(&mut self) {
+        self.journal = Some(Writer::default());
+    }
+
+    /// The journal's lines since the last call.
+    pub fn take_journal(&mut self) -> Vec<String> {
+        self.journal.as_mut().map(Writer::take).unwrap_or_default()
+    }
+
+    /// One input from the cluster. Users' orders go to [`Controller::request`] instead.
+    pub fn input(&mut self, now: Timestamp, wall: WallTime, input: Input) -> Decision {
+        let mut transaction = Transaction::new(now, wall, input.cause());
+        self.feed(&mut transaction, input);
+        transaction.decision
+    }
+
+    /// When [`Controller::wake`] is due.
+    pub fn next_wakeup(&self) -> Timestamp {
+        let (engine, _) = self.engine.next_wakeup();
+        if self.runs.any_open() { engine.min(self.runbooks_at) } else { engine }
+    }
+
+    /// Time has passed. Runs advance here and after requests, not after every report, which keeps
+    /// them off the path of an automatic failover.
+    pub fn wake(&mut self, now: Timestamp, wall: WallTime) -> Decision {
+        let mut transaction = Transaction::new(now, wall, Input::Wakeup.cause());
+        let runs_due = self.runs.any_open() && self.runbooks_at <= now;
+        if !runs_due || self.engine.next_wakeup().0 <= now {
+            self.feed(&mut transaction, Input::Wakeup);
+        }
+        if runs_due {
+            self.advance_runs(&mut transaction);
+        }
+        transaction.decision
+    }
+
+    fn feed(&mut self, transaction: &mut Transaction, input: Input) {
+        self.handle(transaction, input);
+        self.track_request(transaction);
+    }
+
+    fn handle(&mut self, transaction: &mut Transaction, input: Input) {
+        let now = transaction.decision.at().max(self.engine.snapshot().at + Span(1));
+        let decision = match &mut self.journal {
+            Some(journal) => journal.handle(&mut self.engine, now, transaction.wall, input),
+            None => self.engine.handle(now, transaction.wall, input),
+        };
+        transaction.decision.append(decision);
+    }
+
+    /// Adds an audit record of the approvals or the runbooks.
+    fn record(
+        &self,
+        transaction: &mut Transaction,
+        (rule, kind): (RuleId, &str),
+        actor: &str,
+        text: String,
+        data: serde_json::Value,
+    ) {
+        transaction.decision.push(Record {
+            cluster: self.engine.cluster().cluster_id.clone(),
+            at: transaction.decision.at(),
+            wall: transaction.wall,
+            epoch: self.engine.snapshot().epoch,
+            rule,
+            actor: actor.to_owned(),
+            kind: kind.to_owned(),
+            text,
+            data,
+        });
+    }
+
+    /// The documents to store with a decision that has records, as (name, contents).
+    pub fn documents(&self, decision: &Decision) -> Vec<(&'static str, String)> {
+        let mut documents =
+            vec![(ENGINE, json(self.engine.snapshot())), (APPROVALS, json(&self.approvals))];
+        // Runs are large, and every change of one is recorded.
+        if Self::advances_runs(decision) {
+            documents.push((RUNBOOKS, json(&self.runs)));
+        }
+        documents
+    }
+
+    /// Whether a decision changed a runbook run.
+    pub fn advances_runs(decision: &Decision) -> bool {
+        decision.records().iter().any(|record| record.kind == runbooks::KIND)
+    }
+
+    /// The same state as [`Controller::documents`], without serialising it.
+    pub fn saved(&self) -> Saved {
+        Saved {
+            engine: self.engine.snapshot().clone(),
+            approvals: self.approvals.clone(),
+            runs: self.runs.clone(),
+        }
+    }
+
+    /// The engine, for reading.
+    pub fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    /// Shows the simulator's forecast of a primary failure.
+    pub fn show_forecast(&mut self, forecast: ForecastView) {
+        self.engine.show_forecast(forecast);
+    }
+
+    /// Shows the simulation of the pending plan.
+    pub fn show_simulation(&mut self, simulation: Option<Rehearsed>) {
+        self.engine.show_rehearsal(simulation);
+    }
+
+    /// The engine's view, with approvals and runbooks.
+    pub fn view(&self) -> ClusterView {
+        let mut view = self.engine.view().clone();
+        let surroundings = self.surroundings();
+        view.runbooks = RunbooksView {
+            available: self.library.summaries(Some(&view)),
+            runs: self.runs.view(surroundings.facts(&self.engine, view.made)),
+        };
+        view.approvals = surroundings.approvals;
+        view
+    }
+}

@@ -1,0 +1,158 @@
+//! Carrying out a request that was admitted, and recording one that was not.
+
+use super::{Controller, Rejection, Transaction};
+use crate::engine::{Decision, Input, PersonOrder, RefusedRequest};
+use crate::model::{Digest, NodeId, NotDone, Timestamp, WallTime};
+use crate::wire::message::{CallReply, CallRequest};
+
+/// The result of a request.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    /// It was done or refused. The reply may leave once the decision is stored.
+    Reply(CallReply),
+    /// It is a permitted read of data that the caller keeps, such as the audit log.
+    Permitted,
+    /// The requester's roles do not permit it.
+    Denied(String),
+}
+
+impl Controller {
+    /// One request from the user whom the caller has authenticated as `who`.
+    pub fn request(
+        &mut self,
+        now: Timestamp,
+        wall: WallTime,
+        who: &str,
+        request: &CallRequest,
+    ) -> (Answer, Decision) {
+        let mut transaction = Transaction::new(now, wall, "person");
+        // Runs see the state before and after each change, so they miss no short-lived plan.
+        if request.is_change() {
+            self.advance_runs(&mut transaction);
+        }
+        let answer = match self.submit(&mut transaction, who, request) {
+            Ok(Some(reply)) => Answer::Reply(reply),
+            Ok(None) => Answer::Permitted,
+            Err(rejection) => self.reject(&mut transaction, who, request, rejection),
+        };
+        if request.is_change() {
+            self.advance_runs(&mut transaction);
+        }
+        (answer, transaction.decision)
+    }
+
+    /// Admits a request and carries it out.
+    pub(super) fn submit(
+        &mut self,
+        transaction: &mut Transaction,
+        who: &str,
+        request: &CallRequest,
+    ) -> Result<Option<CallReply>, Rejection> {
+        self.admit(who, request, transaction.wall)?;
+        Ok(Some(match request {
+            CallRequest::Order(order) => self.order(transaction, who, order.clone())?,
+            CallRequest::Approval(request) => self.approval(transaction, who, request),
+            CallRequest::Runbook(request) => self.runbook(transaction, who, request)?,
+            CallRequest::DryRun { plan } => self.dry_run(plan)?,
+            CallRequest::Approvals => CallReply::Approvals {
+                approvals: Box::new(self.approvals_view()),
+                plan: self.engine.view().plan.clone().map(Box::new),
+                simulation: self.engine.view().outlook.rehearsed.clone(),
+            },
+            CallRequest::RunbookSource { runbook } => {
+                CallReply::RunbookSource(self.library.get(runbook)?.source.clone())
+            }
+            CallRequest::Verify => {
+                let (parts, confidence) = self.engine.verify();
+                CallReply::Verified { parts, confidence }
+            }
+            CallRequest::View
+            | CallRequest::Why { .. }
+            | CallRequest::Lags { .. }
+            | CallRequest::Audit { .. } => return Ok(None),
+        }))
+    }
+
+    /// Records every denial, and every refusal of a change.
+    fn reject(
+        &mut self,
+        transaction: &mut Transaction,
+        who: &str,
+        request: &CallRequest,
+        rejection: Rejection,
+    ) -> Answer {
+        let (why, answer) = match rejection {
+            Rejection::Denied(why) => (why.clone(), Answer::Denied(why)),
+            Rejection::Refused(refusal) if !request.is_change() => {
+                return Answer::Reply(CallReply::Refused(refusal));
+            }
+            Rejection::Refused(refusal) => {
+                let why = format!("{}: {}", refusal.check, refusal.why);
+                (why, Answer::Reply(CallReply::Refused(refusal)))
+            }
+        };
+        let stranger = !self.allowlist.is_member(who);
+        let refused = RefusedRequest { who: who.to_owned(), stranger, asked: request.words(), why };
+        self.feed(transaction, Input::Refused(refused));
+        answer
+    }
+
+    fn order(
+        &mut self,
+        transaction: &mut Transaction,
+        who: &str,
+        order: PersonOrder,
+    ) -> Result<CallReply, NotDone> {
+        let subject = match &order {
+            PersonOrder::Execute { plan, .. } | PersonOrder::Dismiss { plan, .. } => plan.clone(),
+            PersonOrder::Voters { order, .. } => order.digest(),
+            PersonOrder::Override { order, .. } => order.digest(),
+            PersonOrder::History { order, .. } => order.digest(),
+            _ => Digest::new(""),
+        };
+        let person = |order| Input::Person { who: who.to_owned(), order };
+        match order {
+            PersonOrder::Propose(_) => {
+                let before = self.engine.snapshot().plans;
+                self.feed(transaction, person(order));
+                let snapshot = self.engine.snapshot();
+                let made = snapshot.pending.as_ref().filter(|_| snapshot.plans > before);
+                let made = made.ok_or_else(|| NotDone::new("plan", self.engine.refusal()))?;
+                let (plan, digest) = (Box::new(made.plan.clone()), made.digest.clone());
+                return Ok(CallReply::Plan { plan, digest });
+            }
+            PersonOrder::Execute { plan, demoted, approval } => {
+                self.execute(transaction, plan, demoted, approval);
+            }
+            PersonOrder::Dismiss { plan, reason } => self.withdraw(transaction, who, plan, reason),
+            PersonOrder::Hold { lasts: Some(_), .. } => {
+                self.feed(transaction, person(order));
+                // An automatic failover that had already begun continues; the reply names it.
+                if let Some(plan) = self.engine.run_by_policy() {
+                    return Ok(CallReply::Accepted { plan: plan.clone() });
+                }
+            }
+            order => self.feed(transaction, person(order)),
+        }
+        Ok(CallReply::Accepted { plan: subject })
+    }
+
+    fn dry_run(&self, prefix: &str) -> Result<CallReply, NotDone> {
+        let pending = self.engine.snapshot().pending.as_ref();
+        let pending =
+            pending.filter(|p| p.digest.as_str().starts_with(prefix)).ok_or_else(|| {
+                NotDone::new(
+                    "plan",
+                    format!("no plan {prefix} waits; make one with `quorate plan`"),
+                )
+            })?;
+        let demoted = pending.plan.demoted().map_or("", NodeId::as_str);
+        self.engine.would_execute(&pending.digest, demoted)?;
+        if let Some(request) = self.approvals_view().request.filter(|r| r.missing() > 0) {
+            let (given, required) = (request.approvals.len(), request.required);
+            let why = format!("plan {} has {given} of {required} approvals", request.plan.short());
+            return Err(NotDone::new("approval", why));
+        }
+        Ok(CallReply::Plan { plan: Box::new(pending.plan.clone()), digest: pending.digest.clone() })
+    }
+}

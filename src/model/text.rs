@@ -1,0 +1,40 @@
+//! Text that users wrote (reasons, notes, names), made safe to print.
+
+use std::borrow::Cow;
+
+/// The longest reason, note or runbook parameter, in characters.
+pub const TEXT_MAX: usize = 1_000;
+
+/// Whether a terminal would act on this character instead of showing it.
+pub fn is_control(c: char) -> bool {
+    // Line separators and bidirectional overrides can fake or reorder a line too.
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// The text with each control character written as an escape, such as `\n` or `\u{1b}`.
+pub fn visible(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_control) {
+        return Cow::Borrowed(text);
+    }
+    let mut shown = String::with_capacity(text.len() + 8);
+    for c in text.chars() {
+        if is_control(c) { shown.extend(c.escape_default()) } else { shown.push(c) }
+    }
+    Cow::Owned(shown)
+}
+
+/// `1 approval`, `2 approvals`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::visible;
+
+    #[test]
+    fn control_characters_are_shown_and_other_text_is_kept() {
+        assert_eq!(visible("a\x1b[2J\nb\x07\u{202e}"), r"a\u{1b}[2J\nb\u{7}\u{202e}");
+        assert_eq!(visible("Größe \"数据\" \\n"), "Größe \"数据\" \\n");
+    }
+}

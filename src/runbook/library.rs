@@ -1,0 +1,142 @@
+//! The runbooks that can be started: the built-in ones, and the user's own from a directory.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::definition::Runbook;
+use super::expression::Evaluator;
+use super::variables::Variables;
+use crate::config::Problem;
+use crate::config::problem::nearest;
+use crate::model::NotDone;
+use crate::model::runbook::RunbookSummary;
+use crate::model::view::ClusterView;
+
+/// The most runbook files in a directory.
+const FILES_MAX: usize = 100;
+
+macro_rules! built_in {
+    ($($name:literal),*) => { &[$(($name, include_str!(concat!("builtin/", $name, ".yaml")))),*] };
+}
+
+/// When several are suggested, the first is offered first, so the more specific ones lead.
+const BUILT_IN: &[(&str, &str)] = built_in![
+    "power-loss",
+    "quorum-not-achieved",
+    "region-failure",
+    "promotion-fails",
+    "no-target-found",
+    "primary-failure",
+    "verification-failed",
+    "replication-failure",
+    "data-corruption",
+    "planned-maintenance",
+    "failback"
+];
+
+#[derive(Clone, Debug)]
+struct Entry {
+    runbook: Arc<Runbook>,
+    /// `None` for a built-in runbook.
+    file: Option<PathBuf>,
+}
+
+/// A set of runbooks with distinct ids. The default is empty.
+#[derive(Clone, Debug, Default)]
+pub struct Library(Vec<Entry>);
+
+impl Library {
+    /// The `.yaml` and `.yml` files of `directory`, then the built-in runbooks whose ids they do
+    /// not override.
+    ///
+    /// # Errors
+    /// The first [`Problem`] in any file.
+    pub fn load(directory: Option<&Path>) -> Result<Self, Problem> {
+        let mut library = Self::default();
+        for file in directory.map(Self::files).transpose()?.unwrap_or_default() {
+            let runbook = Arc::new(Runbook::read(&file)?);
+            if let Some(other) = library.entry(&runbook.id).and_then(|e| e.file.as_ref()) {
+                let what = format!("id {:?} is also used by {}", runbook.id, other.display());
+                return Err(Problem::file(&file, what));
+            }
+            library.0.push(Entry { runbook, file: Some(file) });
+        }
+        for (id, text) in BUILT_IN {
+            if library.entry(id).is_none() {
+                let runbook = Arc::new(Runbook::parse(Path::new(id), text)?);
+                library.0.push(Entry { runbook, file: None });
+            }
+        }
+        Ok(library)
+    }
+
+    /// The runbook files of a directory in name order, without hidden files such as editors leave.
+    ///
+    /// # Errors
+    /// If the directory cannot be read or has too many runbooks.
+    pub fn files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
+        let unreadable = |e| Problem::file(directory, format!("cannot be read: {e}"));
+        let mut files = vec![];
+        for entry in std::fs::read_dir(directory).map_err(unreadable)? {
+            let entry = entry.map_err(unreadable)?;
+            let name = entry.file_name().to_string_lossy().to_lowercase();
+            if !name.starts_with('.') && (name.ends_with(".yaml") || name.ends_with(".yml")) {
+                files.push(entry.path());
+            }
+        }
+        if files.len() > FILES_MAX {
+            let what = format!("has {} runbook files; the limit is {FILES_MAX}", files.len());
+            return Err(Problem::file(directory, what));
+        }
+        files.sort();
+        Ok(files)
+    }
+
+    /// A library of just these runbooks.
+    pub fn of(runbooks: impl IntoIterator<Item = Runbook>) -> Self {
+        let entry = |runbook: Runbook| Entry {
+            file: Some(PathBuf::from(&runbook.id)),
+            runbook: Arc::new(runbook),
+        };
+        Self(runbooks.into_iter().map(entry).collect())
+    }
+
+    fn entry(&self, id: &str) -> Option<&Entry> {
+        self.0.iter().find(|entry| entry.runbook.id == id)
+    }
+
+    /// A runbook by its id.
+    ///
+    /// # Errors
+    /// If there is none, with the nearest id.
+    pub fn get(&self, id: &str) -> Result<&Arc<Runbook>, NotDone> {
+        self.entry(id).map(|entry| &entry.runbook).ok_or_else(|| {
+            let id = format!("{id:.64}");
+            let hint = match nearest(&id, self.0.iter().map(|entry| entry.runbook.id.as_str())) {
+                Some(near) => format!("did you mean {near:?}?"),
+                None => "`quorate runbook list` shows them".to_owned(),
+            };
+            NotDone::new("runbook", format!("there is no runbook {id:?}; {hint}"))
+        })
+    }
+
+    /// Every runbook. With a view, those whose `when` holds are marked as suggested.
+    pub fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
+        let now = view.map(|view| Evaluator::new(Variables::of(view, &BTreeMap::new(), None)));
+        let summary = |Entry { runbook, file }: &Entry| {
+            let required = runbook.params.iter().filter(|param| param.default.is_none());
+            let when = runbook.when.as_ref().zip(now.as_ref());
+            RunbookSummary {
+                id: runbook.id.clone(),
+                title: runbook.title.clone(),
+                description: runbook.description.clone(),
+                steps: runbook.steps.len(),
+                required: required.map(|param| param.name.clone()).collect(),
+                built_in: file.is_none(),
+                suggested: when.is_some_and(|(when, now)| when.holds(now) == Some(true)),
+            }
+        };
+        self.0.iter().map(summary).collect()
+    }
+}

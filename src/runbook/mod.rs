@@ -1,0 +1,36 @@
+//! Runbooks: YAML files that guide operators step by step, and the runs that walk through them.
+//!
+//! A runbook holds no authority. It reads the cluster view, and every change it leads to is an
+//! ordinary request that an operator sends and that passes the usual checks (`control`). Runbooks
+//! never delay an automatic failover.
+//!
+//! - [`Runbook`] is a checked file. Its conditions are CEL [`Expression`]s over [`Variables`].
+//! - [`Library`] holds the built-in runbooks and the user's own.
+//! - [`Runs`] is the durable state of a cluster's runs: a pure state machine that takes operators'
+//!   inputs and [`Facts`], and returns [`Event`]s for the audit log. The control plane stores it in
+//!   the same transaction as the engine's state, so after a crash a run continues at the same step
+//!   and no request is sent twice.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod advance;
+mod definition;
+mod expression;
+mod library;
+mod lint;
+mod parse;
+mod role_change;
+mod run;
+mod runs;
+mod variables;
+mod view;
+
+#[cfg(test)]
+mod tests;
+
+pub use definition::{Action, Choice, Move, Param, Resolved, Runbook, Step, StepBody};
+pub use expression::{DEPTH_MAX, Evaluator, Expression, LENGTH_MAX, Template};
+pub use library::Library;
+pub use parse::{FILE_MAX, STEPS_MAX};
+pub use run::{Event, Facts, Submission};
+pub use runs::{Runs, Submitted};
+pub use variables::{FIELDS, Variables};

@@ -1,0 +1,234 @@
+//! The variables that conditions read: a stable projection of the cluster view.
+//!
+//! An unknown value is absent, never zero or false. Reading it makes the condition unknown, and
+//! `has()` tests for it.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::model::loss::LossAccount;
+use crate::model::outlook::{IfDied, Then};
+use crate::model::topology::Strategy;
+use crate::model::view::{ClusterState, ClusterView, NodeView, StepState, Verdict};
+use crate::model::words::CheckName;
+use crate::model::{Digest, Span};
+
+/// Each variable with its fields. `nodes` is a list of objects with these fields.
+pub const FIELDS: [(&str, &[&str]); 6] = [
+    (
+        "cluster",
+        &[
+            "id",
+            "environment",
+            "state",
+            "why",
+            "epoch",
+            "primary",
+            "last_primary",
+            "phase",
+            "writable",
+            "outage_ms",
+            "rto_ms",
+            "max_lag_bytes",
+            "automatic",
+            "window_open",
+            "held",
+        ],
+    ),
+    ("quorum", &["reached", "needed", "voters"]),
+    (
+        "nodes",
+        &[
+            "id",
+            "role",
+            "place",
+            "region",
+            "verdict",
+            "why",
+            "lag_bytes",
+            "replay_lag_bytes",
+            "lag_ms",
+            "heartbeat_age_ms",
+            "health",
+            "drained",
+            "eligible",
+            "certificate_left_ms",
+        ],
+    ),
+    ("failover", &["possible", "target", "loss"]),
+    ("simulation", &["runs", "read_only", "stayed", "outage_p50_ms", "outage_max_ms"]),
+    (
+        "last_move",
+        &["kind", "outcome", "rto_ms", "loss", "confidence", "from", "to", "age_ms", "failed_step"],
+    ),
+];
+
+/// The values of a field that is an enumeration; empty for other fields.
+pub(super) fn enumeration(variable: &str, field: &str) -> &'static [&'static str] {
+    match (variable, field) {
+        ("cluster", "state") => &["unknown", "healthy", "degraded", "critical"],
+        ("cluster", "phase") => &[
+            "steady",
+            "suspecting",
+            "deciding",
+            "awaiting_approval",
+            "claiming",
+            "fencing",
+            "promoting",
+            "routing",
+            "verifying",
+            "stabilising",
+            "aborted",
+            "rolled_back",
+            "needs_person",
+        ],
+        ("nodes", "role") => &["primary", "secondary", "witness"],
+        ("nodes", "verdict") => &["unknown", "healthy", "degraded", "suspect", "failed"],
+        (_, "loss") => &["none", "at_most", "unknown"],
+        ("last_move", "kind") => &["switchover", "failover", "failback", "resume"],
+        ("last_move", "outcome") => &["verified", "unproved", "aborted", "rolled_back", "unknown"],
+        _ => &[],
+    }
+}
+
+/// The variables' values at one moment.
+#[derive(Clone, Debug)]
+pub struct Variables(pub(super) Value);
+
+impl Variables {
+    /// Projects a view. `plan` is the plan whose simulation is of interest, if any.
+    pub fn of(
+        view: &ClusterView,
+        params: &BTreeMap<String, String>,
+        plan: Option<&Digest>,
+    ) -> Self {
+        let passed = |name: CheckName| {
+            view.outlook.constraints.iter().find(|check| check.name == name).map(|c| c.passed)
+        };
+        let known = view.state != ClusterState::Unknown;
+        let primary = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref());
+        let writable = matches!(view.state, ClusterState::Healthy | ClusterState::Degraded)
+            && primary.is_some_and(|n| matches!(n.verdict, Verdict::Healthy | Verdict::Degraded));
+        let simulation = view.outlook.rehearsed.as_ref().filter(|r| Some(&r.plan) == plan);
+        let mut all = json!({
+            "cluster": {
+                "id": view.cluster,
+                "environment": view.environment,
+                "state": view.state,
+                "why": view.why,
+                "epoch": view.epoch,
+                "primary": view.primary,
+                "last_primary": view.last_primary,
+                "phase": view.phase.phase,
+                "writable": known.then_some(writable),
+                "outage_ms": view.nobody_for.map(Span::as_millis),
+                "rto_ms": view.rto.as_millis(),
+                "max_lag_bytes": view.rpo_bytes,
+                "automatic": view.strategy != Some(Strategy::Manual) && view.automation_off.is_none(),
+                "window_open": passed(CheckName::Window).unwrap_or(true),
+                "held": view.automation_off.is_some(),
+            },
+            "quorum": {
+                "reached": passed(CheckName::Quorum),
+                "needed": view.quorum,
+                "voters": view.voters,
+            },
+            "nodes": view.nodes.iter().map(|n| node(view, n)).collect::<Vec<_>>(),
+            "failover": failover(view),
+            "simulation": simulation.map_or(json!({}), |s| json!({
+                "runs": s.runs,
+                "read_only": s.read_only,
+                "stayed": s.stayed,
+                "outage_p50_ms": s.outage_p50.as_millis(),
+                "outage_max_ms": s.outage_max.as_millis(),
+            })),
+            "last_move": last_move(view),
+            "params": params,
+        });
+        remove_nulls(&mut all);
+        Self(all)
+    }
+
+    /// The value of `variable.field` as text. For `nodes` it lists every node's value.
+    pub(super) fn describe(&self, variable: &str, field: &str) -> String {
+        let of = |object: &Value| match &object[field] {
+            Value::Null => "unknown".to_owned(),
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        match &self.0[variable] {
+            Value::Array(nodes) => {
+                let each =
+                    |n: &Value| format!("{} {}", n["id"].as_str().unwrap_or_default(), of(n));
+                nodes.iter().map(each).collect::<Vec<_>>().join(", ")
+            }
+            object => of(object),
+        }
+    }
+}
+
+fn node(view: &ClusterView, node: &NodeView) -> Value {
+    let certificates = node.report.iter().flat_map(|report| &report.certificates);
+    json!({
+        "id": node.node,
+        "role": node.role,
+        "place": node.place,
+        "region": node.place.split('/').next(),
+        "verdict": node.verdict,
+        "why": node.why,
+        "lag_bytes": node.lag_bytes,
+        "replay_lag_bytes": node.replay_lag_bytes,
+        "lag_ms": node.lag.map(Span::as_millis),
+        "heartbeat_age_ms": node.heartbeat_age.map(Span::as_millis),
+        "health": node.health.as_ref().map(|health| health.score),
+        "drained": node.drained.is_some(),
+        "eligible": view.outlook.candidates.iter().any(|c| c.node == node.node && c.eligible),
+        "certificate_left_ms": certificates.map(|c| c.left.as_millis()).min(),
+    })
+}
+
+fn failover(view: &ClusterView) -> Value {
+    let IfDied::Judged(death) = &view.outlook.if_primary_died else { return json!({}) };
+    match &death.then {
+        Then::Promotes { to, loss, .. } => {
+            json!({"possible": true, "target": to, "loss": loss_word(loss)})
+        }
+        Then::TooMuch { loss, .. } => json!({"possible": false, "loss": loss_word(loss)}),
+        _ => json!({"possible": false}),
+    }
+}
+
+fn last_move(view: &ClusterView) -> Value {
+    let Some(run) = &view.run else { return json!({}) };
+    json!({
+        "kind": run.body.kind,
+        "outcome": run.outcome,
+        "rto_ms": run.rto.map(Span::as_millis),
+        "loss": run.rpo.as_ref().map(loss_word),
+        "confidence": run.outcome.map(|_| run.confidence),
+        "from": run.body.demoted(),
+        "to": run.body.to.node,
+        "age_ms": run.ended.map(|ended| view.made.0 - ended.0),
+        "failed_step": run.steps.iter().find(|s| s.state == StepState::Failed).map(|s| s.kind),
+    })
+}
+
+fn loss_word(loss: &LossAccount) -> &'static str {
+    match loss {
+        LossAccount::None { .. } => "none",
+        LossAccount::AtMost { .. } => "at_most",
+        LossAccount::Unknown { .. } => "unknown",
+    }
+}
+
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}

@@ -168,6 +168,14 @@ impl Allowlist {
             );
             return problem(place, what);
         }
+        let approvers = || self.users().filter(|user| self.is_approver(user));
+        let is_reviewed = |user: &str| approvers().any(|other| !self.is_same_signer(user, other));
+        if let Some(user) = self.signers(roles).find(|user| !is_reviewed(user)) {
+            let what = format!(
+                "break-glass by {user} could never be reviewed: {file} has no other approver"
+            );
+            return problem(place, what);
+        }
         Ok(())
     }
 

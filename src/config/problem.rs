@@ -71,6 +71,11 @@ impl Problem {
             Some(0) => what.split_once(": ").map_or(what.clone(), |(_, rest)| rest.to_owned()),
             _ => what,
         };
+        // The parser's own message names a Rust type.
+        let what = match what.contains("deserialize null") {
+            true => "a value is missing after this key".to_owned(),
+            false => what,
+        };
         let wrong = what.split('`').nth(1).unwrap_or("").to_owned();
         let valid = what
             .split_once("expected ")

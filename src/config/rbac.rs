@@ -12,6 +12,7 @@ use serde_saphyr::Spanned;
 use super::Problem;
 use super::number::Whole;
 use crate::model::Span;
+use crate::model::text::counted;
 
 /// The largest `rbac.yaml`, in bytes.
 pub const FILE_MAX: u64 = 256 * 1024;
@@ -83,7 +84,7 @@ fn built_in(role: &str) -> BTreeSet<Privilege> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
-    rbac: Section,
+    rbac: Spanned<Section>,
 }
 
 #[derive(Deserialize)]
@@ -91,8 +92,8 @@ struct File {
 struct Section {
     #[serde(default)]
     roles: Vec<RoleEntry>,
-    #[serde(default)]
-    approval_workflows: Workflows,
+    #[serde(default, deserialize_with = "present")]
+    approval_workflows: Option<Spanned<Workflows>>,
     break_glass: Option<BreakGlassEntry>,
 }
 
@@ -114,9 +115,11 @@ struct Workflows {
     emergency_override: Option<WorkflowEntry>,
 }
 
-/// A workflow whose lines were cut off is an error. Read as absent, it would switch approvals off.
-fn present<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<WorkflowEntry>, D::Error> {
-    WorkflowEntry::deserialize(from).map(Some)
+/// Tells a key whose lines were cut off from an absent one, which would switch approvals off.
+fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
 }
 
 #[derive(Deserialize)]
@@ -177,7 +180,9 @@ impl Rbac {
     /// # Errors
     /// As [`Rbac::read`].
     pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
-        let File { rbac: file } = super::parse(path, text)?;
+        let File { rbac: section } = super::parse(path, text)?;
+        refuse_empty(path, &section)?;
+        let file = section.value;
         let mut rbac = Self { file: path.to_owned(), ..Self::default() };
         for role in file.roles {
             let name = &role.name.value;
@@ -190,9 +195,22 @@ impl Rbac {
             }
             rbac.roles.insert(role.name.value, privileges(path, &role.permissions)?);
         }
-        let Workflows { manual_failover, emergency_override } = file.approval_workflows;
+        let Workflows { manual_failover, emergency_override } =
+            file.approval_workflows.map(|workflows| workflows.value).unwrap_or_default();
         rbac.manual_failover = rbac.workflow("manual_failover", manual_failover)?;
         rbac.emergency_override = rbac.workflow("emergency_override", emergency_override)?;
+        // Otherwise a requester could lower the number of approvers by accepting data loss.
+        if let (Some(usual), Some(emergency)) = (&rbac.manual_failover, &rbac.emergency_override)
+            && emergency.required < usual.required
+        {
+            let what = format!(
+                "emergency_override requires {}, fewer than the {} of manual_failover. Hint: use \
+                 break_glass for emergencies without enough approvers",
+                counted(emergency.required, "approver"),
+                usual.required
+            );
+            return Err(Problem { place: emergency.place, ..Problem::file(path, what) });
+        }
         if let Some(BreakGlassEntry { allowed_roles }) = file.break_glass {
             if rbac.workflows().next().is_none() {
                 let what = "break_glass bypasses an approval workflow, and none is configured";
@@ -273,6 +291,29 @@ impl Rbac {
     pub fn workflow_for(&self, accepts_unknown_loss: bool) -> Option<&Workflow> {
         let emergency = self.emergency_override.as_ref().filter(|_| accepts_unknown_loss);
         emergency.or(self.manual_failover.as_ref())
+    }
+}
+
+/// A file that was cut off must not load as one that requires no approvals.
+fn refuse_empty(path: &Path, section: &Spanned<Section>) -> Result<(), Problem> {
+    let Section { roles, approval_workflows, break_glass } = &section.value;
+    match approval_workflows {
+        Some(listed)
+            if listed.value.manual_failover.is_none()
+                && listed.value.emergency_override.is_none() =>
+        {
+            Err(Problem::at(
+                path,
+                listed,
+                "approval_workflows is empty; to require no approvals, remove the key",
+            ))
+        }
+        None if roles.is_empty() && break_glass.is_none() => Err(Problem::at(
+            path,
+            section,
+            "rbac is empty; to require no approvals, remove the file",
+        )),
+        _ => Ok(()),
     }
 }
 

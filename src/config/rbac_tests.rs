@@ -58,6 +58,18 @@ fn a_workflow_that_the_users_cannot_satisfy_is_refused() {
 }
 
 #[test]
+fn break_glass_needs_another_approver_to_review_it() {
+    let rbac = "rbac:
+  approval_workflows:
+    manual_failover: {required_approvers: 1, allowed_roles: [sre_oncall], timeout_sec: 60}
+  break_glass: {allowed_roles: [sre_oncall]}";
+    let users = [("ann", "operator", 1), ("bob", "sre_oncall", 2), ("cat", "sre_oncall", 3)];
+    let refusal = load(rbac, &users[..2]).unwrap_err();
+    assert!(refusal.starts_with("rbac.yaml:4:32: break-glass by bob could never be"), "{refusal}");
+    load(rbac, &users).unwrap();
+}
+
+#[test]
 fn mistakes_are_refused_with_their_place_and_the_nearest_word() {
     let cut_off = CONTINUITY.split_inclusive("emergency_override:\n").next().unwrap();
     for (text, place, words) in [
@@ -72,6 +84,10 @@ fn mistakes_are_refused_with_their_place_and_the_nearest_word() {
         (CONTINUITY.replace("name: continuity_viewer", "name: admin"), "4:13", "built in"),
         (format!("{CONTINUITY}  break_glass: {{allowed_roles: [admin]}}\n"), "42:32", "no user"),
         (cut_off.to_owned(), "3", ""),
+        (CONTINUITY.split_inclusive("approval_workflows:\n").next().unwrap().into(), "", "empty"),
+        ("rbac:\n".into(), "", "empty"),
+        (CONTINUITY.replace("approvers: 1", "approvers: 3"), "38:27", "fewer than the 3"),
+        (CONTINUITY.replace("name: continuity_viewer", "name:"), "4", "a value is missing"),
     ] {
         let refusal = load(&text, &TEAM).unwrap_err();
         assert!(

@@ -10,7 +10,7 @@ use super::check_signature;
 use crate::config::Allowlist;
 use crate::config::rbac::{Privilege, Workflow};
 use crate::model::approval::break_glass_digest;
-use crate::model::plan::{Approval, Plan};
+use crate::model::plan::{Approval, Plan, PlanKind};
 use crate::model::text::counted;
 use crate::model::{Digest, WallTime};
 
@@ -64,8 +64,28 @@ pub fn check_plan(
         let kind = plan.kind.word();
         return Err(format!("break-glass applies only to a failover or resume, not to a {kind}"));
     }
+    check_accepted_loss(plan.kind, plan.accept_unknown_loss, allowlist)?;
     let workflow = allowlist.rbac().workflow_for(plan.accept_unknown_loss);
     check(digest, signatures, workflow, &plan.requested_by, allowlist, now)
+}
+
+/// Keeps planned role changes out of the emergency workflow, whose approvers may be other users.
+///
+/// # Errors
+/// If a switchover or failback accepts unknown data loss and that would select its workflow.
+pub fn check_accepted_loss(
+    kind: PlanKind,
+    accepts_unknown_loss: bool,
+    allowlist: &Allowlist,
+) -> Result<(), String> {
+    if kind.is_planned() && accepts_unknown_loss && allowlist.rbac().emergency_override.is_some() {
+        return Err(format!(
+            "accepting unknown data loss selects the emergency_override workflow, which applies \
+             only to a failover or resume, not to a {}",
+            kind.word()
+        ));
+    }
+    Ok(())
 }
 
 /// Whether the signatures could authorise a plan of which only the digest is known. Voters check

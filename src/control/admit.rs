@@ -62,7 +62,13 @@ impl Controller {
             PersonOrder::Propose(proposal) => {
                 within_limit("the reason", &proposal.reason)?;
                 self.approvals.protect()?;
-                engine.would_propose(who, proposal)
+                engine.would_propose(who, proposal)?;
+                // Drafting the plan again is needed only for this rare flag.
+                let kind = proposal.accept_unknown_loss.then(|| engine.would_plan(who, proposal));
+                kind.flatten().map_or(Ok(()), |kind| {
+                    workflow::check_accepted_loss(kind, true, &self.allowlist)
+                        .map_err(approval_refused)
+                })
             }
             PersonOrder::Execute { plan, demoted, approval } => {
                 self.admit_execution(who, plan, demoted, approval, wall)
@@ -104,13 +110,24 @@ impl Controller {
         if breaks_glass {
             required("a reason", &signature.reason)?;
         } else {
-            self.check_approvers(who, plan, digest, wall)?;
-            self.runs.check_simulation(digest)?;
+            self.check_ready(who, plan, digest, wall)?;
         }
         // The agents make this same check; making it here refuses the plan before it starts.
         let signatures = self.signatures(digest, signature, wall);
         workflow::check_plan(plan, digest, &signatures, &self.allowlist, wall)
-            .map_err(approval_refused)?;
+            .map_err(approval_refused)
+    }
+
+    /// What an execution and its dry run both check: approvals, simulation and maintenance window.
+    pub(super) fn check_ready(
+        &self,
+        who: &str,
+        plan: &Plan,
+        digest: &Digest,
+        wall: WallTime,
+    ) -> Result<(), NotDone> {
+        self.check_approvers(who, plan, digest, wall)?;
+        self.runs.check_simulation(digest)?;
         // Approvals take time, and the window may have closed meanwhile.
         match self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) {
             Some(_) if plan.kind.is_planned() => self.engine.check_window(),

@@ -53,7 +53,7 @@ impl Controller {
             CallRequest::Order(order) => self.order(transaction, who, order.clone())?,
             CallRequest::Approval(request) => self.approval(transaction, who, request),
             CallRequest::Runbook(request) => self.runbook(transaction, who, request)?,
-            CallRequest::DryRun { plan } => self.dry_run(plan)?,
+            CallRequest::DryRun { plan } => self.dry_run(who, plan, transaction.wall)?,
             CallRequest::Approvals => CallReply::Approvals {
                 approvals: Box::new(self.approvals_view()),
                 plan: self.engine.view().plan.clone().map(Box::new),
@@ -137,7 +137,7 @@ impl Controller {
         Ok(CallReply::Accepted { plan: subject })
     }
 
-    fn dry_run(&self, prefix: &str) -> Result<CallReply, NotDone> {
+    fn dry_run(&self, who: &str, prefix: &str, wall: WallTime) -> Result<CallReply, NotDone> {
         let pending = self.engine.snapshot().pending.as_ref();
         let pending =
             pending.filter(|p| p.digest.as_str().starts_with(prefix)).ok_or_else(|| {
@@ -148,11 +148,7 @@ impl Controller {
             })?;
         let demoted = pending.plan.demoted().map_or("", NodeId::as_str);
         self.engine.would_execute(&pending.digest, demoted)?;
-        if let Some(request) = self.approvals_view().request.filter(|r| r.missing() > 0) {
-            let (given, required) = (request.approvals.len(), request.required);
-            let why = format!("plan {} has {given} of {required} approvals", request.plan.short());
-            return Err(NotDone::new("approval", why));
-        }
+        self.check_ready(who, &pending.plan, &pending.digest, wall)?;
         Ok(CallReply::Plan { plan: Box::new(pending.plan.clone()), digest: pending.digest.clone() })
     }
 }

@@ -38,6 +38,13 @@ fn a_plan_runs_only_after_another_user_has_approved_it() {
 }
 
 #[test]
+fn accepting_data_loss_does_not_give_a_switchover_the_emergency_approvers() {
+    let mut site = Site::manual();
+    let flagged = Proposal { accept_unknown_loss: true, ..switchover("node-2") };
+    assert_refused(site.propose("ann", flagged), "only to a failover or resume");
+}
+
+#[test]
 fn a_signature_is_submitted_only_by_its_signer_and_counts_only_for_its_plan() {
     let mut site = Site::manual();
     let old = site.propose("ann", switchover("node-2")).unwrap();

@@ -140,10 +140,14 @@ fn a_required_simulation_blocks_execution_until_it_passes_or_is_waived() {
         site.approve("bob", &plan).unwrap();
         assert_eq!(awaits(&site), Awaits::Simulation);
         assert_refused(site.execute("ann", &plan), "quorate runbook waive r move");
+        let dry_run = || CallRequest::DryRun { plan: plan.short().into() };
+        assert_refused(site.send("ann", dry_run()), "quorate runbook waive r move");
         match waives {
             true => drop(site.input("ann", StepInput::Waive { reason: "urgent".into() }).unwrap()),
             false => site.simulate(),
         }
+        assert_refused(site.send("bob", dry_run()), "own approval does not count");
+        site.send("ann", dry_run()).unwrap();
         site.execute("ann", &plan).unwrap();
         assert_refused(site.input("ann", skip()), "being executed");
         site.restart_plane(Span::millis(500));

@@ -112,6 +112,8 @@ struct Walker<'a> {
     /// Loop variables and accumulators, innermost last.
     locals: Vec<(String, Shape)>,
     loops: usize,
+    /// How many loops have been walked so far.
+    loops_seen: usize,
     reads: BTreeSet<(String, String)>,
 }
 
@@ -120,7 +122,8 @@ pub(super) fn check(
     tree: &IdedExpr,
     scope: &Scope<'_>,
 ) -> Result<BTreeSet<(String, String)>, Fault> {
-    let mut walker = Walker { scope, locals: vec![], loops: 0, reads: BTreeSet::new() };
+    let mut walker =
+        Walker { scope, locals: vec![], loops: 0, loops_seen: 0, reads: BTreeSet::new() };
     walker.walk(tree, 0)?;
     Ok(walker.reads)
 }
@@ -237,7 +240,13 @@ impl Walker<'_> {
 
     /// Loops run only over nodes and list literals, which bounds the cost of an evaluation.
     fn comprehension(&mut self, each: &ComprehensionExpr, depth: u16) -> Result<Shape, Fault> {
+        let before = self.loops_seen;
         let range = self.walk(&each.iter_range, depth)?;
+        // Feeding one loop's result to the next would let a value grow exponentially.
+        if range == Shape::List && self.loops_seen > before {
+            return Err(Fault::new("a list literal that is looped over must not contain a loop"));
+        }
+        self.loops_seen += 1;
         let element = match range {
             Shape::Nodes => Shape::Object("nodes".into()),
             Shape::List => Shape::Other,

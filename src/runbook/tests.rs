@@ -61,6 +61,7 @@ fn mistakes_are_refused_with_their_place_and_the_nearest_word() {
         (check("cluster.why.contians('x')"), "7:26", "did you mean \"contains\""),
         (check("cluster.epoch >"), "7:13", "invalid CEL"),
         (check("nodes.all(a, nodes.all(b, nodes.all(c, true)))"), "7:13", "nested 2 deep"),
+        (check("[['a'].map(x, x + x)[0]].all(x, true)"), "7:13", "must not contain a loop"),
         (check("['a'].map(x, x + x).all(x, true)"), "7:13", "only on nodes"),
         (check(&format!("{}true{}", "(".repeat(400), ")".repeat(400))), "7:13", "32 levels"),
         (check(&format!("1{} > 0", " + 1".repeat(200))), "7:13", "32 levels"),

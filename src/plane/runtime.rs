@@ -158,9 +158,12 @@ pub async fn run(config: PlaneConfig) -> Result<(), StartError> {
     tracing::info!(cluster = %plane.config.cluster.cluster_id, listen = %plane.config.listen, "plane started");
     plane.settle(first);
     let (forecasts, mut forecast) = mpsc::channel(1);
-    let stage = (plane.config.cluster.clone(), plane.config.policy.clone());
     let (pictures, pictures_out) = watch::channel(None);
-    std::thread::spawn(move || super::whatif::run(&stage.0, &stage.1, &pictures_out, &forecasts));
+    for simulate in [super::whatif::forecast_failures, super::whatif::simulate_plans] {
+        let (cluster, policy) = (plane.config.cluster.clone(), plane.config.policy.clone());
+        let (pictures, forecasts) = (pictures_out.clone(), forecasts.clone());
+        std::thread::spawn(move || simulate(&cluster, &policy, &pictures, &forecasts));
+    }
     let mut look = tokio::time::interval(super::whatif::LOOK_INTERVAL);
     let mut end = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
         .map_err(|e| other("signals".into(), e))?;

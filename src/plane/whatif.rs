@@ -1,6 +1,5 @@
-//! "If the primary died now", and "if that plan were executed": the simulator, fed with the plane's
-//! present picture, on a thread of its own with the lowest priority, a run at a time with rests
-//! between. The plane's loop never waits for it.
+//! "If the primary died now" and "if this plan were executed": the simulator, fed with the plane's
+//! current view. Each has a low-priority thread and rests between runs; the plane never waits for it.
 
 use std::time::Duration;
 
@@ -42,8 +41,41 @@ struct Course {
     host: Vec<Sample>,
 }
 
-/// Forecasts until the plane ends.
-pub(super) fn run(
+/// Each node's role and health: only a change of these changes a simulation's result much.
+fn shape(view: &ClusterView) -> Vec<String> {
+    view.nodes.iter().map(|n| format!("{} {:?} {:?}", n.node, n.role, n.verdict)).collect()
+}
+
+/// Simulates each pending plan, until the plane exits.
+pub(super) fn simulate_plans(
+    cluster: &Cluster,
+    policy: &Policy,
+    pictures: &watch::Receiver<Option<ClusterView>>,
+    forecasts: &mpsc::Sender<Made>,
+) {
+    // An operator waits for this result. At the lowest priority it starves on a busy host.
+    let _ = rustix::process::nice(5);
+    let mut simulated: Option<(Digest, Vec<String>)> = None;
+    while !forecasts.is_closed() {
+        std::thread::sleep(LOOK_INTERVAL);
+        let has_plan =
+            |view: &&ClusterView| view.plan.as_ref().is_some_and(|p| p.shares.is_empty());
+        let Some(view) = pictures.borrow().as_ref().filter(has_plan).cloned() else { continue };
+        let Some(plan) = &view.plan else { continue };
+        let now = Some((plan.digest(), shape(&view)));
+        if simulated != now {
+            simulated = now;
+            let stand = whatif::stand(cluster, policy, &view);
+            let made = whatif::rehearse(&stand, plan, view.made, || std::thread::sleep(REST));
+            if forecasts.blocking_send(Made::Plan(made)).is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Forecasts a failure of the primary, until the plane exits.
+pub(super) fn forecast_failures(
     cluster: &Cluster,
     policy: &Policy,
     pictures: &watch::Receiver<Option<ClusterView>>,
@@ -52,34 +84,13 @@ pub(super) fn run(
     // Where the priority cannot be lowered the rests still keep it small.
     let _ = rustix::process::nice(19);
     let mut course: Option<Course> = None;
-    let mut rehearsed: Option<(Digest, Vec<String>)> = None;
     loop {
         std::thread::sleep(Duration::from_secs(1));
         if forecasts.is_closed() {
             return;
         }
         let Some(view) = pictures.borrow().clone() else { continue };
-        // Who holds the role and who is well: only that changes the answer much.
-        let shape: Vec<String> =
-            view.nodes.iter().map(|n| format!("{} {:?} {:?}", n.node, n.role, n.verdict)).collect();
-        // Somebody reads it now.
-        if let Some(plan) = view.plan.as_ref().filter(|plan| plan.shares.is_empty()) {
-            let now = Some((plan.digest(), shape.clone()));
-            if rehearsed != now {
-                rehearsed = now;
-                let made = whatif::rehearse(
-                    &whatif::stand(cluster, policy, &view),
-                    plan,
-                    view.made,
-                    || {
-                        std::thread::sleep(REST);
-                    },
-                );
-                if forecasts.blocking_send(Made::Plan(made)).is_err() {
-                    return;
-                }
-            }
-        }
+        let shape = shape(&view);
         if view.primary.is_none()
             || matches!(view.state, ClusterState::Critical | ClusterState::Unknown)
         {

@@ -141,6 +141,24 @@ fn the_confirmation_asks_for_a_reason_and_opens_only_with_enough_approvals() {
 }
 
 #[test]
+fn a_tall_confirmation_covers_the_summary_before_it_asks_for_a_larger_terminal() {
+    let outcomes: Vec<bool> = (0..16)
+        .map(|lines| {
+            let mut view = night::ledger_us();
+            view.plan.as_mut().unwrap().blast_radius = vec!["clients reconnect".into(); lines];
+            let mut m = model((80, 24), &[view]);
+            command(&mut m, 0, "execute patching");
+            write(&mut m, 1_500, "pg-iad-1");
+            let shown = text(&m).matches("clients reconnect").count();
+            let executed = !press(&mut m, 2_000, KeyCode::Enter).is_empty();
+            assert!(!executed || shown == lines, "{lines} lines, of which {shown} are shown");
+            executed
+        })
+        .collect();
+    assert!(outcomes[9] && !outcomes[15], "{outcomes:?}");
+}
+
+#[test]
 fn break_glass_signs_its_own_digest_and_its_review_shows_on_every_screen() {
     let mut view = awaiting_approval();
     view.plan.as_mut().unwrap().kind = crate::model::plan::PlanKind::Failover;

@@ -83,7 +83,16 @@ fn sheet_of(model: &Model) -> Rect {
 
 /// Lines of the open gate that the terminal has no room for.
 pub(super) fn gate_missing(model: &Model, confirm: &super::confirm::Confirm) -> usize {
-    gate::missing(model, sheet_of(model), confirm)
+    gate::missing(model, gate_area(model, confirm), confirm)
+}
+
+/// Where the confirmation dialog goes: over the panels, and over the summary too if it needs to.
+fn gate_area(model: &Model, confirm: &super::confirm::Confirm) -> Rect {
+    let panels = sheet_of(model);
+    match gate::missing(model, panels, confirm) {
+        0 => panels,
+        _ => sheet_below(0, Rect::new(0, 0, model.size.0, model.size.1)),
+    }
 }
 
 fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {

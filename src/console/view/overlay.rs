@@ -34,7 +34,9 @@ pub(super) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: 
         Some(Overlay::Refused(why)) => refused(model, frame, area, why),
         Some(Overlay::Unknown(what)) => unknown(model, frame, area, what),
         Some(Overlay::Verified(proof)) => verified(model, frame, area, proof),
-        Some(Overlay::Confirm(confirm)) => gate::draw(model, frame, area, confirm),
+        Some(Overlay::Confirm(confirm)) => {
+            gate::draw(model, frame, super::gate_area(model, confirm), confirm)
+        }
         Some(Overlay::Sure(sure)) => self::sure(model, frame, area, sure),
     }
 }

@@ -47,9 +47,9 @@ pub(super) fn pin(model: &mut Model) {
 /// Opens the named or the newest open run, or else the list of runbooks.
 pub(super) fn show_runbook(model: &mut Model, name: &str) {
     let runbooks = model.view().map(|view| &view.runbooks);
-    let followed = model.runbook_run().filter(|run| run.current.is_some());
+    let followed = model.runbook_run().filter(|run| run.current.is_some() && !run.outdated);
     let run = match name {
-        "" => followed.or_else(|| runbooks?.open().next_back()),
+        "" => followed.or_else(|| runbooks?.joinable().next_back()),
         name => runbooks.and_then(|runbooks| runbooks.find(name)),
     };
     model.guided.run = run.map(|run| run.run);
@@ -82,7 +82,7 @@ pub(super) fn open(model: &mut Model, panel: &str, key: Option<&str>) -> bool {
     let typed = match (model.place(), panel, key) {
         (Screen::Runbooks, _, Some(name)) => {
             let summary = runbooks.available.iter().find(|runbook| runbook.id == name);
-            match summary.filter(|_| runbooks.open().all(|run| run.runbook != name)) {
+            match summary.filter(|_| runbooks.joinable().all(|run| run.runbook != name)) {
                 Some(runbook) => {
                     let params: String =
                         runbook.required.iter().map(|p| format!(" {p}=")).collect();

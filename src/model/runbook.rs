@@ -141,9 +141,14 @@ impl RunbooksView {
         self.runs.iter().filter(|run| run.current.is_some())
     }
 
-    /// The runbooks whose `when` holds and that have no open run.
+    /// The open runs that starting their runbook would join.
+    pub fn joinable(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
+        self.open().filter(|run| !run.outdated)
+    }
+
+    /// The runbooks whose `when` holds and that have no run to join.
     pub fn suggested(&self) -> impl Iterator<Item = &RunbookSummary> {
-        let is_open = |id: &str| self.open().any(|run| run.runbook == id);
+        let is_open = |id: &str| self.joinable().any(|run| run.runbook == id);
         self.available.iter().filter(move |r| r.suggested && !is_open(&r.id))
     }
 
@@ -205,6 +210,10 @@ pub struct RunbookRun {
     pub notes: Vec<Remark>,
     /// The holds, drains and plans that were in effect when it ended.
     pub left_behind: Vec<String>,
+    /// Whether the problem has come back since this run got past it. Starting the runbook then
+    /// replaces this run instead of joining it.
+    #[serde(default)]
+    pub outdated: bool,
 }
 
 impl RunbookRun {

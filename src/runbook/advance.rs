@@ -84,6 +84,18 @@ impl Run {
         true
     }
 
+    /// Whether the run is past the point where its problem was resolved, and the problem is back.
+    pub(super) fn is_outdated(&self, facts: Facts<'_>) -> bool {
+        let (Some(when), Some(resolved)) = (&self.runbook.when, &self.runbook.resolved) else {
+            return false;
+        };
+        if self.at < resolved.goto || facts.executing().is_some() {
+            return false;
+        }
+        let now = self.evaluator(facts);
+        when.holds(&now) == Some(true) && resolved.when.holds(&now) == Some(false)
+    }
+
     fn is_overdue(&self, facts: Facts<'_>) -> bool {
         self.attempt.deadline.is_some_and(|deadline| deadline <= facts.wall)
     }

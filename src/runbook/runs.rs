@@ -123,6 +123,7 @@ impl Runs {
             state,
             ended,
             current: None,
+            outdated: false,
             left_behind,
             ..run.view(facts)
         });
@@ -140,7 +141,9 @@ impl Runs {
         given: &BTreeMap<String, String>,
         facts: Facts<'_>,
     ) -> Result<u64, NotDone> {
-        if let Some(run) = self.open.iter_mut().find(|run| run.runbook.id == runbook.id) {
+        let open = self.open.iter_mut().find(|run| run.runbook.id == runbook.id);
+        let outdated = open.as_ref().filter(|run| run.is_outdated(facts)).map(|run| run.number);
+        if let Some(run) = open.filter(|_| outdated.is_none()) {
             if given.iter().any(|(name, value)| run.params.get(name) != Some(value)) {
                 let params: Vec<_> = run.params.iter().map(|(k, v)| format!("{k}={v}")).collect();
                 return refused(format!(
@@ -155,6 +158,9 @@ impl Runs {
             return Ok(run.number);
         }
         let params = parameters(runbook, given, facts.view)?;
+        if let Some(run) = outdated {
+            self.abort(who, run, "the problem came back, and a new run replaces this one", facts)?;
+        }
         self.count += 1;
         self.open.push(Run::start(self.count, Arc::clone(runbook), params, who, facts));
         Ok(self.count)

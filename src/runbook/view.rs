@@ -40,6 +40,7 @@ impl Run {
             current: self.step().map(|step| self.current(step, &now, facts)),
             notes: self.notes.clone(),
             left_behind: vec![],
+            outdated: self.is_outdated(facts),
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) fn list(dir: Option<&Path>, common: &Common) -> Result<Outcome> {
     let width = runbooks.iter().map(|runbook| runbook.id.len()).max().unwrap_or(0);
     say!("{:<width$}  {:<12} {:<9} TITLE", "RUNBOOK", "STATUS", "SOURCE");
     for runbook in &runbooks {
-        let status = match runs.open().find(|run| run.runbook == runbook.id) {
+        let status = match runs.joinable().find(|run| run.runbook == runbook.id) {
             Some(run) => format!("run {} open", run.run),
             None if runbook.suggested => "suggested".to_owned(),
             None => "-".to_owned(),

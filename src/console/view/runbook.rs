@@ -33,7 +33,7 @@ pub(super) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<P
     let key = key.unwrap_or_else(|| ":runbook".into());
     let press = |text: &str| Said::text("Press ").say(Ink::Key, &key).say(Ink::Text, text);
     let runbooks = &view.runbooks;
-    let (title, said) = if let Some(run) = runbooks.open().next_back() {
+    let (title, said) = if let Some(run) = runbooks.joinable().next_back() {
         let (current, step) = run.at()?;
         let title = format!("RUNBOOK {}", run.state.word().to_uppercase());
         let said = press(" to follow ").say(Ink::Strong, &run.title).then(1, ": ");
@@ -76,7 +76,7 @@ pub(super) fn list<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     let column = available.iter().map(|runbook| runbook.id.len()).max().unwrap_or(0).min(28);
     let (mut lines, mut marks) = (vec![], vec![]);
     for runbook in &available {
-        let status = match runbooks.open().find(|run| run.runbook == runbook.id) {
+        let status = match runbooks.joinable().find(|run| run.runbook == runbook.id) {
             Some(run) => format!("run {} open", run.run),
             None if runbook.suggested => "suggested".to_owned(),
             None => String::new(),
@@ -148,7 +148,7 @@ pub(super) fn band(model: &Model, view: &ClusterView, run: &RunbookRun) -> Vec<b
             Said::new().say(Ink::Key, ":retry-step, :skip REASON or :abort REASON")
         }
         Some((Action::Waive, _)) => {
-            Said::text("nothing, unless it fails; then ").say(Ink::Key, ":waive REASON")
+            Said::text("nothing; if it fails or gives no result, ").say(Ink::Key, ":waive REASON")
         }
         Some((action, arguments)) => Said::new()
             .say(Ink::Key, format!(":{} {arguments}", action.name()).trim_end())
@@ -208,9 +208,11 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a Runbook
     page.detail.extend(details(run, view.made).into_iter().map(|(_, said)| said));
     page.typed = next_command(run).map(|(action, _)| format!(":{}", action.name()));
     page.keys = vec![Action::Open, Action::ReadAll, Action::Approvals, Action::Back];
-    page.foot = super::cluster::picture_age(model, view)
-        .then(1, " · ")
-        .say(Ink::Muted, "also :note TEXT, :skip REASON, :abort REASON");
+    page.foot = super::cluster::picture_age(model, view);
+    if model.door().access != Access::ReadOnly {
+        let also = "also :note TEXT, :skip REASON, :abort REASON";
+        page.foot = page.foot.then(1, " · ").say(Ink::Muted, also);
+    }
     page
 }
 

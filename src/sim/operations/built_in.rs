@@ -79,6 +79,19 @@ fn primary_failure() {
 }
 
 #[test]
+fn a_run_left_open_does_not_capture_the_next_failure() {
+    let mut site = Site::manual();
+    site.start("ann", "primary-failure", &[]).unwrap();
+    site.until(|view| view.runbooks.runs[0].at().unwrap().1.id == "verify");
+    assert_eq!(site.start("bob", "primary-failure", &[]).unwrap().run, 1, "joined");
+    site.lose_primary();
+    suggested(&mut site, "primary-failure");
+    assert_eq!(site.start("bob", "primary-failure", &[]).unwrap().run, 2);
+    assert_eq!(site.step(), "acknowledge");
+    assert_eq!(site.view().runbooks.runs[0].state, RunState::Aborted);
+}
+
+#[test]
 fn primary_failure_after_an_automatic_failover_with_a_cooldown() {
     let policy = format!("{}constraints: {{cooldown_s: 3600}}\n", scenario::POLICY);
     let mut site = Site::new(&policy, RBAC, Library::load(None).unwrap());

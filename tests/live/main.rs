@@ -33,6 +33,7 @@ mod release;
 mod rest;
 mod rolling;
 mod routers;
+mod runbooks;
 mod search_path;
 mod serving;
 mod settings;

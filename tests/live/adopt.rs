@@ -173,10 +173,7 @@ fn what_an_agents_start_would_end_is_said_before() {
     let restart = ["-D", &data, "-l", &log, "-o", &options, "-w", "restart"];
     cluster.postgres("/usr/bin/env", &[&unit[..], &restart].concat());
     cluster.lab().start_agent_in(&[("AWS_REGION", "eu-1")], "node-1").unwrap();
-    comes_true("its agent has looked at the server", 30, || {
-        let said = cluster.adopt("node-1", &[]).0;
-        said.contains("environment") && said.contains("every move: cache")
-    });
+    comes_true("its agent answers", 30, || cluster.adopt("node-1", &[]).0.contains("environment"));
     let said = cluster.adopt("node-1", &[]).0;
     println!("{said}");
     for (words, is_said) in [
@@ -190,7 +187,7 @@ fn what_an_agents_start_would_end_is_said_before() {
     let lines = said.lines().filter(|line| line.contains("on its command line, and"));
     let named: Vec<&str> = lines.filter_map(|line| line.split(' ').nth(1)).collect();
     assert_eq!(named, ["archive_mode", "hba_file", "wal_level"], "{said}");
-    assert!(said.contains("every move: cache (database postgres)"), "{said}");
+    assert!(said.contains("every move: public.cache (database postgres)"), "{said}");
 }
 
 /// Nothing is stopped by the command: the owner does that when it suits.

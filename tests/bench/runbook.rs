@@ -66,7 +66,7 @@ async fn rounds(lab: &mut Lab) {
         // Both times are the plane's own: the change of state, and the step that followed it.
         let mut records = view.records.iter().rev().map(|entry| &entry.record);
         let done = records.find(|r| r.rule == rules::RUNBOOK_STEP_DONE).unwrap();
-        let cause = records.find(|r| r.text.starts_with("HEALTHY →")).unwrap();
+        let cause = records.find(|r| r.text.starts_with("cluster: HEALTHY →")).unwrap();
         advanced.push(done.wall.0 - cause.wall.0);
         first_view(&identity, measure::is_calm).await;
 

@@ -15,7 +15,6 @@ pub mod cli;
 pub mod config;
 /// The console: model, update, view.
 pub mod console;
-/// The pure core of the control plane: the one entry for requests, approvals and runbook runs.
 pub mod control;
 /// Decides for one cluster: detector, votes, states, candidates, plans, runs; pure.
 pub mod engine;
@@ -29,7 +28,6 @@ pub mod model;
 pub mod picture;
 /// Acts as the control plane: watches, decides, directs.
 pub mod plane;
-/// Runbooks: definitions, conditions and runs; pure.
 pub mod runbook;
 /// A world on a virtual clock that runs the production code, to rehearse and to prove.
 pub mod sim;

@@ -26,16 +26,21 @@ type Steps = mpsc::Sender<Result<Step, String>>;
 
 /// Builds the lab, hands it to the console once it is healthy, and approves requests until the
 /// console has closed. Returns the lab, if there is one to take down.
-pub(super) fn run(folder: &Path, options: Options, program: &Path, steps: &Steps) -> Option<Lab> {
+pub(super) fn run(
+    directory: &Path,
+    options: Options,
+    program: &Path,
+    steps: &Steps,
+) -> Option<Lab> {
     // The console may have gone; the lab is taken down all the same.
     let progress = |text: &str| _ = steps.blocking_send(Ok(Step::Said(text.to_owned())));
     let fail = |why: String| _ = steps.blocking_send(Err(why));
     let options = Options { approvals: 1, scripted_approver: true, ..options };
-    let lab = match Lab::create(folder, options, program, progress) {
+    let lab = match Lab::create(directory, options, program, progress) {
         Ok(lab) => lab,
         Err(error) => {
             fail(error.to_string());
-            return Lab::open(folder).ok();
+            return Lab::open(directory).ok();
         }
     };
     progress("initialising the primary and cloning the standbys");

@@ -91,10 +91,10 @@ async fn rounds(lab: &mut Lab) {
 }
 
 fn main() {
-    let folder = tempfile::Builder::new().prefix("qb-").tempdir_in("/tmp").unwrap();
+    let directory = tempfile::Builder::new().prefix("qb-").tempdir_in("/tmp").unwrap();
     let options = Options { simulated: true, plane: false, stabilise_s: 1, ..Options::default() };
     let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
-    let mut lab = Lab::create(&folder.path().join("lab"), options, program, |_| {}).unwrap();
+    let mut lab = Lab::create(&directory.path().join("lab"), options, program, |_| {}).unwrap();
     let runbooks = lab.dir().join("plane/runbooks");
     std::fs::create_dir(&runbooks).unwrap();
     std::fs::write(runbooks.join("bench.yaml"), RUNBOOK).unwrap();

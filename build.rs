@@ -1,4 +1,4 @@
-//! Compiles the .proto with protox, so that no protoc is needed on the machine, and names the build.
+//! Compiles the .proto files with protox, so that no protoc is needed on the machine, and names the build.
 
 use std::process::Command;
 
@@ -6,6 +6,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=src/wire/quorate.proto");
     let descriptors = protox::compile(["quorate.proto"], ["src/wire"])?;
     tonic_prost_build::configure().compile_fds(descriptors)?;
+    println!("cargo:rerun-if-changed=src/store/etcd/etcd.proto");
+    let descriptors = protox::compile(["etcd.proto"], ["src/store/etcd"])?;
+    tonic_prost_build::configure().build_server(false).compile_fds(descriptors)?;
     let commit = commit().map_or(String::new(), |commit| format!("+{commit}"));
     println!("cargo:rustc-env=QUORATE_VERSION={}{commit}", std::env::var("CARGO_PKG_VERSION")?);
     Ok(())

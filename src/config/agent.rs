@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_saphyr::Spanned;
 
 use super::number::{Mebibytes, Millis, Whole};
+use super::planes::Planes;
 pub use super::sources::Sources;
 use super::{Allowlist, Problem, TlsFiles, beside, real};
 use crate::model::topology::{Cluster, Node, Policy, Role};
@@ -47,10 +48,10 @@ struct File {
     /// such as `0.0.0.0:7421`. Default: disabled.
     #[serde(default)]
     http: Option<String>,
-    /// The `host:port` of the control plane. Without it the agent votes and manages its server, but
-    /// reports to no plane. Default: none.
+    /// The `host:port` of the control plane, or a list of [several](planes.md). Without it the agent
+    /// votes and manages its server, but reports to no plane. Default: none.
     #[serde(default)]
-    plane: Option<String>,
+    plane: Option<Planes>,
     /// The agent's TLS files. The certificate must be issued for `node_id`. Required.
     tls: TlsFiles,
     /// What the agent manages: `postgres`, `sim` (a simulated database) or `none`. Use `none` for a
@@ -177,7 +178,7 @@ pub struct AgentConfig {
     pub listen: String,
     /// `host:port` of the HTTP endpoint for load balancers; `None` if it is disabled.
     pub http: Option<String>,
-    /// `host:port` of the plane.
+    /// `host:port` of the plane; several are separated by commas.
     pub plane: Option<String>,
     /// Its certificate.
     pub tls: TlsFiles,
@@ -300,7 +301,7 @@ impl AgentConfig {
             state_dir,
             listen: file.listen,
             http: file.http,
-            plane: file.plane,
+            plane: file.plane.map(|planes| planes.0),
             tls: file.tls.beside(path),
             resource: file.resource.value,
             postgres,

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde_saphyr::Spanned;
 
+use super::planes::Planes;
 use super::{Problem, TlsFiles};
 use crate::model::{ClusterId, NodeId};
 
@@ -16,8 +17,8 @@ struct File {
     /// The user's name, which must match the common name in `cert.pem` and an entry in
     /// `allowlist.yaml`. Required.
     name: String,
-    /// The `host:port` of the control plane. Required.
-    plane: String,
+    /// The `host:port` of the control plane, or a list of [several](planes.md). Required.
+    plane: Planes,
     /// The `host:port` of each agent, by `node_id`. The console and `quorate status` ask the agents
     /// when the plane is unreachable. Default: none.
     #[serde(default)]
@@ -43,7 +44,7 @@ struct File {
 pub struct Identity {
     /// The name in the certificate.
     pub name: String,
-    /// `host:port` of the plane.
+    /// `host:port` of the plane; several are separated by commas.
     pub plane: String,
     /// `host:port` of each agent.
     pub agents: BTreeMap<NodeId, String>,
@@ -97,7 +98,7 @@ impl Identity {
                 .map(|(id, own)| (ClusterId::new(id), agents(own)))
                 .collect(),
             name: file.name,
-            plane: file.plane,
+            plane: file.plane.0,
             agents: agents(file.agents),
             tls: TlsFiles {
                 ca: folder.join("ca.pem"),

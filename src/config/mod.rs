@@ -18,11 +18,13 @@ pub mod notifications;
 mod number;
 pub mod pins;
 pub mod plane;
+mod planes;
 pub mod policy;
 pub mod problem;
 pub mod rbac;
 pub mod secret;
 pub mod sources;
+pub mod store;
 pub mod token;
 
 pub use agent::AgentConfig;

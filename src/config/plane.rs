@@ -9,6 +9,7 @@ use serde_saphyr::Spanned;
 use super::notifications::{Notifications, is_loopback};
 use super::number::Whole;
 use super::sources::Sources;
+use super::store::{StoreConfig, StoreEntry};
 use super::{Allowlist, Problem, TlsFiles, beside};
 use crate::model::ClusterId;
 use crate::model::topology::{Cluster, Policy};
@@ -36,6 +37,8 @@ struct File {
     notifications: Option<PathBuf>,
     /// The directory for the plane's durable state: the audit log, the journal and plans. Required.
     state_dir: PathBuf,
+    /// How the state is stored. Default: in SQLite, unencrypted.
+    store: Option<StoreEntry>,
     /// The `host:port` on which the plane accepts TLS connections from agents and users, such as
     /// `0.0.0.0:7430`. Required.
     listen: String,
@@ -79,6 +82,8 @@ pub struct PlaneConfig {
     pub notifications: Notifications,
     /// Where records, journal and plans are kept.
     pub state_dir: PathBuf,
+    /// How they are stored.
+    pub store: StoreConfig,
     /// `host:port` to listen on.
     pub listen: String,
     /// Its HTTP endpoints.
@@ -122,6 +127,12 @@ pub struct Directory {
 /// `plane.yaml` and the files of all its clusters.
 #[derive(Clone, Debug)]
 pub struct PlaneFiles {
+    /// The path of `plane.yaml`.
+    pub file: PathBuf,
+    /// The state directory of all clusters.
+    pub state_dir: PathBuf,
+    /// How the state is stored.
+    pub store: StoreConfig,
     /// `host:port` to listen on.
     pub listen: String,
     /// The HTTP endpoints.
@@ -137,8 +148,10 @@ pub struct PlaneFiles {
 impl From<PlaneConfig> for PlaneFiles {
     fn from(config: PlaneConfig) -> Self {
         let (listen, http, tls) = (config.listen.clone(), config.http.clone(), config.tls.clone());
+        let file = config.sources.path("plane.yaml").to_owned();
+        let (state_dir, store) = (config.state_dir.clone(), config.store.clone());
         let clusters = BTreeMap::from([(config.cluster.cluster_id.clone(), Ok(config))]);
-        Self { listen, http, tls, directory: None, clusters }
+        Self { file, state_dir, store, listen, http, tls, directory: None, clusters }
     }
 }
 
@@ -167,6 +180,9 @@ impl PlaneFiles {
         let allowlist = Allowlist::read_with_rbac(&allowlist, rbac.as_deref())?;
         let read = |id: ClusterId| (id.clone(), file.config(path, Some((&id, &directory))));
         Ok(Self {
+            file: super::whole(path),
+            state_dir: beside(path, &file.state_dir),
+            store: StoreConfig::check(path, file.store.as_ref())?,
             clusters: subdirectories(&directory)?.into_iter().map(read).collect(),
             directory: Some(Directory {
                 file: super::whole(path),
@@ -266,6 +282,7 @@ impl File {
                 .transpose()?
                 .unwrap_or_default(),
             state_dir,
+            store: StoreConfig::check(path, self.store.as_ref())?,
             listen: self.listen.clone(),
             http: check_http(path, self.http.as_ref())?,
             tls: self.tls.clone().beside(path),

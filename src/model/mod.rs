@@ -19,6 +19,7 @@ pub mod history;
 pub mod id;
 pub mod incident;
 pub mod injected_bugs;
+pub mod leader;
 pub mod loss;
 pub mod not_done;
 pub mod notification;

@@ -1,10 +1,14 @@
 //! Tests that every `Store` implementation must pass.
 
-use super::{Batch, Memory, Sqlite, Store, verify};
+use super::{Batch, Key, Keys, Memory, Sqlite, Store, verify};
 use crate::model::record::Record;
 use crate::model::{Epoch, Timestamp, WallTime};
 
-fn record(n: u64) -> Record {
+pub(super) fn key(byte: u8) -> Key {
+    Key::parse(&hex::encode([byte; 32])).unwrap()
+}
+
+pub(super) fn record(n: u64) -> Record {
     Record {
         cluster: "c".into(),
         at: Timestamp(n),
@@ -18,7 +22,7 @@ fn record(n: u64) -> Record {
     }
 }
 
-fn keeps_what_it_was_given(store: &mut dyn Store) {
+pub(super) fn keeps_what_it_was_given(store: &mut dyn Store) {
     let documents = [("voter", "one".to_owned())];
     let batch = Batch {
         at: Timestamp(7),
@@ -119,4 +123,34 @@ fn a_changed_file_is_found() {
         .unwrap();
     let store = Sqlite::open(&path).unwrap();
     assert_eq!(verify(&store).unwrap().unwrap_err().number, 2);
+}
+
+#[test]
+fn an_encrypted_store_conforms_and_opens_only_with_its_keys() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("s.sqlite");
+    let open = |current: Option<u8>, previous: &[u8]| {
+        let previous = previous.iter().copied().map(key).collect();
+        Sqlite::open_with_keys(&path, Keys::new(current.map(key), previous))
+    };
+    let is_readable =
+        || String::from_utf8_lossy(&std::fs::read(&path).unwrap()).contains("record 2");
+    keeps_what_it_was_given(&mut open(Some(1), &[]).unwrap());
+    assert!(!is_readable());
+    assert!(open(Some(2), &[]).unwrap_err().to_string().contains(&key(1).id()));
+    let fourth = Batch { records: &[record(4)], ..Batch::default() };
+    open(Some(2), &[1]).unwrap().append(&fourth).unwrap();
+    assert!(open(Some(1), &[]).is_err() && open(Some(2), &[]).is_err(), "it has values of both");
+    open(Some(2), &[1]).unwrap().reencrypt().unwrap();
+    assert_eq!(verify(&open(Some(2), &[]).unwrap()).unwrap(), Ok(4));
+    open(None, &[2]).unwrap().reencrypt().unwrap();
+    assert!(is_readable());
+    open(Some(3), &[]).unwrap().reencrypt().unwrap();
+    assert!(!is_readable(), "no free page keeps the text");
+    let store = open(Some(3), &[]).unwrap();
+    assert_eq!(store.journal().unwrap(), ["input"]);
+    let other = rusqlite::Connection::open(&path).unwrap();
+    assert!(other.execute("UPDATE record SET hash = ''", []).is_err(), "records are final again");
+    other.execute("UPDATE document SET body = (SELECT body FROM journal)", []).unwrap();
+    assert!(store.document("voter").unwrap_err().to_string().contains("changed or damaged"));
 }

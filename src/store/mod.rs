@@ -2,18 +2,24 @@
 //! such as a voter's record or an engine's snapshot.
 //!
 //! `Store::append` makes a whole `Batch` durable in one transaction, and returns the `Receipt` that
-//! releases the decision's effects. `Sqlite` is the embedded default. `Memory` serves tests and
-//! simulations, and passes the same conformance tests.
+//! releases the decision's effects. `Sqlite` is the embedded default, and `etcd` shares it between
+//! several planes. `Memory` serves tests and simulations. All pass the same conformance tests. With
+//! `Keys`, everything is stored encrypted.
 
+mod encryption;
+pub mod etcd;
 pub mod format;
 mod memory;
 mod sqlite;
+mod state_dir;
 
 #[cfg(test)]
 mod conformance;
 
+pub use encryption::{Key, KeyError, Keys};
 pub use memory::Memory;
 pub use sqlite::Sqlite;
+pub use state_dir::{StateDir, read_token, write_token};
 
 use crate::audit::{Broken, Verifier};
 use crate::engine::Durable;
@@ -74,7 +80,7 @@ pub enum StoreError {
     #[error(
         "the store at {place} has format version {found}, and this release reads up to version {}. \
          Hint: run the release that wrote it, or a later one",
-        format::VERSION
+        format::ENCRYPTED
     )]
     TooNew {
         /// The path of the store.
@@ -92,12 +98,47 @@ pub enum StoreError {
         /// The parse error.
         why: String,
     },
+    /// An encryption key is missing, or an encrypted value is damaged.
+    #[error("the store at {place} cannot be read: {source}")]
+    Key {
+        /// The path of the store.
+        place: String,
+        /// What is wrong.
+        source: KeyError,
+    },
+    /// No member of etcd answered.
+    #[error("etcd cannot be reached ({why})")]
+    EtcdUnavailable {
+        /// Each member's error.
+        why: String,
+    },
+    /// etcd refused a request, which had no effect.
+    #[error("etcd refused a request ({why})")]
+    EtcdRefused {
+        /// etcd's message.
+        why: String,
+    },
+    /// The plane has lost the lead. Its last write may have been stored, and is then carried out by
+    /// the next leader.
+    #[error("this plane no longer leads: {why}")]
+    NotLeader {
+        /// What ended its term.
+        why: String,
+    },
+    /// The local copy cannot be used together with etcd, as a message.
+    #[error("{0}")]
+    Replica(String),
 }
 
 impl StoreError {
     /// Classifies an SQLite error: disk full, disk failure, or anything else.
     fn of(place: String, doing: &'static str, source: rusqlite::Error) -> Self {
         use rusqlite::ffi::{self, ErrorCode};
+        if let rusqlite::Error::ToSqlConversionFailure(cause) = &source
+            && let Some(source) = cause.downcast_ref::<KeyError>().cloned()
+        {
+            return Self::Key { place, source };
+        }
         match source.sqlite_error().map(|e| (e.code, e.extended_code)) {
             Some((ErrorCode::DiskFull, _) | (_, ffi::SQLITE_IOERR_SHMSIZE)) => {
                 Self::Full { place, doing, source }
@@ -125,6 +166,11 @@ impl StoreError {
     /// Whether the disk failed, so that nothing this process reads back can be trusted.
     pub fn is_broken(&self) -> bool {
         matches!(self, Self::Broken { .. })
+    }
+
+    /// Whether the store has to be opened again before it can be used.
+    pub fn is_final(&self) -> bool {
+        self.is_broken() || matches!(self, Self::NotLeader { .. } | Self::Replica(_))
     }
 }
 

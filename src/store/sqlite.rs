@@ -2,15 +2,17 @@
 //! durable when it returns. Records are write-once by trigger, so that no later version of this
 //! program can rewrite them by mistake.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::path::{Path, PathBuf};
 
+use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
-use super::{Batch, Receipt, Store, StoreError, format};
+use super::{Batch, KeyError, Keys, Receipt, Store, StoreError, format};
 use crate::audit;
-use crate::model::record::ChainedRecord;
+use crate::model::record::{ChainedRecord, Record};
 
 /// Exclusive access needs no shared-memory file, so the store can be read on a full disk. SQLite's
 /// WAL is kept short.
@@ -23,8 +25,9 @@ const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS record (number INTEGER PRIMARY KEY, hash TEXT NOT NULL, body TEXT NOT NULL);
     CREATE TABLE IF NOT EXISTS journal (id INTEGER PRIMARY KEY, body TEXT NOT NULL);
     CREATE TABLE IF NOT EXISTS document (name TEXT PRIMARY KEY, body TEXT NOT NULL);
-    CREATE TRIGGER IF NOT EXISTS record_is_final BEFORE UPDATE ON record BEGIN SELECT RAISE(ABORT, 'records are never rewritten'); END;
 ";
+
+const TRIGGER: &str = "CREATE TRIGGER IF NOT EXISTS record_is_final BEFORE UPDATE ON record BEGIN SELECT RAISE(ABORT, 'records are never rewritten'); END;";
 
 /// Journal entries kept; the oldest go first. About an hour of a five-node cluster at four reports
 /// a second.
@@ -40,6 +43,41 @@ pub struct Sqlite {
     last: (u64, String),
     /// The file's format version. The next write migrates an older one.
     version: u32,
+    keys: Keys,
+    /// Whether the file lists the key for new values yet.
+    lists_key: bool,
+}
+
+/// A record as it is stored.
+#[derive(Debug, serde::Deserialize)]
+pub(super) struct Sealed {
+    pub(super) number: u64,
+    pub(super) previous: String,
+    pub(super) hash: String,
+    /// Its JSON, which is copied byte for byte.
+    #[serde(skip)]
+    pub(super) body: String,
+}
+
+impl Sealed {
+    pub(super) fn parse(body: &str) -> serde_json::Result<Self> {
+        Ok(Self { body: body.to_owned(), ..serde_json::from_str(body)? })
+    }
+}
+
+fn key_error(error: KeyError) -> rusqlite::Error {
+    rusqlite::Error::ToSqlConversionFailure(Box::new(error))
+}
+
+/// A body is text, or a blob if it is encrypted.
+fn stored<'a>(keys: &Keys, kind: &str, text: &'a str) -> rusqlite::Result<ToSqlOutput<'a>> {
+    Ok(keys.encrypt(kind, text.as_bytes()).map_err(key_error)?.map_or(text.into(), Into::into))
+}
+
+fn text<'a>(keys: &Keys, kind: &str, body: ValueRef<'a>) -> rusqlite::Result<Cow<'a, str>> {
+    let ValueRef::Blob(value) = body else { return Ok(body.as_str()?.into()) };
+    let plain = keys.decrypt(kind, value).map_err(key_error)?;
+    Ok(String::from_utf8(plain).map_err(|_| key_error(KeyError::Damaged))?.into())
 }
 
 impl Sqlite {
@@ -48,7 +86,15 @@ impl Sqlite {
     /// # Errors
     /// [`StoreError`] if it cannot be opened or is not a quorate store.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        Self::open_with(path, "")
+        Self::open_with_keys(path, Keys::default())
+    }
+
+    /// Like [`Sqlite::open`], for a store that is or becomes encrypted.
+    ///
+    /// # Errors
+    /// [`StoreError`], also if the store needs a key that `keys` lacks.
+    pub fn open_with_keys(path: &Path, keys: Keys) -> Result<Self, StoreError> {
+        Self::open_with(path, "", keys)
     }
 
     /// Opens the file exclusively, creating it if needed.
@@ -57,7 +103,7 @@ impl Sqlite {
     /// [`StoreError`] if it cannot be opened, is not a quorate store, or is in use by another
     /// process.
     pub fn open_alone(path: &Path) -> Result<Self, StoreError> {
-        Self::open_with(path, EXCLUSIVE_PRAGMAS)
+        Self::open_with(path, EXCLUSIVE_PRAGMAS, Keys::default())
     }
 
     /// Opens a second connection to a store that this process has open, for reading only.
@@ -74,7 +120,56 @@ impl Sqlite {
             first: "",
             last: (0, String::new()),
             version: format::VERSION,
+            keys: Keys::default(),
+            lists_key: false,
         })
+    }
+
+    /// Gives a read-only connection its keys.
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Self {
+        Self { keys, ..self }
+    }
+
+    /// A second connection to this store, for reading only.
+    ///
+    /// # Errors
+    /// [`StoreError`] when it cannot be opened.
+    pub fn reader(&self) -> Result<Self, StoreError> {
+        Ok(Self::open_read_only(Path::new(&self.place))?.with_keys(self.keys.clone()))
+    }
+
+    /// The path of the file.
+    pub fn place(&self) -> &str {
+        &self.place
+    }
+
+    /// The keys that it was opened with.
+    pub fn keys(&self) -> &Keys {
+        &self.keys
+    }
+
+    /// The number and hash of the last record.
+    pub(super) fn last(&self) -> &(u64, String) {
+        &self.last
+    }
+
+    pub(super) fn hash_of(&self, number: u64) -> Result<Option<String>, StoreError> {
+        let (query, number) = ("SELECT hash FROM record WHERE number = ?1", number.cast_signed());
+        let hash = self.connection.query_row(query, [number], |row| row.get(0));
+        hash.optional().map_err(self.failed("be read"))
+    }
+
+    /// Every document, as (name, contents).
+    pub(super) fn documents(&self) -> Result<Vec<(String, String)>, StoreError> {
+        let document = |row: &rusqlite::Row<'_>| {
+            let name: String = row.get(0)?;
+            let contents = text(&self.keys, &name, row.get_ref(1)?)?.into_owned();
+            Ok((name, contents))
+        };
+        let statement = self.connection.prepare("SELECT name, body FROM document");
+        let all = statement.and_then(|mut statement| statement.query_map([], document)?.collect());
+        all.map_err(self.failed("be read"))
     }
 
     /// Reads one document from another process's store; `None` if it is missing or unreadable.
@@ -86,16 +181,24 @@ impl Sqlite {
         connection.query_row(asked, [name], |row| row.get(0)).ok()
     }
 
-    fn open_with(path: &Path, first: &'static str) -> Result<Self, StoreError> {
+    fn open_with(path: &Path, first: &'static str, keys: Keys) -> Result<Self, StoreError> {
         let place = path.display().to_string();
         let failed = |source| StoreError::of(place.clone(), "be opened", source);
         let connection = Connection::open(path).map_err(failed)?;
         connection.execute_batch(first).map_err(failed)?;
         let version = format::version(&connection).map_err(failed)?;
-        if version > format::VERSION {
+        if version > format::ENCRYPTED {
             return Err(StoreError::TooNew { place, found: version });
         }
-        connection.execute_batch(SCHEMA).map_err(failed)?;
+        let needed = format::keys(&connection, version).map_err(failed)?;
+        for id in &needed {
+            keys.find(&hex::decode(id).unwrap_or_default()).map_err(|e| failed(key_error(e)))?;
+        }
+        let lists_key = keys.current_id().is_some_and(|id| needed.contains(&id));
+        connection
+            .execute_batch(SCHEMA)
+            .and_then(|()| connection.execute_batch(TRIGGER))
+            .map_err(failed)?;
         let last = connection
             .query_row("SELECT number, hash FROM record ORDER BY number DESC LIMIT 1", [], |row| {
                 Ok((row.get::<_, i64>(0)?, row.get(1)?))
@@ -105,7 +208,7 @@ impl Sqlite {
             .map_or((0, audit::GENESIS.to_owned()), |(number, hash)| {
                 (u64::try_from(number).unwrap_or(0), hash)
             });
-        Ok(Self { connection, place, first, last, version })
+        Ok(Self { connection, place, first, last, version, keys, lists_key })
     }
 
     /// Copies the store to a new file, fsyncs it, and renames it over the current one. Afterwards,
@@ -141,7 +244,7 @@ impl Sqlite {
             let folder = path.parent().unwrap_or(Path::new("."));
             std::fs::rename(&next, &path).and_then(|()| File::open(folder)?.sync_all()).map_err(io)
         });
-        *self = Self::open_with(&path, self.first)?;
+        *self = Self::open_with(&path, self.first, self.keys.clone())?;
         closed
     }
 
@@ -163,13 +266,113 @@ impl Sqlite {
             let mut rows = statement.query(bounds)?;
             while let Some(row) = rows.next()? {
                 let number = row.get::<_, i64>(0)?.unsigned_abs();
-                if each(number, row.get_ref(1)?.as_str()?).is_break() {
+                if each(number, &text(&self.keys, "record", row.get_ref(1)?)?).is_break() {
                     break;
                 }
             }
             Ok(())
         };
         scan().map_err(self.failed("be read"))
+    }
+
+    /// Chains new records to the last one.
+    pub(super) fn seal(&self, records: &[Record]) -> Vec<Sealed> {
+        let (mut number, mut last) = self.last.clone();
+        let seal = |record: &Record| {
+            number += 1;
+            let sealed = audit::seal(number, &last, record.clone());
+            // Plain data: it serialises without failing.
+            let body = serde_json::to_string(&sealed).unwrap_or_default();
+            last.clone_from(&sealed.hash);
+            Sealed { number, previous: sealed.previous, hash: sealed.hash, body }
+        };
+        records.iter().map(seal).collect()
+    }
+
+    /// Makes all of it durable in one transaction.
+    pub(super) fn write(
+        &mut self,
+        records: &[Sealed],
+        journal: &[String],
+        documents: &[(&str, String)],
+    ) -> Result<(), StoreError> {
+        let (failed, keys) = (self.failed("make a decision durable"), &self.keys);
+        let mut write = || {
+            let transaction = self.connection.transaction()?;
+            format::migrate(&transaction, self.version)?;
+            if let Some(id) = keys.current_id().filter(|_| !self.lists_key) {
+                format::add_key(&transaction, &id)?;
+            }
+            for Sealed { number, hash, body, .. } in records {
+                transaction
+                    .prepare_cached("INSERT INTO record (number, hash, body) VALUES (?1, ?2, ?3)")?
+                    .execute(params![number.cast_signed(), hash, stored(keys, "record", body)?])?;
+            }
+            for entry in journal {
+                transaction
+                    .prepare_cached("INSERT INTO journal (body) VALUES (?1)")?
+                    .execute([stored(keys, "journal", entry)?])?;
+                let id = transaction.last_insert_rowid();
+                if id % 1_000 == 0 {
+                    transaction
+                        .execute("DELETE FROM journal WHERE id <= ?1", [id - JOURNAL_MAX])?;
+                }
+            }
+            for (name, contents) in documents {
+                transaction
+                    .prepare_cached(
+                        "INSERT INTO document (name, body) VALUES (?1, ?2) ON CONFLICT (name) \
+                        DO UPDATE SET body = excluded.body",
+                    )?
+                    .execute(params![name, stored(keys, name, contents)?])?;
+            }
+            transaction.commit()
+        };
+        write().map_err(failed)?;
+        (self.version, self.lists_key) = (self.version.max(format::VERSION), true);
+        if let Some(last) = records.last() {
+            self.last = (last.number, last.hash.clone());
+        }
+        Ok(())
+    }
+
+    /// Stores every value again with the key for new values, or unencrypted if there is none, in one
+    /// transaction. The file is then rewritten, so that no free page keeps an old value. No other
+    /// process may have it open.
+    ///
+    /// # Errors
+    /// [`StoreError`]; the store still opens with the same keys.
+    pub fn reencrypt(&mut self) -> Result<(), StoreError> {
+        let (failed, keys) = (self.failed("be encrypted"), &self.keys);
+        let mut reencrypt = || {
+            let transaction = self.connection.transaction()?;
+            format::migrate(&transaction, self.version)?;
+            transaction.execute_batch("DROP TRIGGER IF EXISTS record_is_final")?;
+            for (table, kind) in
+                [("record", "'record'"), ("journal", "'journal'"), ("document", "name")]
+            {
+                let mut next = transaction.prepare(&format!(
+                    "SELECT rowid, {kind}, body FROM {table} WHERE rowid > ?1 ORDER BY rowid LIMIT 1"
+                ))?;
+                let mut update = transaction
+                    .prepare(&format!("UPDATE {table} SET body = ?2 WHERE rowid = ?1"))?;
+                let read = |row: &rusqlite::Row<'_>| {
+                    let kind: String = row.get(1)?;
+                    Ok((row.get(0)?, text(keys, &kind, row.get_ref(2)?)?.into_owned(), kind))
+                };
+                let mut last = 0_i64;
+                while let Some((id, body, kind)) = next.query_row([last], read).optional()? {
+                    update.execute(params![id, stored(keys, &kind, &body)?])?;
+                    last = id;
+                }
+            }
+            transaction.execute_batch(TRIGGER)?;
+            format::clear_keys(&transaction)?;
+            keys.current_id().map_or(Ok(()), |id| format::add_key(&transaction, &id))?;
+            transaction.commit()
+        };
+        reencrypt().map_err(failed)?;
+        self.rewrite()
     }
 
     fn failed(&self, doing: &'static str) -> impl Fn(rusqlite::Error) -> StoreError + use<> {
@@ -185,50 +388,9 @@ fn remove_if_there(path: &Path) -> std::io::Result<()> {
     }
 }
 
-fn write(
-    connection: &mut Connection,
-    version: u32,
-    batch: &Batch<'_>,
-    mut last: (u64, String),
-) -> rusqlite::Result<(u64, String)> {
-    let transaction = connection.transaction()?;
-    format::migrate(&transaction, version)?;
-    for record in batch.records {
-        let sealed = audit::seal(last.0 + 1, &last.1, record.clone());
-        let body = serde_json::to_string(&sealed)
-            .map_err(|e| rusqlite::Error::ToSqlConversionFailure(Box::new(e)))?;
-        let number = i64::try_from(sealed.number)
-            .map_err(|e| rusqlite::Error::ToSqlConversionFailure(Box::new(e)))?;
-        transaction
-            .prepare_cached("INSERT INTO record (number, hash, body) VALUES (?1, ?2, ?3)")?
-            .execute(params![number, sealed.hash, body])?;
-        last = (sealed.number, sealed.hash);
-    }
-    for entry in batch.journal {
-        transaction.prepare_cached("INSERT INTO journal (body) VALUES (?1)")?.execute([entry])?;
-        let id = transaction.last_insert_rowid();
-        if id % 1_000 == 0 {
-            transaction.execute("DELETE FROM journal WHERE id <= ?1", [id - JOURNAL_MAX])?;
-        }
-    }
-    for (name, contents) in batch.documents {
-        transaction
-            .prepare_cached(
-                "INSERT INTO document (name, body) VALUES (?1, ?2) ON CONFLICT (name) \
-                DO UPDATE SET body = excluded.body",
-            )?
-            .execute(params![name, contents])?;
-    }
-    transaction.commit()?;
-    Ok(last)
-}
-
 impl Store for Sqlite {
     fn append(&mut self, batch: &Batch<'_>) -> Result<Receipt, StoreError> {
-        let failed = self.failed("make a decision durable");
-        let last = self.last.clone();
-        self.last = write(&mut self.connection, self.version, batch, last).map_err(failed)?;
-        self.version = format::VERSION;
+        self.write(&self.seal(batch.records), batch.journal, batch.documents)?;
         Ok(Receipt { at: batch.at })
     }
 
@@ -237,7 +399,10 @@ impl Store for Sqlite {
             .connection
             .prepare_cached("SELECT body FROM document WHERE name = ?1")
             .map_err(self.failed("be read"))?;
-        statement.query_row([name], |row| row.get(0)).optional().map_err(self.failed("be read"))
+        statement
+            .query_row([name], |row| Ok(text(&self.keys, name, row.get_ref(0)?)?.into_owned()))
+            .optional()
+            .map_err(self.failed("be read"))
     }
 
     fn records(&self, first: u64, limit: usize) -> Result<Vec<ChainedRecord>, StoreError> {
@@ -248,7 +413,9 @@ impl Store for Sqlite {
             .map_err(&failed)?;
         let bounds =
             [i64::try_from(first).unwrap_or(i64::MAX), i64::try_from(limit).unwrap_or(i64::MAX)];
-        let rows = statement.query_map(bounds, |row| row.get::<_, String>(0)).map_err(&failed)?;
+        let rows = statement
+            .query_map(bounds, |row| Ok(text(&self.keys, "record", row.get_ref(0)?)?.into_owned()))
+            .map_err(&failed)?;
         rows.map(|row| {
             let body = row.map_err(&failed)?;
             serde_json::from_str(&body).map_err(|e| StoreError::Damaged {
@@ -274,7 +441,9 @@ impl Store for Sqlite {
             .connection
             .prepare_cached("SELECT body FROM journal ORDER BY id")
             .map_err(&failed)?;
-        let rows = statement.query_map([], |row| row.get(0)).map_err(&failed)?;
+        let rows = statement
+            .query_map([], |row| Ok(text(&self.keys, "journal", row.get_ref(0)?)?.into_owned()))
+            .map_err(&failed)?;
         rows.collect::<Result<_, _>>().map_err(&failed)
     }
 }

@@ -24,8 +24,14 @@ const FILES: [(&str, &str, &str); 8] = [
 ];
 
 /// The modules with sections that other modules' files use.
-const SHARED: [&str; 5] =
-    ["config/secret", "config/constraints", "config/mod", "config/pins", "model/topology"];
+const SHARED: [&str; 6] = [
+    "config/secret",
+    "config/store",
+    "config/constraints",
+    "config/mod",
+    "config/pins",
+    "model/topology",
+];
 
 fn source(module: &str) -> String {
     std::fs::read_to_string(format!("src/{module}.rs")).unwrap()

@@ -44,6 +44,7 @@ fn of_type(sources: &[String], kind: &str) -> Value {
         }
         // YAML reads `1.3` as a number, and quorate takes it as text where it expects text.
         "String" | "PathBuf" => json!({"type": ["string", "number"]}),
+        "Planes" => json!({"type": ["string", "array"], "items": {"type": "string"}}),
         "bool" => json!({"type": "boolean"}),
         "f64" => json!({"type": "number"}),
         "i64" => json!({"type": "integer"}),

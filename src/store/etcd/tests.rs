@@ -1,0 +1,201 @@
+//! Tests against a real etcd, which requires a password.
+
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::layout::Layout;
+use super::*;
+use crate::config::secret::Secret;
+use crate::config::store::EtcdConfig;
+use crate::model::WallTime;
+use crate::store::conformance::{keeps_what_it_was_given, key, record};
+use crate::store::{Keys, StateDir, verify};
+
+struct Server {
+    process: Child,
+    url: String,
+    directory: tempfile::TempDir,
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = (self.process.kill(), self.process.wait());
+    }
+}
+
+fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        if let Some(found) = find() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn id() -> ClusterId {
+    "c".into()
+}
+
+impl Server {
+    fn start() -> Self {
+        // An address of its own on loopback, so that no other test can take the ports.
+        let [_, a, b, c] = std::process::id().to_be_bytes();
+        let free = || TcpListener::bind((std::net::Ipv4Addr::new(127, a + 1, b, c), 0)).unwrap();
+        let [url, peer] =
+            [free(), free()].map(|port| format!("http://{}", port.local_addr().unwrap()));
+        let directory = tempfile::tempdir().unwrap();
+        let process = Command::new("etcd")
+            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+            .args(["--initial-cluster", &format!("default={peer}"), "--bcrypt-cost", "4"])
+            .current_dir(directory.path())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("etcd is installed by tests/prepare");
+        let server = Self { process, url, directory };
+        until("etcd", || server.etcdctl("user add root:secret").then_some(()));
+        for command in [
+            "user grant-role root root",
+            "user add quorate:secret",
+            "role add quorate",
+            "role grant-permission quorate --prefix readwrite /quorate/",
+            "user grant-role quorate quorate",
+            "auth enable",
+        ] {
+            server.etcdctl(command);
+        }
+        server
+    }
+
+    fn etcdctl(&self, command: &str) -> bool {
+        let mut etcdctl = Command::new("etcdctl");
+        etcdctl.args(["--endpoints", &self.url]).args(command.split(' '));
+        etcdctl.output().unwrap().status.success()
+    }
+
+    fn client(&self, name: &str, password: &str) -> Client {
+        let config = EtcdConfig {
+            // The first member is down.
+            endpoints: vec!["http://127.0.0.1:1".into(), self.url.clone()],
+            name: name.into(),
+            prefix: "/quorate".into(),
+            lease: Duration::from_secs(100),
+            ca: None,
+            certificate: None,
+            login: Some(("quorate".into(), Secret::Env(String::new()))),
+            compact: true,
+        };
+        Client::new(config, Some(password.to_owned().into())).unwrap()
+    }
+
+    fn state(&self, name: &str) -> StateDir {
+        let keys = Keys::new(Some(key(1)), vec![]);
+        StateDir { path: self.directory.path().join(name), only: Some(id()), keys }
+    }
+
+    fn standby(&self, name: &str) -> Standby {
+        Standby::new(&self.client(name, "secret"), self.state(name), [id()].into())
+    }
+
+    fn lead(&self, name: &str) -> (Arc<Term>, Etcd) {
+        let mut standby = self.standby(name);
+        let term = until("an election", || match standby.step(WallTime(0)) {
+            Ok(Step::Leads(term)) => Some(term),
+            _ => None,
+        });
+        self.open(name, term)
+    }
+
+    fn open(&self, name: &str, term: Arc<Term>) -> (Arc<Term>, Etcd) {
+        (term.clone(), Etcd::open(term, id(), self.state(name).open(&id()).unwrap()).unwrap())
+    }
+
+    /// The values in a directory of etcd.
+    fn values(&self, directory: impl Fn(&Layout) -> String) -> Vec<Vec<u8>> {
+        let client = self.client("reader", "secret");
+        let (_, [found]) = client.read([client::get_all(directory(&Layout::of(&client)))]).unwrap();
+        found.into_iter().map(|entry| entry.value).collect()
+    }
+}
+
+fn append(store: &mut dyn Store, numbers: std::ops::RangeInclusive<u64>) -> Result<(), StoreError> {
+    let records: Vec<_> = numbers.map(record).collect();
+    store.append(&Batch { records: &records, ..Batch::default() }).map(drop)
+}
+
+#[test]
+fn the_etcd_store_conforms_and_a_former_leader_writes_nothing() {
+    let server = Server::start();
+    let refused = Overview::read(&server.client("a", "wrong")).unwrap_err().to_string();
+    assert!(refused.contains("invalid user ID or password"), "{refused}");
+    let (first, mut store) = server.lead("a");
+    keeps_what_it_was_given(&mut store);
+    let stored = server.values(|_| "/quorate/".into()).concat();
+    assert!(!String::from_utf8_lossy(&stored).contains("record 1"), "it is encrypted");
+    assert!(
+        matches!(server.standby("b").step(WallTime(0)), Ok(Step::Follows(name)) if name == "a")
+    );
+
+    // As if its lease had expired while its clock stood still.
+    assert!(server.etcdctl("--user root:secret del /quorate/v1/leader"));
+    let (second, mut next) = server.lead("b");
+    assert!(first.check().is_ok() && first.token() < second.token());
+    assert!(matches!(append(&mut store, 4..=4), Err(StoreError::NotLeader { .. })));
+    assert_eq!(store.record_count().unwrap(), 3);
+    append(&mut next, 4..=5).unwrap();
+    assert_eq!(verify(&next).unwrap(), Ok(5));
+    assert_eq!(next.document("voter").unwrap().as_deref(), Some("two"));
+}
+
+#[test]
+fn records_leave_etcd_once_every_plane_has_them_and_a_new_plane_gets_them_all() {
+    let server = Server::start();
+    let (term, mut store) = server.lead("a");
+    let (mut upkeep, mut b) = (Upkeep::new(term.clone(), server.state("a")), server.standby("b"));
+    let segments = || server.values(|layout| layout.segments(&id())).len();
+    b.step(WallTime(0)).unwrap();
+    append(&mut store, 1..=2_000).unwrap();
+    append(&mut store, 2_001..=4_000).unwrap();
+    assert_eq!((upkeep.step().unwrap()[1].behind, segments()), (4_000, 2));
+    b.step(WallTime(0)).unwrap();
+    assert_eq!((upkeep.step().unwrap()[1].behind, segments()), (0, 0));
+
+    let mut c = server.standby("c");
+    c.step(WallTime(0)).unwrap();
+    assert!(!upkeep.step().unwrap()[2].can_take_over());
+    until("the backfill", || {
+        c.step(WallTime(0)).unwrap();
+        upkeep.step().unwrap()[2].can_take_over().then_some(())
+    });
+    assert_eq!(verify(&server.state("c").open(&id()).unwrap()).unwrap(), Ok(4_000));
+    assert!(server.values(|layout| layout.backfills("c")).is_empty());
+
+    assert!(forget(&term.client, "b").is_err(), "it is running");
+    drop(b);
+    forget(&term.client, "b").unwrap();
+    assert_eq!(upkeep.step().unwrap().len(), 2);
+}
+
+#[test]
+fn after_etcd_is_lost_the_longest_copy_leads_with_a_higher_token_and_another_log_never_does() {
+    let server = Server::start();
+    let (first, mut store) = server.lead("a");
+    append(&mut store, 1..=2).unwrap();
+    server.standby("b").step(WallTime(0)).unwrap();
+    append(&mut store, 3..=3).unwrap();
+    append(&mut server.state("other").open(&id()).unwrap(), 7..=10).unwrap();
+    assert!(server.etcdctl("--user root:secret del --prefix /quorate/"));
+
+    let (mut a, mut b) = (server.standby("a"), server.standby("b"));
+    a.step(WallTime(0)).unwrap();
+    assert!(matches!(b.step(WallTime(0)), Ok(Step::Defers(why)) if why.contains("the copy on a")));
+    let (second, _) = server.open("a", a.take_over(WallTime(0)).unwrap());
+    assert!(second.token().generation > first.token().generation);
+    second.resign();
+    let refused = server.standby("other").step(WallTime(0)).err().unwrap().to_string();
+    assert!(refused.contains("has a different audit log"), "{refused}");
+}

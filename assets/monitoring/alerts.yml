@@ -8,6 +8,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The plane or agent at {{ $labels.instance }} is down or stalled."
+      - alert: QuorateNoLeader
+        expr: max by (cluster) (quorate_plane_leader) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "No control plane leads, so {{ $labels.cluster }} cannot fail over. Check etcd."
+      - alert: QuorateStandbyPlaneNotReady
+        expr: min by (plane) (quorate_plane_ready) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The control plane {{ $labels.plane }} cannot take over. Run quorate store status."
       - alert: QuorateNoPrimary
         expr: quorate_has_primary == 0
         for: 30s

@@ -25,7 +25,8 @@ pub(super) struct IdentityArguments {
     /// Keep one context for each control plane. Overrides --identity and QUORATE_IDENTITY.
     #[arg(long, global = true, value_name = "NAME")]
     context: Option<String>,
-    /// Address of the control plane as `host:port`; default: from identity.yaml.
+    /// Address of the control plane as `host:port`, or of several separated by commas; default: from
+    /// identity.yaml.
     #[arg(long, global = true)]
     plane: Option<String>,
     /// Id of the cluster, if the control plane has several.

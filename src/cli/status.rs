@@ -146,6 +146,10 @@ fn table(view: &ClusterView, from_plane: bool) {
     node_table(view);
     super::why::ways(&view.phase);
     say!("");
+    if !view.planes.is_empty() {
+        let planes: Vec<String> = view.planes.iter().map(ToString::to_string).collect();
+        say!("{:<11} {}", "planes", output::text(&planes.join(", ")));
+    }
     if let Some(line) = earliest_expiry(view) {
         say!("{:<11} {line}", "expiry");
     }

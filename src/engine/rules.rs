@@ -121,6 +121,7 @@ rules! {
     ALERT_CLEARED = 906, "The cause of an alert has been gone for 30 seconds.";
     RESIDENCY_REFUSED = 907, "A data residency rule blocked a requested or automatic role change.";
     CHANNEL_TESTED = 908, "An operator requested a test message on a notification channel.";
+    LEADER_ELECTED = 909, "One of several planes took the lead. The record has its name and token.";
 }
 
 /// The description of a rule; `None` if the number is unknown.

@@ -601,6 +601,12 @@ pub struct ClusterView {
     /// The notification channels. Empty in an agent's view.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub channels: Vec<ChannelStatus>,
+    /// The planes that share an etcd. Empty with the embedded store, and in an agent's view.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub planes: Vec<super::leader::PlaneStatus>,
+    /// In an agent's view: why the planes that it reaches have no leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover_unavailable: Option<String>,
 }
 
 impl ClusterView {

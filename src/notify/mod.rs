@@ -40,6 +40,8 @@ pub struct Origin {
     pub simulated: bool,
     /// The store with its audit log.
     pub store: PathBuf,
+    /// That store's encryption keys.
+    pub keys: crate::store::Keys,
 }
 
 /// Runs the channels of one cluster.

@@ -34,7 +34,7 @@ pub fn read_local(secret: &Secret) -> Option<Result<SecretString, String>> {
 }
 
 /// Reads any secret. Dropping the future kills the command.
-pub(super) async fn read(secret: &Secret) -> Result<SecretString, String> {
+pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
     let Secret::Command(program, arguments) = secret else {
         let secret = secret.clone();
         let read = tokio::task::spawn_blocking(move || read_local(&secret)).await;

@@ -164,7 +164,8 @@ fn a_hung_channel_delays_no_other_and_continues_from_its_cursor() {
         let url = format!("{{command: [echo, 'http://{address}/s3cret']}}");
         format!("{{name: {name}, events: [audit], webhook: {{url_from: {url}}}}}")
     };
-    let origin = Origin { cluster: "c".into(), simulated: false, store: path };
+    let origin =
+        Origin { cluster: "c".into(), simulated: false, store: path, keys: Default::default() };
     let mut notifier = Notifier::start(origin.clone(), 2).unwrap();
     let both = [entry("hung", &hung.local_addr().unwrap()), entry("busy", &busy)];
     notifier

@@ -85,7 +85,7 @@ impl Worker {
         first: u64,
     ) -> Result<Vec<ChainedRecord>, StoreError> {
         let open = store.take().map_or_else(|| Sqlite::open_read_only(&self.origin.store), Ok)?;
-        store.insert(open).records(first, BATCH)
+        store.insert(open.with_keys(self.origin.keys.clone())).records(first, BATCH)
     }
 
     /// The cursor and its context move together, and only after the delivery.

@@ -5,7 +5,6 @@
 //! connection and a low priority.
 
 use std::collections::VecDeque;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
@@ -99,8 +98,8 @@ pub(super) struct AuditLog {
 }
 
 impl AuditLog {
-    /// Reads the newest records of `store`, which is the file at `path`, and starts the threads.
-    pub(super) fn open(store: &Sqlite, path: &Path, exports: Exports) -> Result<Self, StoreError> {
+    /// Reads the newest records of `store`, and starts the threads.
+    pub(super) fn open(store: &Sqlite, exports: Exports) -> Result<Self, StoreError> {
         let first = store.record_count()?.saturating_sub(RECORDS_SHOWN as u64) + 1;
         let (pages, requests) = mpsc::sync_channel(WAITING_MAX);
         let (running, ended) = mpsc::channel();
@@ -113,9 +112,9 @@ impl AuditLog {
         };
         log.chain.lock().whole = first == 1;
         log.catch_up(store)?;
-        let (reader, chain) = (Sqlite::open_read_only(path)?, log.chain.clone());
+        let (reader, chain) = (store.reader()?, log.chain.clone());
         std::thread::spawn(move || serve_pages(&reader, &chain, exports, &requests));
-        let (reader, chain) = (Sqlite::open_read_only(path)?, log.chain.clone());
+        let (reader, chain) = (store.reader()?, log.chain.clone());
         std::thread::spawn(move || verify_periodically(&reader, &chain, &ended));
         Ok(log)
     }
@@ -265,9 +264,10 @@ mod tests {
         store.append(&Batch { records: &records, ..Batch::default() }).unwrap();
     }
 
-    fn open(store: &Sqlite, path: &Path) -> Result<AuditLog, StoreError> {
-        let credentials = crate::wire::signing::tests::issue(path.parent().unwrap(), &["plane"]);
-        AuditLog::open(store, path, Exports::new("c".into(), credentials[0].clone()))
+    fn open(store: &Sqlite) -> Result<AuditLog, StoreError> {
+        let directory = std::path::Path::new(store.place()).parent().unwrap();
+        let credentials = crate::wire::signing::tests::issue(directory, &["plane"]);
+        AuditLog::open(store, Exports::new("c".into(), credentials[0].clone()))
     }
 
     fn page(log: &AuditLog, first: u64, limit: usize) -> (Vec<u64>, ChainVerdict) {
@@ -297,8 +297,7 @@ mod tests {
             let path = directory.path().join("plane.sqlite");
             let mut store = Sqlite::open(&path).unwrap();
             append(&mut store, 20);
-            let (exporting, checking) =
-                (open(&store, &path).unwrap(), open(&store, &path).unwrap());
+            let (exporting, checking) = (open(&store).unwrap(), open(&store).unwrap());
             let cut = "DELETE FROM record WHERE number > 16";
             rusqlite::Connection::open(&path).unwrap().execute(cut, []).unwrap();
             append(&mut Sqlite::open(&path).unwrap(), if rechain { 4 } else { 0 });
@@ -323,7 +322,7 @@ mod tests {
         let path = directory.path().join("plane.sqlite");
         let mut store = Sqlite::open(&path).unwrap();
         append(&mut store, 300);
-        let mut log = open(&store, &path).unwrap();
+        let mut log = open(&store).unwrap();
         assert_eq!((log.count(), log.recent().count()), (300, RECORDS_SHOWN));
         assert_eq!(settled(&log), ChainVerdict::Verified { to: 300 });
         append(&mut store, 2);
@@ -334,7 +333,7 @@ mod tests {
         rusqlite::Connection::open(&path).unwrap().execute(tamper, []).unwrap();
         let (numbers, chain) = page(&log, 6, 2);
         assert!(numbers == [6, 8] && chain.is_broken(), "{chain}");
-        let mut restarted = open(&store, &path).unwrap();
+        let mut restarted = open(&store).unwrap();
         assert!(settled(&restarted).to_string().contains("at record 8"));
         append(&mut store, 1);
         restarted.catch_up(&store).unwrap();

@@ -29,9 +29,9 @@ struct Question {
 pub(super) struct Historian(mpsc::SyncSender<Question>);
 
 impl Historian {
-    /// Starts the thread for the store at `path`, which is in `state_dir`.
-    pub(super) fn start(path: &Path, state_dir: &Path) -> Result<Self, StoreError> {
-        let (store, state_dir) = (Sqlite::open_read_only(path)?, state_dir.to_owned());
+    /// Starts the thread for `store`, which is in `state_dir`.
+    pub(super) fn start(store: &Sqlite, state_dir: &Path) -> Result<Self, StoreError> {
+        let (store, state_dir) = (store.reader()?, state_dir.to_owned());
         let (questions, waiting) = mpsc::sync_channel(WAITING_MAX);
         let mut reader = Reader { store, state_dir, ledger: Ledger::default(), read: 0 };
         std::thread::spawn(move || {
@@ -104,8 +104,9 @@ impl Reader {
             }
             HistoryRequest::Journal { incident, offset } => {
                 let number = Incident::number_of(&incident).ok_or("there is no such incident")?;
-                let (lines, next) = recorder::page(&self.state_dir, number, offset)
-                    .map_err(|e| format!("the journal of inc-{number} cannot be read: {e}"))?;
+                let (lines, next) =
+                    recorder::page(&self.state_dir, self.store.keys(), number, offset)
+                        .map_err(|e| format!("the journal of inc-{number} cannot be read: {e}"))?;
                 CallReply::Journal { lines, next }
             }
         })

@@ -7,7 +7,8 @@
 //! incidents (`recorder`), serving metrics (`monitoring`) and running simulations happen on other
 //! threads.
 //!
-//! `supervisor` runs one such loop for each cluster, and `clusters` routes requests to them.
+//! `supervisor` runs one such loop for each cluster, and `clusters` routes requests to them. With
+//! several planes, the loops run only while `leadership` has this one as the leader.
 //!
 //! The plane may crash at any moment: its decisions are in the store, and the progress of a running
 //! plan is in the agents.
@@ -19,12 +20,14 @@ mod coordination;
 mod exports;
 mod history;
 mod lag_history;
+mod leadership;
 mod mismatch;
 mod monitoring;
-mod recorder;
+pub(crate) mod recorder;
 mod running;
 pub mod runtime;
 mod server;
+pub mod storage;
 pub mod supervisor;
 mod whatif;
 mod witnesses;

@@ -9,6 +9,8 @@ use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
+use crate::store::Keys;
+
 /// A recording stops at this size.
 const FILE_MAX: u64 = 128 << 20;
 /// A page ends with the line that reaches this size.
@@ -32,12 +34,12 @@ pub(super) struct Recorder {
 
 impl Recorder {
     /// `resumed` is the incident that was open when the plane started.
-    pub(super) fn start(state_dir: PathBuf, resumed: Option<u64>) -> Self {
+    pub(super) fn start(state_dir: PathBuf, keys: Keys, resumed: Option<u64>) -> Self {
         let (batches, waiting) = mpsc::sync_channel::<Batch>(WAITING_MAX);
         std::thread::spawn(move || {
             let _ = rustix::process::nice(10);
             let mut recording =
-                Recording { state_dir, resumed, segments: Default::default(), file: None };
+                Recording { state_dir, keys, resumed, segments: Default::default(), file: None };
             waiting.iter().for_each(|(lines, incident)| recording.take(&lines, incident));
         });
         Self { batches, has_gap: false }
@@ -58,6 +60,7 @@ fn begins_segment(line: &str) -> bool {
 
 struct Recording {
     state_dir: PathBuf,
+    keys: Keys,
     resumed: Option<u64>,
     /// The previous segment and the current one.
     segments: [String; 2],
@@ -107,7 +110,11 @@ impl Recording {
     fn write(&mut self, text: &str) {
         let Some((number, slot)) = &mut self.file else { return };
         let Some(file) = slot.as_mut().filter(|_| !text.is_empty()) else { return };
-        let written = file.write_all(text.as_bytes()).and_then(|()| file.stream_position());
+        let written =
+            text.lines().map(|line| stored(&self.keys, line)).collect::<std::io::Result<String>>();
+        let written = written
+            .and_then(|text| file.write_all(text.as_bytes()))
+            .and_then(|()| file.stream_position());
         let why = match written {
             Ok(length) if length < FILE_MAX => return,
             Ok(_) => format!("it has reached {} MiB", FILE_MAX >> 20),
@@ -118,9 +125,33 @@ impl Recording {
     }
 }
 
+fn stored(keys: &Keys, line: &str) -> std::io::Result<String> {
+    Ok(keys.encrypt_line(line).map_err(std::io::Error::other)? + "\n")
+}
+
+fn plain(keys: &Keys, line: &str) -> std::io::Result<String> {
+    keys.decrypt_line(line).map_err(std::io::Error::other)
+}
+
+/// Stores every recording again with the key for new values.
+pub(crate) fn reencrypt(state_dir: &Path, keys: &Keys) -> std::io::Result<()> {
+    let entries = match std::fs::read_dir(state_dir.join("incidents")) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?.collect::<Result<Vec<_>, _>>()?,
+    };
+    for path in entries.iter().map(std::fs::DirEntry::path) {
+        let text = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
+        let whole = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+        let lines = whole.map(|line| stored(keys, &plain(keys, line)?));
+        crate::os::write_durably(&path, &lines.collect::<std::io::Result<String>>()?)?;
+    }
+    Ok(())
+}
+
 /// Whole lines of a recording from byte `offset` on, and the offset of the next page.
 pub(super) fn page(
     state_dir: &Path,
+    keys: &Keys,
     incident: u64,
     offset: u64,
 ) -> std::io::Result<(String, Option<u64>)> {
@@ -132,7 +163,7 @@ pub(super) fn page(
         if file.read_until(b'\n', &mut line)? == 0 || !line.ends_with(b"\n") {
             return Ok((lines, None));
         }
-        lines.push_str(&String::from_utf8_lossy(&line));
+        lines.extend([&plain(keys, String::from_utf8_lossy(&line).trim_end())?, "\n"]);
     }
     Ok((lines, Some(file.stream_position()?)))
 }
@@ -144,7 +175,9 @@ mod tests {
     #[test]
     fn a_recording_begins_one_segment_early_and_continues_after_a_crash() {
         let directory = tempfile::tempdir().unwrap();
+        let keys = Keys::new(crate::store::Key::parse(&"ab".repeat(32)).ok(), vec![]);
         let start = |resumed| Recording {
+            keys: keys.clone(),
             resumed,
             state_dir: directory.path().into(),
             segments: Default::default(),
@@ -157,7 +190,7 @@ mod tests {
         recording.take(&lines("F a F b F c"), None);
         recording.take(&lines("d"), Some(1));
         recording.file.as_mut().unwrap().1.as_mut().unwrap().write_all(b"{\"inp").unwrap();
-        let recorded = || page(directory.path(), 1, 0).unwrap().0;
+        let recorded = || page(directory.path(), &keys, 1, 0).unwrap().0;
         assert_eq!(recorded(), lines("F b F c d ").join("\n"));
         let mut restarted = start(Some(1));
         restarted.take(&lines("F e"), Some(1));

@@ -22,7 +22,7 @@ use crate::wire::proto::attach_server::{Attach, AttachServer};
 use crate::wire::proto::console_server::{Console, ConsoleServer};
 use crate::wire::proto::{Envelope, WatchRequest};
 use crate::wire::refusals::Refusals;
-use crate::wire::{self, channel::DOCUMENT_BYTES_MAX, tls};
+use crate::wire::{self, channel::DOCUMENT_BYTES_MAX, leader, tls};
 
 struct Service {
     host: Host,
@@ -57,6 +57,7 @@ impl Service {
 
     /// The cluster that a user's request is for, and the user's name.
     fn route<T>(&self, request: &Request<T>) -> Result<(Arc<Cluster>, String), Status> {
+        self.host.token()?;
         let cluster = self.host.clusters.find(wire::cluster_of(request))?;
         let name = cluster.credentials.caller(request)?;
         Ok((cluster, name))
@@ -96,6 +97,7 @@ impl Service {
     }
 
     fn list<T>(&self, request: &Request<T>) -> Result<CallReply, Status> {
+        self.host.token()?;
         let name = self.host.credentials.caller(request)?;
         let sees_all = self
             .host
@@ -161,6 +163,7 @@ impl Attach for Service {
         &self,
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
+        let token = self.host.token()?;
         let (cluster, name) = self.route_agent(&request)?;
         let allowed =
             still_allowed(&cluster, &name, |list, name| list.allows(name, &[Permission::Node]));
@@ -175,6 +178,10 @@ impl Attach for Service {
                 "{name} is not a node of cluster {}",
                 running.setup.cluster.cluster_id
             )));
+        }
+        if let Err(why) = leader::check_token(token, leader::token_in(request.metadata())) {
+            let _ = cluster.requests.try_send(Inward::Unreadable(node, why.clone()));
+            return Err(Status::aborted(why));
         }
         let (down, down_stream) = mpsc::channel(16);
         let ending = |_| Status::unavailable("the control plane is shutting down");
@@ -202,6 +209,7 @@ impl Attach for Service {
             ReceiverStream::new(down_stream).map(|command| Ok(wire::seal("to-agent", &command)));
         let mut response = Response::new(Box::pin(stream) as Self::AttachStream);
         response.metadata_mut().insert(wire::RECORDS_RELOADS, MetadataValue::from_static("1"));
+        leader::add_token(response.metadata_mut(), token);
         Ok(response)
     }
 }

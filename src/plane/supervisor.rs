@@ -2,7 +2,8 @@
 //! front of them.
 //!
 //! With a single cluster, an error of that cluster ends the process. With a directory of clusters,
-//! only the cluster stops, and is started again from its files and its store.
+//! only the cluster stops, and is started again from its files and its store. With several planes,
+//! the loops start when this plane is elected, and stop when it loses the lead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,17 +15,21 @@ use tokio::task::JoinHandle;
 
 use super::clusters::Clusters;
 use super::coordination::Coordination;
+use super::leadership::{Candidate, Role};
 use super::running::Running;
 use super::runtime::{self, Request, StartError, Surroundings};
+use super::storage::{self, Storage};
 use super::{api, monitoring, server};
 use crate::access::reload::{invalid, privilege};
 use crate::config::plane::{Directory, PlaneFiles};
 use crate::config::{Allowlist, PlaneConfig, Problem};
 use crate::model::fleet::ClustersChange;
+use crate::model::leader::LeaderToken;
 use crate::model::reload::{ReloadRequest, SIGHUP};
 use crate::model::text::TEXT_MAX;
 use crate::model::{ClusterId, NotDone};
 use crate::os;
+use crate::wire::NotLeading;
 use crate::wire::tls::Credentials;
 
 /// The delay before a cluster is started again. It doubles up to the second value.
@@ -51,9 +56,16 @@ pub(super) struct Host {
     /// The identities that are not limited to clusters; `None` with a single cluster.
     pub(super) allowlist: watch::Receiver<Option<Arc<Allowlist>>>,
     rescans: mpsc::Sender<Rescan>,
+    /// It says that this plane leads only once the clusters have started.
+    role: watch::Receiver<Role>,
 }
 
 impl Host {
+    /// The token for agents, or why this plane takes no requests.
+    pub(super) fn token(&self) -> Result<LeaderToken, NotLeading> {
+        self.role.borrow().token()
+    }
+
     /// Adds and removes clusters, if the user's role is not limited to some.
     pub(super) async fn rescan(
         &self,
@@ -90,6 +102,10 @@ struct Supervisor {
     /// `None` with a single cluster.
     directory: Option<(Directory, Coordination)>,
     actors: BTreeMap<ClusterId, Actor>,
+    storage: Storage,
+    role: watch::Sender<Role>,
+    /// The files as they were last read without an error.
+    files: PlaneFiles,
 }
 
 fn other(what: &str, error: impl std::fmt::Display) -> StartError {
@@ -101,7 +117,7 @@ fn other(what: &str, error: impl std::fmt::Display) -> StartError {
 /// # Errors
 /// [`StartError`] if it cannot start, or if the disk of its only cluster fails later.
 pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
-    let PlaneFiles { listen, http, tls, directory, clusters } = files;
+    let PlaneFiles { listen, http, tls, directory, .. } = files.clone();
     let mut hangup = os::Hangup::listen().map_err(|e| other("signals", e))?;
     let mut end = signal(SignalKind::terminate()).map_err(|e| other("signals", e))?;
     let listener = std::net::TcpListener::bind(&listen).map_err(|e| {
@@ -117,7 +133,9 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         os::raise_file_limit();
     }
     let (allowlist, (rescans, mut rescan)) = (watch::Sender::new(shared), mpsc::channel(4));
+    let (role, state) = (watch::Sender::new(Role::starting()), storage::state_dir(&files).await?);
     let host = Host {
+        role: role.subscribe(),
         clusters: Clusters::default(),
         credentials,
         handshakes,
@@ -126,38 +144,127 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     };
     let coordination = directory.as_ref().map(|d| Coordination::new(d.max_concurrent_failovers));
     let directory = directory.zip(coordination);
+    let ((elected, mut election), planes) =
+        (watch::channel(Role::starting()), watch::Sender::default());
+    let storage = Storage { state: state.clone(), term: None, planes: planes.subscribe() };
+    let (etcd, clusters) =
+        (storage::etcd_client(&files).await?, files.clusters.keys().cloned().collect());
+    let actors = BTreeMap::new();
     let mut supervisor =
-        Supervisor { host: host.clone(), allowlist, directory, actors: BTreeMap::new() };
-    let started = clusters.into_iter().map(|(id, config)| supervisor.start(id, config)).collect();
-    if !supervisor.wait_for(started).await && supervisor.directory.is_none() {
-        return supervisor.failure().await;
-    }
+        Supervisor { host: host.clone(), allowlist, directory, actors, storage, role, files };
+    let candidate = match etcd {
+        Some(client) => {
+            supervisor.assume(Role::starting()).await;
+            let candidate = Candidate { client, state, clusters, role: elected, planes };
+            Some(tokio::task::spawn_blocking(|| candidate.run()))
+        }
+        None if supervisor.assume(Role::Alone(storage::token_alone(&state)?)).await => None,
+        None => return supervisor.failure().await,
+    };
     if let Some(address) = &http.monitoring {
-        monitoring::serve(address, host.clusters.clone())
+        monitoring::serve(address, host.clone())
             .map_err(|e| other(&format!("cannot listen on {address} (http.monitoring)"), e))?;
     }
     api::start(&http, host.clone())?;
     server::start(listener, host)?;
-    tracing::info!(clusters = supervisor.actors.len(), %listen, "plane started");
-    loop {
+    tracing::info!(clusters = supervisor.files.clusters.len(), %listen, "plane started");
+    let ended = loop {
         tokio::select! {
-            _ = end.recv() => break,
+            _ = end.recv() => break Ok(()),
             () = hangup.recv() => supervisor.signalled().await,
             Some(Rescan { who, request, reply }) = rescan.recv() => {
                 let _ = reply.send(supervisor.rescan(&who, &request).await);
             }
-            failed = supervisor.failure() => return failed,
+            changed = election.changed(), if candidate.is_some() => {
+                if let Err(error) = changed {
+                    break Err(other("the election's thread failed", error));
+                }
+                let role = election.borrow_and_update().clone();
+                supervisor.assume(role).await;
+            }
+            failed = supervisor.failure() => {
+                supervisor.actors.clear();
+                break failed;
+            }
         }
+    };
+    supervisor.stop_all().await;
+    // The candidate then gives up its lease, so that another plane takes over at once.
+    drop(election);
+    if let Some(candidate) = candidate {
+        let _ = tokio::time::timeout(PATIENCE, candidate).await;
     }
-    let tasks: Vec<_> = supervisor.actors.into_values().map(|actor| actor.task).collect();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    for task in tasks {
-        let _ = tokio::time::timeout_at(deadline, task).await;
-    }
-    Ok(())
+    ended
 }
 
 impl Supervisor {
+    /// Starts or stops all clusters. Returns `false` if the only cluster did not start.
+    async fn assume(&mut self, role: Role) -> bool {
+        self.role.send_replace(if role.term().is_some() {
+            Role::taking_over()
+        } else {
+            role.clone()
+        });
+        self.stop_all().await;
+        self.storage.term = role.term();
+        if self.storage.term.is_some() {
+            self.reread().await;
+        }
+        for id in self.host.clusters.all().into_keys() {
+            self.host.clusters.set(&id, None);
+        }
+        let mut started = vec![];
+        for (id, config) in self.files.clusters.clone() {
+            match role {
+                Role::Standby(_) => {
+                    self.host.clusters.set(&id, Some(Err("this plane is a standby".into())))
+                }
+                Role::Alone(_) | Role::Leader(_) => started.push(self.start(id, config)),
+            }
+        }
+        let has_started = self.wait_for(started).await;
+        self.role.send_replace(role);
+        has_started || self.directory.is_some()
+    }
+
+    async fn read_files(&self) -> Result<PlaneFiles, NotDone> {
+        let file = self.files.file.clone();
+        let read = tokio::task::spawn_blocking(move || PlaneFiles::read(&file));
+        let read = tokio::time::timeout(PATIENCE, read).await;
+        read.map_err(invalid)?.map_err(invalid)?.map_err(invalid)
+    }
+
+    /// A reload reaches only the leader, so a new leader reads its files again.
+    async fn reread(&mut self) {
+        match self.read_files().await {
+            Ok(new)
+                if new.directory.is_none()
+                    && !new.clusters.keys().eq(self.files.clusters.keys())
+                    || new.directory.is_some() != self.directory.is_some()
+                    || new.state_dir != self.files.state_dir =>
+            {
+                tracing::error!("plane.yaml needs a restart; the earlier files stay in use");
+            }
+            Ok(new) => {
+                if let Some(directory) = &new.directory {
+                    self.host.credentials.repin(directory.allowlist.pins());
+                    self.allowlist.send_replace(Some(Arc::new(directory.allowlist.clone())));
+                }
+                self.files = new;
+            }
+            Err(error) => tracing::error!("the earlier files stay in use: {error}"),
+        }
+    }
+
+    async fn stop_all(&mut self) {
+        let actors = std::mem::take(&mut self.actors).into_values();
+        let tasks: Vec<_> = actors.map(|actor| actor.task).collect();
+        let deadline = tokio::time::Instant::now() + PATIENCE;
+        for task in tasks {
+            let _ = tokio::time::timeout_at(deadline, task).await;
+        }
+    }
+
     /// Starts a cluster. The result says when it runs, and is dropped if its first start fails.
     fn start(
         &mut self,
@@ -170,6 +277,7 @@ impl Supervisor {
             clusters: self.host.clusters.clone(),
             credentials: self.host.credentials.clone(),
             coordination: self.directory.as_ref().map(|(_, coordination)| coordination.clone()),
+            storage: self.storage.clone(),
             stop,
         };
         let directory = self.directory.as_ref().map(|(directory, _)| directory.clone());
@@ -204,6 +312,9 @@ impl Supervisor {
     }
 
     async fn signalled(&mut self) {
+        if self.host.token().is_err() {
+            return self.reread().await;
+        }
         if let Err(refusal) = self.rescan(SIGHUP, &ReloadRequest::by_signal()).await {
             return tracing::error!("the plane's configuration is unchanged: {refusal}");
         }
@@ -217,13 +328,11 @@ impl Supervisor {
         who: &str,
         request: &ReloadRequest,
     ) -> Result<ClustersChange, NotDone> {
-        let Some((directory, _)) = &self.directory else { return Ok(ClustersChange::default()) };
-        let file = directory.file.clone();
-        let read = tokio::time::timeout(
-            PATIENCE,
-            tokio::task::spawn_blocking(move || PlaneFiles::read(&file)),
-        );
-        let mut files = read.await.map_err(invalid)?.map_err(invalid)?.map_err(invalid)?;
+        self.host.token().map_err(|why| invalid(format!("this plane {why}")))?;
+        if self.directory.is_none() {
+            return Ok(ClustersChange::default());
+        }
+        let mut files = self.read_files().await?;
         let new = files
             .directory
             .ok_or_else(|| invalid("a change from clusters to cluster needs a restart"))?;
@@ -355,6 +464,14 @@ async fn keep_running(
             Err(problem) => Err(StartError::Other((problem.to_string(), drop(first)).0)),
         };
         surroundings.coordination.iter().for_each(|coordination| coordination.leave(&id));
+        if surroundings.storage.check().is_err() {
+            // The supervisor stops every cluster, and the next leader continues.
+            let _ = surroundings.stop.changed().await;
+            return Ok(());
+        }
+        if let Err(StartError::Store(_)) = ended {
+            surroundings.storage.give_way();
+        }
         let (Err(error), Some(directory)) = (&ended, directory.clone()) else { return ended };
         tracing::error!(cluster = %id, "the cluster is not managed, and will be started again: {error}");
         if surroundings.stop.has_changed().is_ok() {

@@ -1,5 +1,7 @@
 //! Client channels, with a timeout on every wait.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::config::Identity;
@@ -15,7 +17,7 @@ use super::message::{CallReply, CallRequest, PeerMessage, PeerReply};
 use super::proto::console_client::ConsoleClient;
 use super::proto::peer_client::PeerClient;
 use super::tls::Credentials;
-use super::{open, resolver, seal};
+use super::{NotLeading, open, resolver, seal};
 use crate::config::TlsFiles;
 
 /// A failed call, with a message for the user.
@@ -36,6 +38,10 @@ pub struct Refused {
     pub closed: bool,
     /// The plane has several clusters, and the request named none.
     pub needs_cluster: bool,
+    /// The plane is not the leader.
+    pub not_leading: Option<NotLeading>,
+    /// The request did not reach the server.
+    pub unreachable: bool,
 }
 
 /// No connection was established, so the request was not sent and had no effect.
@@ -68,6 +74,8 @@ fn lazy_channel(
         not_allowed: false,
         closed: false,
         needs_cluster: false,
+        not_leading: None,
+        unreachable: false,
     };
     // The connector below always uses TLS. With an `https` URI, tonic would add its own.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -86,7 +94,7 @@ fn lazy_channel(
             let found = resolver::system().resolve(&address, LOOKUP_TIMEOUT).await;
             let tcp = TcpStream::connect(&*found.map_err(refused)?).await.map_err(refused)?;
             tcp.set_nodelay(true).map_err(refused)?;
-            let config = std::sync::Arc::clone(&credentials.current().await.client);
+            let config = Arc::clone(&credentials.current().await.client);
             let hello = TlsConnector::from(config).connect(server.clone(), tcp);
             let tls = tokio::time::timeout(HELLO_TIMEOUT, hello)
                 .await
@@ -100,12 +108,15 @@ fn lazy_channel(
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
-/// A client of one server.
+/// A client of one server, or of whichever of several planes leads. The constructors take their
+/// addresses separated by commas.
 #[derive(Clone, Debug)]
 pub struct Client {
     who: String,
-    address: String,
-    channel: Channel,
+    /// Each address with its channel; at least one.
+    servers: Arc<[(String, Channel)]>,
+    /// The index of the server that is asked first, shared with clones.
+    current: Arc<AtomicUsize>,
     /// The cluster that requests name.
     cluster: Option<MetadataValue<Ascii>>,
 }
@@ -142,13 +153,34 @@ impl Client {
         credentials: &Credentials,
         ping_after: Duration,
     ) -> Result<Self, Refused> {
-        let channel = lazy_channel(address, name, credentials, |endpoint| {
+        Self::connect(address, name, credentials, |endpoint| {
             endpoint
                 .http2_keep_alive_interval(ping_after)
                 .keep_alive_timeout(Duration::from_secs(2))
                 .keep_alive_while_idle(true)
-        })?;
-        Ok(Self { who: server_label(name), address: address.to_owned(), channel, cluster: None })
+        })
+    }
+    fn connect(
+        addresses: &str,
+        name: &str,
+        credentials: &Credentials,
+        tune: impl Fn(Endpoint) -> Endpoint,
+    ) -> Result<Self, Refused> {
+        let server = |at: &str| Ok((at.to_owned(), lazy_channel(at, name, credentials, &tune)?));
+        let servers = addresses.split(',').map(str::trim).map(server).collect::<Result<_, _>>()?;
+        Ok(Self { who: server_label(name), servers, current: Arc::default(), cluster: None })
+    }
+    /// A client for each of its servers.
+    pub fn each(&self) -> Vec<Self> {
+        let only = |server: &(String, Channel)| Self {
+            servers: [server.clone()].into(),
+            current: Arc::default(),
+            ..self.clone()
+        };
+        self.servers.iter().map(only).collect()
+    }
+    fn server(&self) -> &(String, Channel) {
+        &self.servers[self.current.load(Ordering::Relaxed)]
     }
     /// A client for watching only. It sends no pings, because a silent stream already shows that
     /// the server is gone.
@@ -156,9 +188,7 @@ impl Client {
     /// # Errors
     /// [`Refused`] when the address or the certificates cannot be used.
     pub fn watcher(address: &str, name: &str, files: &TlsFiles) -> Result<Self, Refused> {
-        let credentials = read(files, address, name)?;
-        let channel = lazy_channel(address, name, &credentials, |endpoint| endpoint)?;
-        Ok(Self { who: server_label(name), address: address.to_owned(), channel, cluster: None })
+        Self::connect(address, name, &read(files, address, name)?, |endpoint| endpoint)
     }
     /// A user's client of their plane.
     ///
@@ -184,11 +214,11 @@ impl Client {
     }
     /// The server's `host:port`.
     pub fn address(&self) -> &str {
-        &self.address
+        &self.server().0
     }
     /// The underlying gRPC channel.
     pub fn channel(&self) -> Channel {
-        self.channel.clone()
+        self.server().1.clone()
     }
 
     /// Sends one message to another agent.
@@ -197,7 +227,7 @@ impl Client {
     /// [`Refused`] when no answer came in [`PEER_TIMEOUT`].
     pub async fn exchange(&self, message: &PeerMessage) -> Result<PeerReply, Refused> {
         let mut client =
-            PeerClient::new(self.channel.clone()).max_decoding_message_size(DOCUMENT_BYTES_MAX);
+            PeerClient::new(self.channel()).max_decoding_message_size(DOCUMENT_BYTES_MAX);
         let call = client.exchange(seal("peer", message));
         let answer = self.bounded(PEER_TIMEOUT, call).await?;
         open("peer", &answer).map_err(|s| self.refused(&s))
@@ -208,10 +238,39 @@ impl Client {
     /// # Errors
     /// [`Refused`] when no answer came in [`CALL_TIMEOUT`], or the server refused the caller.
     pub async fn call(&self, request: &CallRequest) -> Result<CallReply, Refused> {
+        let (servers, first) = (self.each(), self.current.load(Ordering::Relaxed));
+        let mut failures: Vec<Refused> = vec![];
+        for index in (first..servers.len()).chain(0..first) {
+            let result = servers[index].call_one(request).await;
+            let has_failed =
+                |e: &Refused| e.unreachable || e.not_leading.is_some() || e.outcome_unknown;
+            let next =
+                (index + usize::from(result.as_ref().is_err_and(has_failed))) % servers.len();
+            self.current.store(next, Ordering::Relaxed);
+            match result {
+                // A change that may have happened is never sent again.
+                Err(error)
+                    if has_failed(&error) && !(error.outcome_unknown && request.has_effect()) =>
+                {
+                    failures.push(error);
+                }
+                result => return result,
+            }
+        }
+        // What a plane reports explains more than a failed connection.
+        failures.sort_by_key(|error| (error.not_leading.is_none(), error.address.clone()));
+        let mut first = failures.remove(0);
+        for other in failures.iter().filter(|other| other.not_leading.is_none()) {
+            first.why = format!("{}; {other}", first.why);
+        }
+        Err(first)
+    }
+
+    async fn call_one(&self, request: &CallRequest) -> Result<CallReply, Refused> {
         // A failure is reported by the connection attempt below.
-        let _ = resolver::system().resolve(&self.address, CALL_LOOKUP_TIMEOUT).await;
+        let _ = resolver::system().resolve(self.address(), CALL_LOOKUP_TIMEOUT).await;
         let mut client =
-            ConsoleClient::new(self.channel.clone()).max_decoding_message_size(DOCUMENT_BYTES_MAX);
+            ConsoleClient::new(self.channel()).max_decoding_message_size(DOCUMENT_BYTES_MAX);
         let answer =
             self.bounded(CALL_TIMEOUT, client.call(self.request(seal("call", request)))).await?;
         open("call", &answer).map_err(|s| self.refused(&s))
@@ -229,12 +288,14 @@ impl Client {
                 let why = format!("did not answer within {} ms", limit.as_millis());
                 Err(Refused {
                     who: self.who.clone(),
-                    address: self.address.clone(),
+                    address: self.address().to_owned(),
                     why,
                     outcome_unknown: true,
                     not_allowed: false,
                     closed: false,
                     needs_cluster: false,
+                    not_leading: None,
+                    unreachable: false,
                 })
             }
         }
@@ -247,7 +308,9 @@ impl Client {
         // Transport errors have a source; errors returned by the server do not.
         let broke = status.code() == tonic::Code::Unavailable
             || std::error::Error::source(status).is_some();
+        let not_leading = NotLeading::of(status);
         let why = match status.code() {
+            _ if not_leading.is_some() => not_leading.iter().map(ToString::to_string).collect(),
             _ if broke && connected => format!("was disconnected: {text}"),
             _ if broke => format!("cannot be reached: {text}"),
             tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => {
@@ -257,7 +320,7 @@ impl Client {
         };
         Refused {
             who: self.who.clone(),
-            address: self.address.clone(),
+            address: self.address().to_owned(),
             why,
             outcome_unknown: connected && broke,
             not_allowed: matches!(
@@ -265,6 +328,8 @@ impl Client {
                 tonic::Code::PermissionDenied | tonic::Code::Unauthenticated
             ),
             needs_cluster: status.code() == tonic::Code::FailedPrecondition,
+            not_leading,
+            unreachable: !connected,
             closed: matches!(not_connected(status), Some(NotConnected::Closed(_))),
         }
     }
@@ -279,6 +344,8 @@ fn read(files: &TlsFiles, address: &str, name: &str) -> Result<Credentials, Refu
         not_allowed: false,
         closed: false,
         needs_cluster: false,
+        not_leading: None,
+        unreachable: false,
     })
 }
 

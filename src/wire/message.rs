@@ -277,6 +277,11 @@ impl CallRequest {
             || matches!(self, Self::Reload(request) if !request.dry_run)
     }
 
+    /// Whether sending it twice could do something twice.
+    pub fn has_effect(&self) -> bool {
+        self.is_change() || matches!(self, Self::TestChannel { .. } | Self::ReloadClusters(_))
+    }
+
     /// Describes the request, for audit records.
     pub fn words(&self) -> String {
         match self {

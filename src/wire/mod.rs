@@ -14,6 +14,7 @@ pub mod credentials;
 pub mod feed;
 pub mod http;
 pub mod incidents;
+pub mod leader;
 pub mod message;
 pub mod metrics;
 pub mod node_changes;
@@ -28,6 +29,7 @@ mod verify;
 pub use node_changes as changing;
 
 pub use channel::{Client, Refused};
+pub use leader::NotLeading;
 pub use message::{CallReply, CallRequest, FromAgent, Hello, PeerMessage, PeerReply, ToAgent};
 
 /// The code that `build.rs` generates from `quorate.proto`.

@@ -1,30 +1,24 @@
-//! The agent's gRPC services for peers and clients, and its stream to the plane.
+//! The agent's gRPC services for peers and clients.
 
 use std::sync::Arc;
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_stream::StreamExt as _;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 use super::audit_heads::AuditHeads;
-use super::peers::ping_after;
 use super::reload::Reloader;
-use super::{ATTACH_RETRY, Request as Inward, Shown, StartError};
+use super::{Request as Inward, Shown, StartError};
 use crate::access::reload;
 use crate::config::Allowlist;
 use crate::config::allowlist::Permission;
 use crate::config::rbac::Privilege;
 use crate::engine::status::without_plane;
 use crate::model::NotDone;
-use crate::model::observation::NodeReport;
-use crate::model::reload::AppliedChange;
 use crate::model::view::ClusterView;
 use crate::os;
 use crate::wire::feed::{EventStream, Feed};
-use crate::wire::message::{CallReply, CallRequest, FromAgent, PeerMessage, ToAgent};
-use crate::wire::proto::attach_client::AttachClient;
+use crate::wire::message::{CallReply, CallRequest, PeerMessage};
 use crate::wire::proto::console_server::{Console, ConsoleServer};
 use crate::wire::proto::peer_server::{Peer, PeerServer};
 use crate::wire::proto::{Envelope, WatchRequest};
@@ -32,7 +26,7 @@ use crate::wire::refusals::Refusals;
 use crate::wire::{self, tls};
 
 /// The maximum size of an incoming message.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
+pub(super) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// A caller is pinged after this much silence. This only frees dead connections; callers detect
 /// failures sooner themselves.
 const CALLER_SILENT: std::time::Duration = std::time::Duration::from_secs(30);
@@ -42,6 +36,8 @@ struct Service {
     credentials: tls::Credentials,
     requests: mpsc::Sender<Inward>,
     shown: watch::Receiver<Shown>,
+    /// Why the planes have no leader, if they have reported that.
+    leaderless: watch::Receiver<Option<String>>,
     feed: Feed,
     /// Notified when a client starts watching.
     watched: Notify,
@@ -51,13 +47,17 @@ struct Service {
 impl Service {
     fn view(&self) -> ClusterView {
         let config = self.reloader.config();
-        without_plane::from_agents(
+        let mut view = without_plane::from_agents(
             &config.cluster,
             &config.policy,
             &config.node.node_id,
             &self.shown.borrow().reports(os::now()),
             os::wall(),
-        )
+        );
+        if let Some(why) = self.leaderless.borrow().clone() {
+            without_plane::explain(&mut view, why);
+        }
+        view
     }
 
     fn publish(&self) {
@@ -96,6 +96,7 @@ pub(crate) fn start(
     credentials: &tls::Credentials,
     requests: mpsc::Sender<Inward>,
     shown: watch::Receiver<Shown>,
+    leaderless: watch::Receiver<Option<String>>,
 ) -> Result<(), StartError> {
     let config = reloader.config();
     let other =
@@ -116,6 +117,7 @@ pub(crate) fn start(
         credentials: credentials.clone(),
         requests,
         shown,
+        leaderless,
         feed,
         watched: Notify::new(),
         refusals: Refusals::default(),
@@ -236,101 +238,5 @@ impl Console for Service {
             )),
         };
         Ok(Response::new(wire::seal("call", &reply)))
-    }
-}
-
-/// Maintains a stream to the plane for reports and commands, and reconnects when it breaks.
-pub(crate) fn attach(
-    plane: &str,
-    reloader: &Reloader,
-    credentials: &tls::Credentials,
-    requests: mpsc::Sender<Inward>,
-    shown: watch::Receiver<Shown>,
-) -> Result<(), StartError> {
-    let (config, applied) = (reloader.config(), reloader.applied());
-    let client = wire::Client::with(plane, "plane", credentials, ping_after(config.cluster.lease))?
-        .about(Some(&config.cluster.cluster_id));
-    let heads = AuditHeads::in_directory(&config.state_dir);
-    tokio::spawn(async move {
-        let refusals = Refusals::default();
-        loop {
-            match session(&client, &requests, (shown.clone(), applied.clone()), &heads).await {
-                Ok(()) => tracing::info!("the control plane closed the stream"),
-                Err(status) => refusals.say("the plane", &client.refused(&status).to_string()),
-            }
-            tokio::time::sleep(ATTACH_RETRY).await;
-        }
-    });
-    Ok(())
-}
-
-async fn session(
-    client: &wire::Client,
-    requests: &mpsc::Sender<Inward>,
-    (mut shown, mut applied): (watch::Receiver<Shown>, watch::Receiver<Vec<AppliedChange>>),
-    heads: &AuditHeads,
-) -> Result<(), Status> {
-    let (up, up_stream) = mpsc::channel(16);
-    let mut stub = AttachClient::new(client.channel()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let mut request = client.request(ReceiverStream::new(up_stream));
-    request.metadata_mut().insert(wire::STORES_HEADS, MetadataValue::from_static("1"));
-    let (announced, mut down, _) = stub.attach(request).await?.into_parts();
-    let records_reloads = announced.contains_key(wire::RECORDS_RELOADS);
-    applied.mark_changed();
-    tracing::info!("connected to the control plane at {}", client.address());
-    shown.mark_changed();
-    let mut sent = 0;
-    loop {
-        tokio::select! {
-            changed = shown.changed() => {
-                if changed.is_err() { return Ok(()); }
-                let is_new = |report: &&NodeReport| report.sequence != sent;
-                let report = shown.borrow_and_update().report.as_ref().filter(is_new).cloned();
-                if let Some(report) = report {
-                    sent = report.sequence;
-                    let message = wire::seal("from-agent", &FromAgent::Report(Box::new(report)));
-                    if up.send(message).await.is_err() { return Ok(()); }
-                }
-            }
-            Ok(()) = applied.changed(), if records_reloads => {
-                // The plane ignores those that it has recorded.
-                let changes = applied.borrow_and_update().clone();
-                for change in changes {
-                    let message = wire::seal("from-agent", &FromAgent::Reloaded(Box::new(change)));
-                    if up.send(message).await.is_err() { return Ok(()); }
-                }
-            }
-            message = down.next() => {
-                let Some(envelope) = message.transpose()? else { return Ok(()) };
-                let command = match wire::open("to-agent", &envelope) {
-                    Ok(ToAgent::Command(command)) => command,
-                    Ok(ToAgent::AuditHead(seal)) => {
-                        let (heads, up) = (heads.clone(), up.clone());
-                        tokio::task::spawn_blocking(move || {
-                            let newest = FromAgent::AuditHead(heads.witness(seal.map(|seal| *seal)));
-                            // If the stream has broken, the plane asks again on the next one.
-                            let _ = up.blocking_send(wire::seal("from-agent", &newest));
-                        });
-                        continue;
-                    }
-                    Err(status) => {
-                        let refusal = wire::refuse_unreadable(&envelope, status.message());
-                        let refusal = wire::seal("from-agent", &refusal.ok_or(status)?);
-                        if up.send(refusal).await.is_err() { return Ok(()); }
-                        continue;
-                    }
-                };
-                let (answer, wait) = oneshot::channel();
-                if requests.send(Inward::Order(command, answer)).await.is_err() { return Ok(()); }
-                let up = up.clone();
-                tokio::spawn(async move {
-                    if let Ok(reply) = wait.await {
-                        // The stream may have broken; the plane sees the outcome in the next
-                        // report.
-                        let _ = up.send(wire::seal("from-agent", &FromAgent::Reply(reply))).await;
-                    }
-                });
-            }
-        }
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! The loop publishes its state as `Shown` for gRPC and as `RouterFacts` for HTTP.
 
+mod attach;
 mod audit_heads;
 pub mod grpc;
 pub(super) mod heartbeat;
@@ -202,14 +203,15 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         .map_err(|e| other("cannot start the agent's threads", e))?;
     let (requests_in, mut requests) = mpsc::channel(64);
     let (shown, shown_out) = watch::channel(Shown::default());
-    grpc::start(&reloader, listener, &credentials, requests_in.clone(), shown_out.clone())?;
+    let (leaderless, reason) = watch::channel(None);
+    grpc::start(&reloader, listener, &credentials, requests_in.clone(), shown_out.clone(), reason)?;
     let routers = watch::Sender::new(RouterFacts::new(&config));
     if let Some(door) = door {
         http::start(door, routers.subscribe())
             .map_err(|e| other("cannot start the HTTP endpoint", e))?;
     }
     if let Some(plane) = &config.plane {
-        grpc::attach(plane, &reloader, &credentials, requests_in, shown_out)?;
+        attach::start(plane, &reloader, &credentials, requests_in, shown_out, leaderless)?;
     }
     let beats = HeartbeatSchedule::of(&config);
     let mut agent = Agent {

@@ -129,10 +129,23 @@ pub(super) async fn look(config: &AgentConfig) -> Vec<Finding> {
     room(config, &mut findings);
     clocks(&mut findings);
     certificates(config, &mut findings);
+    findings.push(planes(config));
     if !managed_server::file(&config.state_dir).exists() {
         findings = findings.into_iter().map(adjust_for_unmanaged).collect();
     }
     findings
+}
+
+/// One plane is a supported setup, so it is explained and is not a warning.
+fn planes(config: &AgentConfig) -> Finding {
+    let found = match config.plane.as_ref().map_or(0, |list| list.split(',').count()) {
+        0 => "none: the primary keeps serving, but nothing ever fails over".into(),
+        1 => "one: while it is down the primary keeps serving, but nothing fails over and no plan can \
+              be approved; see docs/planes.md"
+            .into(),
+        count => format!("{count}: another takes over if the leader fails"),
+    };
+    Finding::new("control plane", "planes", found)
 }
 
 /// Adjusts a finding for a server that no agent has started or adopted yet: settings that an agent

@@ -48,11 +48,12 @@ pub(crate) async fn run(
     now: Arc<Notify>,
 ) {
     let mut targets = Vec::new();
-    let plane = Client::watcher(&identity.plane, "plane", &identity.tls).map(|client| Target {
-        name: "plane".into(),
-        client,
-        plane: true,
-    });
+    let planes = match Client::watcher(&identity.plane, "plane", &identity.tls) {
+        Ok(client) => client.each().into_iter().map(Ok).collect(),
+        Err(refused) => vec![Err(refused)],
+    };
+    let plane = |client| Target { name: "plane".into(), client, plane: true };
+    let planes = planes.into_iter().map(|client| client.map(plane));
     let agents = identity.agents.iter().map(|(node, address)| {
         Client::watcher(address, node.as_str(), &identity.tls).map(|client| Target {
             name: format!("agent {node}"),
@@ -60,7 +61,7 @@ pub(crate) async fn run(
             plane: false,
         })
     });
-    for target in std::iter::once(plane).chain(agents) {
+    for target in planes.chain(agents) {
         match target {
             Ok(target) => targets
                 .push(Target { client: target.client.about(identity.cluster.as_ref()), ..target }),
@@ -91,9 +92,10 @@ pub(crate) async fn run(
                 }
                 Ended::Broke { worked, why: reason } => {
                     // Prefer the plane's error to an agent's.
-                    if target.plane || why.is_none() {
-                        why = Some(reason);
-                    }
+                    why = match why {
+                        Some(earlier) if target.plane => Some(format!("{earlier}; {reason}")),
+                        earlier => earlier.or(Some(reason)),
+                    };
                     if worked {
                         (retry, attempt) = (RETRY_MIN, 0);
                         break;
@@ -173,7 +175,6 @@ async fn watch(
     if events.send(Event::Link(door, live)).await.is_err() {
         return Ended::Gone;
     }
-    let plane = targets.iter().find(|t| t.plane && !target.plane);
     let mut again =
         tokio::time::interval_at(Instant::now() + PLANE_RETRY_INTERVAL, PLANE_RETRY_INTERVAL);
     let mut heard = Instant::now();
@@ -214,8 +215,8 @@ async fn watch(
                     return Ended::Gone;
                 }
             }
-            _ = again.tick(), if plane.is_some() => {
-                if let Some(plane) = plane {
+            _ = again.tick(), if !target.plane => {
+                for plane in targets.iter().filter(|target| target.plane) {
                     let mut stub = ConsoleClient::new(plane.client.channel());
                     let probe = stub.watch(plane.client.request(Picture::default().resume()));
                     if matches!(tokio::time::timeout(Duration::from_millis(300), probe).await, Ok(Ok(_))) {

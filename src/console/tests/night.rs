@@ -371,6 +371,8 @@ pub(super) fn pay_ledger() -> ClusterView {
         runbooks: Default::default(),
         witnessed: Default::default(),
         channels: vec![],
+        planes: vec![],
+        failover_unavailable: None,
         incidents: Default::default(),
         drill: None,
     }

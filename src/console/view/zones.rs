@@ -42,7 +42,11 @@ fn link(model: &Model) -> (Ink, String) {
         (_, Some(age)) if stale => (Ink::Warn, format!("STALE {}", number::age(age))),
         (Link::Live { plane: true, .. }, Some(age)) => (Ink::Good, words(age)),
         (Link::Live { target, .. }, Some(_)) => {
-            (Ink::Warn, format!("NO PLANE, {}", fit(target, 24)))
+            let why = model.view().and_then(|view| view.failover_unavailable.as_ref());
+            match why.and_then(|why| why.split(" (").next()) {
+                Some(why) => (Ink::Bad, format!("NO FAILOVER, {}", fit(why, 24))),
+                None => (Ink::Warn, format!("NO PLANE, {}", fit(target, 24))),
+            }
         }
         (Link::Lost { .. }, Some(age)) => (Ink::Warn, format!("LOST {}", number::age(age))),
         (_, Some(age)) => (Ink::Warn, format!("connecting {}", number::age(age))),

@@ -57,6 +57,8 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         runbooks: Default::default(),
         witnessed: Default::default(),
         channels: vec![],
+        planes: vec![],
+        failover_unavailable: None,
         incidents: Default::default(),
         drill: None,
     }

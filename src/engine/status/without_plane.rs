@@ -152,9 +152,25 @@ pub fn from_agents(
         runbooks: Default::default(),
         witnessed: Default::default(),
         channels: vec![],
+        planes: vec![],
+        failover_unavailable: None,
         incidents: Default::default(),
         drill: None,
     }
+}
+
+/// Adds why the planes that the agent reaches have no leader.
+pub fn explain(view: &mut ClusterView, why: String) {
+    let primary = view
+        .primary
+        .as_ref()
+        .map_or("no known primary".into(), |node| format!("{node} is primary"));
+    view.say(
+        view.state,
+        StateReason::Plane { trouble: format!("{primary}; failover is unavailable: {why}") },
+    );
+    view.phase.ways_out.retain(|way| way.act != Act::StartPlane);
+    view.failover_unavailable = Some(why);
 }
 
 /// The winner of the newest epoch that a voter saw won.

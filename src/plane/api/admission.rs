@@ -141,6 +141,10 @@ async fn admitted(
             "the limit is {all} connections, and {own} from one address"
         )));
     }
+    // A standby has no allowlists to check the caller against, so it does not say why.
+    if api.host.token().is_err() {
+        return Err(ApiError::unavailable("this control plane is not the leader; try the others"));
+    }
     let (mut head, body) = request.into_parts();
     let credential = api.limits.check(peer.address, api.identify(peer, &head.headers))?;
     let too_large = || {

@@ -63,3 +63,10 @@ pub(super) fn combine(
         checks.into_iter().map(|(id, (_, body))| (id.to_string(), body)).collect();
     (code, json!({"status": status, "clusters": clusters}))
 }
+
+/// The result of a check that concerns the process, and no cluster.
+pub(super) fn of_process(passed: bool, leads: bool) -> crate::wire::http::Reply {
+    let (code, status) =
+        if passed { (StatusCode::OK, "pass") } else { (StatusCode::SERVICE_UNAVAILABLE, "fail") };
+    crate::wire::http::Reply::json(code, &json!({"status": status, "leader": leads}))
+}

@@ -17,7 +17,9 @@ use tokio::sync::watch;
 
 use self::counters::Counters;
 pub(super) use self::health::has_quorum;
-use super::clusters::{Clusters, Slot};
+use super::clusters::Slot;
+use super::supervisor::Host;
+use crate::model::leader::PlaneRole;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Span, Timestamp};
 use crate::os;
@@ -49,19 +51,34 @@ impl Snapshot {
 
     fn metrics(&self, now: Timestamp) -> Metrics {
         let view = self.current(now);
-        let mut page = liveness(&self.view.cluster, view.is_some());
+        let mut page = liveness(&self.view.cluster, view.is_some(), true);
         self.counters.write(&mut page);
         if let Some(view) = view {
             gauges::write(view, &mut page);
+            for plane in &view.planes {
+                let (help, is_ready) = (
+                    "1 if a plane leads, or could take over.",
+                    plane.role == PlaneRole::Leader || plane.can_take_over(),
+                );
+                page.flag("quorate_plane_ready", help, &[("plane", &plane.name)], is_ready);
+            }
         }
         page
     }
 }
 
 /// Serves the endpoint on a thread of its own.
-pub(super) fn serve(address: &str, clusters: Clusters) -> std::io::Result<()> {
+pub(super) fn serve(address: &str, host: Host) -> std::io::Result<()> {
     let listener = std::net::TcpListener::bind(address)?;
-    http::serve("monitoring", listener, move |uri| answer(&clusters.all(), uri))
+    http::serve("monitoring", listener, move |uri| match host.token() {
+        Ok(_) if uri.path() == "/health/leader" => health::of_process(true, true),
+        Ok(_) => answer(&host.clusters.all(), uri),
+        Err(_) if uri.path() == "/metrics" => {
+            let pages = host.clusters.all().into_keys().map(|id| liveness(&id, true, false));
+            Reply::metrics(Metrics::merge(&pages.collect::<Vec<_>>()))
+        }
+        Err(_) => health::of_process(uri.path() == "/health/live", false),
+    })
 }
 
 /// The metrics or a health check of these clusters, or of the one that `?cluster=` names.
@@ -80,7 +97,7 @@ pub(super) fn answer(clusters: &BTreeMap<ClusterId, Slot>, uri: &Uri) -> Reply {
     if uri.path() == "/metrics" {
         let page = |(id, snapshot): &(&ClusterId, Option<Snapshot>)| match snapshot {
             Some(snapshot) => snapshot.metrics(now),
-            None => liveness(id, false),
+            None => liveness(id, false, true),
         };
         return Reply::metrics(Metrics::merge(&chosen.iter().map(page).collect::<Vec<_>>()));
     }
@@ -93,13 +110,21 @@ pub(super) fn answer(clusters: &BTreeMap<ClusterId, Slot>, uri: &Uri) -> Reply {
             let (code, body) = health::combine(uri.path(), checks);
             Reply::json(code, &body)
         }
-        None => not_found("no such path: /metrics, /health/live, /health/ready, /health/deep"),
+        None => not_found(
+            "no such path: /metrics, /health/live, /health/ready, /health/deep, /health/leader",
+        ),
     }
 }
 
-fn liveness(id: &ClusterId, live: bool) -> Metrics {
+fn liveness(id: &ClusterId, live: bool, leads: bool) -> Metrics {
     let mut page = Metrics::new(id.as_str());
     page.flag("quorate_plane_live", "1 if the control plane's main loop is running.", &[], live);
+    page.flag(
+        "quorate_plane_leader",
+        "1 if this plane manages the cluster, 0 on a standby.",
+        &[],
+        leads,
+    );
     page
 }
 

@@ -26,6 +26,7 @@ use super::mismatch::Mismatches;
 use super::monitoring::Monitoring;
 use super::recorder::Recorder;
 use super::running::Running;
+use super::storage::{PlaneStore, Storage};
 use crate::config::PlaneConfig;
 use crate::control::{Answer, Controller, Saved, Setup};
 use crate::engine::{Decision, Effect, Input, rules};
@@ -37,7 +38,7 @@ use crate::model::text::visible;
 use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
 use crate::model::{NodeId, NotDone, Span, Timestamp};
 use crate::os;
-use crate::store::{Batch, Sqlite, Store, StoreError};
+use crate::store::{Batch, Sqlite, Store as _, StoreError};
 use crate::wire::feed::Feed;
 use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
 use crate::wire::tls::Credentials;
@@ -128,7 +129,8 @@ struct Plane {
     controller: Controller,
     /// For display only; no decision depends on it.
     day: LagHistory,
-    store: Sqlite,
+    store: Box<dyn PlaneStore>,
+    storage: Storage,
     last: Timestamp,
     agents: BTreeMap<NodeId, mpsc::Sender<ToAgent>>,
     journaled: Timestamp,
@@ -148,7 +150,7 @@ struct Plane {
     /// `None` unless the plane has a directory of clusters.
     fleet: Option<fleet::Member>,
     trouble: String,
-    /// A disk failure, after which the loop ends.
+    /// A failure of the store, after which the loop ends.
     broken: Option<StoreError>,
 }
 
@@ -166,6 +168,7 @@ pub(super) struct Surroundings {
     pub(super) clusters: Clusters,
     pub(super) credentials: Credentials,
     pub(super) coordination: Option<Coordination>,
+    pub(super) storage: Storage,
     /// Closed when the loop has to end.
     pub(super) stop: watch::Receiver<()>,
 }
@@ -173,35 +176,30 @@ pub(super) struct Surroundings {
 /// Runs one cluster's main loop. `started` is told when it takes requests.
 pub(super) async fn serve(
     config: PlaneConfig,
-    Surroundings { clusters, credentials, coordination, mut stop }: Surroundings,
+    Surroundings { clusters, credentials, coordination, storage, mut stop }: Surroundings,
     started: Option<oneshot::Sender<()>>,
 ) -> Result<(), StartError> {
-    let other = |what: String, e: std::io::Error| StartError::Other(format!("{what}: {e}"));
     let running = Running::of(&config).map_err(|problem| StartError::Other(problem.to_string()))?;
     let (running, current) = watch::channel(Arc::new(running));
     let (requests_in, mut requests) = mpsc::channel(256);
-    std::fs::create_dir_all(&config.state_dir)
-        .map_err(|e| other(config.state_dir.display().to_string(), e))?;
-    let path = config.state_dir.join("plane.sqlite");
-    let store = Sqlite::open(&path)?;
+    let store = storage.open(&config.cluster.cluster_id)?;
     // The only cluster's pins apply to every handshake; one of several has its own.
     let credentials =
         if config.in_directory { credentials.pinned(config.allowlist.pins()) } else { credentials };
     credentials.repin(config.allowlist.pins());
     let exports = Exports::new(config.cluster.cluster_id.clone(), credentials.clone());
-    let audit_log = AuditLog::open(&store, &path, exports)?;
+    let audit_log = AuditLog::open(store.local(), exports)?;
     let now = os::now();
-    let (controller, first) = begin(&config, &current.borrow().setup, &store, now)?;
+    let (controller, first) = begin(&config, &current.borrow().setup, store.local(), now)?;
     let feed = Feed::new(format!("plane-{}", now.0), &controller.view());
     let open = controller.open_incident().and_then(|open| Incident::number_of(&open.id));
     let mut plane = Plane {
         monitoring: Monitoring::new(controller.view()),
         fleet: coordination.map(fleet::Member::new),
         running,
-        notifications: Notifications::start(&config, &path, audit_log.count())?,
+        notifications: Notifications::start(&config, store.local(), audit_log.count())?,
         reloader: Reloader::start(current.clone(), credentials.clone(), requests_in.clone()),
         controller,
-        store,
         last: now,
         agents: BTreeMap::new(),
         journaled: now,
@@ -211,8 +209,10 @@ pub(super) async fn serve(
         news_due: None,
         audit_log,
         credentials: credentials.clone(),
-        historian: Historian::start(&path, &config.state_dir)?,
-        recorder: Recorder::start(config.state_dir.clone(), open),
+        historian: Historian::start(store.local(), &config.state_dir)?,
+        recorder: Recorder::start(config.state_dir.clone(), storage.state.keys.clone(), open),
+        store,
+        storage,
         checkpointed: now,
         mismatches: Mismatches::default(),
         trouble: String::new(),
@@ -225,6 +225,7 @@ pub(super) async fn serve(
     tokio::spawn(host_checks::watch_disk_space(state_dir, current.clone(), requests_in.clone()));
     plane.resume_notifications()?;
     plane.settle(first);
+    plane.record_election();
     plane.record_offline_change()?;
     let (id, published) = (plane.config.cluster.cluster_id.clone(), plane.monitoring.published());
     let running = current.clone();
@@ -247,38 +248,39 @@ pub(super) async fn serve(
         if let Some(broken) = plane.broken.take() {
             return Err(broken.into());
         }
+        plane.storage.check()?;
         // Recomputed after every input. A wake-up carries no time; the clock is read when it is
         // handled.
         let wakeup = plane.controller.next_wakeup();
         let news_due = plane.news_due;
         tokio::select! {
-                   biased;
-                   _ = stop.changed() => return Ok(()),
-                   () = os::sleep_until(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
-                       plane.publish();
-                   }
-                   Some(request) = requests.recv() => plane.take(request),
-                   Some(made) = forecast.recv() => match made {
-                       super::whatif::Simulated::Death(made) => plane.controller.show_forecast(made),
-                       super::whatif::Simulated::Plan(made) => plane.controller.show_simulation(made),
-                   },
-                   _ = heads.tick() => plane.send_heads(),
-                   _ = observe.tick() => {
-                       plane.observe();
-                       plane.tend_notifications();
-                       plane.coordinate();
-        plane.monitoring.mark_alive();
-                   }
-                   _ = look.tick() => {
-                       let view = plane.controller.engine().view().clone();
-                       plane.day.note(&view);
-                       pictures.send_replace(Some(view));
-                   }
-                   () = os::sleep_until(wakeup) => {
-                       plane.decide(plane.now().max(wakeup), None);
-                       assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");
-                   }
-               }
+            biased;
+            _ = stop.changed() => return Ok(()),
+            () = os::sleep_until(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
+                plane.publish();
+            }
+            Some(request) = requests.recv() => plane.take(request),
+            Some(made) = forecast.recv() => match made {
+                super::whatif::Simulated::Death(made) => plane.controller.show_forecast(made),
+                super::whatif::Simulated::Plan(made) => plane.controller.show_simulation(made),
+            },
+            _ = heads.tick() => plane.send_heads(),
+            _ = observe.tick() => {
+                plane.observe();
+                plane.tend_notifications();
+                plane.coordinate();
+                plane.monitoring.mark_alive();
+            }
+            _ = look.tick() => {
+                let view = plane.controller.engine().view().clone();
+                plane.day.note(&view);
+                pictures.send_replace(Some(view));
+            }
+            () = os::sleep_until(wakeup) => {
+                plane.decide(plane.now().max(wakeup), None);
+                assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");
+            }
+        }
     }
 }
 
@@ -352,6 +354,16 @@ impl Plane {
         }
     }
 
+    fn record_election(&mut self) {
+        let Some(term) = &self.storage.term else { return };
+        let (name, token) = (term.name(), term.token().to_string());
+        let text = format!("{name} is now the leading control plane");
+        let (rule, data) =
+            ((rules::LEADER_ELECTED, "plane"), serde_json::json!({"plane": name, "token": token}));
+        let decision = self.controller.note_as(self.now(), os::wall(), rule, "plane", text, data);
+        self.settle(decision);
+    }
+
     fn running(&self) -> Arc<Running> {
         Arc::clone(&self.running.borrow())
     }
@@ -409,7 +421,7 @@ impl Plane {
                 self.monitoring.decided(engine.snapshot().run.is_some(), || engine.view());
                 self.trouble.clear();
                 self.record_journal(journal);
-                if let Err(error) = self.audit_log.catch_up(&self.store) {
+                if let Err(error) = self.audit_log.catch_up(self.store.local()) {
                     tracing::error!("{error}");
                 }
                 self.notifications.notifier.announce(self.audit_log.count());
@@ -426,7 +438,7 @@ impl Plane {
                 self.store_failed(error);
                 if self.broken.is_none()
                     && let Ok((controller, _)) =
-                        begin(&self.config, &self.running().setup, &self.store, now)
+                        begin(&self.config, &self.running().setup, self.store.local(), now)
                 {
                     self.controller = controller;
                     self.fleet.iter_mut().for_each(|member| member.told = None);
@@ -459,7 +471,7 @@ impl Plane {
     fn store_failed(&mut self, error: StoreError) {
         tracing::error!("{error}");
         self.trouble = format!("cannot record decisions: {error}");
-        if error.is_broken() {
+        if error.is_final() {
             self.broken = Some(error);
         }
     }
@@ -479,6 +491,7 @@ impl Plane {
         view.records = self.audit_log.recent().cloned().collect();
         view.record_count = self.audit_log.count();
         view.channels = self.notifications.notifier.status();
+        view.planes.clone_from(&self.storage.planes.borrow());
         view.chain = self.audit_log.verdict();
         let heads = self.audit_log.witnesses().heads();
         view.witnessed = heads.into_iter().map(|(node, head)| (node, head.number)).collect();

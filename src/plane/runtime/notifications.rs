@@ -2,7 +2,6 @@
 //! tests.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use tokio::sync::watch;
 
@@ -15,7 +14,7 @@ use crate::model::{Digest, NotDone, Span, Timestamp, WallTime};
 use crate::notify::alerts::{self, Alerts};
 use crate::notify::{Notifier, Origin, Progress};
 use crate::os;
-use crate::store::StoreError;
+use crate::store::{Sqlite, StoreError};
 use crate::wire::message::{CallReply, HistoryRequest};
 
 /// The store's documents.
@@ -38,9 +37,18 @@ pub(super) struct Notifications {
 }
 
 impl Notifications {
-    pub(super) fn start(config: &PlaneConfig, store: &Path, head: u64) -> Result<Self, StartError> {
+    pub(super) fn start(
+        config: &PlaneConfig,
+        store: &Sqlite,
+        head: u64,
+    ) -> Result<Self, StartError> {
         let cluster = config.cluster.cluster_id.clone();
-        let origin = Origin { cluster, simulated: config.simulated, store: store.into() };
+        let origin = Origin {
+            cluster,
+            simulated: config.simulated,
+            store: store.place().into(),
+            keys: store.keys().clone(),
+        };
         let notifier = Notifier::start(origin, head)
             .map_err(|error| StartError::Other(format!("cannot start notifications: {error}")))?;
         Ok(Self {

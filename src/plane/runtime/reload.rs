@@ -13,7 +13,7 @@ use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
 use crate::model::{NodeId, NotDone, WallTime};
 use crate::os;
 use crate::plane::running::Running;
-use crate::store::{Batch, Store as _, StoreError};
+use crate::store::{Batch, StoreError};
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::tls::Credentials;
 
@@ -21,6 +21,8 @@ use crate::wire::tls::Credentials;
 const APPLIED: &str = "configuration";
 /// The store's document with the time of each agent's last recorded reload.
 const AGENT_RELOADS: &str = "agent_reloads";
+/// The store's document with the `plane.yaml` of each of several planes, which differ.
+const PLANE_FILES: &str = "plane_files";
 /// Requests that may wait.
 const WAITING_MAX: usize = 8;
 
@@ -146,7 +148,14 @@ impl Plane {
     /// Records what was edited while the plane was stopped, so that a restart does not hide a change.
     pub(super) fn record_offline_change(&mut self) -> Result<(), StoreError> {
         let running = self.running();
-        let (texts, before) = (running.sources.texts(), self.stored::<Texts>(APPLIED)?);
+        let (texts, mut before) = (running.sources.texts(), self.stored::<Texts>(APPLIED)?);
+        let mut planes = self.stored::<Texts>(PLANE_FILES)?.unwrap_or_default();
+        if let Some((term, own)) = self.storage.term.as_ref().zip(texts.get("plane.yaml")) {
+            let last = planes.insert(term.name().to_owned(), own.clone()).unwrap_or(own.clone());
+            before
+                .iter_mut()
+                .for_each(|before| _ = before.insert("plane.yaml".into(), last.clone()));
+        }
         match before.map(|before| sources::diff(&before, texts)) {
             None => self.keep(document(APPLIED, texts)),
             Some(files) if files.is_empty() => {}
@@ -155,6 +164,9 @@ impl Plane {
                     self.controller.record_offline_change(self.now(), os::wall(), &files);
                 self.settle_with(decision, Some(document(APPLIED, texts)));
             }
+        }
+        if self.storage.term.is_some() {
+            self.keep(document(PLANE_FILES, &planes));
         }
         Ok(())
     }

@@ -7,7 +7,6 @@ use crate::model::seal::{Head, Statement};
 use crate::model::text::visible;
 use crate::model::{Digest, NodeId, NotDone};
 use crate::os;
-use crate::store::Store as _;
 use crate::wire::message::{CallReply, ToAgent};
 
 impl Plane {
@@ -33,7 +32,7 @@ impl Plane {
 
     /// Checks the newest head, and signs it for the agents that do not have it. Called once a second.
     pub(super) fn send_heads(&mut self) {
-        self.audit_log.check_head(&self.store);
+        self.audit_log.check_head(self.store.local());
         let head = self.audit_log.head();
         let due = self.audit_log.witnesses().due(head.number);
         let mut signed = None;

@@ -1,0 +1,191 @@
+//! The agent's stream to the leading plane, for reports and commands.
+
+use std::path::PathBuf;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use tonic::metadata::MetadataValue;
+
+use super::audit_heads::AuditHeads;
+use super::grpc::MESSAGE_BYTES_MAX;
+use super::peers::ping_after;
+use super::reload::Reloader;
+use super::{ATTACH_RETRY, Request as Inward, Shown, StartError};
+use crate::model::leader::LeaderToken;
+use crate::model::observation::NodeReport;
+use crate::model::reload::AppliedChange;
+use crate::store;
+use crate::wire::message::{FromAgent, ToAgent};
+use crate::wire::proto::attach_client::AttachClient;
+use crate::wire::refusals::Refusals;
+use crate::wire::{self, NotLeading, leader, tls};
+
+/// The highest token of a plane whose commands this agent has taken.
+struct Obeyed {
+    token: LeaderToken,
+    state_dir: PathBuf,
+}
+
+impl Obeyed {
+    fn read(state_dir: PathBuf) -> Self {
+        let token = store::read_token(&state_dir).inspect_err(|error| tracing::warn!("{error}"));
+        Self { token: token.unwrap_or_default(), state_dir }
+    }
+
+    /// Refuses a former leader. A full or hung disk must not prevent a failover, so the token is then
+    /// kept in memory only.
+    async fn admit(&mut self, token: LeaderToken) -> Result<(), Status> {
+        leader::check_token(token, self.token).map_err(Status::aborted)?;
+        if std::mem::replace(&mut self.token, token) < token {
+            let state_dir = self.state_dir.clone();
+            let write = tokio::task::spawn_blocking(move || store::write_token(&state_dir, token));
+            if let Ok(Ok(Err(error))) = tokio::time::timeout(ATTACH_RETRY, write).await {
+                tracing::warn!("{error}");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Maintains the stream, and tries each plane in turn when it breaks. `leaderless` gets the reason
+/// that the planes report for having no leader.
+pub(super) fn start(
+    plane: &str,
+    reloader: &Reloader,
+    credentials: &tls::Credentials,
+    requests: mpsc::Sender<Inward>,
+    shown: watch::Receiver<Shown>,
+    leaderless: watch::Sender<Option<String>>,
+) -> Result<(), StartError> {
+    let (config, applied) = (reloader.config(), reloader.applied());
+    let client = wire::Client::with(plane, "plane", credentials, ping_after(config.cluster.lease))?
+        .about(Some(&config.cluster.cluster_id));
+    let heads = AuditHeads::in_directory(&config.state_dir);
+    let (planes, mut obeyed) = (client.each(), Obeyed::read(config.state_dir.clone()));
+    // With several planes, the next leader is only moments away.
+    let pause = if planes.len() > 1 { ATTACH_RETRY / 2 } else { ATTACH_RETRY };
+    tokio::spawn(async move {
+        let refusals = Refusals::default();
+        loop {
+            let mut reason = None;
+            for plane in &planes {
+                let feeds = (shown.clone(), applied.clone());
+                let ended =
+                    session(plane, &requests, feeds, &heads, (&mut obeyed, &leaderless)).await;
+                match &ended {
+                    Ok(()) => tracing::info!("the control plane closed the stream"),
+                    Err(status) => {
+                        refusals.say(plane.address(), &plane.refused(status).to_string())
+                    }
+                }
+                if let Some(NotLeading::NoLeader(why)) =
+                    ended.as_ref().err().and_then(NotLeading::of)
+                {
+                    reason = Some(why);
+                }
+            }
+            leaderless.send_replace(reason);
+            tokio::time::sleep(pause).await;
+        }
+    });
+    Ok(())
+}
+
+async fn session(
+    client: &wire::Client,
+    requests: &mpsc::Sender<Inward>,
+    (mut shown, mut applied): (watch::Receiver<Shown>, watch::Receiver<Vec<AppliedChange>>),
+    heads: &AuditHeads,
+    (obeyed, leaderless): (&mut Obeyed, &watch::Sender<Option<String>>),
+) -> Result<(), Status> {
+    let (up, up_stream) = mpsc::channel(16);
+    let mut stub = AttachClient::new(client.channel()).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let mut request = client.request(ReceiverStream::new(up_stream));
+    request.metadata_mut().insert(wire::STORES_HEADS, MetadataValue::from_static("1"));
+    leader::add_token(request.metadata_mut(), obeyed.token);
+    let (announced, mut down, _) = stub.attach(request).await?.into_parts();
+    // Every command on this stream is that plane's, and the agent has no other stream.
+    obeyed.admit(leader::token_in(&announced)).await?;
+    leaderless.send_replace(None);
+    let records_reloads = announced.contains_key(wire::RECORDS_RELOADS);
+    applied.mark_changed();
+    tracing::info!("connected to the control plane at {}", client.address());
+    shown.mark_changed();
+    let mut sent = 0;
+    loop {
+        tokio::select! {
+            changed = shown.changed() => {
+                if changed.is_err() { return Ok(()); }
+                let is_new = |report: &&NodeReport| report.sequence != sent;
+                let report = shown.borrow_and_update().report.as_ref().filter(is_new).cloned();
+                if let Some(report) = report {
+                    sent = report.sequence;
+                    let message = wire::seal("from-agent", &FromAgent::Report(Box::new(report)));
+                    if up.send(message).await.is_err() { return Ok(()); }
+                }
+            }
+            Ok(()) = applied.changed(), if records_reloads => {
+                // The plane ignores those that it has recorded.
+                let changes = applied.borrow_and_update().clone();
+                for change in changes {
+                    let message = wire::seal("from-agent", &FromAgent::Reloaded(Box::new(change)));
+                    if up.send(message).await.is_err() { return Ok(()); }
+                }
+            }
+            message = down.next() => {
+                let Some(envelope) = message.transpose()? else { return Ok(()) };
+                let command = match wire::open("to-agent", &envelope) {
+                    Ok(ToAgent::Command(command)) => command,
+                    Ok(ToAgent::AuditHead(seal)) => {
+                        let (heads, up) = (heads.clone(), up.clone());
+                        tokio::task::spawn_blocking(move || {
+                            let newest = FromAgent::AuditHead(heads.witness(seal.map(|seal| *seal)));
+                            // If the stream has broken, the plane asks again on the next one.
+                            let _ = up.blocking_send(wire::seal("from-agent", &newest));
+                        });
+                        continue;
+                    }
+                    Err(status) => {
+                        let refusal = wire::refuse_unreadable(&envelope, status.message());
+                        let refusal = wire::seal("from-agent", &refusal.ok_or(status)?);
+                        if up.send(refusal).await.is_err() { return Ok(()); }
+                        continue;
+                    }
+                };
+                let (answer, wait) = oneshot::channel();
+                if requests.send(Inward::Order(command, answer)).await.is_err() { return Ok(()); }
+                let up = up.clone();
+                tokio::spawn(async move {
+                    if let Ok(reply) = wait.await {
+                        // The stream may have broken; the plane sees the outcome in the next
+                        // report.
+                        let _ = up.send(wire::seal("from-agent", &FromAgent::Reply(reply))).await;
+                    }
+                });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_former_leader_is_refused_even_after_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let token = |generation, revision| LeaderToken { generation, revision };
+        let mut obeyed = Obeyed::read(directory.path().into());
+        obeyed.admit(LeaderToken::default()).await.unwrap();
+        obeyed.admit(token(1, 90)).await.unwrap();
+        assert!(obeyed.admit(token(1, 89)).await.is_err());
+        while store::read_token(directory.path()).unwrap() != token(1, 90) {
+            tokio::task::yield_now().await;
+        }
+        let mut restarted = Obeyed::read(directory.path().into());
+        assert!(restarted.admit(LeaderToken::default()).await.is_err());
+        restarted.admit(token(2, 3)).await.unwrap();
+    }
+}

@@ -1,0 +1,131 @@
+//! The thread that takes a plane from standby to leader and back.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+
+use crate::model::ClusterId;
+use crate::model::leader::{LeaderToken, PlaneStatus};
+use crate::os;
+use crate::store::StateDir;
+use crate::store::etcd::{Client, Standby, Step, Term, Upkeep};
+use crate::wire::NotLeading;
+
+/// How often a standby reads etcd, and a leader checks its term.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// A former leader waits this long, so that another plane goes first.
+const REST: Duration = Duration::from_secs(1);
+
+/// Whether this plane manages the clusters.
+#[derive(Clone)]
+pub(super) enum Role {
+    /// It has the embedded store, so there is no other plane.
+    Alone(LeaderToken),
+    Leader(Arc<Term>),
+    Standby(NotLeading),
+}
+
+impl Role {
+    /// The token for agents, or why this plane takes no requests.
+    pub(super) fn token(&self) -> Result<LeaderToken, NotLeading> {
+        match self {
+            Self::Alone(token) => Ok(*token),
+            Self::Leader(term) => {
+                term.check().map(|()| term.token()).map_err(|e| NotLeading::NoLeader(e.to_string()))
+            }
+            Self::Standby(why) => Err(why.clone()),
+        }
+    }
+
+    pub(super) fn term(&self) -> Option<Arc<Term>> {
+        match self {
+            Self::Leader(term) => Some(Arc::clone(term)),
+            Self::Alone(_) | Self::Standby(_) => None,
+        }
+    }
+
+    pub(super) fn taking_over() -> Self {
+        Self::Standby(NotLeading::NoLeader("a new leader is starting".into()))
+    }
+
+    pub(super) fn starting() -> Self {
+        Self::Standby(NotLeading::NoLeader("the control plane is starting".into()))
+    }
+}
+
+/// A plane's part in the elections.
+pub(super) struct Candidate {
+    pub(super) client: Client,
+    pub(super) state: StateDir,
+    pub(super) clusters: BTreeSet<ClusterId>,
+    pub(super) role: watch::Sender<Role>,
+    pub(super) planes: watch::Sender<Vec<PlaneStatus>>,
+}
+
+impl Candidate {
+    /// Runs until `role` has no receiver, and then gives up its lease.
+    pub(super) fn run(self) {
+        while let Some(term) = self.stand_by() {
+            tracing::info!(token = %term.token(), "this plane is now the leader");
+            self.role.send_replace(Role::Leader(Arc::clone(&term)));
+            self.lead(&term);
+            term.resign();
+            if !self.role.is_closed() {
+                std::thread::sleep(REST);
+            }
+        }
+    }
+
+    fn stand_by(&self) -> Option<Arc<Term>> {
+        let mut standby = Standby::new(&self.client, self.state.clone(), self.clusters.clone());
+        while !self.role.is_closed() {
+            self.report(match standby.step(os::wall()) {
+                Ok(Step::Leads(term)) => return Some(term),
+                Ok(Step::Follows(name)) => NotLeading::Follows(name),
+                Ok(Step::Defers(why)) => NotLeading::NoLeader(why),
+                Err(error) => NotLeading::NoLeader(error.to_string()),
+            });
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        None
+    }
+
+    fn report(&self, why: NotLeading) {
+        if !matches!(&*self.role.borrow(), Role::Standby(before) if *before == why) {
+            match why {
+                NotLeading::Follows(_) => tracing::info!("this plane {why}"),
+                NotLeading::NoLeader(_) => tracing::warn!("this plane {why}"),
+            }
+            self.role.send_replace(Role::Standby(why));
+        }
+    }
+
+    /// Renews the lease until the term ends. Upkeep has its own thread, so that it delays no renewal.
+    fn lead(&self, term: &Arc<Term>) {
+        let (own, state, planes) = (Arc::clone(term), self.state.clone(), self.planes.clone());
+        std::thread::spawn(move || {
+            let (mut upkeep, mut logged) = (Upkeep::new(Arc::clone(&own), state), None);
+            while own.check().is_ok() {
+                let failed = upkeep.step().map(|found| planes.send_replace(found)).err();
+                let failed = failed.map(|error| error.to_string());
+                if let Some(error) = failed.as_ref().filter(|_| failed != logged) {
+                    tracing::warn!("{error}");
+                }
+                logged = failed;
+                std::thread::sleep(UPKEEP_INTERVAL);
+            }
+        });
+        let mut renewed = Instant::now();
+        while !self.role.is_closed() {
+            let is_due = renewed.elapsed() >= self.client.config().lease / 5;
+            renewed = if is_due { Instant::now() } else { renewed };
+            if let Err(error) = if is_due { term.renew() } else { term.check() } {
+                return self.report(NotLeading::NoLeader(error.to_string()));
+            }
+            std::thread::sleep(POLL_INTERVAL / 2);
+        }
+    }
+}

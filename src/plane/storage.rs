@@ -1,0 +1,121 @@
+//! Opens a plane's storage as `plane.yaml` describes it: reads its secrets, and connects to etcd.
+
+use std::sync::Arc;
+
+use secrecy::ExposeSecret as _;
+use tokio::sync::watch;
+
+use super::runtime::StartError;
+use crate::config::plane::PlaneFiles;
+use crate::config::secret::Secret;
+use crate::model::ClusterId;
+use crate::model::leader::{LeaderToken, PlaneStatus};
+use crate::notify::secrets;
+use crate::store::etcd::{self, Etcd, Term};
+use crate::store::{Key, Keys, Sqlite, StateDir, Store, StoreError};
+
+/// How long a command may take to print a secret.
+const SECRET_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(30);
+
+async fn read(setting: &str, secret: &Secret) -> Result<secrecy::SecretString, StartError> {
+    let read = tokio::time::timeout(SECRET_TIME_MAX, secrets::read(secret)).await;
+    let read = read.unwrap_or_else(|_| Err("it was not read within 30 s".into()));
+    read.map_err(|why| StartError::Other(format!("store.{setting}: {why}")))
+}
+
+async fn read_key(setting: &str, secret: &Secret) -> Result<Key, StartError> {
+    let key = Key::parse(read(setting, secret).await?.expose_secret());
+    key.map_err(|why| StartError::Other(format!("store.{setting}: {why}")))
+}
+
+/// The plane's state directory, with its keys.
+///
+/// # Errors
+/// [`StartError`] if a key cannot be read.
+pub async fn state_dir(files: &PlaneFiles) -> Result<StateDir, StartError> {
+    let (mut current, mut previous) = (None, vec![]);
+    if let Some(secret) = &files.store.key {
+        current = Some(read_key("encryption.key", secret).await?);
+    }
+    for secret in &files.store.previous_keys {
+        previous.push(read_key("encryption.previous_keys", secret).await?);
+    }
+    let only = files.clusters.keys().next().filter(|_| files.directory.is_none()).cloned();
+    Ok(StateDir { path: files.state_dir.clone(), only, keys: Keys::new(current, previous) })
+}
+
+/// The plane's client of etcd; `None` with the embedded store.
+///
+/// # Errors
+/// [`StartError`] if the password cannot be read.
+pub async fn etcd_client(files: &PlaneFiles) -> Result<Option<etcd::Client>, StartError> {
+    let Some(config) = files.store.etcd.clone() else { return Ok(None) };
+    let password = match &config.login {
+        Some((_, secret)) => Some(read("etcd.password", secret).await?),
+        None => None,
+    };
+    let client = etcd::Client::new(config, password);
+    client.map(Some).map_err(|e| StartError::Other(format!("cannot start the etcd client: {e}")))
+}
+
+/// The token of a plane with the embedded store.
+pub(super) fn token_alone(state: &StateDir) -> Result<LeaderToken, StartError> {
+    match state.token()? {
+        token if token.revision == 0 => Ok(token),
+        _ => Err(StartError::Other(format!(
+            "{} was used with etcd, and other planes may have newer data. Hint: put store.etcd back, \
+             or run `quorate store migrate --to sqlite`",
+            state.path.display()
+        ))),
+    }
+}
+
+/// A store with a local file that other threads can read.
+pub(super) trait PlaneStore: Store {
+    fn local(&self) -> &Sqlite;
+}
+
+impl PlaneStore for Sqlite {
+    fn local(&self) -> &Sqlite {
+        self
+    }
+}
+
+impl PlaneStore for Etcd {
+    fn local(&self) -> &Sqlite {
+        Etcd::local(self)
+    }
+}
+
+/// What a cluster's main loop needs to store its decisions.
+#[derive(Clone)]
+pub(super) struct Storage {
+    pub(super) state: StateDir,
+    /// `None` with the embedded store.
+    pub(super) term: Option<Arc<Term>>,
+    /// Empty with the embedded store.
+    pub(super) planes: watch::Receiver<Vec<PlaneStatus>>,
+}
+
+impl Storage {
+    pub(super) fn open(&self, id: &ClusterId) -> Result<Box<dyn PlaneStore>, StoreError> {
+        let local = self.state.open(id)?;
+        Ok(match &self.term {
+            Some(term) => Box::new(Etcd::open(Arc::clone(term), id.clone(), local)?),
+            None => Box::new(local),
+        })
+    }
+
+    /// Fails once this plane has lost the lead.
+    pub(super) fn check(&self) -> Result<(), StoreError> {
+        self.term.as_ref().map_or(Ok(()), |term| term.check())
+    }
+
+    /// Hands the lead to another plane, if one can take it.
+    pub(super) fn give_way(&self) {
+        let has_standby = self.planes.borrow().iter().any(PlaneStatus::can_take_over);
+        if let Some(term) = self.term.clone().filter(|_| has_standby) {
+            tokio::task::spawn_blocking(move || term.resign());
+        }
+    }
+}

@@ -13,7 +13,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 9] = [
         &["runbook", "approvals", "approve", "reject", "sign", "close-review"],
     ),
     ("Incidents and evidence", &["incident", "audit", "report"]),
-    ("Maintain", &["reload", "notify", "hold", "acknowledge", "node", "fork"]),
+    ("Maintain", &["reload", "notify", "hold", "acknowledge", "node", "fork", "store"]),
     ("Set up", &["init", "config", "pki", "doctor", "adopt", "release", "approval-key", "token"]),
     ("Run the services", &["agent", "plane"]),
     ("Practise, test and simulate", &["drill", "lab", "simulate", "replay", "backtest"]),

@@ -46,6 +46,7 @@ mod runbook;
 mod sign;
 mod simulate;
 mod status;
+mod store;
 mod token;
 mod why;
 
@@ -190,6 +191,10 @@ enum Command {
     Reload(reload::Arguments),
     /// Show or test the notification channels.
     Notify(notify::Arguments),
+    /// Migrate, encrypt or inspect a control plane's stored data.
+    ///
+    /// Run it on the plane's host, as the plane's user.
+    Store(store::Arguments),
     /// Check a node's host for configuration problems.
     ///
     /// Checks PostgreSQL settings, archiving, replication slots, disk space, clocks, certificates
@@ -329,6 +334,7 @@ pub fn main() -> ExitCode {
         Some(Command::Reload(arguments)) => reload::run(&arguments),
         Some(Command::Sign(arguments)) => sign::run(&arguments),
         Some(Command::Notify(arguments)) => notify::run(&arguments),
+        Some(Command::Store(arguments)) => store::run(&arguments),
         Some(Command::Doctor(arguments)) => doctor::run(&arguments),
         Some(Command::Adopt(arguments)) => adopt::run(&arguments),
         Some(Command::Release(arguments)) => release::run(&arguments),

@@ -27,6 +27,9 @@ use crate::store::{Sqlite, Store as _};
 pub(super) struct ReplayArguments {
     /// The control plane's plane.sqlite, or an exported journal (JSON lines).
     journal: PathBuf,
+    /// Path to the plane.yaml with the keys of an encrypted store.
+    #[arg(long)]
+    config: Option<PathBuf>,
     /// Export the journal to this file as JSON lines.
     #[arg(long)]
     export: Option<PathBuf>,
@@ -39,6 +42,9 @@ pub(super) struct ReplayArguments {
 pub(super) struct BacktestArguments {
     /// The control plane's plane.sqlite, or an exported journal (JSON lines).
     journal: PathBuf,
+    /// Path to the plane.yaml with the keys of an encrypted store.
+    #[arg(long)]
+    config: Option<PathBuf>,
     /// Path to the policy.yaml to compare with the recorded policy.
     #[arg(long)]
     policy: PathBuf,
@@ -53,11 +59,15 @@ pub(super) struct BacktestArguments {
 /// The size limit of an exported journal, which is read into memory whole.
 const JOURNAL_BYTES_MAX: u64 = 2 << 30;
 
-fn read(path: &Path) -> Result<Vec<Entry>> {
+fn read(path: &Path, plane: Option<&Path>) -> Result<Vec<Entry>> {
+    let keys = match plane.map(config::plane::PlaneFiles::read).transpose()? {
+        Some(files) => super::runtime()?.block_on(crate::plane::storage::state_dir(&files))?.keys,
+        None => Default::default(),
+    };
     let mut start = [0; 15];
     let _ = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
     let text = if start == *b"SQLite format 3" {
-        Sqlite::open(path)?.journal()?.join("\n")
+        Sqlite::open_with_keys(path, keys)?.journal()?.join("\n")
     } else {
         config::read_limited(path, JOURNAL_BYTES_MAX)?
     };
@@ -73,7 +83,7 @@ fn read(path: &Path) -> Result<Vec<Entry>> {
 }
 
 pub(super) fn replay(arguments: &ReplayArguments) -> Result<Outcome> {
-    let entries = read(&arguments.journal)?;
+    let entries = read(&arguments.journal, arguments.config.as_deref())?;
     if let Some(path) = &arguments.export {
         let text: String = entries.iter().map(|e| e.line() + "\n").collect();
         output::JOURNAL.write_text(path, &text)?;
@@ -127,7 +137,7 @@ pub(super) fn replay(arguments: &ReplayArguments) -> Result<Outcome> {
 }
 
 pub(super) fn backtest(arguments: &BacktestArguments) -> Result<Outcome> {
-    let entries = read(&arguments.journal)?;
+    let entries = read(&arguments.journal, arguments.config.as_deref())?;
     let cluster = entries.iter().find_map(|e| match e {
         Entry::Checkpoint(engine) => Some(engine.cluster().clone()),
         _ => None,

@@ -10,7 +10,7 @@ use color_eyre::Result;
 
 use super::{Outcome, output::say};
 use crate::agent::adapter::postgres::{ProgramError, Programs};
-use crate::lab::{Lab, Options, What, load, measure, net};
+use crate::lab::{Lab, Options, PlaneState, What, load, measure, net};
 use crate::model::text::counted;
 use crate::model::topology::Strategy;
 use crate::presentation::SIMULATED;
@@ -37,6 +37,9 @@ enum Command {
         /// Number of clusters, which share one control plane (1 to 32).
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=32))]
         clusters: u8,
+        /// Number of control planes (1 to 5); several share an etcd, which has to be installed.
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5), conflicts_with = "no_plane")]
+        planes: u8,
         /// Number of regions to spread the nodes over.
         #[arg(long, default_value_t = 1)]
         regions: usize,
@@ -99,7 +102,7 @@ enum Command {
     },
     /// Kill a node's server, agent or both with SIGKILL.
     Kill {
-        /// Name of the node, or `plane`.
+        /// Name of the node, `plane` for the leading plane, or `etcd`.
         node: String,
         /// Processes to kill.
         #[arg(long, value_enum, default_value = "postgres")]
@@ -107,7 +110,7 @@ enum Command {
     },
     /// Freeze a node's agent, server or both with SIGSTOP.
     Freeze {
-        /// Name of the node.
+        /// Name of the node, or `plane` for the leading plane.
         node: String,
         /// Processes to freeze.
         #[arg(long, value_enum, default_value = "agent")]
@@ -124,7 +127,7 @@ enum Command {
     ///
     /// Restores the node's network, resumes frozen processes and restarts a dead agent.
     Heal {
-        /// Name of the node, or `plane`.
+        /// Name of the node, `plane` for all planes, or `etcd`.
         node: String,
     },
     /// Stop all of the lab's processes and delete its directory.
@@ -153,6 +156,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Up {
             nodes,
             clusters,
+            planes,
             regions,
             asynchronous,
             lease,
@@ -171,6 +175,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 strategy: if manual { Strategy::Manual } else { Strategy::Automatic },
                 approvals: approvals.into(),
                 clusters: clusters.into(),
+                planes: planes.into(),
                 plane: !no_plane,
                 simulated: simulated || (postgres.is_none() && must_simulate()?),
                 postgres: postgres.map(|p| p.canonicalize()).transpose()?,
@@ -289,12 +294,17 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             }
         }
         Command::Kill { node, .. } if node == "plane" => Lab::open(&dir)?.kill_plane()?,
+        Command::Kill { node, .. } if node == "etcd" => Lab::open(&dir)?.kill_etcd()?,
         Command::Kill { node, what } => say!("killed {:?}", open()?.kill(&node, what)?),
+        Command::Freeze { node, .. } if node == "plane" => {
+            say!("froze [{}]", Lab::open(&dir)?.freeze_plane()?)
+        }
         Command::Freeze { node, what } => {
             say!("froze {:?}", open()?.freeze(&node, what, true)?)
         }
         Command::Cut { node } => open()?.cut(&node)?,
         Command::Heal { node } if node == "plane" => Lab::open(&dir)?.start_plane()?,
+        Command::Heal { node } if node == "etcd" => Lab::open(&dir)?.start_etcd()?,
         Command::Heal { node } => open()?.heal(&node)?,
         Command::Down { keep } => Lab::open(&dir)?.down(keep)?,
         Command::Net => {
@@ -319,13 +329,17 @@ pub(super) fn must_simulate() -> Result<bool> {
 
 fn status(lab: &Lab, output: &str) -> Result<()> {
     let nodes = lab.status();
+    // The planes belong to the first cluster's lab.
+    let first = lab.identity("operator").parent().map(Lab::open).transpose()?;
+    let planes = first.as_ref().unwrap_or(lab);
     if output == "json" {
         let plane = serde_json::json!({
-            "address": lab.plane_address(), "http_address": lab.plane_http_address(), "pid": lab.plane_pid(),
+            "address": lab.plane_address(), "http_address": lab.plane_http_address(), "pid": planes.plane_pid(),
             "api_address": lab.plane_api_address(true), "api_plain_address": lab.plane_api_address(false),
         });
         let document = serde_json::json!({
             "dir": lab.dir(), "plane": plane, "identity": lab.identity("operator"), "options": lab.state.options, "nodes": nodes,
+            "planes": planes.planes(), "etcd_pid": planes.etcd_pid(),
         });
         say!("{}", serde_json::to_string_pretty(&document)?);
         return Ok(());
@@ -333,8 +347,21 @@ fn status(lab: &Lab, output: &str) -> Result<()> {
     if lab.state.options.simulated {
         say!("{SIMULATED}");
     }
-    let plane = lab.plane_pid().map_or("not running".to_owned(), |pid| format!("pid {pid}"));
-    say!("plane    {}  {plane}", lab.plane_address());
+    let process =
+        |pid: Option<u32>| pid.map_or("not running".to_owned(), |pid| format!("pid {pid}"));
+    match &planes.planes()[..] {
+        [only] => say!("plane    {}  {}", only.address, process(only.pid)),
+        several => {
+            for PlaneState { name, address, pid, leads } in several {
+                say!(
+                    "{name:<8} {address}  {}{}",
+                    process(*pid),
+                    if *leads { "  leader" } else { "" }
+                );
+            }
+            say!("etcd     {}", process(planes.etcd_pid()));
+        }
+    }
     for n in nodes {
         let pid = |p: Option<u32>| p.map_or("-".to_owned(), |p| p.to_string());
         say!(

@@ -19,9 +19,6 @@ use crate::agent::fencing::guard;
 use crate::model::ClusterId;
 use crate::os;
 
-/// How long a new plane may take to open its port.
-const PLANE_START_MAX: Duration = Duration::from_secs(30);
-
 /// A lab error, as a message for the user.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -30,7 +27,7 @@ pub struct LabError(pub String);
 fn other(what: impl std::fmt::Display) -> impl FnOnce(Box<dyn std::error::Error>) -> LabError {
     move |e| LabError(format!("{what}: {e}"))
 }
-fn io(what: impl std::fmt::Display) -> impl FnOnce(std::io::Error) -> LabError {
+pub(super) fn io(what: impl std::fmt::Display) -> impl FnOnce(std::io::Error) -> LabError {
     move |e| LabError(format!("{what}: {e}"))
 }
 
@@ -51,11 +48,16 @@ pub enum What {
 pub struct State {
     /// The options that the lab was created with.
     pub options: Options,
-    user: Option<User>,
-    ports: Ports,
+    pub(super) user: Option<User>,
+    pub(super) ports: Ports,
     program: PathBuf,
     net: Option<u32>,
-    plane: Option<u32>,
+    pub(super) plane: Option<u32>,
+    /// The pids of the planes after the first, by their index.
+    #[serde(default)]
+    pub(super) other_planes: BTreeMap<usize, u32>,
+    #[serde(default)]
+    pub(super) etcd: Option<u32>,
     agents: BTreeMap<String, u32>,
     #[serde(default)]
     cut: Vec<String>,
@@ -114,6 +116,9 @@ impl Lab {
                 dir.display()
             )));
         }
+        if options.planes > 1 {
+            super::planes::etcd_program()?;
+        }
         std::fs::create_dir_all(dir).map_err(io(dir.display()))?;
         let dir = dir.canonicalize().map_err(io(dir.display()))?;
         if dir.as_os_str().len() > 70 {
@@ -144,7 +149,11 @@ impl Lab {
         for _ in 0..options.clusters {
             let mut block = Block::reserve().map_err(io("no free ports"))?;
             let mut own = Ports::find(&mut block, &nodes).map_err(io("no free ports"))?;
-            ports.first().inspect(|first| own.use_plane_of(first));
+            match ports.first() {
+                Some(first) => own.use_planes_of(first),
+                None => own.add_planes(&mut block, options.planes).map_err(io("no free ports"))?,
+            }
+            own.link_planes(&mut block).map_err(io("no free ports"))?;
             blocks.push(block);
             ports.push(own);
         }
@@ -160,6 +169,8 @@ impl Lab {
             program: own,
             net: None,
             plane: None,
+            other_planes: BTreeMap::new(),
+            etcd: None,
             agents: BTreeMap::new(),
             cut: vec![],
             index: 0,
@@ -180,7 +191,12 @@ impl Lab {
         }
         let mut lab = first.ok_or_else(|| LabError("a lab needs a cluster".into()))?;
         if lab.state.options.plane {
-            said("starting the plane");
+            said(if lab.state.options.planes > 1 {
+                "starting etcd and the planes"
+            } else {
+                "starting the plane"
+            });
+            lab.start_etcd()?;
             lab.start_plane()?;
         }
         Ok(lab)
@@ -244,23 +260,6 @@ impl Lab {
     pub fn nodes(&self) -> impl Iterator<Item = &String> {
         self.state.ports.agent.keys()
     }
-    /// `host:port` of the plane.
-    pub fn plane_address(&self) -> String {
-        format!("127.0.0.1:{}", self.state.ports.plane)
-    }
-    /// `host:port` of the plane's metrics and health checks.
-    pub fn plane_http_address(&self) -> Option<String> {
-        self.state.ports.plane_http.map(|port| format!("127.0.0.1:{port}"))
-    }
-    /// `host:port` of the plane's HTTP API, with TLS or without.
-    pub fn plane_api_address(&self, tls: bool) -> Option<String> {
-        let port = self.state.ports.plane_api.map(|ports| if tls { ports.0 } else { ports.1 });
-        port.map(|port| format!("127.0.0.1:{port}"))
-    }
-    /// The plane's pid, while it runs.
-    pub fn plane_pid(&self) -> Option<u32> {
-        self.state.plane.filter(|pid| process::is_ours(*pid, &self.dir))
-    }
     /// The identity directory of the user `person`.
     pub fn identity(&self, person: &str) -> PathBuf {
         self.dir.parent().filter(|_| self.state.index > 0).unwrap_or(&self.dir).join(person)
@@ -285,13 +284,13 @@ impl Lab {
         self.state.ports.http.get(node).map(|port| format!("127.0.0.1:{port}"))
     }
 
-    fn save(&self) -> Result<(), LabError> {
+    pub(super) fn save(&self) -> Result<(), LabError> {
         let text =
             serde_json::to_string_pretty(&self.state).map_err(|e| LabError(e.to_string()))?;
         os::write_durably(&self.dir.join("lab.json"), &text).map_err(io("lab.json"))
     }
 
-    fn spawn(
+    pub(super) fn spawn(
         &self,
         environment: &[(&str, &str)],
         args: &[&str],
@@ -331,40 +330,6 @@ impl Lab {
             self.spawn(environment, &arguments, Stdio::null(), &format!("{node}/agent.log"))?;
         self.state.agents.insert(node, pid);
         self.save()
-    }
-
-    /// Starts the plane, unless it is running, and waits until it listens or has exited.
-    ///
-    /// # Errors
-    /// [`LabError`].
-    pub fn start_plane(&mut self) -> Result<(), LabError> {
-        if self.plane_pid().is_some() {
-            return Ok(());
-        }
-        let config = self.dir.join("plane/plane.yaml").display().to_string();
-        self.state.plane =
-            Some(self.spawn(&[], &["plane", "--config", &config], Stdio::null(), "plane.log")?);
-        self.save()?;
-        let deadline = Instant::now() + PLANE_START_MAX;
-        while self.plane_pid().is_some() && Instant::now() < deadline {
-            if std::net::TcpStream::connect(self.plane_address()).is_ok() {
-                break;
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        Ok(())
-    }
-
-    /// Kills the plane with SIGKILL.
-    ///
-    /// # Errors
-    /// [`LabError`].
-    pub fn kill_plane(&mut self) -> Result<(), LabError> {
-        if let Some(pid) = self.plane_pid() {
-            os::signal(pid, Signal::KILL);
-            wait_gone(&[pid], KILLED)?;
-        }
-        Ok(())
     }
 
     fn known(&self, node: &str) -> Result<String, LabError> {
@@ -562,7 +527,8 @@ impl Lab {
         let others: Vec<_> = self.others().into_iter().map(|other| other.down(true)).collect();
         let nodes: Vec<String> = self.nodes().cloned().collect();
         let mut pids: Vec<u32> = nodes.iter().flat_map(|n| self.pids(n, What::Agent)).collect();
-        pids.extend(self.plane_pid());
+        pids.extend((0..self.state.options.planes).filter_map(|index| self.pid_of_plane(index)));
+        pids.extend(self.etcd_pid());
         pids.extend(self.state.net.filter(|pid| process::is_ours(*pid, &self.dir)));
         // SIGKILL, unlike other signals, also terminates a frozen process.
         pids.extend(nodes.iter().filter_map(|n| self.guard_pid(n)));
@@ -590,11 +556,11 @@ impl Lab {
 }
 
 /// How long to wait for a killed process to exit.
-const KILLED: Duration = Duration::from_secs(5);
+pub(super) const KILLED: Duration = Duration::from_secs(5);
 /// In an immediate shutdown, PostgreSQL sends SIGKILL to its children after 5 s.
 const IMMEDIATE: Duration = Duration::from_secs(6);
 
-fn wait_gone(pids: &[u32], limit: Duration) -> Result<(), LabError> {
+pub(super) fn wait_gone(pids: &[u32], limit: Duration) -> Result<(), LabError> {
     let until = Instant::now() + limit;
     while let Some(pid) = pids.iter().find(|pid| os::runs(**pid)) {
         if Instant::now() > until {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::ports::Ports;
+use super::ports::{PlanePorts, Ports};
 use crate::access::ApprovalKey;
 use crate::model::observation::SIMULATED;
 use crate::model::topology::Strategy;
@@ -51,6 +51,9 @@ pub struct Options {
     /// The number of clusters, which share one plane.
     #[serde(default = "one")]
     pub clusters: usize,
+    /// The number of planes. Several share an etcd.
+    #[serde(default = "one")]
+    pub planes: usize,
 }
 
 /// The name of the identity that approves requests in the demo and in solo drills.
@@ -92,6 +95,7 @@ impl Default for Options {
             scripted_approver: false,
             allowed_regions: vec![],
             clusters: 1,
+            planes: 1,
         }
     }
 }
@@ -139,6 +143,50 @@ pub(super) fn home(index: usize) -> PathBuf {
     if index == 0 { PathBuf::new() } else { cluster_id(index).into() }
 }
 
+/// A plane's directory in the lab, counted from 0.
+pub(super) fn plane_home(index: usize) -> String {
+    if index == 0 { "plane".into() } else { format!("plane-{}", index + 1) }
+}
+
+/// The value of a `plane` key.
+fn plane_list(ports: impl Iterator<Item = u16>) -> String {
+    match &ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>()[..] {
+        [only] => only.clone(),
+        several => format!("[{}]", several.join(", ")),
+    }
+}
+
+fn plane_file(
+    options: &Options,
+    index: usize,
+    ports: PlanePorts,
+    etcd: Option<(u16, u16)>,
+) -> String {
+    let clusters = match options.clusters {
+        1 => "cluster: ../cluster.yaml\npolicy: ../policy.yaml",
+        _ if index == 0 => "clusters: clusters",
+        _ => "clusters: ../plane/clusters",
+    };
+    let mut text = format!(
+        "{clusters}\nallowlist: ../allowlist.yaml\nstate_dir: state\nlisten: 127.0.0.1:{}\n\
+         tls: {{ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}}\nsimulated: {}\n",
+        ports.listen, options.simulated
+    );
+    if let Some((port, (tls, plain))) = ports.monitoring.zip(ports.api) {
+        text += &format!(
+            "http:\n  monitoring: 127.0.0.1:{port}\n  api: 127.0.0.1:{tls}\n  api_plain: 127.0.0.1:{plain}\n"
+        );
+    }
+    if let Some((port, _)) = etcd {
+        text += &format!(
+            "store:\n  etcd:\n    name: plane-{}\n    endpoints: [https://127.0.0.1:{port}]\n    \
+             ca: tls/ca.pem\n    cert: tls/cert.pem\n    key: tls/key.pem\n",
+            index + 1
+        );
+    }
+    text
+}
+
 /// Writes every file of the lab. There is one set of ports for each cluster.
 pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Ports]) -> Written {
     // The authority's key is never written to disk.
@@ -154,25 +202,17 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
         add_agents(&mut files, &authority, options, nodes, (index, ports))?;
     }
     let (ports, several) = (all.first().ok_or("a lab needs a cluster")?, all.len() > 1);
-    issue(&mut files, "plane", "plane/tls")?;
-    let clusters = if several {
-        "clusters: clusters"
-    } else {
-        "cluster: ../cluster.yaml\npolicy: ../policy.yaml"
-    };
-    let mut plane = format!(
-        "{clusters}\nallowlist: ../allowlist.yaml\nstate_dir: state\nlisten: 127.0.0.1:{}\n\
-         tls: {{ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}}\nsimulated: {}\n",
-        ports.plane, options.simulated
-    );
-    if let Some((port, (tls, plain))) = ports.plane_http.zip(ports.plane_api) {
-        writeln!(plane, "http:\n  monitoring: 127.0.0.1:{port}")?;
-        writeln!(plane, "  api: 127.0.0.1:{tls}\n  api_plain: 127.0.0.1:{plain}")?;
+    for (index, own) in ports.planes().into_iter().enumerate() {
+        let home = plane_home(index);
+        issue(&mut files, "plane", &format!("{home}/tls"))?;
+        files.add(Path::new(&home).join("plane.yaml"), plane_file(options, index, own, ports.etcd));
     }
-    files.add("plane/plane.yaml".into(), plane);
+    if ports.etcd.is_some() {
+        issue(&mut files, "127.0.0.1", "etcd")?;
+    }
     let mut addresses = format!(
-        "plane: 127.0.0.1:{}\n{}:\n",
-        ports.plane,
+        "plane: {}\n{}:\n",
+        plane_list(ports.planes().iter().map(|plane| plane.listen)),
         if several { "clusters" } else { "agents" }
     );
     for (index, ports) in all.iter().enumerate() {
@@ -311,14 +351,15 @@ fn add_agents(
                 "  {peer}: {{agent: \"127.0.0.1:{agent}\", postgres: \"127.0.0.1:{postgres}\"}}"
             )?;
         }
-        let plane = ports.link(node, "plane", "plane");
+        let links = ports.links.iter().filter(|link| link.from == *node && link.to == "plane");
+        let plane = plane_list(links.map(|link| link.listen));
         let programs = options.postgres.as_ref();
         let programs = programs.map_or(String::new(), |p| format!("  bin_dir: {}\n", p.display()));
         let kind = if options.simulated { SIMULATED } else { "postgres" };
         let agent = format!(
             "node_id: {node}\ncluster: ../cluster.yaml\npolicy: ../policy.yaml\nallowlist: \
                 {up}/allowlist.yaml\nstate_dir: state\n\
-             listen: 127.0.0.1:{}\nhttp: 127.0.0.1:{}\nplane: 127.0.0.1:{plane}\ntls: {{ca: tls/ca.pem, cert: \
+             listen: 127.0.0.1:{}\nhttp: 127.0.0.1:{}\nplane: {plane}\ntls: {{ca: tls/ca.pem, cert: \
              tls/cert.pem, key: tls/key.pem}}\n\
              resource: {kind}\npostgres:\n  data_dir: data\n  socket_dir: \
              socket\n\

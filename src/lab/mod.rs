@@ -17,9 +17,11 @@ mod layout;
 pub mod load;
 pub mod measure;
 pub mod net;
+mod planes;
 pub mod ports;
 mod process;
 
 pub use client::Target;
 pub use cluster::{Lab, LabError, NodeState, State, What};
 pub use layout::{Options, SCRIPTED_APPROVER, User};
+pub use planes::PlaneState;

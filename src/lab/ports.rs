@@ -78,6 +78,12 @@ pub(super) struct Ports {
     /// The ports of its API, with and without TLS; `None` in a lab of an earlier release.
     #[serde(default)]
     pub(super) plane_api: Option<(u16, u16)>,
+    /// The ports of the planes after the first.
+    #[serde(default)]
+    other_planes: Vec<PlanePorts>,
+    /// The client port and the peer port of etcd; `None` with one plane.
+    #[serde(default)]
+    pub(super) etcd: Option<(u16, u16)>,
     pub(super) agent: BTreeMap<String, u16>,
     pub(super) postgres: BTreeMap<String, u16>,
     /// The ports of the HTTP health checks, by node.
@@ -85,6 +91,14 @@ pub(super) struct Ports {
     pub(super) http: BTreeMap<String, u16>,
     /// (from, to, what) → the port on which `from` reaches `to`.
     pub(super) links: Vec<Link>,
+}
+
+/// The ports of one plane.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct PlanePorts {
+    pub(super) listen: u16,
+    pub(super) monitoring: Option<u16>,
+    pub(super) api: Option<(u16, u16)>,
 }
 
 /// A one-way route through the proxy, from a node to another node or the plane.
@@ -130,25 +144,51 @@ impl Ports {
                     });
                 }
             }
-            ports.links.push(Link {
-                from: from.clone(),
-                to: "plane".into(),
-                what: "plane".into(),
-                listen: free()?,
-                target: ports.plane,
-            });
         }
         Ok(ports)
     }
 
-    /// Makes the agents of this cluster connect to another cluster's plane.
-    pub(super) fn use_plane_of(&mut self, first: &Self) {
+    /// Allocates the ports of more planes, and of their etcd.
+    pub(super) fn add_planes(&mut self, block: &mut Block, planes: usize) -> io::Result<()> {
+        for _ in 1..planes {
+            let (listen, monitoring) = (block.take()?, Some(block.take()?));
+            let api = Some((block.take()?, block.take()?));
+            self.other_planes.push(PlanePorts { listen, monitoring, api });
+        }
+        if planes > 1 {
+            self.etcd = Some((block.take()?, block.take()?));
+        }
+        Ok(())
+    }
+
+    /// Makes this cluster use another cluster's planes.
+    pub(super) fn use_planes_of(&mut self, first: &Self) {
         (self.plane, self.plane_http, self.plane_api) =
             (first.plane, first.plane_http, first.plane_api);
-        self.links
-            .iter_mut()
-            .filter(|link| link.to == "plane")
-            .for_each(|link| link.target = first.plane);
+        self.other_planes.clone_from(&first.other_planes);
+    }
+
+    /// Routes every agent to every plane.
+    pub(super) fn link_planes(&mut self, block: &mut Block) -> io::Result<()> {
+        for from in self.agent.keys() {
+            for plane in self.planes() {
+                let (from, to, what) = (from.clone(), "plane".into(), "plane".into());
+                self.links.push(Link {
+                    from,
+                    to,
+                    what,
+                    listen: block.take()?,
+                    target: plane.listen,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn planes(&self) -> Vec<PlanePorts> {
+        let first =
+            PlanePorts { listen: self.plane, monitoring: self.plane_http, api: self.plane_api };
+        std::iter::once(first).chain(self.other_planes.iter().copied()).collect()
     }
 
     pub(super) fn link(&self, from: &str, to: &str, what: &str) -> u16 {

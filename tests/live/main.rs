@@ -27,6 +27,7 @@ mod init;
 mod ipv6;
 mod laws;
 mod layouts;
+mod leaders;
 mod ledger;
 mod membership;
 mod metrics;

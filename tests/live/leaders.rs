@@ -1,0 +1,192 @@
+//! Several planes on a real etcd.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use quorate::engine::rules;
+use quorate::lab::{Options, What, load};
+use quorate::model::leader::{PlaneRole, PlaneStatus};
+use quorate::model::view::{ClusterView, Outcome};
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::fencing::comes_true;
+use crate::{Cluster, nothing_lost, quick};
+
+fn leader(view: &ClusterView) -> Option<&str> {
+    view.planes.iter().find(|plane| plane.role == PlaneRole::Leader).map(|plane| &*plane.name)
+}
+
+impl Cluster {
+    /// Waits until a standby plane could take over, and returns the leader's name.
+    fn redundant(&self) -> String {
+        let is_ready = |plane: &PlaneStatus| plane.can_take_over() && plane.behind == 0;
+        let view = self.until("a standby plane", 90, |view| view.planes.iter().any(is_ready));
+        leader(&view).unwrap().to_owned()
+    }
+
+    fn led_by_another(&self, former: &str) -> ClusterView {
+        self.until("another leader", 90, |view| leader(view).is_some_and(|name| name != former))
+    }
+
+    /// Runs a command as the lab's user; the error is what it printed.
+    fn as_owner(&self, arguments: &[&str]) -> Result<String, String> {
+        let lab = self.lab.as_ref().unwrap().dir();
+        let (owner, mut command) = (lab.metadata().unwrap(), Command::new(lab.join("quorate")));
+        command.args(arguments).current_dir(lab).uid(owner.uid()).gid(owner.gid());
+        let output = command.output().unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    }
+
+    fn store(&self, plane: &str, command: &str) -> Result<String, String> {
+        let line = format!("store {command} --config {plane}/plane.yaml");
+        self.as_owner(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn stop_planes(&mut self) {
+        let pids: Vec<u32> = self.lab().planes().iter().filter_map(|plane| plane.pid).collect();
+        pids.iter().for_each(|pid| quorate::os::signal(*pid, Signal::TERM));
+        comes_true("the planes have exited", 60, || {
+            !pids.iter().any(|pid| quorate::os::runs(*pid))
+        });
+    }
+
+    /// Waits until the plane manages the cluster, with an audit log that extends the earlier one.
+    fn continues(&self, earlier: &ClusterView) -> ClusterView {
+        self.calm();
+        let witnessed = |view: &ClusterView| view.witnessed.len() == 3 && view.chain.holds();
+        let (view, last) = (self.until("a witnessed log", 60, witnessed), earlier.records.last());
+        assert!(view.records.iter().any(|record| Some(record) == last));
+        view
+    }
+}
+
+#[test]
+fn a_failover_and_an_approval_outlive_the_leading_plane() {
+    let mut cluster = Cluster::start(Options { planes: 2, approvals: 1, ..quick() });
+    let (primary, first) = (cluster.calm().primary.unwrap(), cluster.redundant());
+
+    // The leader and the primary's host are killed together, under load.
+    let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let (target, own) = (cluster.lab().target(), (stop.clone(), written.clone()));
+    cluster.runtime.block_on(target.prepare(Duration::from_secs(60))).unwrap();
+    let writes = cluster.runtime.spawn(async move { load::run(&target, own.0, own.1).await });
+    comes_true("rows are written", 60, || written.load(SeqCst) > 20);
+    cluster.lab().kill_plane().unwrap();
+    cluster.lab().kill(primary.as_str(), What::Host).unwrap();
+    let is_over = |view: &ClusterView| view.run.as_ref().is_some_and(|run| run.outcome.is_some());
+    let view =
+        cluster.until("a failover", 120, |v| is_over(v) && v.primary.as_ref() != Some(&primary));
+    assert_ne!(leader(&view), Some(&*first));
+    let before = written.load(SeqCst);
+    comes_true("rows are written again", 60, || written.load(SeqCst) > before + 20);
+    stop.store(true, SeqCst);
+    nothing_lost(&cluster.runtime.block_on(writes).unwrap());
+    cluster.lab().heal(primary.as_str()).unwrap();
+    cluster.lab().start_plane().unwrap();
+    cluster.calm();
+
+    // A plan is approved, its plane freezes, and the next leader executes it.
+    cluster.runs(&["acknowledge", "--reason", "a test"]);
+    let (second, demoted) = (cluster.redundant(), cluster.calm().primary.unwrap());
+    cluster.runs(&["plan", "--to", primary.as_str(), "--reason", "back"]);
+    let plan = cluster.until("the plan", 30, |view| view.plan.is_some()).plan.unwrap().digest();
+    cluster.runs_as("second", &["approve", plan.as_str(), "--reason", "agreed"]);
+    cluster.lab().freeze_plane().unwrap();
+    cluster.led_by_another(&second);
+    comes_true("the plan can run", 60, || {
+        cluster.quorate(&["execute", plan.as_str(), "--dry-run"]).0 == 0
+    });
+    cluster.runs(&["execute", plan.as_str(), "--confirm", demoted.as_str()]);
+    let done = cluster.calm();
+    assert_eq!(
+        (done.primary.as_ref(), done.run.as_ref().unwrap().outcome),
+        (Some(&primary), Some(Outcome::Verified))
+    );
+
+    // It wakes up with that plan still pending in its memory.
+    cluster.lab().start_plane().unwrap();
+    assert_eq!(cluster.redundant(), first);
+    let after = cluster.continues(&done);
+    assert_eq!((after.epoch, after.plan), (done.epoch, None));
+    let elections = |log: String| log.matches("is now the leading control plane").count();
+    assert_eq!(elections(cluster.runs(&["audit", "--limit", "1000"])), 3);
+    assert!(after.records.iter().all(|r| r.record.rule != rules::RECONFIGURED));
+}
+
+#[test]
+fn the_store_is_encrypted_and_moved_and_outlives_etcd() {
+    let mut cluster = Cluster::start(Options { planes: 2, simulated: true, ..quick() });
+    cluster.laws.take().unwrap().broken();
+    let dir = cluster.lab().dir().to_owned();
+    cluster.calm();
+    cluster.runs(&["incident", "declare", "confidential words"]);
+    cluster.redundant();
+    let view = cluster.calm();
+
+    // etcd is lost with all its data.
+    cluster.lab().kill_etcd().unwrap();
+    comes_true("status says why there is no failover", 90, || {
+        let view: Value = serde_json::from_str(&cluster.quorate(&["status"]).1).unwrap_or_default();
+        let why = view["why"].as_str().unwrap_or_default();
+        why.contains("is primary; failover is unavailable: etcd cannot be reached")
+    });
+    std::fs::remove_dir_all(dir.join("etcd/data")).unwrap();
+    cluster.lab().start_etcd().unwrap();
+    let view = cluster.continues(&view);
+    cluster.redundant();
+
+    // From etcd to the embedded store.
+    assert!(cluster.store("plane", "migrate --to sqlite").unwrap_err().contains("stop the plane"));
+    cluster.stop_planes();
+    comes_true("the migration", 60, || cluster.store("plane", "migrate --to sqlite").is_ok());
+    let shared = std::fs::read_to_string(dir.join("plane/plane.yaml")).unwrap();
+    let (alone, etcd) = shared.split_once("store:\n").unwrap();
+    let configure = |store: &str| {
+        std::fs::write(dir.join("plane/plane.yaml"), format!("{alone}{store}")).unwrap()
+    };
+    configure("");
+    cluster.lab().start_plane().unwrap();
+    let view = cluster.continues(&view);
+    assert!(view.planes.is_empty() && !cluster.lab().planes()[1].leads);
+
+    // It is encrypted, and the key is rotated.
+    cluster.stop_planes();
+    let is_readable = || {
+        let mut grep = Command::new("grep");
+        grep.args(["-rqE", "confidential words|node-1"]).arg(dir.join("plane/state"));
+        grep.status().unwrap().success()
+    };
+    assert!(is_readable());
+    std::fs::write(dir.join("old.key"), "11".repeat(32)).unwrap();
+    configure("store: {encryption: {key: {file: ../old.key}}}");
+    cluster.store("plane", "rotate-key").unwrap();
+    assert!(!is_readable());
+    let new = format!("key: {{command: [echo, '{}']}}", "22".repeat(32));
+    configure(&format!("store: {{encryption: {{{new}}}}}"));
+    let refused = cluster.as_owner(&["plane", "--config", "plane/plane.yaml"]).unwrap_err();
+    assert!(refused.contains("which is not configured. Nothing was changed"), "{refused}");
+    configure(&format!("store: {{encryption: {{{new}, previous_keys: [{{file: ../old.key}}]}}}}"));
+    cluster.store("plane", "rotate-key").unwrap();
+
+    // And back to etcd, from where the other plane gets what it has missed.
+    configure(&format!("store:\n{etcd}  encryption: {{{new}}}\n"));
+    cluster.edit_file(
+        "plane-2/plane.yaml",
+        "store:\n",
+        &format!("store:\n  encryption: {{{new}}}\n"),
+    );
+    cluster.store("plane", "migrate --to etcd").unwrap();
+    cluster.lab().start_plane().unwrap();
+    let (view, first) = (cluster.continues(&view), cluster.redundant());
+    assert!(!is_readable());
+    cluster.lab().kill_plane().unwrap();
+    cluster.led_by_another(&first);
+    cluster.continues(&view);
+    assert!(cluster.runs(&["incident", "list"]).contains("confidential words"));
+}

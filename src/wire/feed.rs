@@ -71,8 +71,8 @@ impl Feed {
     }
 
     /// The events after `seen`: the patches, or a snapshot if too many were missed.
-    fn behind(&self, seen: u64) -> Vec<WatchEvent> {
-        let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+    fn behind(shared: &Mutex<Shared>, seen: u64) -> Vec<WatchEvent> {
+        let shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
         let event = |sequence, body| WatchEvent {
             stream_id: shared.stream_id.clone(),
             sequence,
@@ -98,17 +98,17 @@ impl Feed {
         )]
     }
 
-    /// The event stream for one client.
+    /// The event stream for one client. It ends when the feed is dropped.
     pub fn stream(&self, request: &WatchRequest) -> EventStream {
         let (sender, receiver) = tokio::sync::mpsc::channel(BEHIND_MAX);
         let ours = self.shared.lock().unwrap_or_else(PoisonError::into_inner).stream_id
             == request.stream_id;
         let mut seen = if ours { request.sequence } else { 0 };
-        let feed = self.clone();
+        let shared = Arc::clone(&self.shared);
         let mut newest = self.newest.subscribe();
         tokio::spawn(async move {
             loop {
-                for event in feed.behind(seen) {
+                for event in Self::behind(&shared, seen) {
                     seen = event.sequence;
                     if sender.send(Ok(event)).await.is_err() {
                         return;

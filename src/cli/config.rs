@@ -1,4 +1,4 @@
-//! `quorate config check`: validates configuration files offline.
+//! `quorate config`. `check` validates configuration files offline.
 
 use std::path::PathBuf;
 
@@ -32,10 +32,18 @@ enum Command {
         #[arg(long, value_enum)]
         output: Option<Format>,
     },
+    /// Compare the settings that the plane, the agents and their PostgreSQL servers are running with.
+    ///
+    /// Covers every cluster, unless --cluster names one. Secrets are never shown. Exits 7 on a critical
+    /// difference, and 6 on a warning or if a process could not be read.
+    Drift(super::drift::Arguments),
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let Command::Check { paths, output } = &arguments.command;
+    let (paths, output) = match &arguments.command {
+        Command::Check { paths, output } => (paths, output),
+        Command::Drift(arguments) => return super::drift::run(arguments),
+    };
     let mut results = vec![];
     for path in paths {
         let files = check::files(path);

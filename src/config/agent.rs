@@ -230,6 +230,7 @@ impl AgentConfig {
             ("allowlist.yaml", allowlist.clone()),
         ]);
         let cluster = super::cluster::read(&beside(path, &file.cluster))?;
+        let sources = sources.with_layers(&cluster);
         let policy = super::policy::read(&beside(path, &file.policy), &cluster)?;
         let allowlist = Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?;
         let Some(node) = cluster.node(&NodeId::new(&file.node_id.value)).cloned() else {

@@ -5,14 +5,16 @@
 //! A file with any error is rejected as a whole, with a `Problem` that gives the file, line,
 //! column, what was expected and the nearest valid word.
 //!
-//! This module deliberately reads no environment variables, has no machine-dependent defaults and
-//! opens no connections.
+//! This module deliberately has no machine-dependent defaults and opens no connections. Only a
+//! policy with `layers` reads environment variables.
 
 pub mod agent;
 pub mod allowlist;
 pub mod cluster;
 mod constraints;
+pub mod drift;
 pub mod identity;
+mod layers;
 mod names;
 pub mod notifications;
 mod number;

@@ -261,6 +261,7 @@ impl File {
         ]);
         let cluster = super::cluster::read(&cluster_file)?;
         super::cluster::check_single_writer(path, &cluster)?;
+        let sources = sources.with_layers(&cluster);
         let mut state_dir = beside(path, &self.state_dir);
         if let Some((id, _)) = of {
             if *id != cluster.cluster_id {

@@ -82,6 +82,9 @@ struct File {
     /// `PROD`. Default: `false`.
     #[serde(default)]
     drills: bool,
+    /// A directory of [layers](regions.md#policy-layers) that override this file by region and
+    /// environment. Default: none.
+    layers: Option<Spanned<String>>,
 }
 
 #[derive(Deserialize)]
@@ -175,7 +178,8 @@ fn without_location<T>(value: T) -> Spanned<T> {
 /// # Errors
 /// A [`Problem`] with file, line, column and the nearest valid word.
 pub fn read(path: &Path, cluster: &Cluster) -> Result<Policy, Problem> {
-    check(path, super::read(path)?, cluster)
+    let merged = super::layers::Merged::read(path, cluster)?;
+    parse(path, &merged.text, cluster).map_err(|problem| merged.locate(problem))
 }
 
 /// Parses the text of `policy.yaml`; `path` is for messages.
@@ -187,6 +191,13 @@ pub fn parse(path: &Path, text: &str, cluster: &Cluster) -> Result<Policy, Probl
 }
 
 fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> {
+    if let Some(layers) = &file.layers {
+        return Err(Problem::at(
+            path,
+            layers,
+            "layers can only be used in a policy that is read from a file",
+        ));
+    }
     for region in &file.region_priority {
         if !cluster.regions.contains(&region.value) {
             let what = format!("region {:?} is not one of the cluster's regions", region.value);

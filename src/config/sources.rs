@@ -5,8 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::layers::Merged;
 use crate::model::reload::FileChange;
+use crate::model::topology::Cluster;
 
+const POLICY: &str = "policy.yaml";
 /// The longest diff of one file, in bytes.
 const DIFF_BYTES_MAX: usize = 32 << 10;
 /// After this time, a longer diff than necessary is good enough.
@@ -22,6 +25,8 @@ pub type Texts = BTreeMap<String, Arc<str>>;
 pub struct Sources {
     paths: BTreeMap<&'static str, PathBuf>,
     texts: Texts,
+    /// The cluster that selects the layers of `policy.yaml`.
+    cluster: Option<Arc<Cluster>>,
 }
 
 impl Sources {
@@ -29,7 +34,21 @@ impl Sources {
     pub(super) fn of(files: impl IntoIterator<Item = (&'static str, PathBuf)>) -> Self {
         let paths: BTreeMap<_, _> = files.into_iter().collect();
         let texts = paths.iter().filter_map(|(name, path)| Some(((*name).into(), read(path)?)));
-        Self { texts: texts.collect(), paths }
+        Self { texts: texts.collect(), paths, cluster: None }
+    }
+
+    /// Applies the policy's layers to its text, so that diffs and sign-offs cover them.
+    pub(super) fn with_layers(mut self, cluster: &Cluster) -> Self {
+        self.cluster = Some(Arc::new(cluster.clone()));
+        self.texts.extend(self.read(POLICY).map(|text| (POLICY.into(), text)));
+        self
+    }
+
+    fn read(&self, name: &str) -> Option<Arc<str>> {
+        match self.cluster.as_ref().filter(|_| name == POLICY) {
+            Some(cluster) => Some(Merged::read(self.path(name), cluster).ok()?.text.into()),
+            None => read(self.path(name)),
+        }
     }
 
     /// Adds a text that was read elsewhere, such as a runbook.
@@ -49,8 +68,10 @@ impl Sources {
 
     /// The paths of the files that have changed since they were read.
     pub fn changed(&self) -> Vec<String> {
-        let changed =
-            self.paths.iter().filter(|(name, path)| read(path).as_ref() != self.texts.get(**name));
+        let changed = self
+            .paths
+            .iter()
+            .filter(|(name, _)| self.read(name).as_ref() != self.texts.get(**name));
         changed.map(|(_, path)| path.display().to_string()).collect()
     }
 

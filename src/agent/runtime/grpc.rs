@@ -220,6 +220,10 @@ impl Console for Service {
                     Err(_) => return Err(Status::unavailable("the agent is shutting down")),
                 }
             }
+            CallRequest::Settings => {
+                self.allow(&request, |list, name| list.may(name, Privilege::ViewAudit))?;
+                CallReply::Settings(super::settings::read(&self.reloader.config()).await)
+            }
             CallRequest::Reload(asked) => {
                 let who =
                     self.allow(&request, |list, name| list.may(name, reload::privilege(&asked)))?;

@@ -16,6 +16,7 @@ pub mod host_checks;
 mod inputs;
 pub mod peers;
 pub(super) mod reload;
+mod settings;
 mod shutdown;
 mod start;
 pub mod unmanaged;

@@ -1,0 +1,214 @@
+//! Lists the settings of a process, and compares those of a cluster's processes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use super::sources::Texts;
+use crate::model::ClusterId;
+use crate::model::drift::{Drift, Setting, Settings};
+use crate::model::notification::Severity;
+use crate::model::text::counted;
+
+/// The files that are compared, as `SECTION.yaml`.
+const FILES: [&str; 5] = ["cluster", "policy", "allowlist", "rbac", "agent"];
+/// A key that contains one of these may hold a secret.
+const SECRET: [&str; 8] =
+    ["password", "passphrase", "secret", "token", "conninfo", "_command", "_options", "_key"];
+/// The starts of keys that differ between nodes by design.
+const PER_NODE: [&str; 11] = [
+    "agent.node_id",
+    "agent.listen",
+    "agent.http",
+    "agent.routes",
+    "agent.resource",
+    "agent.cluster",
+    "agent.policy",
+    "agent.allowlist",
+    "agent.rbac",
+    "agent.state_dir",
+    "agent.tls",
+];
+/// The starts of keys on which a failover, access or compliance depends.
+const CRITICAL: [&str; 10] = [
+    "cluster.",
+    "policy.constraints.residency",
+    "policy.max_loss",
+    "policy.strategy",
+    "rbac.",
+    "postgresql.wal_level",
+    "postgresql.fsync",
+    "postgresql.full_page_writes",
+    "postgresql.synchronous_commit",
+    "postgresql.shared_preload_libraries",
+];
+/// Parts of keys whose differences change how a cluster behaves after a failover.
+const WARNING: [&str; 8] = [
+    "policy.",
+    "allowlist.",
+    "agent.plane",
+    "timeout",
+    "log_min",
+    ".max_",
+    ".archive_",
+    ".server_version",
+];
+
+/// A value as it may leave its process. `may_hold_secret` is what the caller knows beyond the key.
+pub fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting {
+    if !may_hold_secret && !SECRET.iter().any(|word| key.contains(word)) {
+        return Setting::Text(value.to_owned());
+    }
+    let hash = Sha256::digest(value);
+    Setting::Hidden(u16::from_be_bytes([hash[0], hash[1]]))
+}
+
+/// The settings in a process's files. An absent file is an empty section, except for `agent.yaml`.
+pub fn settings(texts: &Texts) -> Settings {
+    let section = |name: &str| {
+        let (text, mut keys) = (texts.get(&format!("{name}.yaml")), BTreeMap::new());
+        let tree = text.and_then(|text| serde_saphyr::from_str(text).ok());
+        tree.inspect(|tree| flatten(String::new(), tree, &mut keys));
+        // A node may reach the planes by addresses of its own.
+        if let Some(Setting::Text(planes)) = keys.get_mut("plane") {
+            *planes = counted(planes.split(',').count(), "plane");
+        }
+        (text.is_some() || name != "agent").then(|| (name.to_owned(), keys))
+    };
+    Settings { sections: FILES.into_iter().filter_map(section).collect(), unknown: None }
+}
+
+fn flatten(key: String, value: &Value, into: &mut BTreeMap<String, Setting>) {
+    let below = |part: &str| if key.is_empty() { part.to_owned() } else { format!("{key}.{part}") };
+    match value {
+        Value::Object(fields) => {
+            fields.iter().for_each(|(name, field)| flatten(below(name), field, into))
+        }
+        // An entry is known by its name, so that its position does not matter.
+        Value::Array(items) if items.iter().any(Value::is_object) => {
+            for (index, item) in items.iter().enumerate() {
+                let name = ["node_id", "name"].iter().find_map(|field| item[field].as_str());
+                flatten(below(name.unwrap_or(&index.to_string())), item, into);
+            }
+        }
+        Value::Null => {}
+        value => {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            into.insert(key.clone(), setting(&key, &text, false));
+        }
+    }
+}
+
+/// One process of a cluster.
+#[derive(Clone, Debug)]
+pub struct Process {
+    /// A node's name, or `plane`.
+    pub name: String,
+    /// Its region; empty for the plane.
+    pub region: String,
+    /// What it is running with.
+    pub settings: Settings,
+}
+
+fn severity(key: &str, is_missing: bool) -> Severity {
+    if CRITICAL.iter().any(|start| key.starts_with(start)) {
+        Severity::Critical
+    } else if is_missing || WARNING.iter().any(|part| key.contains(part)) {
+        Severity::Warning
+    } else {
+        Severity::Info
+    }
+}
+
+/// Compares each process with the first that has the same section. The most severe come first.
+pub fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
+    let shown = |value: Option<&Setting>| {
+        value.map(|value| match value {
+            Setting::Text(text) => text.clone(),
+            Setting::Hidden(_) => "(hidden)".into(),
+        })
+    };
+    let mut found = vec![];
+    for name in processes.iter().flat_map(|p| p.settings.sections.keys()).collect::<BTreeSet<_>>() {
+        let mut having = processes.iter().filter_map(|p| Some((p, p.settings.sections.get(name)?)));
+        let Some((a, first)) = having.next() else { continue };
+        for (b, second) in having {
+            for own in first.keys().chain(second.keys()).collect::<BTreeSet<_>>() {
+                let (key, value_a, value_b) =
+                    (format!("{name}.{own}"), first.get(own), second.get(own));
+                let is_missing = value_a.is_none() || value_b.is_none();
+                // A witness has no postgres section.
+                let is_per_node = PER_NODE.iter().any(|start| key.starts_with(start))
+                    || key.starts_with("agent.postgres") && [a, b].iter().any(|p| is_witness(p));
+                if value_a != value_b && !is_per_node {
+                    found.push(Drift {
+                        cluster: cluster.clone(),
+                        node_a: a.name.clone(),
+                        node_b: b.name.clone(),
+                        region_a: a.region.clone(),
+                        region_b: b.region.clone(),
+                        value_a: shown(value_a),
+                        value_b: shown(value_b),
+                        severity: severity(&key, is_missing),
+                        key,
+                    });
+                }
+            }
+        }
+    }
+    found.sort_by(|a, b| b.severity.cmp(&a.severity).then_with(|| a.key.cmp(&b.key)));
+    found
+}
+
+fn is_witness(process: &Process) -> bool {
+    let resource = process.settings.sections.get("agent").and_then(|agent| agent.get("resource"));
+    matches!(resource, Some(Setting::Text(kind)) if kind == "none")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn differences_have_severities_and_secrets_stay_in_their_process() {
+        let process = |name: &str, files: [(&str, &str); 3]| {
+            let texts = files.into_iter().map(|(name, text)| (name.into(), text.into())).collect();
+            Process { name: name.into(), region: format!("of {name}"), settings: settings(&texts) }
+        };
+        let a = process(
+            "a",
+            [
+                ("cluster.yaml", "nodes: [{node_id: a, region: x}, {node_id: b, region: y}]"),
+                ("policy.yaml", "name: p\nstabilise_s: 5"),
+                (
+                    "agent.yaml",
+                    "node_id: a\npostgres: {replication_options: password=one, user: u}",
+                ),
+            ],
+        );
+        let b = process(
+            "b",
+            [
+                ("cluster.yaml", "nodes: [{node_id: b, region: z}, {node_id: a, region: x}]"),
+                ("policy.yaml", "# A comment\nname: 'p'"),
+                (
+                    "agent.yaml",
+                    "node_id: b\npostgres: {replication_options: password=two, user: u}",
+                ),
+            ],
+        );
+        assert!(!format!("{a:?}").contains("password="));
+        let found = compare(&"c".into(), &[a, b]);
+        let found: Vec<_> =
+            found.iter().map(|d| (&*d.key, d.value_b.as_deref(), d.severity)).collect();
+        assert_eq!(
+            found,
+            [
+                ("cluster.nodes.b.region", Some("z"), Severity::Critical),
+                ("policy.stabilise_s", None, Severity::Warning),
+                ("agent.postgres.replication_options", Some("(hidden)"), Severity::Info),
+            ]
+        );
+    }
+}

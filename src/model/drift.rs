@@ -1,0 +1,51 @@
+//! Differences between the settings that a cluster's processes are running with.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::ClusterId;
+use super::notification::Severity;
+
+/// One setting's value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Setting {
+    /// The value itself.
+    Text(String),
+    /// 16 bits of the hash of a value that may contain a secret: enough to notice a difference, and
+    /// too few to confirm a guess.
+    Hidden(u16),
+}
+
+/// A process's settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// By section (`policy`, `postgresql` and so on), and then by key.
+    pub sections: BTreeMap<String, BTreeMap<String, Setting>>,
+    /// Why a section could not be read.
+    pub unknown: Option<String>,
+}
+
+/// A setting that differs between two processes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Drift {
+    /// Their cluster.
+    pub cluster: ClusterId,
+    /// The section and the key, such as `postgresql.max_connections`.
+    pub key: String,
+    /// The first process: a node's name, or `plane`.
+    pub node_a: String,
+    /// The second process.
+    pub node_b: String,
+    /// The first one's region; empty for the plane.
+    pub region_a: String,
+    /// The second one's region.
+    pub region_b: String,
+    /// The first one's value; `None` if it has none.
+    pub value_a: Option<String>,
+    /// The second one's value.
+    pub value_b: Option<String>,
+    /// How much it matters.
+    pub severity: Severity,
+}

@@ -163,6 +163,19 @@ pub enum Change {
         /// The reviewer's conclusion.
         reason: String,
     },
+    /// Act on an evacuation of the plane's clusters.
+    Evacuation(EvacuationChange),
+}
+
+/// What the console does with an evacuation. Starting and approving need a typed confirmation.
+#[derive(Clone, Debug, PartialEq)]
+pub enum EvacuationChange {
+    /// Sign each cluster's plan, and hand them to the plane.
+    Start(Box<crate::engine::evacuation::FleetPlan>),
+    /// Approve these plans, with a reason.
+    Approve(Vec<crate::wire::evacuation::Unapproved>, String),
+    /// Cancel the parts that have not begun, with a reason.
+    Stop(Vec<crate::model::evacuation::EvacuationPart>, String),
 }
 
 /// A side effect that `update` asks the runner to perform.

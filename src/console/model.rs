@@ -44,11 +44,12 @@ pub enum Screen {
     Auditor,
     Incident,
     Notifications,
+    Region,
 }
 
 impl Screen {
     /// Every screen, in declaration order.
-    pub const ALL: [Screen; 17] = [
+    pub const ALL: [Screen; 18] = [
         Screen::Fleet,
         Screen::Cluster,
         Screen::Node,
@@ -66,6 +67,7 @@ impl Screen {
         Screen::Auditor,
         Screen::Incident,
         Screen::Notifications,
+        Screen::Region,
     ];
     /// The name shown in the title bar.
     pub fn name(self) -> &'static str {
@@ -87,6 +89,7 @@ impl Screen {
             Screen::Auditor => "auditor",
             Screen::Incident => "incident",
             Screen::Notifications => "notifications",
+            Screen::Region => "region",
         }
     }
 }
@@ -147,6 +150,8 @@ pub enum Overlay {
         /// First line shown.
         scroll: usize,
     },
+    /// The confirmation of an evacuation, or of its approval.
+    Evacuation(Box<super::input::evacuation::EvacuationDialog>),
     /// A request was refused.
     Refused(NotDone),
     /// The outcome of a request is unknown, for the given reason.

@@ -56,6 +56,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
                 match &mut model.overlay {
                     Some(Overlay::Confirm(confirm)) => confirm.typed.clear(),
                     Some(Overlay::Sure(sure)) => sure.typed.clear(),
+                    Some(Overlay::Evacuation(dialog)) => dialog.typed.clear(),
                     _ => {}
                 }
             }
@@ -172,6 +173,10 @@ fn on_paste(model: &mut Model, text: &str) {
             sure.typed.clear();
             "pasting is not accepted here: type the name".clone_into(&mut sure.hint);
         }
+        Some(Overlay::Evacuation(dialog)) => {
+            dialog.typed.clear();
+            "pasting is not accepted here: type the name".clone_into(&mut dialog.hint);
+        }
         // Pasting into a filter or the palette inserts text, without control characters.
         Some(Overlay::Palette { input, .. } | Overlay::Filter(input)) => {
             for c in text.chars().filter(|c| !c.is_control()).take(TYPED_MAX) {
@@ -204,6 +209,7 @@ fn on_key(model: &mut Model, key: &KeyEvent) -> Vec<Command> {
                 Some(
                     Overlay::Confirm(_)
                         | Overlay::Sure(_)
+                        | Overlay::Evacuation(_)
                         | Overlay::Palette { .. }
                         | Overlay::Filter(_)
                 )
@@ -252,6 +258,7 @@ fn on_key(model: &mut Model, key: &KeyEvent) -> Vec<Command> {
         Some(Overlay::Palette { input, selected }) => on_palette(model, key, input, selected),
         Some(Overlay::Confirm(confirm)) => on_confirm(model, key, confirm),
         Some(Overlay::Sure(sure)) => on_confirm_removal(model, key, sure),
+        Some(Overlay::Evacuation(dialog)) => super::input::evacuation::on_key(model, key, dialog),
     }
 }
 

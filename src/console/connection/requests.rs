@@ -5,12 +5,13 @@ use tokio::sync::mpsc;
 
 use crate::access::ApprovalKey;
 use crate::config::Identity;
-use crate::console::event::{CallFailed, Change, Event};
+use crate::console::event::{CallFailed, Change, EvacuationChange, Event};
 use crate::console::input::confirm::TypedProof;
 use crate::engine::PersonOrder;
 use crate::model::approval::ApprovalRequest;
-use crate::model::{NodeId, WallTime};
+use crate::model::{NodeId, NotDone, WallTime};
 use crate::os;
+use crate::wire::evacuation::Failure;
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::node_changes::{Changed, GOOD_FOR_MS, NodeChange, Signer};
 use crate::wire::{Client, Refused};
@@ -44,6 +45,7 @@ impl CommandExecutor {
                     .ask(|client| async move { client.prove("requested in the console").await });
             }
             Change::Node(change, node, reason) => return self.change_node(change, node, reason),
+            Change::Evacuation(change) => return self.evacuate(change),
             Change::Execute(proof) => return self.send(self.sign(&proof).map(CallRequest::Order)),
             Change::Runbook(request) => return self.send(Ok(CallRequest::Runbook(request))),
             Change::Incident(request) => return self.send(Ok(CallRequest::Incident(request))),
@@ -106,6 +108,40 @@ impl CommandExecutor {
             let ended = ended.unwrap_or_else(|refused| {
                 let why = refused.to_string();
                 if refused.outcome_unknown { Changed::Unknown(why) } else { Changed::NotAsked(why) }
+            });
+            events.send(Event::Changed(door, ended)).await
+        });
+    }
+
+    fn evacuate(&self, change: EvacuationChange) {
+        let (door, events, identity) = (self.door, self.events.clone(), self.identity.clone());
+        tokio::spawn(async move {
+            let work = async {
+                let client = Client::of(&identity)?;
+                Ok(match (change, ApprovalKey::of(&identity)) {
+                    (EvacuationChange::Stop(parts, reason), _) => {
+                        client.stop_evacuation(&parts, &reason).await?;
+                        Changed::Done("no further role change begins".into())
+                    }
+                    (_, Err(why)) => Changed::NotAsked(why),
+                    (EvacuationChange::Start(plan), Ok(key)) => {
+                        client.check_evacuation(&plan).await?;
+                        client.start_evacuation(&plan, &key).await?;
+                        Changed::Done("the plane is carrying out the evacuation".into())
+                    }
+                    (EvacuationChange::Approve(plans, reason), Ok(key)) => {
+                        client.approve_evacuation(&plans, (&key, &identity.name), &reason).await?;
+                        Changed::Done("the plans are approved".into())
+                    }
+                })
+            };
+            let ended = work.await.unwrap_or_else(|failure| match failure {
+                Failure::Refused(cluster, refusal) => Changed::Refused(NotDone {
+                    why: format!("{cluster}: {}", refusal.why),
+                    ..refusal
+                }),
+                // Earlier clusters may have taken their part.
+                Failure::Call(error) => Changed::Unknown(error.to_string()),
             });
             events.send(Event::Changed(door, ended)).await
         });

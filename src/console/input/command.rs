@@ -75,7 +75,7 @@ actions! {
     Readmit "readmit" "readmit" "readmit a reinstalled node: readmit NODE";
     Verify "verify" "verify" "verify the cluster with a test write, and read it back";
     Approvals "approvals" "approvals" "show the plan awaiting approval, and break-glass reviews";
-    Region "region" "region" "show a region's clusters and the effect of losing it";
+    Region "region" "region" "show a region's health and its evacuation: region [NAME]";
     Runbook "runbook" "runbook" "show the open run or list the runbooks: runbook [ID]";
     Drill "drill" "drill" "show the drill: question, objectives, score and debrief";
     Replay "replay" "replay" "step through an incident with [ and ]: replay [ID]";
@@ -117,6 +117,9 @@ actions! {
     Hint "hint" "hint" "show the drill's next hint, for 5 points";
     CueDone "cue-done" "cue done" "confirm that you have carried out the drill's cue";
     EndDrill "end" "end" "end the drill early and heal its faults";
+    Evacuate "evacuate" "evacuate" "start or resume an evacuation: evacuate REGION REASON";
+    ApproveEvacuation "approve-region" "approve" "approve an evacuation: approve-region REGION REASON";
+    StopEvacuation "cancel-region" "cancel" "stop an evacuation: cancel-region REGION REASON";
 }
 
 impl Action {
@@ -138,6 +141,12 @@ impl Action {
                 | Action::Take
         ) || self.of_a_node().is_some()
             || self.is_guided()
+            || self.is_of_region()
+    }
+
+    /// Whether the command acts on all clusters of a region.
+    fn is_of_region(self) -> bool {
+        matches!(self, Action::Evacuate | Action::ApproveEvacuation | Action::StopEvacuation)
     }
 
     /// Whether the command acts on a runbook run or an approval request.
@@ -168,7 +177,7 @@ impl Action {
 
     /// Whether the name is reserved for a screen that is not implemented yet.
     pub fn is_reserved(self) -> bool {
-        matches!(self, Action::Region | Action::OnCall)
+        self == Action::OnCall
     }
 
     /// Splits typed input into a command and its argument. The first word must be a command's name
@@ -223,6 +232,10 @@ impl Action {
             Action::CloseReview => "quorate close-review DIGEST --reason TEXT",
             Action::Take => "quorate incident take ID",
             Action::Incident => "quorate incident show ID",
+            Action::Region => "quorate regions",
+            Action::Evacuate => "quorate evacuate --leave REGION",
+            Action::ApproveEvacuation => "quorate evacuate --leave REGION --approve",
+            Action::StopEvacuation => "quorate evacuate --leave REGION --stop",
             Action::Why => "quorate why",
             Action::Audit => "quorate audit",
             Action::Cluster => "quorate status",
@@ -234,6 +247,7 @@ impl Action {
     fn is_signed(self) -> bool {
         matches!(self, Action::Execute | Action::Add | Action::Remove | Action::Readmit)
             || matches!(self, Action::Approve | Action::Reject | Action::BreakGlass)
+            || matches!(self, Action::Evacuate | Action::ApproveEvacuation)
     }
 
     /// Whether the help and the palette list the command. A read-only user is offered no change.
@@ -294,7 +308,7 @@ impl Action {
                     .into(),
             );
         }
-        if model.place() == Screen::Fleet && model.clusters.len() > 1 {
+        if model.place() == Screen::Fleet && model.clusters.len() > 1 && !self.is_of_region() {
             return Some("open a cluster first".into());
         }
         if !is_live(&model.door().link) {
@@ -310,7 +324,7 @@ impl Action {
         let runs = view.run.as_ref().filter(|r| r.outcome.is_none());
         match self {
             Action::Acknowledge | Action::Verify | Action::Hold | Action::Take => None,
-            _ if self.is_guided() => None,
+            _ if self.is_guided() || self.is_of_region() => None,
             // The plane decides whether the run can still be stopped.
             Action::Dismiss if runs.is_some() => None,
             _ if let Some(run) = runs => {

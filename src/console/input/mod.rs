@@ -9,6 +9,7 @@
 pub mod command;
 pub mod confirm;
 pub mod confirm_removal;
+pub mod evacuation;
 mod incident_commands;
 pub mod keymap;
 pub(super) mod navigation;

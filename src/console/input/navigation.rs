@@ -25,7 +25,7 @@ pub(crate) fn to(model: &mut Model, screen: Screen) {
 pub(super) fn enter_selected_cluster(model: &mut Model, action: Action) {
     use Action::*;
     let of_one = matches!(action, Cluster | Plan | Run | Audit | Why | WhatIf | Earlier | Later)
-        || action == Notifications
+        || matches!(action, Notifications | Region)
         || matches!(action, Approvals | Runbook | Drill | WarRoom | Auditor | Incident | Replay);
     if of_one
         && model.place() == Screen::Fleet
@@ -192,7 +192,7 @@ fn back(model: &mut Model) {
             model.evidence.incident = model.replay.take().map(|replay| replay.incident);
             to(model, Screen::Incident);
         }
-        Screen::Cluster => to(model, Screen::Fleet),
+        Screen::Cluster | Screen::Region => to(model, Screen::Fleet),
         Screen::Incident => to(model, Screen::Auditor),
         Screen::Runbook => to(model, Screen::Runbooks),
         Screen::Approvals if model.before == Screen::Runbook => to(model, Screen::Runbook),
@@ -242,6 +242,7 @@ fn open(model: &mut Model) -> Vec<Command> {
             model.node = Some(NodeId::new(&key));
             to(model, Screen::Node);
         }
+        "regions" => _ = model.focus.insert(Screen::Region, "clusters"),
         "incidents" => {
             model.evidence.incident = Some(key);
             to(model, Screen::Incident);

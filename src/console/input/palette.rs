@@ -137,6 +137,9 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
         return vec![];
     }
     navigation::enter_selected_cluster(model, action);
+    if let Some(commands) = super::evacuation::act(model, action, argument) {
+        return commands;
+    }
     if let Some(commands) = super::incident_commands::act(model, action, argument) {
         return commands;
     }

@@ -195,6 +195,8 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             | CallReply::Journal { .. }
             | CallReply::Clusters(_)
             | CallReply::ClustersReloaded(_)
+            | CallReply::Regions(_)
+            | CallReply::Settings(_)
             | CallReply::Reloaded(_)
             | CallReply::Configuration(_)
             | CallReply::Why(_),

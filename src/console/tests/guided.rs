@@ -52,6 +52,7 @@ pub(super) fn with_runbook(steps_done: Option<usize>) -> ClusterView {
         verification: &[],
         wall: view.made,
         sends_messages: false,
+        others_in_failed_region: 0,
     };
     let mut runs = Runs::default();
     if let Some(steps) = steps_done {

@@ -14,6 +14,7 @@ mod night;
 mod places;
 mod planes;
 mod reach;
+mod regions;
 mod statements;
 mod walk;
 

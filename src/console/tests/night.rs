@@ -373,6 +373,9 @@ pub(super) fn pay_ledger() -> ClusterView {
         channels: vec![],
         planes: vec![],
         failover_unavailable: None,
+        evacuation: None,
+        residency_violations: vec![],
+        failback_ready: None,
         incidents: Default::default(),
         drill: None,
     }

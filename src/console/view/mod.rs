@@ -26,6 +26,7 @@ mod page;
 mod parts;
 mod plan;
 mod recovery_options;
+mod region;
 mod run;
 mod runbook;
 mod settings;
@@ -300,6 +301,7 @@ pub(super) fn page(model: &Model) -> Page<'_> {
         Screen::Runbook if let Some(run) = model.runbook_run() => runbook::page(model, view, run),
         Screen::Runbook | Screen::Runbooks => runbook::list(model, view),
         Screen::Notifications => notifications::page(model, view),
+        Screen::Region => region::page(model, view),
         Screen::Drill => drill::page(model, view),
         Screen::WarRoom => war_room::page(),
         Screen::Auditor => auditor::page(model, view),

@@ -13,8 +13,10 @@ use super::super::theme::Role;
 use super::glyph::Border;
 use super::page::{Page, fit, left};
 use super::{confirmation, parts, piece};
+use crate::console::event::EvacuationChange;
 use crate::console::input::command::Action;
 use crate::console::input::confirm_removal::Sure;
+use crate::console::input::evacuation::EvacuationDialog;
 use crate::console::input::palette::{nodes_meant, offered};
 use crate::model::{NotDone, Span};
 use crate::presentation::{Ink, Said};
@@ -37,6 +39,7 @@ pub(super) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: 
         Some(Overlay::Confirm(confirm)) => {
             confirmation::draw(model, frame, super::confirmation_area(model, confirm), confirm)
         }
+        Some(Overlay::Evacuation(dialog)) => evacuation(model, frame, area, dialog),
         Some(Overlay::Sure(sure)) => self::sure(model, frame, area, sure),
     }
 }
@@ -497,6 +500,47 @@ fn sure(model: &Model, frame: &mut Frame<'_>, area: Rect, sure: &Sure) {
     lines.extend(parts::said(model, &said, 2, width));
     let height = u16::try_from(lines.len()).unwrap_or(10);
     let title = format!("REMOVE VOTER {}", sure.node);
+    let inside = window(model, frame, area, (78, height), &title, Border::Light, Role::Warn);
+    scrolled(model, lines, 0, inside, frame);
+}
+
+fn evacuation(model: &Model, frame: &mut Frame<'_>, area: Rect, dialog: &EvacuationDialog) {
+    let width = usize::from(area.width.min(78)).saturating_sub(4);
+    let text = |ink, text: &str| parts::said(model, &Said::new().say(ink, text), 2, width);
+    let (verb, effect) = match &dialog.change {
+        EvacuationChange::Start(_) => ("evacuate", "Each cluster briefly stops accepting writes."),
+        _ => ("approve", "The plane executes each plan when its wave is due."),
+    };
+    let mut foot = vec![Line::default()];
+    foot.extend(text(Ink::Text, &format!("{effect} Type the region's name:")));
+    let typed = piece(model, Ink::Strong, format!(" {}_", dialog.typed));
+    foot.push(Line::from(vec![piece(model, Ink::Warn, format!("  {verb} ")), typed]));
+    foot.extend(match dialog.hint.as_str() {
+        "" => text(Ink::Muted, "no pasting · Esc or an empty line cancels"),
+        hint => text(Ink::Bad, &format!("{hint}. No request was sent.")),
+    });
+    let (rows, space) = (dialog.rows(), usize::from(area.height).saturating_sub(foot.len() + 5));
+    let (mut lines, mut shown) = (vec![], 0);
+    for row in rows.iter().skip(dialog.scroll).map(|row| text(Ink::Text, row)) {
+        if shown > 0 && lines.len() + row.len() > space {
+            break;
+        }
+        shown += 1;
+        lines.extend(row);
+    }
+    lines.truncate(space);
+    if shown < rows.len() {
+        let (first, last) = (dialog.scroll + 1, dialog.scroll + shown);
+        lines.extend(text(
+            Ink::Warn,
+            &format!("rows {first} to {last} of {}; the arrow keys scroll", rows.len()),
+        ));
+    }
+    lines.extend(foot);
+    let (height, title) = (
+        u16::try_from(lines.len()).unwrap_or(10),
+        format!("{} {}", verb.to_uppercase(), dialog.region),
+    );
     let inside = window(model, frame, area, (78, height), &title, Border::Light, Role::Warn);
     scrolled(model, lines, 0, inside, frame);
 }

@@ -58,7 +58,9 @@ fn link(model: &Model) -> (Ink, String) {
 fn crumbs(model: &Model) -> Vec<(Ink, String)> {
     let mut crumbs = vec![(Ink::Muted, "fleet".to_owned())];
     let place = model.place();
-    if let Some(view) =
+    if place == Screen::Region {
+        crumbs.push((Ink::Muted, format!("region {}", model.shown_region())));
+    } else if let Some(view) =
         model.view().filter(|_| !matches!(place, Screen::Fleet | Screen::Log | Screen::Settings))
     {
         crumbs.push((Ink::Muted, view.name.clone()));
@@ -150,6 +152,13 @@ pub(super) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let anywhere = || model.clusters.values().any(|seen| tampered(&seen.view));
     if view.is_some_and(tampered) || model.place() == Screen::Fleet && anywhere() {
         left.push(Text::styled(" AUDIT BROKEN ", model.theme.style(Role::BadBadge)));
+    }
+    let violates = |view: &ClusterView| !view.residency_violations.is_empty();
+    let anywhere = || model.clusters.values().any(|seen| violates(&seen.view));
+    if view.is_some_and(violates)
+        || matches!(model.place(), Screen::Fleet | Screen::Region) && anywhere()
+    {
+        left.push(Text::styled(" RESIDENCY ", model.theme.style(Role::BadBadge)));
     }
     if let Some(off) = view.and_then(|v| v.automation_off.as_ref()) {
         // A time of day a day or more ahead would be mistaken for today's.
@@ -293,6 +302,7 @@ fn of_place(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
             super::runbook::band(model, view, run)
         }
         Screen::Runbook | Screen::Runbooks => super::runbook::list_band(view),
+        Screen::Region => super::region::band(model),
         Screen::Notifications => super::notifications::band(view),
         Screen::Drill => super::drill::band(model, view),
         Screen::Auditor => super::auditor::band(model, view),
@@ -474,7 +484,7 @@ pub(super) fn keys(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: 
         Some(Overlay::Confirm(confirm)) if confirm.field == Field::Reason => {
             vec![typed("type a reason", ""), typed("Enter", "next"), typed("Esc", "cancel")]
         }
-        Some(Overlay::Confirm(_) | Overlay::Sure(_)) => vec![
+        Some(Overlay::Confirm(_) | Overlay::Sure(_) | Overlay::Evacuation(_)) => vec![
             typed("type the name", ""),
             typed("Enter", "confirm the full name"),
             typed("Esc", "cancel"),

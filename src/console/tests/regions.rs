@@ -1,0 +1,98 @@
+//! The Region screen, and the decisions that it shows.
+
+use super::super::event::EvacuationChange;
+use super::*;
+use crate::engine::regions;
+use crate::model::region::{LossRisk, RegionDecision};
+use crate::model::residency::Violation;
+
+/// Three clusters with their primaries in `east`, whose nodes have these scores. The others are in `west`.
+fn fleet(east: u64, west: u64) -> Vec<ClusterView> {
+    let cluster = |id: &str| {
+        let mut view = night::pay_ledger();
+        (view.cluster, view.name) = (id.into(), id.into());
+        for node in &mut view.nodes {
+            let is_primary = Some(&node.node) == view.primary.as_ref();
+            node.place = if is_primary { "east/a" } else { "west/a" }.into();
+            node.health
+                .iter_mut()
+                .for_each(|health| health.score = if is_primary { east } else { west });
+        }
+        view
+    };
+    ["billing", "carts", "orders"].map(cluster).into()
+}
+
+#[test]
+fn a_regions_score_leads_to_one_of_four_decisions() {
+    use RegionDecision::*;
+    let plan =
+        |views: &[ClusterView], at: usize| regions::assess(&Vec::from_iter(views)).remove(at).plan;
+    for (east, west, decision, target) in [
+        (199, 700, Immediate, Some("west")),
+        (200, 700, Graceful, Some("west")),
+        (499, 699, Graceful, None),
+        (500, 1_000, NoAction, None),
+    ] {
+        let plan = plan(&fleet(east, west), 0);
+        assert_eq!((plan.decision, plan.target_region.as_deref()), (decision, target), "{east}");
+    }
+    for (west, decision) in [(899, NoAction), (900, Failback)] {
+        let mut views = fleet(1_000, west);
+        views[1].failback_ready = Some(views[1].outlook.candidates[0].node.clone());
+        assert_eq!(plan(&views, 1).decision, decision);
+    }
+    let mut views = fleet(0, 1_000);
+    assert_eq!(plan(&views, 0).data_loss_risk, LossRisk::None);
+    views[0].last_primary = views[0].primary.take();
+    views[0].outlook.if_primary_died = Default::default();
+    assert_eq!(
+        (plan(&views, 0).data_loss_risk, plan(&views, 0).clusters.len()),
+        (LossRisk::High, 3)
+    );
+}
+
+#[test]
+fn an_evacuation_is_sent_only_as_shown_and_after_its_region_is_typed() {
+    let mut views = fleet(400, 1_000);
+    let (node, region, class) = (views[0].nodes[1].node.clone(), "west".into(), "personal".into());
+    views[0].residency_violations =
+        vec![Violation { node, region, class, allowed: vec!["east".into()] }];
+    let mut model = model((80, 24), &views);
+    command(&mut model, 0, "region");
+    super::look::snapshot("region".into(), text(&model));
+    assert_eq!(command(&mut model, 300, "evacuate east fire"), []);
+    super::look::snapshot("evacuation".into(), text(&model));
+    write(&mut model, 800, "west");
+    assert_eq!(press(&mut model, 900, KeyCode::Enter), []);
+    // What changes behind the dialog is not what the operator read.
+    views[2].primary = Some(views[2].nodes[1].node.clone());
+    views
+        .iter()
+        .for_each(|view| drop(feed(&mut model, 3_000, Event::View(0, Box::new(view.clone())))));
+    write(&mut model, 3_000, "east");
+    let sent = press(&mut model, 3_200, KeyCode::Enter);
+    let [Command::Change(Change::Evacuation(EvacuationChange::Start(plan)))] = &sent[..] else {
+        panic!("{sent:?}")
+    };
+    assert_eq!((plan.moves().count(), plan.waves.len(), &*plan.reason), (3, 2, "fire"));
+}
+
+#[test]
+fn every_screen_says_why_failover_is_unavailable() {
+    let mut view = night::no_plane();
+    crate::engine::status::without_plane::explain(
+        &mut view,
+        "etcd cannot be reached (refused)".into(),
+    );
+    let mut model = model((80, 24), &[view]);
+    feed(
+        &mut model,
+        0,
+        Event::Link(0, Link::Live { target: "agent pg-dub-1".into(), plane: false }),
+    );
+    for screen in super::super::model::Screen::ALL {
+        model.screen = screen;
+        assert!(text(&model).contains("etcd cannot be reached"), "{}", text(&model));
+    }
+}

@@ -20,6 +20,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The control plane {{ $labels.plane }} cannot take over. Run quorate store status."
+      - alert: QuorateRegionDown
+        expr: avg by (region) (quorate_node_health) < 0.5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The health of region {{ $labels.region }} is below 0.5. Run quorate regions."
+      - alert: QuorateResidencyViolation
+        expr: quorate_residency_violations > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} has a copy of its data in a forbidden region."
       - alert: QuorateNoPrimary
         expr: quorate_has_primary == 0
         for: 30s

@@ -47,11 +47,22 @@ pub(super) async fn expand(identity: Identity) -> Vec<Identity> {
 /// `quorate status` on a plane with several clusters.
 pub(super) fn status(identity: &Identity, format: Option<Format>, check: bool) -> Result<Outcome> {
     let clusters = super::runtime()?.block_on(list(identity))?;
-    let unhealthy: Vec<_> = clusters.iter().filter(|c| c.state != ClusterState::Healthy).collect();
+    let unhealthy: Vec<_> = clusters
+        .iter()
+        .filter(|c| c.state != ClusterState::Healthy || c.violation.is_some())
+        .collect();
     match format {
         None if check => {
-            let named: String =
-                unhealthy.iter().map(|c| format!("; {} {}", c.cluster, c.state.word())).collect();
+            let named: String = unhealthy
+                .iter()
+                .map(|c| {
+                    format!(
+                        "; {} {}",
+                        c.cluster,
+                        if c.state == ClusterState::Healthy { "VIOLATION" } else { c.state.word() }
+                    )
+                })
+                .collect();
             say!(
                 "{} of {} clusters are HEALTHY{named}",
                 clusters.len() - unhealthy.len(),
@@ -66,21 +77,39 @@ pub(super) fn status(identity: &Identity, format: Option<Format>, check: bool) -
             clusters.iter().map(row),
         ),
     }
-    Ok(match unhealthy.iter().all(|c| c.state == ClusterState::Degraded) {
-        _ if !check || unhealthy.is_empty() => Outcome::Done,
-        true => Outcome::Degraded,
-        false => Outcome::Critical,
-    })
+    Ok(
+        match unhealthy
+            .iter()
+            .all(|c| matches!(c.state, ClusterState::Degraded | ClusterState::Healthy))
+        {
+            _ if !check || unhealthy.is_empty() => Outcome::Done,
+            true => Outcome::Degraded,
+            false => Outcome::Critical,
+        },
+    )
 }
 
 fn row(listed: &ClusterSummary) -> [String; 6] {
-    let ClusterSummary { cluster, state, why, phase, primary, healthy_nodes, total_nodes } = listed;
+    let ClusterSummary {
+        cluster,
+        state,
+        why,
+        phase,
+        primary,
+        healthy_nodes,
+        total_nodes,
+        violation,
+    } = listed;
     [
         cluster.to_string(),
         state.word().into(),
         primary.as_ref().map_or("-".into(), ToString::to_string),
         phase.map_or("-".into(), |_| format!("{healthy_nodes} of {total_nodes}")),
         phase.map_or("-", |phase| phase.word()).into(),
-        if *state == ClusterState::Healthy { String::new() } else { why.clone() },
+        [Some(why.clone()).filter(|_| *state != ClusterState::Healthy), violation.clone()]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join("; "),
     ]
 }

@@ -20,6 +20,7 @@ mod config;
 mod console;
 mod demo;
 mod doctor;
+mod drift;
 mod drill;
 mod evacuate;
 mod files;
@@ -37,6 +38,7 @@ mod output;
 mod period;
 mod pki;
 mod plan;
+mod regions;
 mod release;
 mod reload;
 mod replay;
@@ -165,8 +167,11 @@ enum Command {
     /// Move many clusters out of a region.
     ///
     /// The clusters move in waves, each with its own plan. With --warm-standby they move one at a
-    /// time, in the order given.
+    /// time, in the order given. The control plane carries out the waves, so the evacuation continues
+    /// if this command or the plane is interrupted.
     Evacuate(evacuate::Arguments),
+    /// Show each region's health, and whether to evacuate it.
+    Regions(regions::Arguments),
     /// Explain the cluster's state and recent decisions.
     ///
     /// Shows node health, policy checks, promotion candidates and recovery options, including why a
@@ -181,7 +186,7 @@ enum Command {
     Init(init::Arguments),
     /// Issue, renew, revoke and list certificates.
     Pki(pki::Arguments),
-    /// Validate configuration files.
+    /// Validate configuration files, or compare those in force.
     Config(config::Arguments),
     /// Apply changed configuration files without a restart.
     ///
@@ -327,6 +332,7 @@ pub fn main() -> ExitCode {
         Some(Command::Reject(arguments)) => approvals::decide(&arguments, Verdict::Reject),
         Some(Command::CloseReview(arguments)) => approvals::close_review(&arguments),
         Some(Command::Evacuate(arguments)) => evacuate::run(&arguments),
+        Some(Command::Regions(arguments)) => regions::run(&arguments),
         Some(Command::Why(arguments)) => why::why(&arguments),
         Some(Command::Init(arguments)) => init::run(arguments),
         Some(Command::Pki(arguments)) => pki::run(&arguments),

@@ -9,8 +9,8 @@ use super::identity::IdentityArguments;
 use super::output::{self, Format, say};
 use super::{Outcome, clusters};
 use crate::engine::evidence::certificates;
-use crate::model::Span;
 use crate::model::view::{ClusterState, ClusterView, NodeView};
+use crate::model::{Span, residency};
 use crate::os;
 use crate::presentation::votes::votes;
 use crate::presentation::{SIMULATED, approval, headline, nodes, number};
@@ -29,7 +29,7 @@ pub(super) struct Arguments {
     output: Option<Format>,
     /// Print one line and report the state in the exit code, for monitoring.
     ///
-    /// Exits 6 if the cluster is degraded or your own certificate expires soon, and 7 if the
+    /// Exits 6 if the cluster is degraded, violates data residency or your own certificate expires soon, and 7 if the
     /// cluster is critical or its state is unknown.
     #[arg(long)]
     check: bool,
@@ -62,7 +62,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     Ok(match view.state {
         _ if !arguments.check => Outcome::Done,
-        ClusterState::Healthy if own.is_none() => Outcome::Done,
+        ClusterState::Healthy if own.is_none() && view.residency_violations.is_empty() => {
+            Outcome::Done
+        }
         ClusterState::Healthy => Outcome::Degraded,
         ClusterState::Degraded => Outcome::Degraded,
         ClusterState::Critical | ClusterState::Unknown => Outcome::Critical,
@@ -72,7 +74,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 /// The state in one line, for monitoring checks and scripts.
 fn line(view: &ClusterView) -> String {
     let simulated = if view.simulated { "SIMULATED " } else { "" };
-    format!("{simulated}{} {}: {}", view.cluster, view.state.word(), output::text(&view.why))
+    let violation = residency::describe(&view.residency_violations).map(|text| format!("; {text}"));
+    let why = format!("{}{}", view.why, violation.unwrap_or_default());
+    format!("{simulated}{} {}: {}", view.cluster, view.state.word(), output::text(&why))
 }
 
 /// Describes the node certificate that expires first, unless there is an outage to read about.
@@ -171,6 +175,11 @@ fn table(view: &ClusterView, from_plane: bool) {
     }
     if let Some(open) = view.incidents.open() {
         say!("{:<12}{} is open: {}", "incident", open.id, output::text(&open.title));
+    }
+    if let Some(text) = residency::describe(&view.residency_violations)
+        .filter(|_| view.state != ClusterState::Healthy)
+    {
+        say!("{:<12}{}", "VIOLATION", output::text(&text));
     }
     if view.chain.is_broken() {
         say!("{:<12}{}", "AUDIT", output::text(&view.chain.to_string()));

@@ -8,6 +8,7 @@ use crate::config::rbac::Privilege;
 use crate::engine::PersonOrder;
 use crate::model::approval::{ApprovalRequest, break_glass_digest, rejection_digest};
 use crate::model::drill::DrillRequest;
+use crate::model::evacuation::EvacuationRequest;
 use crate::model::incident::IncidentRequest;
 use crate::model::plan::{Approval, Plan};
 use crate::model::runbook::{RunbookRequest, StepInput};
@@ -64,7 +65,11 @@ impl Controller {
                 admit_drill_texts(request)?;
                 self.admit_drill(who, request)?;
             }
-            CallRequest::AcceptAuditLoss { reason } => required("a reason", reason)?,
+            CallRequest::Evacuation(EvacuationRequest::Join { part, signature }) => {
+                self.admit_join(who, part, signature.as_ref(), wall)?;
+            }
+            CallRequest::Evacuation(EvacuationRequest::Stop { reason, .. })
+            | CallRequest::AcceptAuditLoss { reason } => required("a reason", reason)?,
             _ => {}
         }
         Ok(())
@@ -260,7 +265,7 @@ impl Controller {
         Ok(())
     }
 
-    fn check_own_signature(
+    pub(super) fn check_own_signature(
         &self,
         who: &str,
         signature: &Approval,
@@ -299,6 +304,7 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
         | CallRequest::Why { .. }
         | CallRequest::Verify
         | CallRequest::Lags { .. }
+        | CallRequest::Regions
         | CallRequest::RunbookSource { .. } => &[ReadStatus],
         CallRequest::Approvals => &[ListPlans, ReadStatus],
         CallRequest::DryRun { .. } | CallRequest::Simulation => &[Simulate],
@@ -310,11 +316,15 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
         CallRequest::Audit { .. }
         | CallRequest::History(_)
         | CallRequest::Configuration
+        | CallRequest::Settings
         | CallRequest::Export(_)
         | CallRequest::AuditHeads { .. } => &[ViewAudit],
         CallRequest::Reload(request) | CallRequest::ReloadClusters(request) => {
             &[access::reload::privilege(request)]
         }
+        CallRequest::Evacuation(EvacuationRequest::Stop { .. }) => &[GeneratePlan],
+        CallRequest::Evacuation(_) if allowlist.may_sign(who) => &[GeneratePlan],
+        CallRequest::Evacuation(_) => return Err(format!("{who} may not execute plans")),
         CallRequest::AcceptAuditLoss { .. } => &[ManageCluster],
         CallRequest::Runbook(_) | CallRequest::Incident(_) => &[GeneratePlan, Operate],
         CallRequest::Drill(_) | CallRequest::TestChannel { .. } => &[Operate],

@@ -14,6 +14,7 @@ mod admit;
 mod approvals;
 mod approvals_view;
 mod configuration;
+mod evacuation;
 mod incidents;
 mod relay;
 mod requests;
@@ -26,6 +27,7 @@ pub use requests::Answer;
 
 use std::sync::Arc;
 
+use self::evacuation::Evacuation;
 use crate::config::Allowlist;
 use crate::engine::journal::Writer;
 use crate::engine::{Decision, Engine, Input, RuleId, Snapshot, rules};
@@ -49,6 +51,7 @@ const RUNBOOKS: &str = "runbooks";
 const WATCH: &str = "incident_watch";
 const INCIDENTS: &str = "incidents";
 const DRILL: &str = "drill";
+const EVACUATION: &str = "evacuation";
 
 /// The configuration of one cluster.
 #[derive(Clone, Debug)]
@@ -73,6 +76,7 @@ pub struct Saved {
     runs: Runs,
     incidents: Incidents,
     drill: Option<ActiveDrill>,
+    evacuation: Option<Evacuation>,
 }
 
 /// Plain data: it serialises without failing.
@@ -83,7 +87,7 @@ fn json(document: &impl serde::Serialize) -> String {
 impl Saved {
     /// All of it, as (name, contents).
     #[cfg(test)]
-    pub(crate) fn documents(&self) -> [(&'static str, String); 6] {
+    pub(crate) fn documents(&self) -> [(&'static str, String); 7] {
         [
             (ENGINE, json(&self.engine)),
             (APPROVALS, json(&self.approvals)),
@@ -91,6 +95,7 @@ impl Saved {
             (WATCH, json(&self.incidents.watch)),
             (INCIDENTS, json(&self.incidents.past)),
             (DRILL, json(&self.drill)),
+            (EVACUATION, json(&self.evacuation)),
         ]
     }
 
@@ -115,7 +120,9 @@ impl Saved {
         let watch = parse(document(WATCH)?).map_err(|e| unreadable(WATCH, e))?;
         let past = parse(document(INCIDENTS)?).map_err(|e| unreadable(INCIDENTS, e))?;
         let drill = parse(document(DRILL)?).map_err(|e| unreadable(DRILL, e))?;
+        let evacuation = parse(document(EVACUATION)?).map_err(|e| unreadable(EVACUATION, e))?;
         Ok(Some(Self {
+            evacuation: evacuation.flatten(),
             incidents: Incidents {
                 watch: watch.unwrap_or_default(),
                 past: past.unwrap_or_default(),
@@ -136,6 +143,9 @@ pub struct Controller {
     runs: Runs,
     incidents: Incidents,
     drill: Option<ActiveDrill>,
+    evacuation: Option<Evacuation>,
+    /// How many other clusters have their primaries in a region where this one's nodes have failed.
+    stranded: usize,
     allowlist: Arc<Allowlist>,
     library: Arc<Library>,
     sends_messages: bool,
@@ -167,8 +177,9 @@ impl Controller {
     ) -> (Self, Decision) {
         let Setup { cluster, policy, allowlist, library, sends_messages } = setup;
         let mut transaction = Transaction::new(now, wall, "restart");
+        let evacuation = saved.as_ref().and_then(|saved| saved.evacuation.clone());
         let (engine, approvals, mut runs, incidents, drill) = match saved {
-            Some(Saved { engine, approvals, runs, incidents, drill }) => {
+            Some(Saved { engine, approvals, runs, incidents, drill, .. }) => {
                 let (engine, restored) = Engine::restore(cluster, policy, engine, now, wall);
                 transaction.decision.append(restored);
                 (engine, approvals, runs, incidents, drill)
@@ -185,6 +196,8 @@ impl Controller {
             runs,
             incidents,
             drill,
+            evacuation,
+            stranded: 0,
             allowlist,
             library,
             sends_messages,
@@ -323,6 +336,9 @@ impl Controller {
         if has(incidents::DRILL) {
             documents.push((DRILL, json(&self.drill)));
         }
+        if has(EVACUATION) {
+            documents.push((EVACUATION, json(&self.evacuation)));
+        }
         if Self::advances_runs(decision) {
             documents.push((RUNBOOKS, json(&self.runs)));
         }
@@ -342,6 +358,7 @@ impl Controller {
             runs: self.runs.clone(),
             incidents: self.incidents.clone(),
             drill: self.drill.clone(),
+            evacuation: self.evacuation.clone(),
         }
     }
 
@@ -370,6 +387,10 @@ impl Controller {
         };
         view.approvals = surroundings.approvals;
         (view.incidents, view.drill) = (self.incidents.view(), self.drill.clone());
+        view.evacuation = self.evacuation.as_ref().map(|evacuation| evacuation.part.clone());
+        let (cluster, policy) = (self.engine.cluster(), self.engine.policy());
+        view.residency_violations = crate::model::residency::violations(cluster, policy, view.made);
+        view.failback_ready = self.engine.failback_ready();
         view
     }
 }

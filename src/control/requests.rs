@@ -61,6 +61,7 @@ impl Controller {
             CallRequest::Relay { plan, executor, approvals } => {
                 self.relay(transaction, (who, plan), executor.as_ref(), approvals)?
             }
+            CallRequest::Evacuation(request) => self.evacuation(transaction, who, request)?,
             CallRequest::Simulation => CallReply::Accepted { plan: Digest::new("") },
             CallRequest::DryRun { plan } => self.dry_run(who, plan, transaction.wall)?,
             CallRequest::Approvals => CallReply::Approvals {
@@ -86,6 +87,8 @@ impl Controller {
             | CallRequest::Configuration
             | CallRequest::Reload(_)
             | CallRequest::Clusters
+            | CallRequest::Regions
+            | CallRequest::Settings
             | CallRequest::ReloadClusters(_)
             | CallRequest::TestChannel { .. }
             | CallRequest::AcceptAuditLoss { .. }

@@ -19,17 +19,19 @@ pub(super) struct Surroundings {
     pub(super) approvals: ApprovalsView,
     verification: Vec<Part>,
     sends_messages: bool,
+    stranded: usize,
 }
 
 impl Surroundings {
     pub(super) fn facts<'a>(&'a self, engine: &'a Engine, wall: WallTime) -> Facts<'a> {
-        let Self { approvals, verification, sends_messages } = self;
+        let Self { approvals, verification, sends_messages, stranded } = self;
         Facts {
             view: engine.view(),
             approvals,
             verification,
             wall,
             sends_messages: *sends_messages,
+            others_in_failed_region: *stranded,
         }
     }
 }
@@ -40,6 +42,7 @@ impl Controller {
             approvals: self.approvals_view(),
             verification: self.engine.verify().0,
             sends_messages: self.sends_messages,
+            stranded: self.stranded,
         }
     }
 

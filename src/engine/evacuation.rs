@@ -10,61 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::PersonOrder;
+pub use crate::model::evacuation::{FleetKind, Move, Standing, Terms};
+
+use crate::model::evacuation::EvacuationPart;
 use crate::model::plan::{Plan, Proposal, digest_of};
 use crate::model::topology::Role;
-use crate::model::view::{ClusterView, NodeView, Outcome, RunView};
-use crate::model::{ClusterId, Digest, NodeId, Span, WallTime};
-
-/// The kind of fleet plan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum FleetKind {
-    /// All clusters leave a region, several at a time.
-    RegionEvacuation,
-    /// A site's clusters switch to a warm standby region one at a time, in dependency order. The
-    /// first failure stops the rest.
-    WarmStandby,
-}
-
-impl FleetKind {
-    /// The label to display.
-    pub fn words(self) -> &'static str {
-        match self {
-            FleetKind::RegionEvacuation => "region evacuation",
-            FleetKind::WarmStandby => "warm standby",
-        }
-    }
-}
-
-/// The goal and limits of a fleet plan.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
-    /// The kind of fleet plan.
-    pub kind: FleetKind,
-    /// The region to leave.
-    pub leave: String,
-    /// The destination region; `None` uses each cluster's best candidate elsewhere.
-    pub to: Option<String>,
-    /// How many clusters move at a time.
-    pub concurrency: usize,
-    /// After this many failed role changes, no more are started.
-    pub failures_max: usize,
-    /// A role change verified with a lower confidence (0 to 100) counts as failed.
-    pub least_confidence: u64,
-}
-
-/// The role change of one cluster within a fleet plan.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
-    /// The cluster that moves.
-    pub cluster: ClusterId,
-    /// The current primary, or the nodes that give up their traffic shares.
-    pub from: Vec<NodeId>,
-    /// The new primary; `None` if traffic shares are redistributed instead.
-    pub to: Option<NodeId>,
-    /// A one-line description for display.
-    pub summary: String,
-}
+use crate::model::view::{ClusterView, NodeView, RunView};
+use crate::model::{ClusterId, Digest, NodeId, WallTime};
 
 impl Move {
     /// The request to send to the cluster's control plane.
@@ -108,6 +60,29 @@ impl FleetPlan {
     /// Every move, in order.
     pub fn moves(&self) -> impl Iterator<Item = &Move> {
         self.waves.iter().flatten()
+    }
+    /// Each cluster's part, in order, without its plan yet.
+    pub fn parts(&self) -> Vec<EvacuationPart> {
+        let (id, total, mut parts) = (self.digest(), self.moves().count(), vec![]);
+        for (wave, moves) in self.waves.iter().enumerate() {
+            let after = parts.len();
+            parts.extend(moves.iter().map(|change| EvacuationPart {
+                id: id.clone(),
+                terms: self.terms.clone(),
+                made: self.made,
+                requested_by: self.requested_by.clone(),
+                reason: self.reason.clone(),
+                wave,
+                after,
+                total,
+                change: change.clone(),
+                plan: Digest::new(""),
+                standing: Standing::Waiting,
+                blocked: None,
+                stopped: None,
+            }));
+        }
+        parts
     }
 }
 
@@ -243,7 +218,8 @@ fn consider(view: &ClusterView, terms: &Terms) -> Considered {
         let summary = format!("{units} units away from {}", names.join(", "));
         return Considered::Moves(Move { cluster: view.cluster.clone(), from, to: None, summary });
     }
-    let Some(primary) = &view.primary else {
+    let failed = view.last_primary.as_ref().filter(|last| place(last) == terms.leave);
+    let Some(primary) = view.primary.as_ref().or(failed) else {
         return Considered::Cannot(format!("the cluster has no primary: {}", view.why));
     };
     if place(primary) != terms.leave {
@@ -299,46 +275,59 @@ pub fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// The status of one cluster's role change.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", tag = "standing")]
-pub enum Standing {
-    /// Its wave has not begun.
-    Waiting,
-    /// The request was sent to the cluster's control plane.
-    Running,
-    /// Completed and verified.
-    Moved {
-        /// The confidence of the verification, 0 to 100.
-        confidence: u64,
-        /// How long clients could not write; `None` if not measured.
-        rto: Option<Span>,
-        /// The data-loss assessment, in short form.
-        loss: String,
-    },
-    /// Refused, not verified, or verified with too little confidence.
-    Failed {
-        /// The reason for the failure.
-        why: String,
-    },
-    /// The run stopped before this cluster's turn; nothing was changed.
-    NotBegun,
+/// Whether a waiting part may begin, given the other clusters' parts. The error is why it never will.
+///
+/// # Errors
+/// If an operator stopped the evacuation, or too many of the earlier role changes failed.
+pub fn is_due(part: &EvacuationPart, others: &[&EvacuationPart]) -> Result<bool, String> {
+    let others = || others.iter().filter(|other| other.belongs_with(part));
+    let earlier = || others().filter(|other| other.wave < part.wave);
+    if let Some(why) = earlier().find_map(|other| other.stopped.clone()) {
+        return Err(why);
+    }
+    let failed =
+        earlier().filter(|other| matches!(other.standing, Standing::Failed { .. })).count();
+    let has_turn = earlier().filter(|other| other.standing.has_ended()).count() >= part.after;
+    match part.terms.failure_limit() {
+        limit if has_turn && failed >= limit => Err(too_many_failures(failed, part.total, limit)),
+        _ => Ok(has_turn),
+    }
 }
 
-impl Standing {
-    /// The label to display.
-    pub fn word(&self) -> &'static str {
-        match self {
-            Standing::Waiting => "waiting",
-            Standing::Running => "running",
-            Standing::Moved { .. } => "moved",
-            Standing::Failed { .. } => "failed",
-            Standing::NotBegun => "not begun",
-        }
+fn too_many_failures(failed: usize, total: usize, limit: usize) -> String {
+    format!("{failed} of {total} role changes failed or were not verified; the limit is {limit}")
+}
+
+/// The parts of the newest evacuation of a region, in order.
+pub fn newest<'a>(
+    views: impl IntoIterator<Item = &'a ClusterView>,
+    region: &str,
+) -> Vec<&'a EvacuationPart> {
+    let all = views.into_iter().filter_map(|view| view.evacuation.as_ref());
+    let mut parts: Vec<_> = all.filter(|part| part.terms.leave == region).collect();
+    if let Some(newest) = parts.iter().copied().max_by_key(|part| part.made) {
+        parts.retain(|part| part.belongs_with(newest));
     }
-    fn has_ended(&self) -> bool {
-        !matches!(self, Standing::Waiting | Standing::Running)
-    }
+    parts.sort_by_key(|part| (part.wave, &part.change.cluster));
+    parts
+}
+
+/// The views in the order of an evacuation's waves, so that resuming it keeps that order.
+pub fn in_stored_order<'a>(
+    mut views: Vec<&'a ClusterView>,
+    parts: &[&EvacuationPart],
+) -> Vec<&'a ClusterView> {
+    let position =
+        |view: &&ClusterView| parts.iter().position(|part| part.change.cluster == view.cluster);
+    views.sort_by_cached_key(|view| position(view).unwrap_or(usize::MAX));
+    views
+}
+
+/// Whether the plane is still carrying it out. It is not if some clusters never got their parts.
+pub fn is_in_progress(parts: &[&EvacuationPart]) -> bool {
+    let is_whole =
+        parts.first().is_some_and(|first| first.after == 0 && first.total == parts.len());
+    is_whole && !parts.iter().all(|part| part.standing.has_ended())
 }
 
 /// The progress of a fleet plan.
@@ -357,6 +346,29 @@ impl FleetRun {
     pub fn new(plan: FleetPlan) -> Self {
         let standing = plan.moves().map(|m| (m.cluster.clone(), Standing::Waiting)).collect();
         Self { plan, standing, stopped: None }
+    }
+
+    /// The run that stored parts describe; `None` if there are none.
+    pub fn of(parts: &[&EvacuationPart]) -> Option<Self> {
+        let first = parts.first()?;
+        let moves =
+            |wave: &[&EvacuationPart]| wave.iter().map(|part| part.change.clone()).collect();
+        let plan = FleetPlan {
+            terms: first.terms.clone(),
+            made: first.made,
+            requested_by: first.requested_by.clone(),
+            reason: first.reason.clone(),
+            waves: parts.chunk_by(|a, b| a.wave == b.wave).map(moves).collect(),
+            stay: vec![],
+            cannot: vec![],
+            warnings: vec![],
+        };
+        let standing =
+            parts.iter().map(|part| (part.change.cluster.clone(), part.standing.clone()));
+        let missing = (parts.len() < first.total)
+            .then(|| format!("only {} of its {} clusters can be seen", parts.len(), first.total));
+        let stopped = parts.iter().find_map(|part| part.stopped.clone()).or(missing);
+        Some(Self { plan, standing: standing.collect(), stopped })
     }
 
     /// The role changes to start now: those of the next wave, once all earlier waves have ended.
@@ -387,38 +399,18 @@ impl FleetRun {
 
     /// Records the outcome of the cluster's plan, if it has ended.
     pub fn ran(&mut self, cluster: &ClusterId, run: &RunView) {
-        let least = self.plan.terms.least_confidence;
-        let standing = match run.outcome {
-            Some(Outcome::Verified) if run.confidence >= least => Standing::Moved {
-                confidence: run.confidence,
-                rto: run.rto,
-                loss: run
-                    .rpo
-                    .as_ref()
-                    .map_or("unknown".into(), crate::model::loss::LossAccount::short),
-            },
-            Some(Outcome::Verified) => Standing::Failed {
-                why: format!("verified with confidence {}, needs {least}", run.confidence),
-            },
-            Some(other) => Standing::Failed { why: other.word().to_owned() },
-            None => return,
-        };
-        self.ended(cluster, standing);
+        if let Some(standing) = Standing::of(run, self.plan.terms.least_confidence) {
+            self.ended(cluster, standing);
+        }
     }
 
     fn ended(&mut self, cluster: &ClusterId, standing: Standing) {
         self.standing.insert(cluster.clone(), standing);
         let failed =
             self.standing.values().filter(|s| matches!(s, Standing::Failed { .. })).count();
-        let limit = match self.plan.terms.kind {
-            FleetKind::RegionEvacuation => self.plan.terms.failures_max.max(1),
-            FleetKind::WarmStandby => 1,
-        };
+        let limit = self.plan.terms.failure_limit();
         if failed >= limit && self.stopped.is_none() {
-            self.stop(format!(
-                "{failed} of {} role changes failed or were not verified; the limit is {limit}",
-                self.standing.len()
-            ));
+            self.stop(too_many_failures(failed, self.standing.len(), limit));
         }
     }
 
@@ -498,6 +490,22 @@ mod tests {
         assert!(run.stopped.is_some() && run.due().is_empty());
         assert_eq!(run.standing[&"c4".into()], Standing::NotBegun);
         assert!(run.is_over() && !run.is_done());
+    }
+
+    #[test]
+    fn a_stored_part_waits_for_all_earlier_ones_of_its_own_evacuation() {
+        let mut parts = run(FleetKind::RegionEvacuation, 5, 2, 2).plan.parts();
+        let due = |parts: &[EvacuationPart], at: usize| is_due(&parts[at], &Vec::from_iter(parts));
+        assert_eq!([0, 1, 2].map(|at| due(&parts, at)), [Ok(true), Ok(true), Ok(false)]);
+        parts[0].standing = Standing::Failed { why: String::new() };
+        assert_eq!(due(&parts[..1], 0), Ok(true));
+        assert_eq!(is_due(&parts[2], &[&parts[0]]), Ok(false), "a cluster is missing");
+        let foreign = EvacuationPart { requested_by: "other".into(), ..parts[0].clone() };
+        assert_eq!(is_due(&parts[2], &[&parts[0], &foreign]), Ok(false));
+        parts[1].standing = moved();
+        assert_eq!([2, 4].map(|at| due(&parts, at)), [Ok(true), Ok(false)]);
+        (parts[2].standing, parts[3].standing) = (moved(), parts[0].standing.clone());
+        assert!(due(&parts, 4).unwrap_err().starts_with("2 of 5 role changes failed"));
     }
 
     #[test]

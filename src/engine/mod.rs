@@ -23,6 +23,7 @@ pub mod input;
 pub mod journal;
 mod parts;
 pub mod planning;
+pub mod regions;
 pub mod requests;
 pub mod rules;
 mod sharing;

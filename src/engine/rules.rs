@@ -122,6 +122,9 @@ rules! {
     RESIDENCY_REFUSED = 907, "A data residency rule blocked a requested or automatic role change.";
     CHANNEL_TESTED = 908, "An operator requested a test message on a notification channel.";
     LEADER_ELECTED = 909, "One of several planes took the lead. The record has its name and token.";
+    EVACUATION = 910, "The cluster joined an evacuation, or its part of one began, ended or was stopped.";
+    REPLICATES_ACROSS = 911, "A standby replicates from another region. The record has each data class, and \
+        the exception that allows it.";
 }
 
 /// The description of a rule; `None` if the number is unknown.

@@ -22,6 +22,9 @@ pub struct ClusterSummary {
     pub healthy_nodes: usize,
     /// How many nodes it has; 0 if that is unknown.
     pub total_nodes: usize,
+    /// Its violations of data residency, as text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub violation: Option<String>,
 }
 
 impl ClusterSummary {
@@ -39,13 +42,23 @@ impl ClusterSummary {
                 .filter(|node| node.verdict == Verdict::Healthy)
                 .count(),
             total_nodes: view.nodes.len(),
+            violation: super::residency::describe(&view.residency_violations),
         }
     }
 
     /// A cluster that the plane is not managing at the moment.
     pub fn unknown(cluster: ClusterId, why: String) -> Self {
         let (state, why) = (ClusterState::Unknown, format!("failover is unavailable: {why}"));
-        Self { cluster, state, why, phase: None, primary: None, healthy_nodes: 0, total_nodes: 0 }
+        Self {
+            cluster,
+            state,
+            why,
+            phase: None,
+            primary: None,
+            healthy_nodes: 0,
+            total_nodes: 0,
+            violation: None,
+        }
     }
 }
 

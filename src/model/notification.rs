@@ -52,6 +52,10 @@ pub enum EventKind {
     ErrorBudgetExhausted,
     /// A data residency rule blocked a plan.
     ResidencyRefusal,
+    /// A node has a copy of data in a region that its class forbids.
+    ResidencyViolation,
+    /// An evacuation began, or the cluster's part of it ended.
+    Evacuation,
     /// A user's request was refused.
     RequestRefused,
     /// The configuration was changed.

@@ -290,6 +290,10 @@ pub struct NodeView {
 }
 
 impl NodeView {
+    /// The first part of its `place`.
+    pub fn region(&self) -> &str {
+        self.place.split('/').next().unwrap_or_default()
+    }
     /// Sets the verdict and its reason.
     pub fn say(&mut self, verdict: Verdict, reason: NodeReason) {
         (self.verdict, self.why, self.reason) = (verdict, reason.to_string(), reason);
@@ -607,6 +611,15 @@ pub struct ClusterView {
     /// In an agent's view: why the planes that it reaches have no leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover_unavailable: Option<String>,
+    /// The cluster's part of its most recent evacuation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evacuation: Option<super::evacuation::EvacuationPart>,
+    /// The copies of data in regions that their class forbids.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub residency_violations: Vec<super::residency::Violation>,
+    /// The preferred node, if it is a standby and has been healthy long enough for a failback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failback_ready: Option<NodeId>,
 }
 
 impl ClusterView {

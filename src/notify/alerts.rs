@@ -53,6 +53,12 @@ pub fn audit_log(chain: &ChainVerdict) -> Option<Condition> {
     })
 }
 
+/// Whether any node has a copy of data in a forbidden region.
+pub fn residency(violations: &[crate::model::residency::Violation]) -> Condition {
+    let problem = crate::model::residency::describe(violations);
+    Condition { kind: EventKind::ResidencyViolation, subject: "cluster".into(), problem }
+}
+
 /// The state of the error budget after this much downtime. The budget is that of the whole window,
 /// even if the audit log is younger.
 pub fn error_budget(budget: ErrorBudget, downtime: Span) -> Condition {

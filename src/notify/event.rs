@@ -191,6 +191,10 @@ impl Context {
             rules::ALERT_RAISED => (alert(), Warning),
             rules::ALERT_CLEARED => (alert(), Info),
             rules::RESIDENCY_REFUSED => (ResidencyRefusal, Warning),
+            rules::EVACUATION if data["evacuation"]["standing"]["standing"] == "failed" => {
+                (Evacuation, Warning)
+            }
+            rules::EVACUATION => (Evacuation, Info),
             rules::REQUEST_REFUSED => (RequestRefused, Warning),
             rules::RECONFIGURED => (ConfigurationChanged, Info),
             _ => (Audit, Info),

@@ -10,8 +10,11 @@ use super::running::Running;
 use super::runtime::Request;
 use crate::config::Allowlist;
 use crate::config::rbac::Privilege;
+use crate::engine::regions;
 use crate::model::ClusterId;
 use crate::model::fleet::ClusterSummary;
+use crate::model::region::RegionHealth;
+use crate::model::view::ClusterView;
 use crate::presentation::summary::{self, Summary};
 use crate::wire::feed::Feed;
 use crate::wire::tls::Credentials;
@@ -86,6 +89,18 @@ impl Clusters {
             None => all.first_key_value().filter(|_| all.len() == 1).ok_or(NotFound::Unnamed)?,
         };
         slot.clone().map_err(|_| NotFound::Stopped(id.clone()))
+    }
+
+    /// The newest view of each running cluster.
+    pub(super) fn views(&self) -> Vec<Arc<ClusterView>> {
+        self.running().iter().filter_map(|cluster| cluster.published.view()).collect()
+    }
+
+    /// The health of the regions, over these clusters.
+    pub(super) fn regions(&self, visible: &[ClusterSummary]) -> Vec<RegionHealth> {
+        let mut views = self.views();
+        views.retain(|view| visible.iter().any(|listed| listed.cluster == view.cluster));
+        regions::assess(&views.iter().map(|view| &**view).collect::<Vec<_>>())
     }
 
     /// The clusters that a user may see, those that need attention first. `name_in` identifies the

@@ -16,6 +16,7 @@ use crate::config::allowlist::Permission;
 use crate::config::rbac::Privilege;
 use crate::config::{Allowlist, pins};
 use crate::model::NodeId;
+use crate::model::fleet::ClusterSummary;
 use crate::wire::feed::{AUDITOR, EventStream, MAY};
 use crate::wire::message::{CallReply, CallRequest, FromAgent};
 use crate::wire::proto::attach_server::{Attach, AttachServer};
@@ -96,7 +97,7 @@ impl Service {
         reply.map_err(|why| self.deny(who, why))
     }
 
-    fn list<T>(&self, request: &Request<T>) -> Result<CallReply, Status> {
+    fn list<T>(&self, request: &Request<T>) -> Result<Vec<ClusterSummary>, Status> {
         self.host.token()?;
         let name = self.host.credentials.caller(request)?;
         let sees_all = self
@@ -110,7 +111,7 @@ impl Service {
             none if none.is_empty() && !sees_all => {
                 Err(self.deny(&name, format!("{name} has no role in any cluster")))
             }
-            clusters => Ok(CallReply::Clusters(clusters)),
+            clusters => Ok(clusters),
         }
     }
 
@@ -235,7 +236,10 @@ impl Console for Service {
 
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         let reply = match wire::open("call", request.get_ref())? {
-            CallRequest::Clusters => self.list(&request)?,
+            CallRequest::Clusters => CallReply::Clusters(self.list(&request)?),
+            CallRequest::Regions => {
+                CallReply::Regions(self.host.clusters.regions(&self.list(&request)?))
+            }
             CallRequest::ReloadClusters(asked) => {
                 // Only a user of some cluster learns anything about the files.
                 self.list(&request)?;

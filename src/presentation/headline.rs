@@ -115,7 +115,16 @@ pub fn of(view: &ClusterView, since: Span) -> Vec<Line> {
         (_, true) => (Mark::Degraded, Ink::Warn, "WARNING"),
         _ => (mark, ink, view.state.word()),
     };
-    let mut lines = vec![Line::badge(mark, ink, word, verdict(view))];
+    let violation = crate::model::residency::describe(&view.residency_violations);
+    let mut lines = vec![match violation.filter(|_| view.state == ClusterState::Healthy) {
+        Some(text) => Line::badge(
+            Mark::Degraded,
+            Ink::Bad,
+            "VIOLATION",
+            Said::text(text).and(1, "; ", verdict(view)),
+        ),
+        None => Line::badge(mark, ink, word, verdict(view)),
+    }];
     lines.push(if view.phase.phase == Phase::Stabilising {
         // The role change has finished.
         Line::quiet("last change", next(view, since))
@@ -433,7 +442,11 @@ pub fn yours(view: &ClusterView) -> Said {
     if let Some(plan) = &view.plan {
         let from = plan.demoted().map_or("none", |n| n.as_str());
         let request = view.approvals.request.as_ref().filter(|request| request.required > 0);
+        let evacuates = view.evacuation.as_ref().filter(|part| !part.standing.has_ended());
         let waits = match request.map(RequestView::missing) {
+            None | Some(0) if let Some(part) = evacuates => {
+                format!(" runs in wave {} of the evacuation of {}", part.wave + 1, part.terms.leave)
+            }
             None => " is waiting for an operator".to_owned(),
             Some(0) => " is approved and ready for :execute".to_owned(),
             Some(missing) => format!(" needs {}", counted(missing, "approval")),
@@ -457,6 +470,9 @@ pub fn yours(view: &ClusterView) -> Said {
             None => said,
         };
         return said.then(2, " · ").say(Ink::Muted, format!("proposed by {}", plan.requested_by));
+    }
+    if let Some(why) = &view.failover_unavailable {
+        return Said::text(format!("failover is unavailable: {why}"));
     }
     if view.phase.owner == Owner::NoPlane {
         let (in_reach, _) = votes(view, Span::ZERO);

@@ -24,6 +24,7 @@ pub mod outlook;
 pub mod phases;
 pub mod recovery_options;
 pub mod recovery_reasons;
+pub mod region;
 pub mod runbook;
 pub mod summary;
 mod text;

@@ -39,6 +39,9 @@ pub fn attention(view: &ClusterView) -> Attention {
         (Phase::Steady, ClusterState::Critical) => Attention::Stopped,
         (Phase::Steady, ClusterState::Unknown) => Attention::Unknown,
         (Phase::Steady, ClusterState::Degraded) => Attention::Degraded,
+        (Phase::Steady, ClusterState::Healthy) if !view.residency_violations.is_empty() => {
+            Attention::Degraded
+        }
         (Phase::Steady, ClusterState::Healthy) => Attention::Well,
         _ => Attention::Moves,
     }

@@ -32,8 +32,17 @@ const FUNCTIONS: [&str; 13] = [
 const FLAGS: [&str; 8] =
     ["writable", "automatic", "window_open", "held", "reached", "drained", "eligible", "possible"];
 /// The fields that are numbers, besides those that end in a unit.
-const COUNTS: [&str; 8] =
-    ["epoch", "needed", "voters", "health", "runs", "read_only", "stayed", "confidence"];
+const COUNTS: [&str; 9] = [
+    "others_in_failed_region",
+    "epoch",
+    "needed",
+    "voters",
+    "health",
+    "runs",
+    "read_only",
+    "stayed",
+    "confidence",
+];
 
 /// What an expression may refer to besides the cluster.
 pub(super) struct Scope<'a> {

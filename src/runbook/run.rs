@@ -35,6 +35,8 @@ pub struct Facts<'a> {
     pub wall: WallTime,
     /// Whether a channel receives the messages of `notify` steps.
     pub sends_messages: bool,
+    /// How many other clusters have their primaries in a region where this one's nodes have failed.
+    pub others_in_failed_region: usize,
 }
 
 impl Facts<'_> {
@@ -155,7 +157,10 @@ impl Run {
 
     pub(super) fn evaluator(&self, facts: Facts<'_>) -> Evaluator {
         let plan = self.attempt.plan.as_ref().map(|bound| &bound.digest);
-        Evaluator::new(Variables::of(facts.view, &self.params, plan))
+        Evaluator::new(
+            Variables::of(facts.view, &self.params, plan)
+                .with_others(facts.others_in_failed_region),
+        )
     }
 
     /// Records an event about the run as a whole.

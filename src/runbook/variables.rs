@@ -34,6 +34,7 @@ pub const FIELDS: [(&str, &[&str]); 6] = [
             "automatic",
             "window_open",
             "held",
+            "others_in_failed_region",
         ],
     ),
     ("quorum", &["reached", "needed", "voters"]),
@@ -151,6 +152,12 @@ impl Variables {
         });
         remove_nulls(&mut all);
         Self(all)
+    }
+
+    /// Adds what the plane knows about its other clusters.
+    pub(super) fn with_others(mut self, in_failed_region: usize) -> Self {
+        self.0["cluster"]["others_in_failed_region"] = in_failed_region.into();
+        self
     }
 
     /// Adds the counts of a drill's write load.

@@ -9,7 +9,9 @@ use crate::lease::{
 };
 use crate::model::approval::{ApprovalRequest, ApprovalsView};
 use crate::model::command::{Command, CommandReply};
+use crate::model::drift::Settings;
 use crate::model::drill::DrillRequest;
+use crate::model::evacuation::EvacuationRequest;
 use crate::model::fleet::{ClusterSummary, ClustersChange};
 use crate::model::history::{Configuration, History};
 use crate::model::incident::{Incident, IncidentRequest};
@@ -17,6 +19,7 @@ use crate::model::observation::NodeReport;
 use crate::model::outlook::Rehearsed;
 use crate::model::plan::{Approval, Plan};
 use crate::model::record::{ChainVerdict, ChainedRecord};
+use crate::model::region::RegionHealth;
 use crate::model::reload::{AppliedChange, Change, ReloadRequest};
 use crate::model::runbook::{RunbookRequest, RunbookRun};
 use crate::model::seal::{ExportPage, ExportRequest, Head, Seal, Statement};
@@ -239,6 +242,12 @@ pub enum CallRequest {
     Clusters,
     /// Makes the plane start the clusters that are new in its directory, and stop those that are gone.
     ReloadClusters(ReloadRequest),
+    /// Fetches the health of the regions, over the clusters in which the user has a role.
+    Regions,
+    /// Stores or cancels the cluster's part of an evacuation.
+    Evacuation(EvacuationRequest),
+    /// Fetches the settings that the plane or the agent is running with, without secrets.
+    Settings,
     /// Sends a test message.
     TestChannel {
         /// The channel's name in `notifications.yaml`.
@@ -274,6 +283,7 @@ impl CallRequest {
         matches!(self, Self::Order(_) | Self::Approval(_) | Self::Runbook(_))
             || matches!(self, Self::AcceptAuditLoss { .. } | Self::Incident(_) | Self::Drill(_))
             || matches!(self, Self::Relay { .. })
+            || matches!(self, Self::Evacuation(request) if *request != EvacuationRequest::Check)
             || matches!(self, Self::Reload(request) if !request.dry_run)
     }
 
@@ -307,6 +317,9 @@ impl CallRequest {
             CallRequest::Relay { executor: Some(_), .. } => "a signed execution".into(),
             CallRequest::Relay { .. } => "a signed approval".into(),
             CallRequest::Simulation => "a simulation".into(),
+            CallRequest::Regions => "the health of the regions".into(),
+            CallRequest::Evacuation(_) => "an evacuation".into(),
+            CallRequest::Settings => "the settings".into(),
             CallRequest::Clusters => "the list of clusters".into(),
             CallRequest::Reload(_) | CallRequest::ReloadClusters(_) => {
                 "a reload of the configuration".into()
@@ -399,4 +412,8 @@ pub enum CallReply {
     Clusters(Vec<ClusterSummary>),
     /// The clusters that a reload added and removed, or would.
     ClustersReloaded(ClustersChange),
+    /// The regions, by name.
+    Regions(Vec<RegionHealth>),
+    /// A process's settings.
+    Settings(Settings),
 }

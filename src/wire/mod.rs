@@ -11,6 +11,7 @@
 
 pub mod channel;
 pub mod credentials;
+pub mod evacuation;
 pub mod feed;
 pub mod http;
 pub mod incidents;

@@ -14,10 +14,15 @@ use serde_json::Value;
 use crate::fencing::comes_true;
 use crate::{Cluster, quick};
 
-const IDS: [&str; 3] = ["lab", "lab-2", "lab-3"];
+pub(crate) const IDS: [&str; 3] = ["lab", "lab-2", "lab-3"];
 
 impl Cluster {
-    fn until_in(&self, id: &str, what: &str, holds: impl Fn(&ClusterView) -> bool) -> ClusterView {
+    pub(crate) fn until_in(
+        &self,
+        id: &str,
+        what: &str,
+        holds: impl Fn(&ClusterView) -> bool,
+    ) -> ClusterView {
         self.runtime.block_on(async {
             let client = Client::of(&self.identity.for_cluster(ClusterId::new(id))).unwrap();
             let found = measure::until(&client, Duration::from_secs(120), what, holds).await;

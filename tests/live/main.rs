@@ -37,6 +37,7 @@ mod plane;
 mod power;
 mod rebuilding;
 mod receivers;
+mod regions;
 mod release;
 mod reload;
 mod rest;

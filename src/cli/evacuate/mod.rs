@@ -1,8 +1,10 @@
 //! `quorate evacuate`: moves many clusters out of a region in waves, each with its own plan.
 
+mod in_client;
+mod in_plane;
+
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use clap::Args;
 use color_eyre::Result;
@@ -10,19 +12,16 @@ use color_eyre::eyre::{WrapErr as _, eyre};
 
 use super::identity::{IdentityArguments, approval_key};
 use super::output::{self, Format, say};
-use super::plan::PATIENCE;
 use super::{Outcome, simulate};
-use crate::access::ApprovalKey;
 use crate::config::{self, Identity};
-use crate::engine::PersonOrder;
-use crate::engine::evacuation::{self, FleetKind, FleetPlan, FleetRun, Move, Standing, Terms};
+use crate::engine::evacuation::{self, FleetKind, FleetPlan, FleetRun, Standing, Terms};
 use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Digest, Span, WallTime};
+use crate::model::{ClusterId, Span};
 use crate::os;
 use crate::sim::{Conditions, WarmCluster, fleet, whatif};
 use crate::wire::Client;
+use crate::wire::evacuation::Failure;
 use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::node_changes::GOOD_FOR_MS;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -36,7 +35,7 @@ pub(super) struct Arguments {
     #[arg(long)]
     warm_standby: bool,
     /// Number of clusters to move at a time.
-    #[arg(long, default_value_t = 2, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1000))]
+    #[arg(long, default_value_t = crate::engine::regions::WAVE, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1000))]
     concurrency: usize,
     /// Stop after this many role changes have failed or were not verified.
     #[arg(long, default_value_t = 1, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1000))]
@@ -69,6 +68,18 @@ pub(super) struct Arguments {
     /// Show the plan without executing it.
     #[arg(long, conflicts_with_all = ["confirm", "rehearse"])]
     dry_run: bool,
+    /// Show the progress of the region's evacuation.
+    #[arg(long, group = "stored", conflicts_with_all = ["clusters", "dry_run"])]
+    status: bool,
+    /// Follow the region's evacuation, or plan again for the clusters that it has not moved.
+    #[arg(long, group = "stored", conflicts_with = "clusters")]
+    resume: bool,
+    /// Approve the plans of the region's evacuation.
+    #[arg(long, group = "stored", conflicts_with_all = ["clusters", "dry_run"])]
+    approve: bool,
+    /// Cancel the role changes that have not begun.
+    #[arg(long, group = "stored", conflicts_with_all = ["clusters", "dry_run"])]
+    stop: bool,
     /// Reason to record in the audit log.
     #[arg(long, default_value = "region evacuation")]
     reason: String,
@@ -100,7 +111,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         least_confidence: arguments.least_confidence,
     };
     if arguments.clusters.is_empty() {
-        on_planes(arguments, &terms)
+        super::runtime()?.block_on(on_planes(arguments, &terms))
     } else {
         from_files(arguments, &terms)
     }
@@ -185,84 +196,129 @@ fn ended(run: &FleetRun) -> Outcome {
     if run.is_done() { Outcome::Done } else { Outcome::NotDone }
 }
 
-fn on_planes(arguments: &Arguments, terms: &Terms) -> Result<Outcome> {
-    let identity = IdentityArguments::of(arguments.identity.clone()).identity()?;
-    let runtime = tokio::runtime::Runtime::new()?;
-    runtime.block_on(async {
-        let addresses = if arguments.planes.is_empty() {
-            vec![identity.plane.clone()]
-        } else {
-            arguments.planes.clone()
-        };
-        let mut doors: Vec<PlaneConnection> = vec![];
-        let mut clients = vec![];
-        for plane in addresses {
-            let identity = Identity { plane, cluster: None, ..identity.clone() };
+/// Every cluster of the planes, with its view.
+async fn connect(arguments: &Arguments, identity: &Identity) -> Result<Vec<PlaneConnection>> {
+    let own = [identity.plane.clone()];
+    let mut clients = vec![];
+    for plane in if arguments.planes.is_empty() { &own[..] } else { &arguments.planes } {
+        let identity = Identity { plane: plane.clone(), cluster: None, ..identity.clone() };
+        let client = Client::of(&identity)?;
+        match super::clusters::list(&identity).await {
+            Ok(mut listed) => {
+                listed.sort_by(|a, b| a.cluster.cmp(&b.cluster));
+                clients.extend(listed.iter().map(|one| client.clone().about(Some(&one.cluster))))
+            }
             // An older plane has one cluster, and cannot list it.
-            match super::clusters::list(&identity).await {
-                Ok(listed) => {
-                    for listed in listed {
-                        clients.push(Client::of(&identity.for_cluster(listed.cluster))?);
-                    }
-                }
-                Err(_) => clients.push(Client::of(&identity)?),
-            }
+            Err(_) => clients.push(client),
         }
-        for client in clients {
-            let address = client.address().to_owned();
-            let view = match IdentityArguments::call(&client, CallRequest::View)
-                .await
-                .wrap_err_with(|| format!("plane {address}"))?
-            {
-                CallReply::View(view) => *view,
-                other => return Err(eyre!("plane {address}: unexpected answer: {other:?}")),
-            };
-            if doors.iter().any(|d| d.view.cluster == view.cluster) {
-                return Err(eyre!("plane {address}: cluster {} is listed twice", view.cluster));
-            }
-            doors.push(PlaneConnection { client, view });
-        }
-        known_regions(doors.iter().map(|d| &d.view), terms)?;
-        let plan = evacuation::plan(
-            doors.iter().map(|d| &d.view),
-            terms,
-            os::wall(),
-            &identity.name,
-            &arguments.reason,
-        );
-        let table = Format::or_default(arguments.output) == Format::Table;
-        let nobody = arguments.confirm.is_none() && !std::io::stdin().is_terminal();
-        let only_shown = arguments.dry_run || plan.waves.is_empty() || nobody;
-        if table || only_shown || arguments.confirm.is_none() {
-            show(&plan, arguments.output);
-        }
-        if nobody && !arguments.dry_run && !plan.waves.is_empty() {
-            eprintln!(
-                "quorate: nothing was done: pass --confirm {} to execute the plan, or --dry-run \
-                 to only show it",
-                terms.leave
-            );
-            return Ok(Outcome::Usage);
-        }
-        if only_shown {
-            return Ok(if plan.cannot.is_empty() { Outcome::Done } else { Outcome::Refused });
-        }
-        let typed = match &arguments.confirm {
-            Some(region) => region.clone(),
-            None => ask(&terms.leave)?,
+    }
+    let mut connections: Vec<PlaneConnection> = vec![];
+    for client in clients {
+        let reply = client.call(&CallRequest::View).await;
+        let address = client.address();
+        let view = match reply.wrap_err_with(|| format!("plane {address}"))? {
+            CallReply::View(view) => *view,
+            other => return Err(eyre!("plane {address}: unexpected answer: {other:?}")),
         };
-        if typed != terms.leave {
-            return Err(eyre!("{typed:?} is not the region to evacuate; nothing was done"));
+        if connections.iter().any(|known| known.view.cluster == view.cluster) {
+            return Err(eyre!("plane {address}: cluster {} is listed twice", view.cluster));
         }
-        let key = approval_key(&identity)?;
-        let run = carry_out(&doors, plan, &identity, &key, &arguments.reason).await;
-        if table {
-            print_result(&run);
-        } else {
-            output::json(&run);
+        connections.push(PlaneConnection { client, view });
+    }
+    Ok(connections)
+}
+
+async fn on_planes(arguments: &Arguments, terms: &Terms) -> Result<Outcome> {
+    let identity = IdentityArguments::of(arguments.identity.clone()).identity()?;
+    let connections = connect(arguments, &identity).await?;
+    let mut views: Vec<_> = connections.iter().map(|connection| &connection.view).collect();
+    known_regions(views.iter().copied(), terms)?;
+    let (stored, leave) = (evacuation::newest(views.iter().copied(), &terms.leave), &terms.leave);
+    let parts: Vec<_> = stored.iter().copied().cloned().collect();
+    if arguments.status || arguments.approve || arguments.stop {
+        return in_plane::manage(arguments, &identity, &connections, &parts).await;
+    }
+    if evacuation::is_in_progress(&stored) && !arguments.dry_run {
+        if !arguments.resume {
+            let why = format!(
+                "an evacuation of {leave} is in progress. Hint: pass --resume, --status or --stop"
+            );
+            return Ok(super::identity::refused(&crate::model::NotDone::new("evacuation", why)));
         }
-        Ok(ended(&run))
-    })
+        let ended = in_plane::follow(&connections[0].client, parts).await;
+        return Ok(ended
+            .map_or(Outcome::Unknown, |parts| in_plane::report(&parts, None, arguments.output)));
+    }
+    let mut terms = terms;
+    if arguments.resume {
+        terms =
+            &stored.first().ok_or_else(|| eyre!("the plane has no evacuation of {leave}"))?.terms;
+        views = evacuation::in_stored_order(views, &stored);
+    }
+    let plan = evacuation::plan(views, terms, os::wall(), &identity.name, &arguments.reason);
+    let only_shown = arguments.dry_run || plan.waves.is_empty();
+    if only_shown
+        || arguments.confirm.is_none()
+        || Format::or_default(arguments.output) == Format::Table
+    {
+        show(&plan, arguments.output);
+    }
+    if only_shown {
+        return Ok(if plan.cannot.is_empty() { Outcome::Done } else { Outcome::Refused });
+    }
+    match confirm(arguments)? {
+        true => execute(arguments, &identity, &connections, plan).await,
+        false => Ok(Outcome::Usage),
+    }
+}
+
+async fn execute(
+    arguments: &Arguments,
+    identity: &Identity,
+    connections: &[PlaneConnection],
+    plan: FleetPlan,
+) -> Result<Outcome> {
+    let (key, client) = (approval_key(identity)?, &connections[0].client);
+    let is_in_plane = arguments.planes.len() < 2
+        && match client.check_evacuation(&plan).await {
+            Ok(()) => true,
+            Err(Failure::Call(error)) if error.unreadable => false,
+            Err(failure) => return in_plane::failed(failure),
+        };
+    if is_in_plane {
+        if let Err(failure) = client.start_evacuation(&plan, &key).await {
+            return in_plane::failed(failure);
+        }
+        eprintln!("quorate: the plane is carrying out the evacuation; Ctrl-C does not stop it");
+        let ended = in_plane::follow(client, plan.parts()).await;
+        return Ok(ended.map_or(Outcome::Unknown, |parts| {
+            in_plane::report(&parts, Some(plan), arguments.output)
+        }));
+    }
+    let run = in_client::carry_out(connections, plan, identity, &key, &arguments.reason).await;
+    match Format::or_default(arguments.output) {
+        Format::Table => print_result(&run),
+        Format::Json => output::json(&run),
+    }
+    Ok(ended(&run))
+}
+
+/// Returns `false` if there is no terminal to ask on.
+fn confirm(arguments: &Arguments) -> Result<bool> {
+    let leave = &arguments.leave;
+    let typed = match &arguments.confirm {
+        Some(region) => region.clone(),
+        None if std::io::stdin().is_terminal() => ask(leave)?,
+        None => {
+            eprintln!(
+                "quorate: nothing was done: pass --confirm {leave} to execute the plan, or --dry-run to only show it"
+            );
+            return Ok(false);
+        }
+    };
+    (typed == *leave)
+        .then_some(true)
+        .ok_or_else(|| eyre!("{typed:?} is not the region to evacuate; nothing was done"))
 }
 
 fn ask(region: &str) -> Result<String> {
@@ -274,89 +330,6 @@ fn ask(region: &str) -> Result<String> {
         return Err(eyre!("cancelled; nothing was done"));
     }
     Ok(line.trim().to_owned())
-}
-
-/// Executes the waves in order. If this process exits, running role changes continue and no new
-/// ones start.
-async fn carry_out(
-    doors: &[PlaneConnection],
-    plan: FleetPlan,
-    identity: &Identity,
-    key: &ApprovalKey,
-    reason: &str,
-) -> FleetRun {
-    let mut run = FleetRun::new(plan);
-    let mut running: Vec<(ClusterId, Digest, Instant)> = vec![];
-    while !run.is_over() {
-        for m in run.due() {
-            let Some(door) = doors.iter().find(|d| d.view.cluster == m.cluster) else { continue };
-            run.began(&m.cluster);
-            eprintln!("quorate: {}: {}", m.cluster, m.summary);
-            match begin(door, &m, identity, key, reason).await {
-                Ok(digest) => running.push((m.cluster.clone(), digest, Instant::now())),
-                Err(why) => {
-                    eprintln!("quorate: {}: {why}", m.cluster);
-                    run.failed(&m.cluster, why);
-                }
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        for (cluster, digest, since) in std::mem::take(&mut running) {
-            let Some(door) = doors.iter().find(|d| d.view.cluster == cluster) else { continue };
-            // Keep waiting if a plane is briefly unreachable: its agents continue.
-            let seen = match door.client.call(&CallRequest::View).await {
-                Ok(CallReply::View(view)) => view.run.filter(|r| r.plan == digest),
-                _ => None,
-            };
-            match seen {
-                Some(seen) if seen.outcome.is_some() => run.ran(&cluster, &seen),
-                Some(seen) if seen.is_preparing() => {
-                    running.push((cluster, digest, Instant::now()));
-                }
-                _ if since.elapsed() > PATIENCE => run.failed(
-                    &cluster,
-                    "unknown: timed out waiting for the result; check `quorate status`".into(),
-                ),
-                _ => running.push((cluster, digest, since)),
-            }
-        }
-    }
-    run
-}
-
-/// Requests a plan from the cluster's plane, and executes it if it still matches the role change
-/// that was shown.
-async fn begin(
-    door: &PlaneConnection,
-    m: &Move,
-    identity: &Identity,
-    key: &ApprovalKey,
-    reason: &str,
-) -> std::result::Result<Digest, String> {
-    let (plan, digest) = match door.client.call(&CallRequest::Order(m.order(reason))).await {
-        Ok(CallReply::Plan { plan, digest }) => (plan, digest),
-        Ok(CallReply::Refused(refused)) => return Err(refused.to_string()),
-        Ok(other) => return Err(format!("unexpected answer: {other:?}")),
-        Err(e) => return Err(e.to_string()),
-    };
-    evacuation::still_fits(m, &plan)?;
-    let demoted = plan.demoted().cloned().ok_or("the plan demotes no node")?;
-    let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
-    let approval = key
-        .approve(digest.clone(), &identity.name, reason, expires)
-        .map_err(|e| format!("signing: {e}"))?;
-    let order = PersonOrder::Execute {
-        plan: digest.clone(),
-        demoted: demoted.as_str().to_owned(),
-        approval,
-    };
-    match door.client.call(&CallRequest::Order(order)).await {
-        Ok(CallReply::Accepted { .. }) => Ok(digest),
-        Ok(CallReply::Refused(refused)) => Err(refused.to_string()),
-        Ok(other) => Err(format!("unexpected answer: {other:?}")),
-        Err(e) if e.outcome_unknown => Err(format!("unknown: {e}; the plan may be running")),
-        Err(e) => Err(e.to_string()),
-    }
 }
 
 fn show(plan: &FleetPlan, format: Option<Format>) {
@@ -382,7 +355,7 @@ fn show(plan: &FleetPlan, format: Option<Format>) {
     for warning in &plan.warnings {
         say!("  warning   {warning}");
     }
-    let limit = if terms.kind == FleetKind::WarmStandby { 1 } else { terms.failures_max.max(1) };
+    let limit = terms.failure_limit();
     say!(
         "  stops     after {limit} not verified with confidence {} or more; running role changes \
          continue, and no new ones start",
@@ -393,17 +366,11 @@ fn show(plan: &FleetPlan, format: Option<Format>) {
 fn print_result(run: &FleetRun) {
     for m in run.plan.moves() {
         let standing = run.standing.get(&m.cluster);
-        let found = match standing {
-            Some(Standing::Moved { confidence, rto, loss }) => {
-                let rto = rto.map_or("unknown".into(), |t: Span| t.to_string());
-                format!("downtime {rto}, data loss: {loss}, confidence {confidence}")
-            }
-            Some(Standing::Failed { why }) => why.clone(),
-            _ => String::new(),
-        };
+        let found = standing.map(Standing::details).unwrap_or_default();
+        let found = output::text(&found);
         say!("  {:<20} {:<10} {found}", m.cluster, standing.map_or("", Standing::word));
     }
     if let Some(why) = &run.stopped {
-        say!("stopped: {why}");
+        say!("stopped: {}", output::text(why));
     }
 }

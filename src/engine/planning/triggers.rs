@@ -188,6 +188,12 @@ impl Engine {
         self.preferred().filter(|home| home != primary && !self.durable.drained.contains(home))
     }
 
+    /// The preferred node, if it is a standby that has been healthy long enough for a failback.
+    pub(crate) fn failback_ready(&self) -> Option<NodeId> {
+        let primary = self.primary().filter(|_| !self.shares_traffic())?;
+        self.preferred().filter(|home| *home != primary && self.failback_check(home).is_ok())
+    }
+
     /// Drops a pending plan that is out of date. The policy's plan would only be refused, so it is
     /// replaced. An operator's plan is kept, unless the primary it would stop cleanly has failed or
     /// its data-loss assessment no longer holds.

@@ -59,6 +59,9 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         channels: vec![],
         planes: vec![],
         failover_unavailable: None,
+        evacuation: None,
+        residency_violations: vec![],
+        failback_ready: None,
         incidents: Default::default(),
         drill: None,
     }

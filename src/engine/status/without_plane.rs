@@ -7,6 +7,7 @@ use crate::model::readiness::Serving;
 use crate::model::reason::{Chore, NodeReason, StateReason};
 use crate::model::record::ChainVerdict;
 use crate::model::recovery::{Act, Brings, Ground, Keeps, WayOut};
+use crate::model::residency;
 use crate::model::topology::{Cluster, Policy, Role, Strategy};
 use crate::model::view::{ClusterState, ClusterView, Maker, NodeView, Owner, PhaseView, Verdict};
 use crate::model::{Epoch, NodeId, Span, WallTime};
@@ -154,6 +155,9 @@ pub fn from_agents(
         channels: vec![],
         planes: vec![],
         failover_unavailable: None,
+        evacuation: None,
+        residency_violations: residency::violations(cluster, policy, made),
+        failback_ready: None,
         incidents: Default::default(),
         drill: None,
     }

@@ -105,6 +105,7 @@ fn routes() -> Router {
         .route("/api/v1/audit", get(resources::audit))
         .route_layer(axum::middleware::from_fn(routing::choose_cluster))
         .route("/api/v1/clusters", get(routing::clusters))
+        .route("/api/v1/regions", get(routing::regions))
         .route("/health/{level}", get(routing::health))
         .route("/metrics", get(routing::metrics))
         .route("/api/v1/openapi.json", get(openapi::document))

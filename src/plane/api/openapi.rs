@@ -35,6 +35,7 @@ use super::{continuity, regions, resources, routing, simulation};
         resources::note,
         resources::audit,
         routing::clusters,
+        routing::regions,
         routing::health,
         routing::metrics,
         document,

@@ -124,6 +124,14 @@ pub(super) async fn clusters(
     Ok(Json(json!({ "clusters": visitor.visible()? })))
 }
 
+/// Get each region's health and the recommended decision.
+#[utoipa::path(get, path = "/api/v1/regions", responses((status = 200, body = Object)))]
+pub(super) async fn regions(
+    Extension(visitor): Extension<Visitor>,
+) -> Result<Json<Value>, ApiError> {
+    Ok(Json(json!({ "regions": visitor.api.host.clusters.regions(&visitor.visible()?) })))
+}
+
 /// Check the plane's health: `live`, `ready` or `deep`.
 #[utoipa::path(get, path = "/health/{level}", params(("level" = String, Path)), responses(
     (status = 200, description = "No check failed.", body = Object),

@@ -103,3 +103,27 @@ fn nodes(view: &ClusterView, page: &mut Metrics) {
         }
     }
 }
+
+/// The gauges about planes and regions.
+pub(super) fn write_fleet(view: &ClusterView, page: &mut Metrics) {
+    for plane in &view.planes {
+        let is_ready =
+            plane.role == crate::model::leader::PlaneRole::Leader || plane.can_take_over();
+        let help = "1 if a plane leads, or could take over.";
+        page.flag("quorate_plane_ready", help, &[("plane", &plane.name)], is_ready);
+    }
+    for node in &view.nodes {
+        if let Some(score) = crate::engine::regions::score(node) {
+            let labels = [("node", node.node.as_str()), ("region", node.region())];
+            let help = "A node's health score, from 0 to 1. The mean over a region is its health.";
+            page.gauge("quorate_node_health", help, &labels, Some(score as f64 / 1e3));
+        }
+    }
+    let help = "Copies of data in regions that their class forbids.";
+    page.gauge(
+        "quorate_residency_violations",
+        help,
+        &[],
+        Some(view.residency_violations.len() as f64),
+    );
+}

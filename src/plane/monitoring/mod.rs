@@ -19,7 +19,6 @@ use self::counters::Counters;
 pub(super) use self::health::has_quorum;
 use super::clusters::Slot;
 use super::supervisor::Host;
-use crate::model::leader::PlaneRole;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Span, Timestamp};
 use crate::os;
@@ -55,13 +54,7 @@ impl Snapshot {
         self.counters.write(&mut page);
         if let Some(view) = view {
             gauges::write(view, &mut page);
-            for plane in &view.planes {
-                let (help, is_ready) = (
-                    "1 if a plane leads, or could take over.",
-                    plane.role == PlaneRole::Leader || plane.can_take_over(),
-                );
-                page.flag("quorate_plane_ready", help, &[("plane", &plane.name)], is_ready);
-            }
+            gauges::write_fleet(view, &mut page);
         }
         page
     }

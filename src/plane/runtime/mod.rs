@@ -5,6 +5,7 @@ mod fleet;
 mod host_checks;
 mod incidents;
 mod notifications;
+mod regions;
 mod reload;
 mod witnessing;
 
@@ -149,6 +150,8 @@ struct Plane {
     monitoring: Monitoring,
     /// `None` unless the plane has a directory of clusters.
     fleet: Option<fleet::Member>,
+    /// The replication across regions that is in the audit log.
+    transfers: regions::Transfers,
     trouble: String,
     /// A failure of the store, after which the loop ends.
     broken: Option<StoreError>,
@@ -215,6 +218,7 @@ pub(super) async fn serve(
         storage,
         checkpointed: now,
         mismatches: Mismatches::default(),
+        transfers: Default::default(),
         trouble: String::new(),
         broken: None,
         day: LagHistory::default(),
@@ -224,6 +228,7 @@ pub(super) async fn serve(
     let state_dir = plane.config.state_dir.clone();
     tokio::spawn(host_checks::watch_disk_space(state_dir, current.clone(), requests_in.clone()));
     plane.resume_notifications()?;
+    plane.resume_transfers()?;
     plane.settle(first);
     plane.record_election();
     plane.record_offline_change()?;
@@ -254,33 +259,35 @@ pub(super) async fn serve(
         let wakeup = plane.controller.next_wakeup();
         let news_due = plane.news_due;
         tokio::select! {
-            biased;
-            _ = stop.changed() => return Ok(()),
-            () = os::sleep_until(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
-                plane.publish();
-            }
-            Some(request) = requests.recv() => plane.take(request),
-            Some(made) = forecast.recv() => match made {
-                super::whatif::Simulated::Death(made) => plane.controller.show_forecast(made),
-                super::whatif::Simulated::Plan(made) => plane.controller.show_simulation(made),
-            },
-            _ = heads.tick() => plane.send_heads(),
-            _ = observe.tick() => {
-                plane.observe();
-                plane.tend_notifications();
-                plane.coordinate();
-                plane.monitoring.mark_alive();
-            }
-            _ = look.tick() => {
-                let view = plane.controller.engine().view().clone();
-                plane.day.note(&view);
-                pictures.send_replace(Some(view));
-            }
-            () = os::sleep_until(wakeup) => {
-                plane.decide(plane.now().max(wakeup), None);
-                assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");
-            }
-        }
+                    biased;
+                    _ = stop.changed() => return Ok(()),
+                    () = os::sleep_until(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
+                        plane.publish();
+                    }
+                    Some(request) = requests.recv() => plane.take(request),
+                    Some(made) = forecast.recv() => match made {
+                        super::whatif::Simulated::Death(made) => plane.controller.show_forecast(made),
+                        super::whatif::Simulated::Plan(made) => plane.controller.show_simulation(made),
+                    },
+                    _ = heads.tick() => plane.send_heads(),
+                    _ = observe.tick() => {
+                        plane.observe();
+                        plane.tend_notifications();
+                        plane.coordinate();
+        plane.tend_evacuation(&clusters);
+        plane.record_transfers();
+                        plane.monitoring.mark_alive();
+                    }
+                    _ = look.tick() => {
+                        let view = plane.controller.engine().view().clone();
+                        plane.day.note(&view);
+                        pictures.send_replace(Some(view));
+                    }
+                    () = os::sleep_until(wakeup) => {
+                        plane.decide(plane.now().max(wakeup), None);
+                        assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");
+                    }
+                }
     }
 }
 
@@ -569,6 +576,9 @@ impl Plane {
                 CallReply::Why(Box::new(explanation))
             }
             CallRequest::Configuration => CallReply::Configuration(Box::new(self.configuration())),
+            CallRequest::Settings => {
+                CallReply::Settings(crate::config::drift::settings(self.running().sources.texts()))
+            }
             CallRequest::Lags { ref node } => {
                 CallReply::Lags { cell: super::lag_history::CELL, worst: self.day.of(node) }
             }

@@ -10,7 +10,7 @@ use super::{Caller, Plane, StartError};
 use crate::config::PlaneConfig;
 use crate::engine::rules;
 use crate::model::notification::{ChannelStatus, Condition};
-use crate::model::{Digest, NotDone, Span, Timestamp, WallTime};
+use crate::model::{Digest, NotDone, Span, Timestamp, WallTime, residency};
 use crate::notify::alerts::{self, Alerts};
 use crate::notify::{Notifier, Origin, Progress};
 use crate::os;
@@ -99,6 +99,12 @@ impl Plane {
         let mut conditions = self.controller.engine().conditions();
         conditions.extend(alerts::audit_log(&self.audit_log.verdict()));
         conditions.extend(self.error_budget());
+        let engine = self.controller.engine();
+        conditions.push(alerts::residency(&residency::violations(
+            engine.cluster(),
+            engine.policy(),
+            os::wall(),
+        )));
         for condition in &conditions {
             self.raise_or_clear(condition);
         }

@@ -54,6 +54,22 @@ steps:
     task: |
       Point DNS, load balancers and poolers at ${cluster.primary}.
       Prove that traffic flows: the application's sessions appear in pg_stat_activity there.
+  - id: others
+    title: Check the region's other clusters
+    check: {that: cluster.others_in_failed_region == 0, timeout: 2s}
+    next: smoke-test
+    on_failure: evacuate
+  - id: evacuate
+    title: Evacuate the region
+    ask:
+      question: >-
+        Other clusters with their primary in the failed region: ${cluster.others_in_failed_region}.
+        Move them with `:evacuate REGION`, or `quorate evacuate --leave REGION`.
+      options:
+        - {label: Check again, goto: others}
+        - {label: Continue without them, goto: smoke-test}
+    help: The Region screen shows the waves. The plane carries them out, even if you disconnect.
+    remind: 5m
   - id: smoke-test
     title: Run smoke tests and integrity checks
     task: Run the application's smoke tests. Compare its latest records with an outside source.

@@ -137,7 +137,7 @@ fn region_failure() {
     let path = walk(&mut site, "region-failure", &[2], power_on_at("restore"));
     assert_eq!(
         path,
-        "scope alert quorum failover! decide accept-loss! routing smoke-test communicate watch \
+        "scope alert quorum failover! decide accept-loss! routing others smoke-test communicate watch \
          restore resync review"
     );
 }

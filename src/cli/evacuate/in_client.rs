@@ -1,0 +1,98 @@
+//! An evacuation that this process drives: across several independent planes, or on a plane of an
+//! earlier release.
+
+use std::time::{Duration, Instant};
+
+use super::PlaneConnection;
+use crate::access::ApprovalKey;
+use crate::cli::plan::PATIENCE;
+use crate::config::Identity;
+use crate::engine::PersonOrder;
+use crate::engine::evacuation::{self, FleetPlan, FleetRun, Move};
+use crate::model::{ClusterId, Digest, WallTime};
+use crate::os;
+use crate::wire::message::{CallReply, CallRequest};
+use crate::wire::node_changes::GOOD_FOR_MS;
+
+/// Executes the waves in order. If this process exits, running role changes continue and no new
+/// ones start.
+pub(super) async fn carry_out(
+    doors: &[PlaneConnection],
+    plan: FleetPlan,
+    identity: &Identity,
+    key: &ApprovalKey,
+    reason: &str,
+) -> FleetRun {
+    let mut run = FleetRun::new(plan);
+    let mut running: Vec<(ClusterId, Digest, Instant)> = vec![];
+    while !run.is_over() {
+        for m in run.due() {
+            let Some(door) = doors.iter().find(|d| d.view.cluster == m.cluster) else { continue };
+            run.began(&m.cluster);
+            eprintln!("quorate: {}: {}", m.cluster, m.summary);
+            match begin(door, &m, identity, key, reason).await {
+                Ok(digest) => running.push((m.cluster.clone(), digest, Instant::now())),
+                Err(why) => {
+                    eprintln!("quorate: {}: {why}", m.cluster);
+                    run.failed(&m.cluster, why);
+                }
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        for (cluster, digest, since) in std::mem::take(&mut running) {
+            let Some(door) = doors.iter().find(|d| d.view.cluster == cluster) else { continue };
+            // Keep waiting if a plane is briefly unreachable: its agents continue.
+            let seen = match door.client.call(&CallRequest::View).await {
+                Ok(CallReply::View(view)) => view.run.filter(|r| r.plan == digest),
+                _ => None,
+            };
+            match seen {
+                Some(seen) if seen.outcome.is_some() => run.ran(&cluster, &seen),
+                Some(seen) if seen.is_preparing() => {
+                    running.push((cluster, digest, Instant::now()));
+                }
+                _ if since.elapsed() > PATIENCE => run.failed(
+                    &cluster,
+                    "unknown: timed out waiting for the result; check `quorate status`".into(),
+                ),
+                _ => running.push((cluster, digest, since)),
+            }
+        }
+    }
+    run
+}
+
+/// Requests a plan from the cluster's plane, and executes it if it still matches the role change
+/// that was shown.
+async fn begin(
+    door: &PlaneConnection,
+    m: &Move,
+    identity: &Identity,
+    key: &ApprovalKey,
+    reason: &str,
+) -> std::result::Result<Digest, String> {
+    let (plan, digest) = match door.client.call(&CallRequest::Order(m.order(reason))).await {
+        Ok(CallReply::Plan { plan, digest }) => (plan, digest),
+        Ok(CallReply::Refused(refused)) => return Err(refused.to_string()),
+        Ok(other) => return Err(format!("unexpected answer: {other:?}")),
+        Err(e) => return Err(e.to_string()),
+    };
+    evacuation::still_fits(m, &plan)?;
+    let demoted = plan.demoted().cloned().ok_or("the plan demotes no node")?;
+    let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
+    let approval = key
+        .approve(digest.clone(), &identity.name, reason, expires)
+        .map_err(|e| format!("signing: {e}"))?;
+    let order = PersonOrder::Execute {
+        plan: digest.clone(),
+        demoted: demoted.as_str().to_owned(),
+        approval,
+    };
+    match door.client.call(&CallRequest::Order(order)).await {
+        Ok(CallReply::Accepted { .. }) => Ok(digest),
+        Ok(CallReply::Refused(refused)) => Err(refused.to_string()),
+        Ok(other) => Err(format!("unexpected answer: {other:?}")),
+        Err(e) if e.outcome_unknown => Err(format!("unknown: {e}; the plan may be running")),
+        Err(e) => Err(e.to_string()),
+    }
+}

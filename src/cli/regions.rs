@@ -1,0 +1,56 @@
+//! `quorate regions`.
+
+use clap::Args;
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+
+use super::Outcome;
+use super::identity::IdentityArguments;
+use super::output::{self, Format, say};
+use crate::model::region::RegionHealth;
+use crate::presentation::region::advice;
+use crate::wire::Client;
+use crate::wire::message::{CallReply, CallRequest};
+
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    person: IdentityArguments,
+    /// Output format; default: `table` on a terminal, otherwise `json`.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    let identity = arguments.person.identity()?;
+    let reply = super::runtime()?
+        .block_on(async { Client::of(&identity)?.call(&CallRequest::Regions).await })?;
+    let CallReply::Regions(regions) = reply else {
+        return Err(eyre!("unexpected answer: {reply:?}"));
+    };
+    if Format::or_default(arguments.output) == Format::Json {
+        output::json(&serde_json::json!({ "regions": regions }));
+        return Ok(Outcome::Done);
+    }
+    let row = |health: &RegionHealth| {
+        let healthy = format!("{} of {}", health.nodes - health.failed_checks.len(), health.nodes);
+        let decision = health.plan.decision.word().into();
+        [
+            health.region.clone(),
+            health.score_text(),
+            healthy,
+            health.primaries.to_string(),
+            decision,
+        ]
+    };
+    output::table(
+        ["REGION", "HEALTH", "HEALTHY NODES", "PRIMARIES", "DECISION"],
+        regions.iter().map(row),
+    );
+    for health in
+        regions.iter().filter(|health| !health.healthy || !health.plan.clusters.is_empty())
+    {
+        say!("{}", output::text(&format!("{}: {}", health.region, advice(&health.plan))));
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,164 @@
+//! Region health, from the views of all clusters. It only recommends: each cluster still fails over on
+//! its own evidence, and an operator starts an evacuation.
+
+use std::collections::BTreeMap;
+
+use crate::model::NodeId;
+use crate::model::constraints::{DecisionClass, DecisionClasses, Failback};
+use crate::model::loss::LossAccount;
+use crate::model::outlook::{IfDied, Then};
+use crate::model::region::{LossRisk, RegionDecision, RegionHealth, RegionPlan};
+use crate::model::text::counted;
+use crate::model::view::{ClusterView, NodeView, Verdict};
+
+/// How many clusters an evacuation moves at a time, unless the operator chooses otherwise.
+pub const WAVE: usize = 2;
+
+/// A node's health score in thousandths; `None` if it is unknown.
+pub fn score(node: &NodeView) -> Option<u64> {
+    node.health.as_ref().filter(|_| node.verdict != Verdict::Unknown).map(|health| health.score)
+}
+
+fn region_of<'a>(view: &'a ClusterView, node: Option<&NodeId>) -> Option<&'a str> {
+    view.nodes.iter().find(|known| Some(&known.node) == node).map(NodeView::region)
+}
+
+/// The region of the primary, or of the last one if there is none.
+pub fn primary_region(view: &ClusterView) -> Option<&str> {
+    region_of(view, view.primary.as_ref().or(view.last_primary.as_ref()))
+}
+
+/// Whether more than half of the cluster's nodes in a region have failed.
+pub fn has_failed(view: &ClusterView, region: &str) -> bool {
+    let there = || view.nodes.iter().filter(|node| node.region() == region);
+    2 * there().filter(|node| node.verdict == Verdict::Failed).count() > there().count()
+}
+
+/// The data that a cluster would lose if its primary failed now.
+pub fn loss(view: &ClusterView) -> Option<&LossAccount> {
+    let IfDied::Judged(death) = &view.outlook.if_primary_died else { return None };
+    match &death.then {
+        Then::Promotes { loss, .. } | Then::TooMuch { loss, .. } => Some(loss),
+        _ => None,
+    }
+}
+
+fn risk(view: &ClusterView) -> LossRisk {
+    match loss(view) {
+        // A running primary is stopped cleanly.
+        _ if view.primary.is_some() => LossRisk::None,
+        Some(LossAccount::None { .. }) => LossRisk::None,
+        Some(LossAccount::AtMost { bytes, .. }) if *bytes <= view.rpo_bytes => LossRisk::Minimal,
+        Some(LossAccount::AtMost { .. }) => LossRisk::Moderate,
+        Some(LossAccount::Unknown { .. }) | None => LossRisk::High,
+    }
+}
+
+/// Every region in which a cluster has a node, by name.
+pub fn assess(views: &[&ClusterView]) -> Vec<RegionHealth> {
+    let mut members: BTreeMap<&str, Vec<(&ClusterView, &NodeView)>> = BTreeMap::new();
+    for view in views {
+        view.nodes
+            .iter()
+            .for_each(|node| members.entry(node.region()).or_default().push((view, node)));
+    }
+    let mean = |nodes: &[(&ClusterView, &NodeView)]| {
+        let known = || nodes.iter().filter_map(|(_, node)| score(node));
+        known().sum::<u64>().checked_div(known().count() as u64)
+    };
+    let scores = members.iter().map(|(name, nodes)| (*name, mean(nodes))).collect::<Scores<'_>>();
+    let health = |(name, nodes): (&&str, &Vec<(&ClusterView, &NodeView)>)| {
+        let unhealthy = nodes.iter().filter(|(_, node)| node.verdict != Verdict::Healthy);
+        let failed =
+            unhealthy.map(|(view, node)| format!("{}/{}: {}", view.cluster, node.node, node.why));
+        RegionHealth {
+            region: (*name).to_owned(),
+            healthy: scores[name]
+                .is_some_and(|score| score >= DecisionClasses::default().graceful_below),
+            score: scores[name].map(|score| score as f64 / 1e3),
+            failed_checks: failed.collect(),
+            last_check_time: nodes
+                .iter()
+                .map(|(view, _)| view.made)
+                .min()
+                .unwrap_or_default()
+                .rfc3339(),
+            nodes: nodes.len(),
+            primaries: views.iter().filter(|view| primary_region(view) == Some(name)).count(),
+            plan: recommend(views, name, &scores),
+        }
+    };
+    members.iter().map(health).collect()
+}
+
+/// Each region's score in thousandths.
+type Scores<'a> = BTreeMap<&'a str, Option<u64>>;
+
+fn recommend(views: &[&ClusterView], region: &str, scores: &Scores<'_>) -> RegionPlan {
+    let plan = |decision,
+                (source, target): (&str, Option<&str>),
+                moving: &[&ClusterView],
+                reason| {
+        let waves = moving.chunks(WAVE).filter_map(|wave| wave.iter().map(|view| view.rto).max());
+        RegionPlan {
+            source_region: source.to_owned(),
+            target_region: target.map(str::to_owned),
+            decision,
+            reason,
+            clusters: moving.iter().map(|view| view.cluster.clone()).collect(),
+            estimated_duration_seconds: waves.map(|longest| longest.as_millis() / 1_000).sum(),
+            data_loss_risk: moving.iter().map(|view| risk(view)).max().unwrap_or(LossRisk::None),
+        }
+    };
+    let nothing = |why: &str| plan(RegionDecision::NoAction, (region, None), &[], why.to_owned());
+    let Some(score) = scores[region] else { return nothing("its health is unknown") };
+    let (here, away): (Vec<&ClusterView>, Vec<_>) =
+        views.iter().partition(|view| primary_region(view) == Some(region));
+    let limits = DecisionClasses::default();
+    let (decision, limit) = match limits.of(score) {
+        DecisionClass::Immediate => (RegionDecision::Immediate, limits.immediate_below),
+        DecisionClass::Graceful => (RegionDecision::Graceful, limits.graceful_below),
+        DecisionClass::None => {
+            let can_return =
+                |view: &&ClusterView| region_of(view, view.failback_ready.as_ref()) == Some(region);
+            let returning: Vec<_> = away.into_iter().filter(can_return).collect();
+            let source = returning.first().and_then(|view| primary_region(view));
+            let Some(source) = source.filter(|_| score >= Failback::default().score_at_least)
+            else {
+                return nothing("it is healthy");
+            };
+            let reason =
+                format!("it has recovered, and {} can return", counted(returning.len(), "cluster"));
+            return plan(RegionDecision::Failback, (source, Some(region)), &returning, reason);
+        }
+    };
+    if here.is_empty() {
+        return nothing("it is unhealthy, but has no primary");
+    }
+    // The best target can take the most clusters, which rules out regions that residency forbids.
+    let takes = |name: &str| {
+        let has_candidate = |view: &&&ClusterView| {
+            view.outlook
+                .candidates
+                .iter()
+                .any(|c| c.eligible && region_of(view, Some(&c.node)) == Some(name))
+        };
+        here.iter().filter(has_candidate).count()
+    };
+    let fit = scores
+        .iter()
+        .filter(|(name, score)| **score >= Some(limits.target_at_least) && takes(name) > 0);
+    let target =
+        fit.rev().max_by_key(|(name, score)| (takes(name), **score)).map(|(name, _)| *name);
+    let none = if target.is_some() {
+        ""
+    } else {
+        "; no region with a health of 0.7 has an eligible standby"
+    };
+    plan(
+        decision,
+        (region, target),
+        &here,
+        format!("its health is below {}{none}", limit as f64 / 1e3),
+    )
+}

@@ -1,0 +1,94 @@
+//! Where a cluster's data is copied to, and whether its data classes allow that.
+
+use serde::{Deserialize, Serialize};
+
+use super::constraints::{Resides, TransferException};
+use super::topology::{Cluster, Node, Policy};
+use super::{NodeId, WallTime};
+
+/// A node with a copy of data in a region that the data's class forbids.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Violation {
+    /// The node.
+    pub node: NodeId,
+    /// Its region.
+    pub region: String,
+    /// The data class.
+    pub class: String,
+    /// The regions that the class allows.
+    pub allowed: Vec<String>,
+}
+
+/// Every violation in a cluster. A node counts even while it is down, because its disk has the data.
+pub fn violations(cluster: &Cluster, policy: &Policy, now: WallTime) -> Vec<Violation> {
+    let mut found = vec![];
+    for Node { node_id, region, .. } in cluster.data_nodes() {
+        for class in &cluster.data_classes {
+            if let Resides::Refused(allowed) = policy.constraints.residency.of(class, region, now) {
+                let (node, region, class) = (node_id.clone(), region.clone(), class.clone());
+                found.push(Violation { node, region, class, allowed });
+            }
+        }
+    }
+    found
+}
+
+/// The first violation as text, with the number of others; `None` if there is none.
+pub fn describe(violations: &[Violation]) -> Option<String> {
+    let (Violation { node, region, class, allowed }, others) = violations.split_first()?;
+    let allowed = if allowed.is_empty() { "nowhere".into() } else { allowed.join(", ") };
+    let more =
+        if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
+    Some(format!("{node} has a copy of {class} in {region} (allowed: {allowed}){more}"))
+}
+
+/// Replication from one region to a standby in another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    /// The standby.
+    pub node: NodeId,
+    /// The primary's region.
+    pub from: String,
+    /// The standby's region.
+    pub to: String,
+    /// The classes whose own rules allow it.
+    pub allowed: Vec<String>,
+    /// The exceptions that allow the other classes.
+    pub exceptions: Vec<TransferException>,
+    /// The classes that nothing allows.
+    pub forbidden: Vec<String>,
+}
+
+impl Transfer {
+    /// The transfer between two nodes; `None` within one region.
+    pub fn between(
+        (primary, standby): (&Node, &Node),
+        cluster: &Cluster,
+        policy: &Policy,
+        now: WallTime,
+    ) -> Option<Self> {
+        let (node, from, to) =
+            (standby.node_id.clone(), primary.region.clone(), standby.region.clone());
+        let (mut allowed, mut exceptions, mut forbidden) = (vec![], vec![], vec![]);
+        for class in &cluster.data_classes {
+            match policy.constraints.residency.of(class, &to, now) {
+                Resides::Allowed => allowed.push(class.clone()),
+                Resides::Under(exception) => exceptions.push(exception),
+                Resides::Refused(_) => forbidden.push(class.clone()),
+            }
+        }
+        (from != to).then_some(Self { node, from, to, allowed, exceptions, forbidden })
+    }
+}
+
+impl std::fmt::Display for Transfer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} replicates from {} to {}", self.node, self.from, self.to)?;
+        self.forbidden.iter().try_for_each(|class| write!(f, "; {class} is NOT ALLOWED there"))?;
+        for TransferException { class, basis, version, until, .. } in &self.exceptions {
+            let basis = format!("{} {version}", basis.words());
+            write!(f, "; {class} under {}, until {}", basis.trim_end(), until.rfc3339())?;
+        }
+        self.allowed.iter().try_for_each(|class| write!(f, "; {class} is allowed there"))
+    }
+}

@@ -44,8 +44,6 @@ pub(super) struct CaughtUp {
     pub(super) copy: Copy,
     /// The revision of the cluster's head; 0 if it has none.
     pub(super) revision: i64,
-    /// Whether etcd has documents that are not encrypted as new ones would be.
-    pub(super) has_old_keys: bool,
 }
 
 /// Documents are copied only together with the last record, so that they never describe a later state
@@ -65,10 +63,8 @@ pub(super) fn catch_up(
             client::get_range(next, client::end_of(&layout.segments(cluster)), SEGMENTS_MAX),
             client::get_all(layout.document(cluster, "")),
         ])?;
-        let is_old = |value: &[u8]| !keys.is_current(value.strip_prefix(b"e"));
-        let has_old_keys = documents.iter().any(|entry| is_old(&entry.value));
         let revision = head.first().map_or(0, |entry| entry.modified);
-        let result = |copy| Ok(CaughtUp { copy, revision, has_old_keys });
+        let result = |copy| Ok(CaughtUp { copy, revision });
         let Some(head) = head.first().map(Head::parse).transpose()? else {
             let is_empty = before == 0 && local.documents()?.is_empty();
             return result(if is_empty { Copy::Current } else { Copy::Ahead });

@@ -56,8 +56,11 @@ impl Layout {
     pub(super) fn segment(&self, cluster: &ClusterId, last: u64) -> String {
         format!("{}{last:020}", self.segments(cluster))
     }
+    pub(super) fn all_backfills(&self) -> String {
+        format!("{}/backfill/", self.0)
+    }
     pub(super) fn backfills(&self, plane: &str) -> String {
-        format!("{}/backfill/{plane}/", self.0)
+        format!("{}{plane}/", self.all_backfills())
     }
     /// A [`Segment`] that has left etcd, and that one plane lacks.
     pub(super) fn backfill(&self, plane: &str, cluster: &ClusterId) -> String {

@@ -64,7 +64,7 @@ impl Etcd {
             })?;
         found.copy.usable(&cluster, &local)?;
         let mut store = Self { term, cluster, local, revision: found.revision };
-        if found.copy == Copy::Ahead || found.has_old_keys {
+        if found.copy == Copy::Ahead {
             let documents = store.local.documents()?;
             let puts = documents.iter().map(|(name, text)| store.put_document(name, text));
             store.commit(puts.collect::<Result<_, _>>()?, store.local.last().clone())?;

@@ -49,6 +49,13 @@ pub struct Standby {
     vacant: Option<Instant>,
 }
 
+fn moved_to(plane: &str) -> StoreError {
+    StoreError::Replica(format!(
+        "the store was moved from etcd to {plane}, which has the newest data. Hint: to move it back, \
+         run `quorate store migrate --to etcd` there"
+    ))
+}
+
 impl Standby {
     /// A standby that keeps its copies in `state`.
     pub fn new(client: &Client, state: StateDir, configured: BTreeSet<ClusterId>) -> Self {
@@ -71,10 +78,7 @@ impl Standby {
     pub fn step(&mut self, now: WallTime) -> Result<Step, StoreError> {
         let overview = Overview::read(&self.client).inspect_err(|_| self.vacant = None)?;
         if let Some(plane) = &overview.retired {
-            return Err(StoreError::Replica(format!(
-                "the store was moved from etcd to {plane}. Hint: to move it back, run `quorate store \
-                 migrate --to etcd` there"
-            )));
+            return Err(moved_to(plane));
         }
         let has_copied = self.follow(&overview, COPY_TIME_MAX)?;
         if let Some((name, _)) = overview.leader() {
@@ -101,6 +105,11 @@ impl Standby {
         };
         if let Some((name, _)) = overview.leader() {
             return Err(leads(name));
+        }
+        if let Some(plane) =
+            overview.retired.as_ref().filter(|plane| **plane != self.client.config().name)
+        {
+            return Err(moved_to(plane));
         }
         self.follow(&overview, Duration::MAX)?;
         if let Some(problem) = self.progress.problem.clone() {
@@ -197,14 +206,29 @@ impl Standby {
         let id = match self.lease {
             Some(lease) if lease.1.elapsed() < age => return Ok(lease),
             Some((id, _)) if self.client.renew(id)? => id,
-            _ => {
-                let id = self.client.grant()?;
-                let put = client::put_leased(self.layout.alive(&self.client.config().name), "", id);
-                self.client.transact(Transaction { then: vec![put], ..Transaction::default() })?;
-                id
-            }
+            _ => self.register()?,
         };
         Ok(*self.lease.insert((id, sent)))
+    }
+
+    /// Takes a new lease under this plane's name. Two planes with one name would count as one, so that
+    /// records would leave etcd before both have them.
+    fn register(&self) -> Result<i64, StoreError> {
+        let name = &self.client.config().name;
+        let (key, id) = (self.layout.alive(name), self.client.grant()?);
+        let reply = self.client.transact(Transaction {
+            when: vec![client::created_at(key.clone(), 0)],
+            then: vec![client::put_leased(key, "", id)],
+            otherwise: vec![],
+        })?;
+        if reply.succeeded {
+            return Ok(id);
+        }
+        let _ = self.client.revoke(id);
+        Err(StoreError::Replica(format!(
+            "the name {name} is in use. After a crash, that ends with the lease; otherwise another \
+             plane has the same store.etcd.name"
+        )))
     }
 
     /// `None` if another plane was faster. The generation is raised if `raise` is set, and whenever the new

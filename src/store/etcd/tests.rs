@@ -174,6 +174,8 @@ fn records_leave_etcd_once_every_plane_has_them_and_a_new_plane_gets_them_all() 
     assert_eq!(verify(&server.state("c").open(&id()).unwrap()).unwrap(), Ok(4_000));
     assert!(server.values(|layout| layout.backfills("c")).is_empty());
 
+    let twin = server.standby("a").step(WallTime(0)).err().unwrap().to_string();
+    assert!(twin.contains("the name a is in use"), "{twin}");
     assert!(forget(&term.client, "b").is_err(), "it is running");
     drop(b);
     forget(&term.client, "b").unwrap();
@@ -198,4 +200,20 @@ fn after_etcd_is_lost_the_longest_copy_leads_with_a_higher_token_and_another_log
     second.resign();
     let refused = server.standby("other").step(WallTime(0)).err().unwrap().to_string();
     assert!(refused.contains("has a different audit log"), "{refused}");
+}
+
+#[test]
+fn a_new_key_reaches_clusters_that_are_not_open_and_a_moved_store_stays_with_its_plane() {
+    let server = Server::start();
+    let (term, mut store) = server.lead("a");
+    keeps_what_it_was_given(&mut store);
+    let with = |previous| StateDir { keys: Keys::new(Some(key(2)), previous), ..server.state("a") };
+    Upkeep::new(term.clone(), with(vec![key(1)])).step().unwrap();
+    let stored = server.values(|layout| layout.document(&id(), ""));
+    assert_eq!(layout::decode(&with(vec![]).keys, "voter", &stored[0]).unwrap(), "two");
+
+    term.set_retired(true).unwrap();
+    term.resign();
+    let refused = server.standby("b").take_over(WallTime(0)).err().unwrap().to_string();
+    assert!(refused.contains("moved from etcd to a"), "{refused}");
 }

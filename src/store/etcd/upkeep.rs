@@ -28,6 +28,8 @@ pub struct Upkeep {
     trimmed: BTreeMap<ClusterId, u64>,
     /// After which record the backfill of each plane and cluster begins.
     sent: BTreeMap<(String, ClusterId), u64>,
+    /// Whether the work at the start of the term is done.
+    has_begun: bool,
     /// The revision of the next compaction, and when it was current.
     compaction: Option<(i64, Instant)>,
 }
@@ -35,7 +37,14 @@ pub struct Upkeep {
 impl Upkeep {
     /// Backfills are read from `state`.
     pub fn new(term: Arc<Term>, state: StateDir) -> Self {
-        Self { term, state, trimmed: BTreeMap::new(), sent: BTreeMap::new(), compaction: None }
+        Self {
+            term,
+            state,
+            trimmed: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            has_begun: false,
+            compaction: None,
+        }
     }
 
     /// Does one round, and returns the planes.
@@ -51,6 +60,10 @@ impl Upkeep {
         if overview.planes.insert(name.clone(), own.clone()).as_ref() != Some(&own) {
             self.write(vec![client::put(self.term.layout.plane(&name), layout::json(&own))])?;
         }
+        if !self.has_begun {
+            self.begin(&overview)?;
+            self.has_begun = true;
+        }
         self.trim(&overview)?;
         self.backfill(&overview)?;
         self.compact(overview.revision);
@@ -59,6 +72,32 @@ impl Upkeep {
 
     fn write(&self, operations: Vec<Operation>) -> Result<(), StoreError> {
         self.term.write(None, operations, None).map(drop)
+    }
+
+    /// Removes an earlier leader's backfills, and gives every document the current key. That includes
+    /// those of removed clusters, which every plane still copies.
+    fn begin(&self, overview: &Overview) -> Result<(), StoreError> {
+        let (layout, keys) = (&self.term.layout, &self.state.keys);
+        self.write(vec![client::delete(
+            layout.all_backfills(),
+            client::end_of(&layout.all_backfills()),
+        )])?;
+        for id in overview.heads.keys() {
+            let (_, [documents]) =
+                self.term.client.read([client::get_all(layout.document(id, ""))])?;
+            for entry in
+                documents.iter().filter(|entry| !keys.is_current(entry.value.strip_prefix(b"e")))
+            {
+                let name = layout::name_of(entry);
+                // A missing key is reported for its cluster.
+                let Ok(text) = layout::decode(keys, &name, &entry.value) else { continue };
+                let (key, value) =
+                    (layout.document(id, &name), layout::encode(keys, &name, &text)?);
+                let unchanged = client::modified_at(key.clone(), entry.modified);
+                self.term.write(Some(unchanged), vec![client::put(key, value)], None)?;
+            }
+        }
+        Ok(())
     }
 
     fn trim(&mut self, overview: &Overview) -> Result<(), StoreError> {

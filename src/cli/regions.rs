@@ -22,12 +22,17 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
-    let reply = super::runtime()?
-        .block_on(async { Client::of(&identity)?.call(&CallRequest::Regions).await })?;
+    let (identity, runtime) = (arguments.person.identity()?, super::runtime()?);
+    let reply =
+        runtime.block_on(async { Client::of(&identity)?.call(&CallRequest::Regions).await })?;
     let CallReply::Regions(regions) = reply else {
         return Err(eyre!("unexpected answer: {reply:?}"));
     };
+    for listed in
+        runtime.block_on(super::clusters::list(&identity))?.iter().filter(|one| one.phase.is_none())
+    {
+        eprintln!("quorate: {} is not counted: {}", listed.cluster, output::text(&listed.why));
+    }
     if Format::or_default(arguments.output) == Format::Json {
         output::json(&serde_json::json!({ "regions": regions }));
         return Ok(Outcome::Done);

@@ -8,7 +8,7 @@ use super::{Controller, EVACUATION, Rejection, Transaction};
 use crate::engine::{Decision, PersonOrder, evacuation, regions, rules};
 use crate::model::evacuation::{EvacuationPart, EvacuationRequest, Standing};
 use crate::model::plan::Approval;
-use crate::model::text::visible;
+use crate::model::text::{counted, visible};
 use crate::model::view::ClusterView;
 use crate::model::{Digest, NodeId, NotDone, Timestamp, WallTime};
 use crate::wire::message::{CallReply, CallRequest};
@@ -153,6 +153,16 @@ impl Controller {
         match self.submit(transaction, &part.requested_by, &CallRequest::Order(order)) {
             Ok(_) => self.set_standing(transaction, "plane", Standing::Running),
             Err(Rejection::Denied(why) | Rejection::Refused(NotDone { why, .. })) => {
+                let request = self.approvals_view().request;
+                let why = match request.map_or(0, |request| request.missing_for(&part.requested_by))
+                {
+                    0 => why,
+                    missing => format!(
+                        "it needs {}. Hint: quorate evacuate --leave {} --approve",
+                        counted(missing, "approval"),
+                        part.terms.leave
+                    ),
+                };
                 self.evacuation.iter_mut().for_each(|own| own.part.blocked = Some(why.clone()));
             }
         }

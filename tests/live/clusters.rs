@@ -184,6 +184,8 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     cluster.until_in("lab-3", "calm", measure::is_calm);
     assert_eq!(cluster.listed("operator")[0], "lab-2 unknown");
     assert!(cluster.runs(&["status"]).contains("policy.yaml:3"));
+    let (code, plan, _) = cluster.quorate(&["evacuate", "--leave", "local", "--dry-run"]);
+    assert!(code == 3 && plan.contains("policy.yaml:3") && plan.contains("lab-3"), "{plan}");
     assert!(curl(&[&format!("http://{monitoring}/health/live")]).ends_with(r#""status":"pass"}"#));
     cluster.edit_file("lab-2/policy.yaml", "stratgey", "strategy");
     cluster.until_in("lab-2", "calm", measure::is_calm);

@@ -196,15 +196,23 @@ fn ended(run: &FleetRun) -> Outcome {
     if run.is_done() { Outcome::Done } else { Outcome::NotDone }
 }
 
-/// Every cluster of the planes, with its view.
-async fn connect(arguments: &Arguments, identity: &Identity) -> Result<Vec<PlaneConnection>> {
+/// The clusters that their planes are not managing, each with the reason.
+type Unmanaged = Vec<(ClusterId, String)>;
+
+/// Every managed cluster of the planes, with its view.
+async fn connect(
+    arguments: &Arguments,
+    identity: &Identity,
+) -> Result<(Vec<PlaneConnection>, Unmanaged)> {
     let own = [identity.plane.clone()];
-    let mut clients = vec![];
+    let (mut clients, mut unmanaged) = (vec![], vec![]);
     for plane in if arguments.planes.is_empty() { &own[..] } else { &arguments.planes } {
         let identity = Identity { plane: plane.clone(), cluster: None, ..identity.clone() };
         let client = Client::of(&identity)?;
         match super::clusters::list(&identity).await {
             Ok(mut listed) => {
+                let unknown = listed.extract_if(.., |one| one.phase.is_none());
+                unmanaged.extend(unknown.map(|one| (one.cluster, one.why)));
                 listed.sort_by(|a, b| a.cluster.cmp(&b.cluster));
                 clients.extend(listed.iter().map(|one| client.clone().about(Some(&one.cluster))))
             }
@@ -225,12 +233,12 @@ async fn connect(arguments: &Arguments, identity: &Identity) -> Result<Vec<Plane
         }
         connections.push(PlaneConnection { client, view });
     }
-    Ok(connections)
+    Ok((connections, unmanaged))
 }
 
 async fn on_planes(arguments: &Arguments, terms: &Terms) -> Result<Outcome> {
     let identity = IdentityArguments::of(arguments.identity.clone()).identity()?;
-    let connections = connect(arguments, &identity).await?;
+    let (connections, unmanaged) = connect(arguments, &identity).await?;
     let mut views: Vec<_> = connections.iter().map(|connection| &connection.view).collect();
     known_regions(views.iter().copied(), terms)?;
     let (stored, leave) = (evacuation::newest(views.iter().copied(), &terms.leave), &terms.leave);
@@ -255,7 +263,8 @@ async fn on_planes(arguments: &Arguments, terms: &Terms) -> Result<Outcome> {
             &stored.first().ok_or_else(|| eyre!("the plane has no evacuation of {leave}"))?.terms;
         views = evacuation::in_stored_order(views, &stored);
     }
-    let plan = evacuation::plan(views, terms, os::wall(), &identity.name, &arguments.reason);
+    let mut plan = evacuation::plan(views, terms, os::wall(), &identity.name, &arguments.reason);
+    plan.cannot.extend(unmanaged);
     let only_shown = arguments.dry_run || plan.waves.is_empty();
     if only_shown
         || arguments.confirm.is_none()
@@ -309,9 +318,14 @@ fn confirm(arguments: &Arguments) -> Result<bool> {
     let typed = match &arguments.confirm {
         Some(region) => region.clone(),
         None if std::io::stdin().is_terminal() => ask(leave)?,
+        None if arguments.approve => {
+            eprintln!("quorate: nothing was done: pass --confirm {leave} to approve these plans");
+            return Ok(false);
+        }
         None => {
             eprintln!(
-                "quorate: nothing was done: pass --confirm {leave} to execute the plan, or --dry-run to only show it"
+                "quorate: nothing was done: pass --confirm {leave} to execute the plan, or --dry-run \
+                 to only show it"
             );
             return Ok(false);
         }
@@ -349,7 +363,7 @@ fn show(plan: &FleetPlan, format: Option<Format>) {
     }
     for (label, list) in [("stays", &plan.stay), ("CANNOT", &plan.cannot)] {
         for (cluster, why) in list {
-            say!("  {label:<9} {cluster:<20} {why}");
+            say!("  {label:<9} {cluster:<20} {}", output::text(why));
         }
     }
     for warning in &plan.warnings {

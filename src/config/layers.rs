@@ -95,8 +95,9 @@ impl Merged {
             place: layer.find(&[key.into()]),
             ..Problem::file(&layer.place, what)
         };
-        let directory =
-            global.tree["layers"].as_str().map(|named| super::beside(path, Path::new(named)));
+        let directory = global.tree["layers"]
+            .as_str()
+            .map(|named| super::beside(&super::real(path), Path::new(named)));
         let directory = directory.filter(|directory| directory.is_dir());
         let directory = directory.ok_or_else(|| {
             wrong(&global, "layers", "layers must name an existing directory".into())
@@ -105,8 +106,9 @@ impl Merged {
         for (kind, name) in
             [("regions", home(cluster)), ("environments", &cluster.environment.to_lowercase())]
         {
-            let file = directory.join(kind).join(format!("{name}.yaml"));
-            let Some(file) = super::named_or_present(path, None, file) else { continue };
+            let file = |extension| directory.join(kind).join(format!("{name}.{extension}"));
+            let present = |extension| super::named_or_present(path, None, file(extension));
+            let Some(file) = present("yaml").or_else(|| present("yml")) else { continue };
             let mut layer = Layer::parse(&file, super::read_text(&file)?)?;
             if layer.has(&["layers".into()]) {
                 return Err(wrong(&layer, "layers", "only policy.yaml may have layers".into()));

@@ -47,8 +47,10 @@ pub(super) async fn read(config: &AgentConfig) -> Settings {
 async fn of_server(postgres: &PostgresConfig) -> Result<BTreeMap<String, Setting>, String> {
     let session = Session::connect(postgres).await.map_err(|error| error.to_string())?;
     let rows = session.query(QUERY, &[]).await.map_err(|error| error.to_string())?;
-    let managed: Vec<_> =
-        settings::known(u32::MAX).filter(|s| s.kind == Kind::Moving).map(|s| s.name).collect();
+    let version = rows.iter().find(|row| row.get::<_, String>("name") == "server_version_num");
+    let version = version.and_then(|row| row.get::<_, String>("value").parse::<u32>().ok());
+    let known = settings::known(version.ok_or("the server reported no version")? / 10_000);
+    let managed: Vec<_> = known.filter(|s| s.kind == Kind::Moving).map(|s| s.name).collect();
     let mut section = BTreeMap::new();
     for row in rows {
         let [name, value, kind, source] =

@@ -125,7 +125,7 @@ fn recommend(views: &[&ClusterView], region: &str, scores: &Scores<'_>) -> Regio
             let source = returning.first().and_then(|view| primary_region(view));
             let Some(source) = source.filter(|_| score >= Failback::default().score_at_least)
             else {
-                return nothing("it is healthy");
+                return nothing("its health is at least 0.5");
             };
             let reason =
                 format!("it has recovered, and {} can return", counted(returning.len(), "cluster"));

@@ -266,6 +266,11 @@ impl Client {
         for other in failures.iter().filter(|other| other.not_leading.is_none()) {
             first.why = format!("{}; {other}", first.why);
         }
+        if matches!(first.not_leading, Some(NotLeading::Follows(_))) && !failures.is_empty() {
+            first
+                .why
+                .push_str("; if the leader has failed, a standby takes over when its lease ends");
+        }
         Err(first)
     }
 

@@ -15,7 +15,7 @@ use crate::model::evacuation::EvacuationPart;
 use crate::model::region::RegionHealth;
 use crate::model::residency;
 use crate::model::text::counted;
-use crate::model::view::ClusterView;
+use crate::model::view::{ClusterView, Maker};
 use crate::presentation::headline::{self, Line, Mark};
 use crate::presentation::{Ink, Said, region};
 
@@ -38,6 +38,13 @@ pub(super) fn band(model: &Model) -> Vec<Line> {
     else {
         return vec![Line::quiet("region", Said::text(format!("No cluster has a node in {name}")))];
     };
+    if let Some(view) = views.iter().find(|view| view.source != Maker::Plane) {
+        let what = Said::text("A region's health and its evacuation need the control plane");
+        return vec![
+            Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", what),
+            Line::quiet("cause", Said::text(view.why.clone())),
+        ];
+    }
     let (mark, ink, word) = state(&health);
     let (score, nodes) = (health.score_text(), healthy_nodes(&health));
     let mut lines = vec![
@@ -86,7 +93,9 @@ fn fate(view: &ClusterView, part: Option<&EvacuationPart>, plan: &FleetPlan) -> 
     let wave = plan.waves.iter().enumerate().find_map(|(wave, moves)| {
         Some((wave + 1, moves.iter().find(|change| change.cluster == view.cluster)?))
     });
-    if let Some(part) = part {
+    if view.source != Maker::Plane {
+        (Ink::Unknown, "unknown".into())
+    } else if let Some(part) = part {
         let ink = match part.standing {
             Standing::Moved { .. } => Ink::Good,
             Standing::Failed { .. } => Ink::Bad,

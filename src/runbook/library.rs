@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::definition::Runbook;
 use super::expression::Evaluator;
@@ -62,9 +62,15 @@ impl Library {
             }
             library.0.push(Entry { runbook, file: Some(file) });
         }
-        for (id, text) in BUILT_IN {
-            if library.entry(id).is_none() {
-                let runbook = Arc::new(Runbook::parse(Path::new(id), text)?);
+        // Parsed once, and shared by all clusters of a plane.
+        static PARSED: LazyLock<Result<Vec<Arc<Runbook>>, Problem>> = LazyLock::new(|| {
+            BUILT_IN
+                .iter()
+                .map(|(id, text)| Runbook::parse(Path::new(id), text).map(Arc::new))
+                .collect()
+        });
+        for runbook in PARSED.clone()? {
+            if library.entry(&runbook.id).is_none() {
                 library.0.push(Entry { runbook, file: None });
             }
         }

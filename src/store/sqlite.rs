@@ -18,7 +18,9 @@ use crate::model::record::{ChainedRecord, Record};
 /// WAL is kept short.
 const EXCLUSIVE_PRAGMAS: &str = "PRAGMA locking_mode=EXCLUSIVE; PRAGMA wal_autocheckpoint=64;";
 
+/// The page cache is 128 KiB, not SQLite's 2 MB: a store mostly appends, and a plane has hundreds.
 const SCHEMA: &str = "
+    PRAGMA cache_size=-128;
     PRAGMA journal_mode=WAL;
     PRAGMA synchronous=FULL;
     PRAGMA busy_timeout=2000;

@@ -16,7 +16,7 @@ const FILE_MAX: u64 = 128 << 20;
 /// A page ends with the line that reaches this size.
 const PAGE_BYTES: usize = 1 << 20;
 /// Batches that may wait for a slow disk.
-const WAITING_MAX: usize = 4_096;
+const WAITING_MAX: usize = 1_024;
 
 fn path(state_dir: &Path, incident: u64) -> PathBuf {
     state_dir.join("incidents").join(format!("inc-{incident}.journal"))

@@ -222,7 +222,12 @@ impl Console for Service {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<EventStream>, Status> {
         let (cluster, name) = self.route(&request)?;
         let list = cluster.allowlist();
-        self.ask(&cluster, &name, CallRequest::View).await?;
+        // The feed is kept up to date only while it is watched.
+        if let CallReply::View(view) = self.ask(&cluster, &name, CallRequest::View).await?
+            && !cluster.feed.is_watched()
+        {
+            cluster.feed.publish(&view);
+        }
         let allowed =
             still_allowed(&cluster, &name, |list, name| list.may(name, Privilege::ReadStatus));
         let stream = cluster.feed.stream(request.get_ref()).take_while(move |_| allowed());

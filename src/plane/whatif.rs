@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
+use super::monitoring::Published;
 use super::running::Running;
 use crate::control::Setup;
 use crate::model::outlook::{ForecastView, Rehearsed};
@@ -16,8 +17,8 @@ use crate::model::{Digest, WallTime};
 use crate::sim::forecast::{self, Sample};
 use crate::sim::{self, WarmCluster, whatif};
 
-/// How often the main loop passes its view to these threads.
-pub(super) const VIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// How often these threads read the published view.
+const VIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// The runs of each scenario between two reads of the view.
 const RUNS: u64 = 40;
 /// The runs of each scenario after which the percentiles no longer change.
@@ -54,7 +55,7 @@ fn shape(view: &ClusterView, policy: &Policy) -> Vec<String> {
 /// Simulates each pending plan, until the plane exits.
 pub(super) fn simulate_plans(
     running: &watch::Receiver<Arc<Running>>,
-    pictures: &watch::Receiver<Option<ClusterView>>,
+    views: &Published,
     forecasts: &mpsc::Sender<Simulated>,
 ) {
     // An operator waits for this result. At the lowest priority it starves on a busy host.
@@ -62,10 +63,8 @@ pub(super) fn simulate_plans(
     let mut simulated: Option<(Digest, Vec<String>)> = None;
     while !forecasts.is_closed() {
         std::thread::sleep(VIEW_INTERVAL);
-        let has_plan =
-            |view: &&ClusterView| view.plan.as_ref().is_some_and(|p| p.shares.is_empty());
-        let Some(view) = pictures.borrow().as_ref().filter(has_plan).cloned() else { continue };
-        let Some(plan) = &view.plan else { continue };
+        let Some(view) = views.view() else { continue };
+        let Some(plan) = view.plan.as_ref().filter(|plan| plan.shares.is_empty()) else { continue };
         let running = Arc::clone(&running.borrow());
         let Setup { cluster, policy, .. } = &running.setup;
         let now = Some((plan.digest(), shape(&view, policy)));
@@ -83,18 +82,18 @@ pub(super) fn simulate_plans(
 /// Forecasts a failure of the primary, until the plane exits.
 pub(super) fn forecast_failures(
     running: &watch::Receiver<Arc<Running>>,
-    pictures: &watch::Receiver<Option<ClusterView>>,
+    views: &Published,
     forecasts: &mpsc::Sender<Simulated>,
 ) {
     // If the priority cannot be lowered, the pauses still limit the CPU use.
     let _ = rustix::process::nice(19);
     let mut course: Option<RunningForecast> = None;
     loop {
-        std::thread::sleep(Duration::from_secs(1));
+        std::thread::sleep(VIEW_INTERVAL);
         if forecasts.is_closed() {
             return;
         }
-        let Some(view) = pictures.borrow().clone() else { continue };
+        let Some(view) = views.view() else { continue };
         let running = Arc::clone(&running.borrow());
         let Setup { cluster, policy, .. } = &running.setup;
         let shape = shape(&view, policy);

@@ -101,8 +101,9 @@ pub(super) async fn ask(
 
 /// Outside the steady phase, the view is published at least this often, even without a decision.
 const MOVING_INTERVAL: Span = Span::millis(150);
-/// The same interval in the steady phase. It is longer because each update wakes every client.
-const STEADY_INTERVAL: Span = Span::secs(1);
+/// The same interval in the steady phase. It is longer because each update wakes every client, and
+/// just under two ticks.
+const STEADY_INTERVAL: Span = Span::millis(950);
 /// Changes are batched for this long, because building a view costs more than a decision and would
 /// delay the next step of a failover.
 const PUBLISH_DELAY: Span = Span::millis(100);
@@ -241,13 +242,11 @@ pub(super) async fn serve(
     }
     let _ = started.map(|started| started.send(()));
     let (forecasts, mut forecast) = mpsc::channel(1);
-    let (pictures, pictures_out) = watch::channel(None);
     for simulate in [super::whatif::forecast_failures, super::whatif::simulate_plans] {
-        let (running, pictures, forecasts) =
-            (current.clone(), pictures_out.clone(), forecasts.clone());
-        std::thread::spawn(move || simulate(&running, &pictures, &forecasts));
+        let (running, views, forecasts) =
+            (current.clone(), plane.monitoring.published(), forecasts.clone());
+        std::thread::spawn(move || simulate(&running, &views, &forecasts));
     }
-    let mut look = tokio::time::interval(super::whatif::VIEW_INTERVAL);
     let (mut heads, mut observe) = (every(HEAD_INTERVAL), every(OBSERVE_INTERVAL));
     loop {
         if let Some(broken) = plane.broken.take() {
@@ -259,35 +258,23 @@ pub(super) async fn serve(
         let wakeup = plane.controller.next_wakeup();
         let news_due = plane.news_due;
         tokio::select! {
-                    biased;
-                    _ = stop.changed() => return Ok(()),
-                    () = os::sleep_until(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
-                        plane.publish();
-                    }
-                    Some(request) = requests.recv() => plane.take(request),
-                    Some(made) = forecast.recv() => match made {
-                        super::whatif::Simulated::Death(made) => plane.controller.show_forecast(made),
-                        super::whatif::Simulated::Plan(made) => plane.controller.show_simulation(made),
-                    },
-                    _ = heads.tick() => plane.send_heads(),
-                    _ = observe.tick() => {
-                        plane.observe();
-                        plane.tend_notifications();
-                        plane.coordinate();
-        plane.tend_evacuation(&clusters);
-        plane.record_transfers();
-                        plane.monitoring.mark_alive();
-                    }
-                    _ = look.tick() => {
-                        let view = plane.controller.engine().view().clone();
-                        plane.day.note(&view);
-                        pictures.send_replace(Some(view));
-                    }
-                    () = os::sleep_until(wakeup) => {
-                        plane.decide(plane.now().max(wakeup), None);
-                        assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");
-                    }
-                }
+            biased;
+            _ = stop.changed() => return Ok(()),
+            () = os::sleep_until(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
+                plane.publish();
+            }
+            Some(request) = requests.recv() => plane.take(request),
+            Some(made) = forecast.recv() => match made {
+                super::whatif::Simulated::Death(made) => plane.controller.show_forecast(made),
+                super::whatif::Simulated::Plan(made) => plane.controller.show_simulation(made),
+            },
+            _ = heads.tick() => plane.send_heads(),
+            _ = observe.tick() => plane.tick(&clusters),
+            () = os::sleep_until(wakeup) => {
+                plane.decide(plane.now().max(wakeup), None);
+                assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");
+            }
+        }
     }
 }
 
@@ -361,6 +348,31 @@ impl Plane {
         }
     }
 
+    /// The periodic work. Its parts share one view, which is costly to build.
+    fn tick(&mut self, clusters: &Clusters) {
+        self.observe();
+        self.tend_notifications();
+        self.coordinate();
+        self.tend_evacuation(clusters);
+        self.record_transfers();
+        self.day.note(self.controller.engine().view());
+        if self.news_due.is_none() {
+            self.publish_if_due(self.now());
+        }
+        self.monitoring.mark_alive();
+    }
+
+    fn publish_if_due(&mut self, now: Timestamp) {
+        let view = self.controller.engine().view();
+        let moves = view.phase.phase != Phase::Steady;
+        let interval = if moves { MOVING_INTERVAL } else { STEADY_INTERVAL };
+        if view_summary(view) != self.told {
+            self.news_due.get_or_insert(now + PUBLISH_DELAY);
+        } else if self.news_due.is_none() && now.since(self.published) >= interval {
+            self.publish();
+        }
+    }
+
     fn record_election(&mut self) {
         let Some(term) = &self.storage.term else { return };
         let (name, token) = (term.name(), term.token().to_string());
@@ -397,12 +409,10 @@ impl Plane {
             if now.since(self.journaled) >= JOURNAL_INTERVAL {
                 self.flush_journal(now);
             }
-            let moves = self.controller.engine().view().phase.phase != Phase::Steady;
-            let interval = if moves { MOVING_INTERVAL } else { STEADY_INTERVAL };
-            if view_summary(self.controller.engine().view()) != self.told {
-                self.news_due.get_or_insert(now + PUBLISH_DELAY);
-            } else if self.news_due.is_none() && now.since(self.published) >= interval {
-                self.publish();
+            // A steady cluster that no client watches is left to the next tick.
+            if self.feed.is_watched() || self.controller.engine().snapshot().phase != Phase::Steady
+            {
+                self.publish_if_due(now);
             }
             return true;
         }
@@ -513,10 +523,12 @@ impl Plane {
     }
 
     fn publish(&mut self) {
-        (self.published, self.news_due) = (self.last, None);
+        (self.published, self.news_due) = (self.now(), None);
         self.told = view_summary(self.controller.engine().view());
         let view = self.picture();
-        self.feed.publish(&view);
+        if self.feed.is_watched() {
+            self.feed.publish(&view);
+        }
         self.monitoring.publish(view);
     }
 

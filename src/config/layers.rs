@@ -41,10 +41,11 @@ impl Layer {
                 let (before, after) = self.text.split_at(at + found);
                 let line = before.rsplit('\n').next().unwrap_or_default();
                 let is_nested = line.starts_with(' ') && !self.text.starts_with([' ', '{']);
-                !line.contains('#')
-                    && !before.ends_with(|c: char| c.is_alphanumeric() || c == '_')
+                let is_other = line.contains('#')
+                    || before.ends_with(|c: char| c.is_alphanumeric() || c == '_')
+                    || (is_nested && *key == keys[0] && at == 0);
+                !is_other
                     && after[key.len()..].trim_start_matches(['"', '\'', ' ']).starts_with(':')
-                    && !(is_nested && *key == keys[0] && at == 0)
             };
             at += self.text[at..].match_indices(key).find(is_key)?.0;
         }

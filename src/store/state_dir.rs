@@ -100,6 +100,6 @@ pub fn read_token(directory: &Path) -> Result<LeaderToken, StoreError> {
 pub fn write_token(directory: &Path, token: LeaderToken) -> Result<(), StoreError> {
     let path = directory.join(TOKEN);
     let written = std::fs::create_dir_all(directory);
-    let written = written.and_then(|()| crate::os::write_durably(&path, &format!("{token}\n")));
+    let written = written.and_then(|()| crate::os::write_durably(&path, format!("{token}\n")));
     written.map_err(|error| failed(&path, "be written", &error))
 }

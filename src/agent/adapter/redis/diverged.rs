@@ -1,0 +1,94 @@
+//! Saves a server's data before a full synchronisation overwrites writes that the primary lacks.
+
+use std::path::Path;
+
+use super::{Done, Driver, POLL_INTERVAL};
+use crate::model::NodeId;
+use crate::model::database::ReplicationId;
+use crate::wire::redis::Info;
+
+/// How many snapshots are kept.
+const KEPT: usize = 3;
+
+impl Driver {
+    /// The server must be detached. It does not follow `primary` until the snapshot is saved.
+    pub(super) async fn save_if_diverged(
+        &mut self,
+        info: &Info,
+        primary: &ReplicationId,
+        node: &NodeId,
+    ) -> Done<()> {
+        let is_contained = self.lineage.place(info).is_some_and(|placed| {
+            // Without an offset, only a primary can have had writes that no other node has.
+            let is_known = placed.is_exact || !self.lineage.has_written(placed.position.timeline);
+            is_known
+                && placed.system == primary.system
+                && primary.history.continues(placed.position)
+        });
+        let directory = self.setup.config.data_dir.join("diverged");
+        let file = directory.join(format!("{}-{}.rdb", info.replid(), info.offset()));
+        if is_contained || info.keys() == 0 || file.exists() {
+            return Ok(());
+        }
+        let failed = |why: String| {
+            format!("cannot save data that {node} may lack, so it is not replaced: {why}")
+        };
+        let snapshot = self.snapshot().await.map_err(failed)?;
+        // Redis replaces its snapshot by a rename, so a link keeps this one.
+        std::fs::create_dir_all(&directory)
+            .and_then(|()| std::fs::hard_link(self.setup.config.data_dir.join(snapshot), &file))
+            .and_then(|()| std::fs::File::open(&directory)?.sync_all())
+            .map_err(|e| failed(format!("{}: {e}", file.display())))?;
+        remove_oldest(&directory);
+        self.found(
+            format!("Redis may have writes that the primary {node} lacks"),
+            format!("saved its {} keys in {} before replacing them", info.keys(), file.display()),
+        );
+        Ok(())
+    }
+
+    /// Writes an RDB file of the present data, and returns its name.
+    async fn snapshot(&mut self) -> Done<String> {
+        self.wait_for_children().await?;
+        if let Err(error) = self.call::<()>(&["BGSAVE"]).await {
+            if !error.is("MASTERDOWN") {
+                return Err(error.into());
+            }
+            let stale = |value| ["CONFIG", "SET", "replica-serve-stale-data", value];
+            self.call::<()>(&stale("yes")).await?;
+            let started = self.call::<()>(&["BGSAVE"]).await;
+            self.call::<()>(&stale("no")).await?;
+            started?;
+        }
+        if self.wait_for_children().await?.text("rdb_last_bgsave_status") != "ok" {
+            return Err("BGSAVE failed; see the server log".into());
+        }
+        Ok(self.call::<(String, String)>(&["CONFIG", "GET", "dbfilename"]).await?.1)
+    }
+
+    async fn wait_for_children(&mut self) -> Done<Info> {
+        loop {
+            let info = self.poll().await?;
+            if ["rdb_bgsave_in_progress", "aof_rewrite_in_progress"]
+                .iter()
+                .all(|name| info.text(name) == "0")
+            {
+                return Ok(info);
+            }
+            self.publish().await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn remove_oldest(directory: &Path) {
+    let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let snapshots = files.filter(|file| file.path().extension().is_some_and(|end| end == "rdb"));
+    let mut dated: Vec<_> =
+        snapshots.filter_map(|f| Some((f.metadata().ok()?.modified().ok()?, f.path()))).collect();
+    dated.sort();
+    for (_, file) in dated.iter().rev().skip(KEPT) {
+        // A file that stays only takes disk space.
+        let _ = std::fs::remove_file(file);
+    }
+}

@@ -1,0 +1,467 @@
+//! The adapter for Redis and Valkey.
+//!
+//! The server always starts as a replica of an address where nothing listens. So it is read-only
+//! until its node holds the lease, and no replica can copy its possibly empty data. A primary is
+//! demoted the same way, without a restart, which keeps its data and fixes its final offset.
+//!
+//! `Driver` pursues one goal at a time. `server` starts the process, `roles` changes its role,
+//! `poll` turns `INFO` into observations, `lineage` gives the data a position, and `diverged` saves
+//! data that a full synchronisation would overwrite.
+
+mod diverged;
+mod lineage;
+mod poll;
+mod roles;
+mod server;
+
+pub use server::find_program;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+
+use super::background::Proving;
+use super::{Asked, ONE_WRITER, Port, Seen, Words};
+use crate::agent::fencing::managed_server::ManagedServer;
+use crate::agent::machine::{Goal, Manner, Resource};
+use crate::config::AgentConfig;
+use crate::config::redis::RedisConfig;
+use crate::config::secret::Secret;
+use crate::model::observation::{Found, ResourceFacts, ResourceState, Setback, StopEvidence};
+use crate::model::{DatabaseKind, NodeId, Span, Timestamp};
+use crate::os;
+use crate::wire::redis::{ClientTls, Connection, Error, Info, Login};
+use lineage::Lineage;
+
+/// The upstream of a detached replica. Nothing can listen on port 0.
+const NOWHERE: (&str, u16) = ("127.0.0.1", 0);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The same while the goal is not reached, or a replica is catching up.
+const POLL_SOON: Duration = Duration::from_millis(10);
+const KILL_MAX: Span = Span::secs(10);
+/// How many deviations are reported.
+const FOUND_MAX: usize = 8;
+
+fn is_detached(info: &Info) -> bool {
+    info.upstream() == Some(NOWHERE)
+}
+
+/// Another data node's server.
+#[derive(Clone, Debug)]
+struct Peer {
+    /// The `host:port` at which this node reaches it.
+    route: String,
+    /// The host and port by which a primary lists it.
+    announced: (String, u16),
+}
+
+/// What the adapter needs to run one server.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    config: RedisConfig,
+    program: PathBuf,
+    login: Login,
+    /// This node's name in `cluster.yaml`.
+    host: String,
+    peers: BTreeMap<NodeId, Peer>,
+    /// The key that write checks set.
+    marker: String,
+    write_interval: Span,
+    state_dir: PathBuf,
+    ours: ManagedServer,
+}
+
+/// The credentials for the local server and for its peers.
+///
+/// # Errors
+/// A message, if the password file cannot be used.
+pub fn login(config: &RedisConfig) -> Result<Login, String> {
+    let read = |file: &PathBuf| crate::notify::secrets::read_local(&Secret::File(file.clone()));
+    let tls = config.tls.clone();
+    Ok(Login {
+        user: config.user.clone(),
+        password: config.password_file.as_ref().and_then(read).transpose()?,
+        tls: tls.map(|tls| ClientTls { ca: Some(tls.ca), identity: Some((tls.cert, tls.key)) }),
+    })
+}
+
+impl Setup {
+    /// Finds the program, reads the password and creates the data directory.
+    ///
+    /// # Errors
+    /// A message, if one of these fails.
+    pub fn new(
+        agent: &AgentConfig,
+        config: &RedisConfig,
+        ours: ManagedServer,
+    ) -> Result<Self, String> {
+        let peer = |node: &crate::model::topology::Node| {
+            let route = agent.routes.get(&node.node_id)?.redis.clone();
+            let announced = (node.hostname.clone(), node.redis_port?);
+            Some((node.node_id.clone(), Peer { route, announced }))
+        };
+        if ours.missing_volume().is_none() {
+            server::create_data_dir(&config.data_dir)
+                .map_err(|e| format!("cannot create {}: {e}", config.data_dir.display()))?;
+        }
+        Ok(Self {
+            config: config.clone(),
+            program: find_program(config.program.as_deref())?,
+            login: login(config)?,
+            host: agent.node.hostname.clone(),
+            peers: agent.cluster.data_nodes().filter_map(peer).collect(),
+            marker: format!("quorate:{}", agent.cluster.cluster_id),
+            write_interval: Span(agent.cluster.lease.0 / 4),
+            state_dir: agent.state_dir.clone(),
+            ours,
+        })
+    }
+
+    /// The other data nodes.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = &NodeId> {
+        self.peers.keys()
+    }
+}
+
+fn lineage_file(config: &RedisConfig) -> PathBuf {
+    config.data_dir.join("quorate.json")
+}
+
+/// Whether an agent has managed the data in this server's directory.
+pub fn was_managed(config: &RedisConfig) -> bool {
+    lineage_file(config).exists()
+}
+
+/// Makes this node's server read-only, after its agent and guard both died. It is killed only if it
+/// does not respond, because its data is in memory.
+pub async fn demote_unguarded(config: &RedisConfig, ours: &ManagedServer) {
+    if !ours.server().is_some_and(|server| server.process.still_runs()) {
+        return;
+    }
+    let demote = async {
+        let mut connection = Connection::unix(&config.socket, &login(config)?).await?;
+        if connection.info().await?.is_primary() {
+            connection.call::<()>(&["REPLICAOF", NOWHERE.0, "0"]).await?;
+            tracing::warn!("demoted a Redis primary that had no guard");
+        }
+        Ok::<(), String>(())
+    };
+    if let Err(why) = demote.await {
+        let killed = ours.kill(os::now() + KILL_MAX);
+        tracing::warn!(?killed, "cannot check the role of a Redis that has no guard: {why}");
+    }
+}
+
+/// How far the goal is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Reached,
+    /// The server is still loading its data.
+    Waiting,
+}
+
+type Done<T = Progress> = Result<T, String>;
+
+/// The connections to the local server, opened when needed.
+#[derive(Default)]
+struct Connections {
+    control: Option<Connection>,
+    /// A write waits while clients are paused, and would hold up the commands behind it.
+    writer: Option<Connection>,
+}
+
+/// The node that the server was last pointed at.
+struct Following {
+    node: NodeId,
+    since: Timestamp,
+    /// The link to it has been up.
+    was_linked: bool,
+}
+
+struct Driver {
+    setup: Setup,
+    out: mpsc::Sender<Seen>,
+    words: watch::Receiver<Words>,
+    /// The server's PID, and whether it has exited.
+    process: Option<(u32, watch::Receiver<bool>)>,
+    connections: Connections,
+    lineage: Lineage,
+    following: Option<Following>,
+    /// `CLIENT PAUSE` may be in effect.
+    paused: bool,
+    /// When the offset last changed.
+    advanced: Timestamp,
+    resource: Resource,
+    facts: ResourceFacts,
+}
+
+/// Runs the adapter until the runtime closes its channels.
+pub async fn run(setup: Setup, mut port: Port) {
+    // Without the file the data has no position, so it is saved and replaced, and never promoted.
+    let saved = os::read_text(lineage_file(&setup.config)).ok();
+    let lineage = saved.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+    let recorded = setup.ours.server().map(|server| server.process).filter(|p| p.still_runs());
+    let mut driver = Driver {
+        process: recorded.and_then(|process| Some((process.pid, os::watch_exit(process.pid)?))),
+        setup,
+        out: port.seen,
+        words: port.words,
+        connections: Connections::default(),
+        lineage,
+        following: None,
+        paused: false,
+        advanced: os::now(),
+        resource: Resource::default(),
+        facts: ResourceFacts {
+            kind: DatabaseKind::Redis.word().into(),
+            since: os::wall(),
+            ..ResourceFacts::default()
+        },
+    };
+    loop {
+        let (id, goal) = port.goal.borrow_and_update().clone();
+        tokio::select! {
+            biased;
+            changed = port.goal.changed() => if changed.is_err() { return },
+            () = driver.pursue(id, &goal, &mut port.asked) => {}
+        }
+    }
+}
+
+impl Driver {
+    async fn pursue(&mut self, id: u64, goal: &Goal, asked: &mut Asked) {
+        let mut proving: Option<Proving> = None;
+        self.resource.failure.clear();
+        loop {
+            let done = if id > 0 { self.reach(goal).await } else { self.watch().await };
+            let pause = self.note_progress(id, done);
+            self.publish().await;
+            let proves = proving.is_none() && self.resource.writable;
+            tokio::select! {
+                biased;
+                () = exited(self.process.as_ref()) => {
+                    if let Err(why) = self.kill("found dead") {
+                        self.facts.trouble = why;
+                    }
+                    self.publish().await;
+                }
+                Ok(()) = asked.prove.changed(), if proves => if let Goal::Primary { epoch, .. } = goal {
+                    let asked = asked.prove.borrow_and_update().clone();
+                    let write = poll::prove(self.setup.clone(), self.facts.position.timeline);
+                    proving = Some(Proving::begin(&mut self.facts, *epoch, asked, write));
+                },
+                result = Proving::end(&mut proving) => if let Some(proof) = proving.take() {
+                    proof.note(&mut self.facts, result);
+                },
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Records the result of one attempt, and returns the time until the next.
+    fn note_progress(&mut self, id: u64, done: Done) -> Duration {
+        match done {
+            Ok(progress) => {
+                self.resource.failure.clear();
+                (self.facts.trouble, self.facts.setback) = (String::new(), None);
+                if progress == Progress::Reached {
+                    self.resource.settled = id;
+                }
+                let is_new = |f: &Following| os::now().since(f.since) < Span::secs(1);
+                let connects = self.following.as_ref().is_some_and(|f| !f.was_linked && is_new(f));
+                if connects || progress == Progress::Waiting && id > 0 {
+                    POLL_SOON
+                } else {
+                    POLL_INTERVAL
+                }
+            }
+            Err(why) => {
+                let setback = Setback::after(self.facts.setback.take(), &why, os::wall());
+                let pauses = if self.resource.writable { 1 } else { setback.pauses() };
+                self.facts.setback = Some(setback);
+                self.facts.trouble.clone_from(&why);
+                self.resource.failure = why;
+                POLL_INTERVAL * pauses
+            }
+        }
+    }
+
+    async fn reach(&mut self, goal: &Goal) -> Done {
+        match goal {
+            Goal::Stopped(Manner::Kill) => self.kill("kill"),
+            Goal::Stopped(Manner::Graceful) => self.shut_down().await,
+            Goal::HandOver { successor } => self.hand_over(successor).await,
+            Goal::Standby { upstream, may_init } => {
+                self.stand_by(upstream.as_ref(), *may_init).await
+            }
+            Goal::Primary { epoch, .. } => self.serve(*epoch).await,
+            Goal::Sharing { .. } => Err(ONE_WRITER.into()),
+        }
+    }
+
+    /// Observes a server that an earlier agent process started, until there is a goal.
+    async fn watch(&mut self) -> Done {
+        if self.process.is_some() {
+            self.poll().await?;
+        } else {
+            self.kill("found dead")?;
+        }
+        Ok(Progress::Waiting)
+    }
+
+    /// Runs a command on the local server.
+    async fn call<T: redis::FromRedisValue>(&mut self, words: &[&str]) -> Result<T, Error> {
+        call_on(&mut self.connections.control, &self.setup, words).await
+    }
+
+    /// Starts the server unless it is running, and waits until it accepts connections.
+    async fn start(&mut self) -> Done<()> {
+        if self.process.is_some() {
+            return Ok(());
+        }
+        if let Some(volume) = self.setup.ours.missing_volume() {
+            return Err(format!("{} is not mounted, so Redis is not started", volume.display()));
+        }
+        // A child that was saving a snapshot outlives a killed server.
+        self.kill("found dead")?;
+        let log = server::log_file(&self.setup);
+        let logged = std::fs::metadata(&log).map_or(0, |file| file.len());
+        let pid = server::spawn(&self.setup).map_err(|e| format!("cannot start Redis: {e}"))?;
+        self.process = os::watch_exit(pid).map(|exited| (pid, exited));
+        // `serve` saves the record again, and fails if it cannot.
+        let _ = self.setup.ours.note(pid);
+        (self.resource.stopped, self.resource.ended) = (None, false);
+        self.set_state(ResourceState::Starting);
+        let until = os::now() + Span::secs(5);
+        while os::runs(pid) {
+            match self.call::<String>(&["PING"]).await {
+                Err(Error::Unreachable(_)) if os::now() < until => {
+                    tokio::time::sleep(POLL_SOON).await
+                }
+                _ => return Ok(()),
+            }
+        }
+        self.kill("found dead")?;
+        let output = os::end_of(&log, logged);
+        let lines: Vec<&str> = output.lines().filter(|line| !line.is_empty()).collect();
+        Err(format!(
+            "Redis exited at startup: {}",
+            lines[lines.len().saturating_sub(3)..].join("; ")
+        ))
+    }
+
+    /// Kills what is left of the server, and records the evidence.
+    fn kill(&mut self, how: &str) -> Done {
+        if self.process.take().is_none()
+            && self.resource.stopped.is_some()
+            && self.setup.ours.is_gone().is_some()
+        {
+            return Ok(Progress::Reached);
+        }
+        (self.connections, self.following, self.paused) = (Connections::default(), None, false);
+        let stopped = self.setup.ours.kill(os::now() + KILL_MAX)?;
+        let newest = self.lineage.newest_timeline();
+        let evidence = StopEvidence {
+            at: os::wall(),
+            how: if newest == 0 { StopEvidence::NOTHING } else { how }.into(),
+            killed: stopped.killed,
+            remaining: 0,
+            final_position: self.resource.demoted,
+            looked: stopped.looked,
+        };
+        // What the next start loads is unknown, so there is no position.
+        self.resource = Resource {
+            settled: self.resource.settled,
+            ended: true,
+            stopped: Some(evidence.clone()),
+            newest_timeline: Some(newest),
+            deaf: true,
+            restarted: true,
+            ..Resource::default()
+        };
+        self.facts = ResourceFacts {
+            kind: std::mem::take(&mut self.facts.kind),
+            version: std::mem::take(&mut self.facts.version),
+            state: ResourceState::Stopped(evidence),
+            since: os::wall(),
+            position: self.facts.position,
+            setback: self.facts.setback.take(),
+            found: std::mem::take(&mut self.facts.found),
+            restarted: true,
+            ..ResourceFacts::default()
+        };
+        Ok(Progress::Reached)
+    }
+
+    /// Changes the lineage, and saves it before the change takes effect.
+    fn update_lineage(&mut self, change: impl FnOnce(&mut Lineage)) -> Done<()> {
+        let mut next = self.lineage.clone();
+        change(&mut next);
+        if next != self.lineage {
+            let file = lineage_file(&self.setup.config);
+            let text = serde_json::to_string(&next).map_err(|e| e.to_string())?;
+            os::write_durably(&file, text)
+                .map_err(|e| format!("cannot write {}: {e}", file.display()))?;
+            self.lineage = next;
+        }
+        Ok(())
+    }
+
+    fn set_state(&mut self, state: ResourceState) {
+        if self.facts.state.word() != state.word() {
+            self.facts.since = os::wall();
+        }
+        self.facts.state = state;
+    }
+
+    fn found(&mut self, what: String, done: String) {
+        tracing::warn!("{what}: {done}");
+        self.facts.found.push(Found { at: os::wall(), what, done });
+        self.facts.found.drain(..self.facts.found.len().saturating_sub(FOUND_MAX));
+    }
+
+    async fn publish(&mut self) {
+        (self.facts.disk_free, self.facts.disk_total) = os::disk(&self.setup.config.data_dir);
+        let pid = self.process.as_ref().map(|(pid, _)| *pid);
+        // The send fails only while the agent is exiting.
+        let _ = self
+            .out
+            .send(Seen::Now(Box::new((self.resource.clone(), self.facts.clone(), pid))))
+            .await;
+    }
+}
+
+/// Runs a command on a connection to the local server. Only a connection that answered is kept.
+async fn call_on<T: redis::FromRedisValue>(
+    kept: &mut Option<Connection>,
+    setup: &Setup,
+    words: &[&str],
+) -> Result<T, Error> {
+    // A client may have closed the kept connection with CLIENT KILL. Every command can be repeated.
+    let reused = kept.is_some();
+    for is_last in [!reused, true] {
+        let began = os::now();
+        let mut connection = match kept.take() {
+            Some(connection) => connection,
+            None => Connection::unix(&setup.config.socket, &setup.login).await?,
+        };
+        match connection.call(words).await {
+            Err(Error::Unreachable(_))
+                if !is_last && os::now().since(began) < Span::millis(100) => {}
+            result => {
+                *kept = Some(connection).filter(|_| !matches!(result, Err(Error::Unreachable(_))));
+                return result;
+            }
+        }
+    }
+    Err(Error::Unreachable("the connection was closed".into()))
+}
+
+async fn exited(process: Option<&(u32, watch::Receiver<bool>)>) {
+    match process {
+        Some((_, exited)) => _ = exited.clone().wait_for(|exited| *exited).await,
+        None => std::future::pending().await,
+    }
+}

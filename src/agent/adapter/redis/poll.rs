@@ -1,0 +1,162 @@
+//! Health checks: turns `INFO` and a test write into the adapter's observations.
+
+use super::{Done, Driver, Setup, call_on, is_detached};
+use crate::agent::adapter::catch_up::followers;
+use crate::model::observation::{Blocked, CheckTimes, ResourceState, STREAMING, StandbyFacts};
+use crate::model::{DataFound, Lsn, Span, Timestamp};
+use crate::os;
+use crate::wire::redis::{Connection, Error, Info};
+
+/// Every Sentinel subscribes to this channel on each server that it monitors.
+const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
+
+/// Writes the marker key, reads it back, and returns how long that took.
+pub(super) async fn prove(setup: Setup, timeline: u32) -> Result<Span, String> {
+    let (began, value) = (os::now(), timeline.to_string());
+    let mut connection = Connection::unix(&setup.config.socket, &setup.login).await?;
+    let commands: [&[&str]; 2] = [&["SET", &setup.marker, &value], &["GET", &setup.marker]];
+    let ((), read): ((), Option<String>) = connection.pipeline(&commands).await?;
+    match read {
+        Some(read) if read == value => Ok(os::now().since(began)),
+        other => Err(format!("{} was set to {value}, but is {other:?}", setup.marker)),
+    }
+}
+
+impl Driver {
+    /// Checks the running server, and updates the observations.
+    pub(super) async fn poll(&mut self) -> Done<Info> {
+        let began = os::now();
+        let answers = async {
+            let info = Info::parse(&self.call::<String>(&["INFO"]).await?);
+            let (_, sentinels): (String, u64) =
+                self.call(&["PUBSUB", "NUMSUB", SENTINEL_CHANNEL]).await?;
+            Ok::<_, Error>((info, sentinels))
+        };
+        let (info, sentinels) = match answers.await {
+            Ok(answers) => answers,
+            Err(error) => {
+                self.set_state(ResourceState::Hung);
+                self.facts.check = CheckTimes::default();
+                return Err(explain(&error));
+            }
+        };
+        // A full disk must not stop the checks. Losing this update only loses a position.
+        if self.update_lineage(|lineage| lineage.observe(&info)).is_err() {
+            self.lineage.observe(&info);
+        }
+        self.facts.supervisor = if sentinels > 0 { "Redis Sentinel" } else { "" }.into();
+        self.note_data(&info);
+        self.note_role(&info, began);
+        self.note_replicas(&info);
+        Ok(info)
+    }
+
+    fn note_data(&mut self, info: &Info) {
+        let placed = self.lineage.place(info);
+        let position = placed.as_ref().map(|placed| placed.position);
+        if position != self.resource.position {
+            self.advanced = os::now();
+        }
+        let (resource, facts) = (&mut self.resource, &mut self.facts);
+        (resource.has_data, resource.position) = (placed.is_some(), position);
+        resource.data = DataFound {
+            system: placed.as_ref().map(|placed| placed.system),
+            line: placed.map(|placed| placed.history),
+            ..DataFound::default()
+        };
+        resource.newest_timeline = Some(self.lineage.newest_timeline());
+        resource.demoted = self.lineage.demoted(info);
+        resource.restarted = self.lineage.is_restarted(info);
+        (facts.position, facts.restarted) = (position.unwrap_or_default(), resource.restarted);
+        (facts.flushed, facts.replayed) = (facts.position.lsn, facts.position.lsn);
+    }
+
+    fn note_role(&mut self, info: &Info, began: Timestamp) {
+        let is_promoted = self.lineage.is_promoted(info);
+        self.set_state(match (info.is_primary(), self.resource.has_data) {
+            (true, _) => ResourceState::Primary,
+            _ if info.is_loading() && is_detached(info) => ResourceState::Starting,
+            (false, true) if !info.is_syncing() => ResourceState::Standby,
+            (false, _) => ResourceState::Rebuilding,
+        });
+        let (resource, facts) = (&mut self.resource, &mut self.facts);
+        (resource.writable, resource.deaf) = (info.is_primary(), is_detached(info));
+        resource.history = resource.data.line.clone().filter(|_| is_promoted);
+        facts.replication_id = self.lineage.find(info.replid()).filter(|_| is_promoted).cloned();
+        info.version().clone_into(&mut facts.version);
+        // The agent's own connections, and the one from the upstream, are no clients.
+        let own = 1 + u64::from(self.connections.writer.is_some()) + u64::from(info.is_linked());
+        let clients = info.number("connected_clients").unwrap_or(0).saturating_sub(own);
+        facts.sessions = clients.try_into().unwrap_or(u32::MAX);
+        let took = os::now().since(began);
+        (facts.check.live, facts.check.ready) = (Some(took), resource.has_data.then_some(took));
+        if !info.is_primary() {
+            (resource.write_ok, facts.check.deep, facts.blocked) = (None, None, None);
+        }
+        let linked = self.following.as_ref().filter(|_| info.is_linked());
+        facts.receiving_from = linked.map(|following| following.node.clone());
+        // The primary's pings advance the offset, and `INFO` counts only whole seconds.
+        facts.upstream_age = linked.map(|_| os::now().since(self.advanced));
+    }
+
+    fn note_replicas(&mut self, info: &Info) {
+        let (end, mut standbys, mut others) = (Lsn(info.offset()), vec![], vec![]);
+        for replica in info.replicas().into_iter().filter(|_| info.is_primary()) {
+            let announced = (replica.host, replica.port);
+            let Some((node, _)) =
+                self.setup.peers.iter().find(|(_, peer)| peer.announced == announced)
+            else {
+                others.push(format!(
+                    "WAIT answered by the non-member replica {}:{}",
+                    announced.0, announced.1
+                ));
+                continue;
+            };
+            standbys.push(StandbyFacts {
+                node: node.clone(),
+                state: if replica.online { STREAMING } else { "catchup" }.into(),
+                sync_state: "async".into(),
+                sent: end,
+                flushed: Lsn(replica.offset),
+                replayed: Lsn(replica.offset),
+                lag_bytes: end.bytes_since(Lsn(replica.offset)),
+                lag: None,
+            });
+        }
+        self.resource.followers = followers(&standbys);
+        (self.resource.backed, self.resource.excluded) = (info.is_primary(), others);
+        self.facts.standbys = standbys;
+    }
+
+    /// Sets the marker key when that is due. `PING` would succeed while writes are refused.
+    pub(super) async fn check_writes(&mut self) -> Done<()> {
+        let began = os::now();
+        if self.resource.write_ok.is_some_and(|ok| began.since(ok) < self.setup.write_interval) {
+            return Ok(());
+        }
+        let words = ["SET", &self.setup.marker, &self.facts.position.timeline.to_string()];
+        self.facts.blocked =
+            match call_on::<()>(&mut self.connections.writer, &self.setup, &words).await {
+                Ok(()) => None,
+                // The server is alive, and a replica with the same data would refuse too.
+                Err(Error::Refused(error)) => Some(Blocked::Rejected { error }),
+                Err(error) => {
+                    self.facts.check.deep = None;
+                    return Err(format!("a test write got no reply: {error}"));
+                }
+            };
+        self.resource.write_ok = Some(began);
+        self.facts.check.deep = Some(os::now().since(began));
+        Ok(())
+    }
+}
+
+fn explain(error: &Error) -> String {
+    if ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| error.is(code)) {
+        return format!(
+            "Redis refuses the agent: {error}. Hint: check redis.user and redis.password_file in \
+             agent.yaml; the user needs +@all ~* &*"
+        );
+    }
+    format!("Redis does not answer: {error}")
+}

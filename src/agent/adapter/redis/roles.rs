@@ -1,0 +1,285 @@
+//! Role changes: promotion, following a primary, demotion and the hand-over of a switchover.
+
+use std::time::Duration;
+
+use super::{Done, Driver, Following, NOWHERE, POLL_SOON, Progress, exited, is_detached};
+use crate::agent::adapter::Seen;
+use crate::agent::machine::Upstream;
+use crate::model::database::ReplicationId;
+use crate::model::{Epoch, NodeId, Span};
+use crate::os;
+use crate::wire::redis::{Connection, Error, Info, host_and_port};
+
+/// How long clients wait for a successor that is behind, before the switchover is cancelled.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// The length of the pause in ms. It ends even if the agent dies.
+const PAUSE_MS: &str = "3000";
+/// How long a demoted primary waits until its replicas have its last writes.
+const FLUSH_MAX: Duration = Duration::from_millis(200);
+/// How long to wait for the primary's agent to name its replication ID.
+const ASK_MAX: Duration = Duration::from_millis(500);
+/// How long the final snapshot of a shutdown may take.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(15);
+
+/// Waits until `replica` has everything up to `end`.
+async fn reaches(replica: &mut Connection, end: &Info) -> Result<(), Error> {
+    loop {
+        let at = replica.info().await?;
+        if at.replid() == end.replid() && at.offset() >= end.offset() && !at.is_loading() {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+impl Driver {
+    /// Promotes the server if necessary, and checks it.
+    pub(super) async fn serve(&mut self, epoch: Epoch) -> Done {
+        if self.process.is_none() {
+            self.kill("found dead")?;
+            return Err("Redis is not running".into());
+        }
+        self.resume_clients().await?;
+        let served = self.resource.history.is_some();
+        let info = self.poll().await?;
+        if served && !info.is_primary() {
+            // Its data may already be another server's. Stopping it starts a failover.
+            self.found("REPLICAOF was run on the primary".into(), "killed the server".into());
+            self.resource.demoted = None;
+            self.kill("kill")?;
+            return Err("the primary was made a replica manually".into());
+        }
+        if !self.lineage.is_promoted(&info) {
+            let placed = self.lineage.place(&info).filter(|_| !info.is_primary());
+            let placed = placed.ok_or("Redis has none of the cluster's data")?;
+            let timeline = u32::try_from(epoch.0).map_err(|e| e.to_string())?;
+            self.setup.ours.save().map_err(|e| format!("cannot record the server: {e}"))?;
+            self.update_lineage(|lineage| lineage.open(&info, &placed, timeline))?;
+            self.following = None;
+            // From here it may accept writes, even if the reply is lost.
+            self.resource.writable = true;
+            self.call::<()>(&["REPLICAOF", "NO", "ONE"]).await?;
+            self.poll().await?;
+        }
+        self.check_writes().await?;
+        Ok(Progress::Reached)
+    }
+
+    pub(super) async fn stand_by(&mut self, upstream: Option<&Upstream>, may_init: bool) -> Done {
+        self.start().await?;
+        let mut info = self.poll().await?;
+        if info.is_loading() {
+            return Ok(Progress::Waiting);
+        }
+        if info.is_primary() {
+            if !self.lineage.is_promoted(&info) {
+                let what = "the server accepted writes without a lease (REPLICAOF NO ONE)";
+                self.found(what.into(), "made it a replica again".into());
+            }
+            info = self.demote(None).await?;
+        }
+        match upstream.filter(|upstream| upstream.history.is_some()) {
+            Some(upstream) => self.follow(upstream, info).await?,
+            None if !is_detached(&info) => drop(self.detach().await?),
+            None => {}
+        }
+        if may_init && !self.resource.has_data {
+            self.bootstrap().await?;
+        }
+        Ok(Progress::Reached)
+    }
+
+    /// Makes the loaded data, if any, the start of the cluster's history.
+    async fn bootstrap(&mut self) -> Done<()> {
+        let info = self.poll().await?;
+        self.refuse_if_supervised()?;
+        let system = getrandom::u64().map_err(|e| e.to_string())?;
+        self.update_lineage(|lineage| lineage.bootstrap(&info, system))?;
+        self.poll().await.map(drop)
+    }
+
+    fn refuse_if_supervised(&self) -> Done<()> {
+        match self.facts.supervisor.as_str() {
+            "" => Ok(()),
+            tool => Err(format!(
+                "{tool} monitors this server. Hint: run SENTINEL REMOVE on every Sentinel"
+            )),
+        }
+    }
+
+    /// Stops replication. The offset is final when this returns.
+    async fn detach(&mut self) -> Done<Info> {
+        self.following = None;
+        self.call::<()>(&["REPLICAOF", NOWHERE.0, "0"]).await?;
+        self.poll().await
+    }
+
+    async fn follow(&mut self, upstream: &Upstream, mut info: Info) -> Done<()> {
+        let node = &upstream.node;
+        let route = self.setup.peers.get(node).map(|peer| peer.route.clone());
+        let route = route.ok_or_else(|| format!("{node} is not a data node in cluster.yaml"))?;
+        let (host, port) =
+            host_and_port(&route).ok_or_else(|| format!("{route:?} is not host:port"))?;
+        let is_pointed = info.upstream() == Some((host, port));
+        if let Some(following) = self.following.as_mut().filter(|f| f.node == *node && is_pointed) {
+            following.was_linked |= info.is_linked();
+            if info.is_linked() {
+                return self.catch_up(upstream, &route, &info).await;
+            }
+            let connects =
+                !following.was_linked && os::now().since(following.since) < Span::secs(5);
+            if info.is_syncing() || connects {
+                return Ok(());
+            }
+        }
+        // Redis would reconnect to whatever listens there next, and copy even an empty server.
+        if !is_detached(&info) {
+            info = self.detach().await?;
+        }
+        let id = self.ask(upstream).await?;
+        if let Some(own) =
+            self.resource.data.system.filter(|own| *own != id.system && upstream.system.is_some())
+        {
+            return Err(format!(
+                "the local data belongs to another cluster (identifier {own}, expected {})",
+                id.system
+            ));
+        }
+        // An unreachable or empty primary must not cost this node its data.
+        let primary = self.peer(&route).await?.info().await?;
+        if !primary.is_primary() {
+            return Err(format!("the server at {route} is not a primary"));
+        }
+        self.save_if_diverged(&info, &id, node).await?;
+        self.update_lineage(|lineage| {
+            lineage.close();
+            lineage.bind(id);
+        })?;
+        (self.resource.deaf, self.resource.demoted) = (false, None);
+        self.call::<()>(&["REPLICAOF", host, &port.to_string()]).await?;
+        self.following =
+            Some(Following { node: node.clone(), since: os::now(), was_linked: false });
+        Ok(())
+    }
+
+    /// Learns a replication ID that changed, and notes when a restarted replica has caught up.
+    async fn catch_up(&mut self, upstream: &Upstream, route: &str, info: &Info) -> Done<()> {
+        if self.lineage.find(info.replid()).is_none() {
+            let id = self.ask(upstream).await?;
+            self.update_lineage(|lineage| lineage.bind(id))?;
+            self.poll().await?;
+        }
+        if self.resource.restarted && self.resource.has_data {
+            let end = self.peer(route).await?.info().await?;
+            tokio::time::sleep(POLL_SOON).await;
+            let info = self.poll().await?;
+            if info.replid() == end.replid() && info.offset() >= end.offset() {
+                self.update_lineage(|lineage| lineage.caught_up(&info))?;
+                self.poll().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn peer(&self, route: &str) -> Done<Connection> {
+        let connection = Connection::tcp(route, &self.setup.login).await;
+        connection.map_err(|error| format!("cannot connect to Redis at {route}: {error}"))
+    }
+
+    /// Asks the upstream's agent for the replication ID of the primary that it promoted.
+    async fn ask(&mut self, upstream: &Upstream) -> Done<ReplicationId> {
+        let (node, began) = (&upstream.node, os::now());
+        let asking = async {
+            loop {
+                let _ = self.out.send(Seen::Asks(node.clone())).await;
+                let fresh = |words: &crate::agent::adapter::Words| {
+                    let word = words.get(node).filter(|word| word.asked >= began)?;
+                    word.redis.replication_id.clone()
+                };
+                let answered = self.words.wait_for(|words| fresh(words).is_some());
+                if let Ok(Ok(words)) = tokio::time::timeout(POLL_SOON, answered).await
+                    && let Some(id) = fresh(&words)
+                {
+                    return id;
+                }
+                // A primary without a promoted Redis is asked again only now and then.
+                if os::now().since(began) > Span::millis(100) {
+                    tokio::time::sleep(POLL_SOON * 10).await;
+                }
+            }
+        };
+        let id = tokio::time::timeout(ASK_MAX, asking).await;
+        id.map_err(|_| format!("the agent of {node} does not report a Redis primary"))
+    }
+
+    /// Pauses writes until the successor has all of them, and then demotes the server.
+    pub(super) async fn hand_over(&mut self, successor: &NodeId) -> Done {
+        if self.process.is_none() {
+            return self.kill("found dead");
+        }
+        if !self.poll().await?.is_primary() {
+            self.resume_clients().await?;
+            return Ok(Progress::Reached);
+        }
+        self.refuse_if_supervised()?;
+        let peer = self.setup.peers.get(successor).ok_or("the successor is not a data node")?;
+        let mut replica = self.peer(&peer.route).await?;
+        self.paused = true;
+        self.call::<()>(&["CLIENT", "PAUSE", PAUSE_MS, "WRITE"]).await?;
+        // The successor's own offset counts: a paused primary does not ask for acknowledgements.
+        let end = self.poll().await?;
+        let why = match tokio::time::timeout(DRAIN_MAX, reaches(&mut replica, &end)).await {
+            Ok(Ok(())) => return self.demote(Some(replica)).await.map(|_| Progress::Reached),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("it is still behind after {} s", DRAIN_MAX.as_secs()),
+        };
+        self.resume_clients().await?;
+        Err(format!("Redis on {successor} did not reach offset {}: {why}", end.offset()))
+    }
+
+    /// Makes the primary a detached replica, and gives the successor, or else all its replicas, time
+    /// to receive its last writes.
+    async fn demote(&mut self, successor: Option<Connection>) -> Done<Info> {
+        let streaming = self.resource.followers.clone();
+        let end = self.detach().await?;
+        let flushed = async {
+            if let Some(mut successor) = successor {
+                return drop(reaches(&mut successor, &end).await);
+            }
+            for peer in streaming.iter().filter_map(|node| self.setup.peers.get(node)) {
+                if let Ok(mut replica) = self.peer(&peer.route).await {
+                    let _ = reaches(&mut replica, &end).await;
+                }
+            }
+        };
+        // What they lack afterwards shows in the data-loss assessment.
+        let _ = tokio::time::timeout(FLUSH_MAX, flushed).await;
+        // Waiting writers get READONLY, and all clients look for the primary again.
+        self.resume_clients().await?;
+        for kind in ["normal", "pubsub"] {
+            self.call::<()>(&["CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes"]).await?;
+        }
+        Ok(end)
+    }
+
+    async fn resume_clients(&mut self) -> Done<()> {
+        if self.paused {
+            self.call::<()>(&["CLIENT", "UNPAUSE"]).await?;
+            self.paused = false;
+        }
+        Ok(())
+    }
+
+    /// Stops the server cleanly, and kills it if that fails or takes too long.
+    pub(super) async fn shut_down(&mut self) -> Done {
+        if self.process.is_some()
+            && let Ok(info) = self.poll().await
+            && (!info.is_primary() || self.demote(None).await.is_ok())
+            // The server closes the connection without a reply.
+            && !matches!(self.call::<()>(&["SHUTDOWN", "NOW"]).await, Err(Error::Refused(_)))
+        {
+            let _ = tokio::time::timeout(SHUTDOWN_MAX, exited(self.process.as_ref())).await;
+        }
+        self.kill("shutdown")
+    }
+}

@@ -1,0 +1,199 @@
+//! Answers the Redis Sentinel commands with which clients find the primary.
+//!
+//! The agent names a primary only while its own voter grants that node the lease. A stale answer is
+//! harmless, because a server without the lease refuses writes. The endpoint is read-only, has its
+//! own thread, and answers from memory. `resp` is the protocol, and `commands` has the answers.
+
+mod commands;
+mod resp;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use secrecy::{ExposeSecret as _, SecretString};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::sync::{Semaphore, mpsc, watch};
+
+use super::http::RouterFacts;
+use super::runtime::Shown;
+use crate::config::AgentConfig;
+use crate::config::redis::SentinelConfig;
+use crate::config::secret::Secret;
+use crate::model::observation::NodeReport;
+use crate::model::{NodeId, Span};
+use crate::os;
+use crate::wire::tls::Credentials;
+use commands::{Address, Session, Topology};
+
+/// Further connections are closed at once.
+const CONNECTIONS_MAX: usize = 10_000;
+/// The time for a TLS handshake, for sending the password, and for taking a reply.
+const CLIENT_MAX: Duration = Duration::from_secs(5);
+/// A replica whose agent has been silent for longer is reported as down.
+const REPORT_AGE_MAX: Span = Span::secs(10);
+
+struct Endpoint {
+    name: String,
+    password: Option<SecretString>,
+    servers: BTreeMap<NodeId, Address>,
+    agents: usize,
+    facts: watch::Receiver<RouterFacts>,
+    shown: watch::Receiver<Shown>,
+    /// The last primary that was serving.
+    primary: watch::Sender<Option<Address>>,
+}
+
+impl Endpoint {
+    fn topology(&self) -> Topology {
+        let (now, facts, shown) = (os::now(), self.facts.borrow().clone(), self.shown.borrow());
+        let primary = facts.primary.as_ref().map(|(node, _)| node);
+        let recent = shown.peers.values().filter(|(_, at)| now.since(*at) < REPORT_AGE_MAX);
+        let reports: Vec<&NodeReport> =
+            recent.map(|(report, _)| report).chain(&shown.report).collect();
+        let is_linked = |node: &NodeId| {
+            let redis =
+                reports.iter().find(|r| r.member.node == *node).and_then(|r| r.resource.redis());
+            redis.is_some_and(|redis| {
+                redis.receiving_from.is_some() && redis.receiving_from.as_ref() == primary
+            })
+        };
+        let others = self.servers.iter().filter(|(node, _)| Some(*node) != primary);
+        Topology {
+            name: self.name.clone(),
+            primary: primary.and_then(|node| self.servers.get(node)).cloned(),
+            is_serving: facts.primary.as_ref().is_some_and(|(_, until)| now < *until),
+            replicas: others.map(|(node, address)| (address.clone(), is_linked(node))).collect(),
+            epoch: facts.epoch.0,
+            agents: self.agents,
+        }
+    }
+
+    /// Wakes the connections when the primary changes, and only then.
+    async fn watch_primary(&self) {
+        let mut facts = self.facts.clone();
+        while facts.changed().await.is_ok() {
+            let serving = facts.borrow().primary.clone().filter(|(_, until)| os::now() < *until);
+            if let Some(address) = serving.and_then(|(node, _)| self.servers.get(&node)) {
+                self.primary.send_if_modified(|last| {
+                    last.replace(address.clone()).as_ref() != Some(address)
+                });
+            }
+        }
+    }
+
+    async fn serve(&self, stream: impl AsyncRead + AsyncWrite) -> Option<()> {
+        let (from, mut to) = tokio::io::split(stream);
+        let (sender, mut commands) = mpsc::channel(1);
+        let read = async move {
+            let mut from = BufReader::new(from);
+            while let Ok(words) = resp::read(&mut from).await
+                && sender.send(words).await.is_ok()
+            {}
+            // The commands that were read are still answered.
+            drop(sender);
+            std::future::pending().await
+        };
+        let answer = async {
+            let mut session =
+                Session::new(self.password.as_ref().map(|password| password.expose_secret()));
+            let mut primary = self.primary.subscribe();
+            let mut last = primary.borrow().clone();
+            let unlocked_by = tokio::time::Instant::now() + CLIENT_MAX;
+            loop {
+                let replies = tokio::select! {
+                    words = commands.recv() => session.answer(&words?, &self.topology()),
+                    Ok(()) = primary.changed() => {
+                        let new = primary.borrow().clone()?;
+                        session.announce(&self.name, &last.replace(new.clone()).unwrap_or_else(|| new.clone()), &new)
+                    }
+                    () = tokio::time::sleep_until(unlocked_by), if session.is_locked() => return None,
+                };
+                let bytes: String =
+                    replies.iter().map(|reply| reply.encode(session.resp3)).collect();
+                let send = async { to.write_all(bytes.as_bytes()).await.and(to.flush().await) };
+                tokio::time::timeout(CLIENT_MAX, send).await.ok()?.ok()?;
+            }
+        };
+        tokio::select! {
+            ended = read => ended,
+            ended = answer => ended,
+        }
+    }
+}
+
+/// Serves until the process exits.
+///
+/// # Errors
+/// A message, if the password, the TLS files or the listener cannot be used.
+pub(super) fn start(
+    agent: &AgentConfig,
+    config: &SentinelConfig,
+    listener: std::net::TcpListener,
+    facts: watch::Receiver<RouterFacts>,
+    shown: watch::Receiver<Shown>,
+) -> Result<(), String> {
+    let read =
+        |file: &std::path::PathBuf| crate::notify::secrets::read_local(&Secret::File(file.clone()));
+    let tls = config.tls.as_ref().map(Credentials::read).transpose().map_err(|e| e.to_string())?;
+    let servers = agent
+        .cluster
+        .data_nodes()
+        .filter_map(|n| Some((n.node_id.clone(), (n.hostname.clone(), n.redis_port?))));
+    let endpoint = Arc::new(Endpoint {
+        name: config.name.clone().unwrap_or_else(|| agent.cluster.cluster_id.to_string()),
+        password: config.password_file.as_ref().and_then(read).transpose()?,
+        servers: servers.collect(),
+        agents: agent.cluster.nodes.len(),
+        facts,
+        shown,
+        primary: watch::Sender::default(),
+    });
+    // Clients must leave the agent the descriptors that its votes need.
+    os::raise_file_limit();
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let places = limit.and_then(|limit| usize::try_from(limit / 2).ok()).unwrap_or(CONNECTIONS_MAX);
+    let places = Arc::new(Semaphore::new(places.min(CONNECTIONS_MAX)));
+    let failed = |e: std::io::Error| format!("cannot start the Sentinel endpoint: {e}");
+    listener.set_nonblocking(true).map_err(failed)?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let entered = runtime.enter();
+    let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
+    drop(entered);
+    let serve = async move {
+        tokio::join!(endpoint.watch_primary(), accept(&listener, &endpoint, tls, places));
+    };
+    std::thread::Builder::new()
+        .name("sentinel".into())
+        .spawn(move || runtime.block_on(serve))
+        .map(drop)
+        .map_err(failed)
+}
+
+async fn accept(
+    listener: &tokio::net::TcpListener,
+    endpoint: &Arc<Endpoint>,
+    tls: Option<Credentials>,
+    places: Arc<Semaphore>,
+) {
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            continue;
+        };
+        let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
+        // Subscribers are silent, so only keepalives find a client whose host is gone.
+        let _ =
+            (stream.set_nodelay(true), rustix::net::sockopt::set_socket_keepalive(&stream, true));
+        let (endpoint, tls) = (Arc::clone(endpoint), tls.clone());
+        tokio::spawn(async move {
+            let _place = place;
+            let Some(tls) = tls else { return endpoint.serve(stream).await };
+            tls.look();
+            endpoint
+                .serve(tokio::time::timeout(CLIENT_MAX, tls.accept_https(stream)).await.ok()?.ok()?)
+                .await
+        });
+    }
+}

@@ -1,0 +1,151 @@
+//! The Redis beside PostgreSQL: its part in a plan, a run and the cluster's state. The promoted
+//! node's agent decides whether Redis is promoted; this module forecasts and reports that.
+
+use crate::engine::execution::steps::StepStatus;
+use crate::engine::{Engine, Run};
+use crate::model::NodeId;
+use crate::model::database::{Companion, Losses};
+use crate::model::loss::LossAccount;
+use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::plan::{Check, PlanKind};
+use crate::model::words::{Basis, Finding, Part, Progress, Proof};
+
+/// Why this replica's Redis could not take over; `None` if it could.
+fn unfit(redis: &Companion) -> Option<String> {
+    let facts = &redis.facts;
+    Some(match &facts.state {
+        _ if !facts.supervisor.is_empty() => format!("watched by {}", facts.supervisor),
+        ResourceState::Standby if facts.restarted => "not caught up since it restarted".into(),
+        ResourceState::Standby => return None,
+        ResourceState::Rebuilding if facts.position.timeline == 0 => "without data".into(),
+        state => state.word().into(),
+    })
+}
+
+/// Whether the candidate's Redis could take over; `None` in a cluster without such a Redis.
+pub(super) fn candidate_check(report: &NodeReport) -> Option<Check> {
+    let problem = unfit(report.resource.companion.as_ref()?);
+    let passed = problem.is_none();
+    Some(Finding::Redis { problem }.check(passed))
+}
+
+impl Engine {
+    fn companion(&self, node: &NodeId) -> Option<&Companion> {
+        self.report(node)?.resource.companion.as_deref()
+    }
+
+    /// What Redis is expected to lose; `None` in a cluster without such a Redis.
+    pub(super) fn expected_redis_loss(
+        &self,
+        from: &NodeId,
+        to: &NodeId,
+        kind: PlanKind,
+    ) -> Option<LossAccount> {
+        self.database().has_companion.then_some(())?;
+        let (source, by) = (self.companion(from), vec![from.clone()]);
+        if kind.is_planned() && source.is_some_and(Companion::is_primary) {
+            return Some(Basis::HandsOver { from: from.clone(), to: to.clone() }.proves(by, &[]));
+        }
+        let reached = self.companion(to).map(|redis| redis.facts.position);
+        let end = source.filter(|_| self.has_fresh_report(from)).and_then(|redis| redis.demoted);
+        Some(match end.zip(reached).filter(|(end, at)| end.timeline == at.timeline && at >= end) {
+            Some((end, _)) => {
+                Basis::HandedOver { holder: from.clone(), offset: end.lsn.0 }.proves(by, &[])
+            }
+            None => Basis::NoFinalOffset.unknown(),
+        })
+    }
+
+    /// The data loss over both databases if the primary's host fails.
+    pub(crate) fn with_redis_of_lost_host(&self, postgres: LossAccount) -> LossAccount {
+        match self.database().has_companion {
+            true => Losses { postgres, redis: Basis::NoFinalOffset.unknown() }.overall(),
+            false => postgres,
+        }
+    }
+
+    /// The plan's warning that Redis will not be promoted.
+    pub(super) fn redis_warning(
+        &self,
+        loss: Option<&LossAccount>,
+        accepted: bool,
+    ) -> Option<String> {
+        let is_accepted = accepted || self.policy.redis.accept_unknown_loss;
+        loss.filter(|loss| !loss.within(0) && !is_accepted).map(|_| {
+            "Redis stays read-only unless its data is proved complete, because its loss is not \
+             accepted (--accept-unknown-loss, or redis.accept_unknown_loss in the policy)"
+                .into()
+        })
+    }
+
+    /// A Redis that is not promoted does not stop the run, so that PostgreSQL is still verified.
+    pub(crate) fn redis_step(&self, run: &Run) -> StepStatus {
+        match self.won(run).and_then(|report| report.resource.companion.as_deref()) {
+            Some(redis) if redis.is_primary() => StepStatus::Done(Progress::RedisPromoted),
+            Some(redis) => match redis.withheld() {
+                Some(why) => StepStatus::Done(Progress::RedisWithheld { why: why.into() }),
+                None => StepStatus::Running(Progress::WaitsForAgent),
+            },
+            None => StepStatus::Running(Progress::WaitsForWord),
+        }
+    }
+
+    /// The result of this run's test write on Redis; `None` while it is outstanding.
+    pub(crate) fn redis_part(&self, run: &Run, redis: &Companion) -> Option<Part> {
+        let refused = |why: &str| Proof::RedisReadOnly { why: why.into() }.part(false);
+        match (redis.facts.proof.as_ref().filter(|p| self.asked_by(run, p)), &redis.facts.unproved)
+        {
+            _ if !redis.is_primary() => {
+                Some(refused(redis.withheld().unwrap_or(redis.facts.state.word())))
+            }
+            (Some(proof), _) => Some(Proof::RedisWritten { took: proof.took }.part(true)),
+            (None, unproved) => unproved.as_ref().map(|unproved| refused(&unproved.why)),
+        }
+    }
+
+    /// The data loss of each database in a run that has promoted PostgreSQL.
+    pub(crate) fn losses(&self, run: &Run, postgres: Option<&LossAccount>) -> Option<Losses> {
+        let expected = run.plan.redis_loss.clone()?;
+        let decided = self.won(run).and_then(|r| r.resource.companion.as_ref()?.promotion.clone());
+        Some(Losses {
+            postgres: postgres?.clone(),
+            redis: decided.map_or(expected, |redis| redis.loss),
+        })
+    }
+
+    /// Why the primary's Redis does not accept writes; `None` if it does, or is being promoted.
+    pub(crate) fn redis_outage(&self, primary: &NodeId) -> Option<String> {
+        let redis = self.companion(primary)?;
+        let why = match (&redis.facts.blocked, redis.withheld()) {
+            (Some(blocked), _) => return Some(format!("Redis on {primary}: {blocked}")),
+            _ if redis.facts.state == ResourceState::Hung => &redis.facts.trouble,
+            (None, withheld) => withheld?,
+        };
+        Some(format!(
+            "{primary} serves PostgreSQL, but not Redis: {why} (hint: quorate switchover \
+             --accept-unknown-loss)"
+        ))
+    }
+
+    /// Whether the policy asks for a switchover, to a node that can serve Redis too.
+    pub(super) fn should_move_for_redis(&self, primary: &NodeId) -> bool {
+        self.policy.redis.accept_unknown_loss
+            && self.companion(primary).is_some_and(|redis| redis.withheld().is_some())
+    }
+
+    /// A warning for each replica's Redis that does not replicate from the primary.
+    pub(crate) fn redis_warnings(&self, primary: &NodeId) -> impl Iterator<Item = String> {
+        self.said().filter(move |report| report.member.node != *primary).filter_map(|report| {
+            let redis = report.resource.companion.as_ref()?;
+            let detached =
+                redis.facts.receiving_from.is_none().then(|| "not replicating".to_owned());
+            let cause = Some(&redis.facts.trouble).filter(|cause| !cause.is_empty());
+            let cause = cause.map_or(String::new(), |cause| format!(": {cause}"));
+            Some(format!(
+                "Redis on {} is {}{cause}",
+                report.member.node,
+                unfit(redis).or(detached)?
+            ))
+        })
+    }
+}

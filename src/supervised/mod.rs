@@ -1,0 +1,152 @@
+//! Clients for the tools that run a supervised cluster: Patroni, Redis Sentinel and etcd.
+//!
+//! A [`Client`] turns a tool's answers into one `Observation`, and asks the tool for a switchover
+//! after a new observation has confirmed the plan. It decides nothing else: `engine::supervised`
+//! judges the outcome. Observing changes nothing, and needs nothing on the cluster's hosts.
+
+mod etcd;
+mod http;
+mod observer;
+mod patroni;
+mod sentinel;
+mod sentinel_switchover;
+
+pub use observer::Observer;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use secrecy::SecretString;
+
+use crate::config::secret::Secret;
+use crate::model::plan::Plan;
+use crate::model::supervised::{Attempt, Observation, Server, Setting, Supervisor, Tool};
+use crate::model::topology::Cluster;
+use crate::model::view::Verdict;
+use crate::model::{DatabaseKind, NodeId};
+
+/// How often a cluster is polled.
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The most members or Sentinels that are asked.
+const ASKED_MAX: usize = 64;
+
+enum Api {
+    Patroni(patroni::Patroni),
+    Sentinel(sentinel::Sentinels),
+    Etcd(etcd::Etcd),
+}
+
+/// The connection to one supervised cluster.
+pub struct Client {
+    api: Api,
+    /// The declared names of Redis servers, by address. Sentinel has no names for them.
+    names: Vec<(String, NodeId)>,
+}
+
+fn password(file: Option<&PathBuf>) -> Result<Option<SecretString>, String> {
+    file.and_then(|file| crate::notify::secrets::read_local(&Secret::File(file.clone())))
+        .transpose()
+}
+
+/// Runs the futures concurrently, and returns their results in order.
+async fn all<T>(futures: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
+    futures_util::future::join_all(futures.into_iter().take(ASKED_MAX)).await
+}
+
+impl Server {
+    /// Records a problem, unless a worse one is known.
+    fn mark(&mut self, verdict: Verdict, why: impl Into<String>) {
+        if verdict > self.verdict || self.why.is_empty() {
+            (self.verdict, self.why) = (verdict, why.into());
+        }
+    }
+}
+
+impl Client {
+    /// Reads the passwords and certificates. It does not connect yet.
+    ///
+    /// # Errors
+    /// A message, if a file cannot be used.
+    pub fn new(supervisor: &Supervisor, cluster: Option<&Cluster>) -> Result<Self, String> {
+        let api = match supervisor.tool {
+            Tool::Patroni => Api::Patroni(patroni::Patroni::new(http::Http::new(supervisor)?)),
+            Tool::Etcd => Api::Etcd(etcd::Etcd::new(http::Http::new(supervisor)?)),
+            Tool::Sentinel => Api::Sentinel(sentinel::Sentinels::new(supervisor)?),
+        };
+        let nodes = cluster
+            .iter()
+            .flat_map(|cluster| &cluster.nodes)
+            .filter(|_| supervisor.tool == Tool::Sentinel);
+        let names = nodes
+            .map(|node| (node.address_for(DatabaseKind::Redis), node.node_id.clone()))
+            .collect();
+        Ok(Self { api, names })
+    }
+
+    /// Polls the cluster.
+    ///
+    /// # Errors
+    /// A message, if the tool is unreachable, refuses the login or is not what it should be.
+    pub async fn observe(&self) -> Result<Observation, String> {
+        let mut observation = match &self.api {
+            Api::Patroni(patroni) => patroni.observe().await?,
+            Api::Sentinel(sentinels) => sentinels.observe().await?,
+            Api::Etcd(etcd) => etcd.observe().await?,
+        };
+        let servers = observation.servers.iter_mut().map(|server| &mut server.node);
+        for node in servers.chain(&mut observation.leader) {
+            if let Some((_, name)) = self.names.iter().find(|(address, _)| address == node.as_str())
+            {
+                node.clone_from(name);
+            }
+        }
+        Ok(observation)
+    }
+
+    /// The leader and the plan's target, if a new poll finds the cluster as the plan expects it.
+    async fn recheck(&self, plan: &Plan) -> Result<(Server, Server, Observation), String> {
+        let now = self.observe().await?;
+        let to = now
+            .server(&plan.to.node)
+            .ok_or_else(|| format!("{} is no longer a member", plan.to.node))?;
+        let is_same = plan.supervised.as_ref().is_some_and(|then| then.identity == now.identity);
+        let from =
+            now.leading().filter(|_| is_same).ok_or("the leader or the members have changed")?;
+        match now.obstacles.iter().chain(&to.obstacles).next() {
+            Some(obstacle) => Err(obstacle.clone()),
+            None if to.verdict != Verdict::Healthy => Err(format!("{}: {}", to.node, to.why)),
+            None => Ok((from.clone(), to.clone(), now.clone())),
+        }
+    }
+
+    /// Checks the plan against the cluster, and asks the tool once.
+    pub async fn switch_over(&self, plan: &Plan) -> Attempt {
+        let (from, to, now) = match self.recheck(plan).await {
+            Ok(found) => found,
+            Err(why) => return Attempt::Refused(format!("nothing was started: {why}")),
+        };
+        match &self.api {
+            Api::Patroni(patroni) => patroni.switch_over(&from, &to).await,
+            Api::Etcd(etcd) => etcd.transfer(&from, &to).await,
+            Api::Sentinel(sentinels) => {
+                let restore = now.preconditions(&to.node).restore;
+                sentinels
+                    .switch_over((&from, &to), &restore, async || {
+                        self.recheck(plan).await.map(drop)
+                    })
+                    .await
+            }
+        }
+    }
+
+    /// Restores the settings of a switchover whose end was not seen.
+    ///
+    /// # Errors
+    /// A message, if a server still has a temporary setting.
+    pub async fn restore(&self, settings: &[Setting]) -> Result<(), String> {
+        match &self.api {
+            Api::Sentinel(sentinels) => sentinels.restore(settings).await,
+            Api::Patroni(_) | Api::Etcd(_) => Ok(()),
+        }
+    }
+}

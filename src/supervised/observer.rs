@@ -1,0 +1,115 @@
+//! Follows a supervised cluster without a control plane, for `quorate attach`. It runs the plane's
+//! engine in memory, so its views are the same. Nothing is stored.
+
+use std::collections::VecDeque;
+
+use super::Client;
+use crate::engine::{Engine, Input, PersonOrder};
+use crate::model::plan::{Plan, Proposal};
+use crate::model::record::ChainedRecord;
+use crate::model::supervised::{Attempt, Event, Observation, Supervisor, Tool};
+use crate::model::topology::{Cluster, Node};
+use crate::model::view::{ClusterView, Maker};
+use crate::model::{ClusterId, DatabaseKind, Span};
+use crate::os;
+
+/// How many events are shown.
+const RECORDS_MAX: usize = 200;
+
+/// One cluster's client and engine.
+pub struct Observer {
+    client: Client,
+    engine: Engine,
+    records: VecDeque<ChainedRecord>,
+}
+
+fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
+    let name = if first.name.is_empty() { supervisor.tool.name() } else { &first.name };
+    let mut nodes: Vec<Node> =
+        first.servers.iter().map(|s| Node::undeclared(s.node.clone(), &s.address)).collect();
+    nodes.sort_by(|a, b| a.node_id.cmp(&b.node_id));
+    Cluster {
+        cluster_id: ClusterId::new(name),
+        name: name.to_owned(),
+        environment: "ATTACHED".into(),
+        engine: if supervisor.tool == Tool::Sentinel {
+            DatabaseKind::Redis
+        } else {
+            DatabaseKind::Postgres
+        },
+        quorum_size: 1,
+        regions: nodes.iter().take(1).map(|node| node.region.clone()).collect(),
+        nodes,
+        synchronous_standbys: 0,
+        lease: Span::secs(5),
+        data_classes: vec![],
+        pattern: Default::default(),
+        conflicts: Default::default(),
+        supervisor: Some(supervisor),
+    }
+}
+
+impl Observer {
+    /// Polls the cluster for the first time.
+    ///
+    /// # Errors
+    /// As [`Client::new`] and [`Client::observe`].
+    pub async fn connect(supervisor: Supervisor) -> Result<Self, String> {
+        let client = Client::new(&supervisor, None)?;
+        // The first poll finds the other Sentinels.
+        client.observe().await?;
+        let first = client.observe().await?;
+        let cluster = cluster(supervisor, &first);
+        let policy = crate::config::policy::of_observer(&cluster).map_err(|e| e.to_string())?;
+        let engine = Engine::new(cluster, policy, os::now(), os::wall());
+        let mut observer = Self { client, engine, records: VecDeque::new() };
+        observer.feed(Input::Supervisor(Event::Observed(Ok(first.into()))));
+        Ok(observer)
+    }
+
+    fn feed(&mut self, input: Input) {
+        let now = os::now().max(self.engine.snapshot().at + Span(1));
+        for record in self.engine.handle(now, os::wall(), input).records() {
+            let last = self.records.back().map(|last| (last.number, last.hash.clone()));
+            let (number, previous) = last.unwrap_or_else(|| (0, crate::audit::GENESIS.to_owned()));
+            self.records.push_back(crate::audit::seal(number + 1, &previous, record.clone()));
+        }
+        self.records.drain(..self.records.len().saturating_sub(RECORDS_MAX));
+    }
+
+    /// Polls the cluster again.
+    pub async fn poll(&mut self) {
+        let observed = self.client.observe().await.map(Box::new);
+        self.feed(Input::Supervisor(Event::Observed(observed)));
+    }
+
+    /// The cluster as of the last poll.
+    pub fn view(&self) -> ClusterView {
+        let mut view = self.engine.view().clone();
+        view.source = Maker::Words(self.engine.supervisor().map_or("", Tool::name).into());
+        view.records = self.records.iter().cloned().collect();
+        view.record_count = view.records.last().map_or(0, |last| last.number);
+        view
+    }
+
+    /// Plans a switchover.
+    ///
+    /// # Errors
+    /// Why there can be none.
+    pub fn plan(&mut self, proposal: Proposal) -> Result<Plan, crate::model::NotDone> {
+        self.engine.would_propose("operator", &proposal)?;
+        self.feed(Input::Person { who: "operator".into(), order: PersonOrder::Propose(proposal) });
+        self.engine
+            .view()
+            .plan
+            .clone()
+            .ok_or_else(|| crate::model::NotDone::new("plan", self.engine.refusal()))
+    }
+
+    /// Asks the tool to carry out the plan, and polls again.
+    pub async fn switch_over(&mut self, plan: &Plan) -> Attempt {
+        let attempt = self.client.switch_over(plan).await;
+        self.poll().await;
+        attempt
+    }
+}

@@ -1,0 +1,221 @@
+//! `quorate attach`: the console on a cluster that Patroni, Sentinel or etcd runs.
+
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use tokio::sync::mpsc;
+
+use super::Outcome;
+use super::console::{AppearanceArguments, runtime};
+use super::identity::refused;
+use super::output::{self, Format, say};
+use crate::console::{self, Options, Source};
+use crate::model::plan::Proposal;
+use crate::model::supervised::{Attempt, Supervisor, Tool};
+use crate::model::view::ClusterView;
+use crate::model::{NodeId, NotDone};
+use crate::supervised::{Observer, POLL_INTERVAL};
+use crate::wire::redis::host_and_port;
+
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Show a PostgreSQL cluster that Patroni runs.
+    Patroni {
+        /// URL of a member's REST API, such as `http://db1:8008`; separate several with commas.
+        url: String,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show a Redis that Sentinels run.
+    Sentinel {
+        /// Address of a Sentinel; separate several with commas.
+        #[arg(value_name = "HOST:PORT")]
+        address: String,
+        /// The master name.
+        name: String,
+        /// ACL user for the Redis servers.
+        #[arg(long, value_name = "USER")]
+        redis_user: Option<String>,
+        /// File with the Redis servers' password. Without access to them, the lag is unknown.
+        #[arg(long, value_name = "FILE")]
+        redis_password_file: Option<PathBuf>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show an etcd cluster, or move its leader.
+    Etcd {
+        /// Client URL of a member, such as `http://etcd1:2379`; separate several with commas.
+        url: String,
+        /// Transfer the leadership to this member, and exit. There is no approval or audit record.
+        #[arg(long, value_name = "MEMBER", requires = "confirm")]
+        move_leader: Option<String>,
+        /// The name of the present leader, as a confirmation.
+        #[arg(long, value_name = "LEADER", requires = "move_leader")]
+        confirm: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Common {
+    /// User for the tool's API.
+    #[arg(long)]
+    user: Option<String>,
+    /// File with the password for the tool's API.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// CA certificate (PEM). For Sentinel, this turns TLS on.
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// Client certificate (PEM).
+    #[arg(long, value_name = "FILE", requires = "key")]
+    cert: Option<PathBuf>,
+    /// Private key of the client certificate (PEM).
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// Print the state once instead of opening the console; the default without a terminal is `json`.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+    /// Print a cluster.yaml that adds this cluster to a control plane.
+    #[arg(long, conflicts_with = "output")]
+    print_config: bool,
+    #[command(flatten)]
+    look: AppearanceArguments,
+}
+
+impl Common {
+    fn supervisor(&self, tool: Tool, endpoints: &str) -> Supervisor {
+        Supervisor {
+            tool,
+            endpoints: endpoints.split(',').map(|endpoint| endpoint.trim().to_owned()).collect(),
+            name: None,
+            user: self.user.clone(),
+            password_file: self.password_file.clone(),
+            redis_user: None,
+            redis_password_file: None,
+            ca: self.ca.clone(),
+            cert: self.cert.clone(),
+            key: self.key.clone(),
+        }
+    }
+}
+
+pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
+    let (common, supervisor) = match command {
+        Command::Patroni { url, common } => (common, common.supervisor(Tool::Patroni, url)),
+        Command::Etcd { url, common, .. } => (common, common.supervisor(Tool::Etcd, url)),
+        Command::Sentinel { address, name, redis_user, redis_password_file, common } => {
+            let (name, redis_user, redis_password_file) =
+                (Some(name.clone()), redis_user.clone(), redis_password_file.clone());
+            (
+                common,
+                Supervisor {
+                    name,
+                    redis_user,
+                    redis_password_file,
+                    ..common.supervisor(Tool::Sentinel, address)
+                },
+            )
+        }
+    };
+    let supervisor =
+        crate::config::supervisor::check(Path::new(""), supervisor).map_err(|why| eyre!(why))?;
+    let runtime = runtime()?;
+    let mut observer =
+        runtime.block_on(Observer::connect(supervisor.clone())).map_err(|why| eyre!(why))?;
+    if let Command::Etcd { move_leader: Some(to), confirm: Some(leader), .. } = command {
+        return runtime.block_on(move_leader(&mut observer, leader, to));
+    }
+    if common.print_config {
+        say!("{}", cluster_file(&supervisor, &observer.view())?);
+    } else if common.output.is_some() || !std::io::stdout().is_terminal() {
+        match Format::or_default(common.output) {
+            Format::Json => output::json(&observer.view()),
+            Format::Table => super::status::table(&observer.view(), false),
+        }
+    } else {
+        super::console::need_terminal()?;
+        super::log_to_file("console");
+        let options = Options { read_only: true, ..common.look.options()? };
+        let (views, inbox) = mpsc::channel(1);
+        runtime.spawn(async move {
+            let mut polls = tokio::time::interval(POLL_INTERVAL);
+            polls.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            while views.send(observer.view()).await.is_ok() {
+                polls.tick().await;
+                observer.poll().await;
+            }
+        });
+        let source = Source::Views(supervisor.endpoints.join(","), inbox);
+        runtime.block_on(console::run(source, options)).map_err(|why| eyre!(why))?;
+    }
+    Ok(Outcome::Done)
+}
+
+async fn move_leader(observer: &mut Observer, leader: &str, to: &str) -> Result<Outcome> {
+    let plan = match observer.plan(Proposal { to: Some(NodeId::new(to)), ..Proposal::default() }) {
+        Ok(plan) => plan,
+        Err(refusal) => return Ok(refused(&refusal)),
+    };
+    if plan.demoted().map(NodeId::as_str) != Some(leader) {
+        return Ok(refused(&NotDone::new(
+            "confirm",
+            format!("{leader:?} is not the leader; nothing was changed"),
+        )));
+    }
+    if let Attempt::Refused(why) = observer.switch_over(&plan).await {
+        return Ok(refused(&NotDone::new("plan", why)));
+    }
+    for _ in 0..25 {
+        let view = observer.view();
+        if view.primary.as_ref() == Some(&plan.to.node) {
+            say!("{to} is the leader in term {}", view.epoch);
+            return Ok(Outcome::Done);
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        observer.poll().await;
+    }
+    Err(eyre!("the outcome is unknown: {}", observer.view().why))
+}
+
+/// Values are written as JSON, which is valid YAML whatever they contain.
+fn cluster_file(supervisor: &Supervisor, view: &ClusterView) -> Result<String> {
+    let plain = |name: &str| {
+        name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-")
+            .trim_matches('-')
+            .to_owned()
+    };
+    let mut lines = vec![
+        format!("cluster_id: {}", serde_json::json!(plain(&view.name))),
+        format!("name: {}", serde_json::json!(view.name)),
+        "regions: [default]\nsupervisor:".to_owned(),
+    ];
+    let section = serde_json::to_value(supervisor)?;
+    let given = section.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    lines.extend(given.map(|(key, value)| format!("  {key}: {value}")));
+    lines.push("nodes:".into());
+    let first = view.primary.as_ref().or(view.nodes.first().map(|node| &node.node));
+    for node in &view.nodes {
+        let address = node.address.rsplit('/').next().unwrap_or_default();
+        let (host, port) = host_and_port(address).unwrap_or((address, 0));
+        let (name, port) = match supervisor.tool {
+            Tool::Sentinel => (plain(address), format!(", redis_port: {port}")),
+            Tool::Patroni | Tool::Etcd => (node.node.to_string(), String::new()),
+        };
+        let (name, host) = (serde_json::json!(name), serde_json::json!(host));
+        let role = if Some(&node.node) == first { "primary" } else { "secondary" };
+        lines.push(format!("  - {{node_id: {name}, hostname: {host}{port}, role: {role}, region: default, site: default}}"));
+    }
+    Ok(lines.join("\n"))
+}

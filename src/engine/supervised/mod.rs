@@ -1,0 +1,64 @@
+//! The engine's part for a cluster that Patroni, Sentinel or etcd runs.
+//!
+//! An `Observation` from the tool replaces the agents' reports. The engine starts nothing
+//! automatically. `state` derives the verdicts and the view, `plan` drafts an operator's switchover,
+//! and `run` follows it through later observations.
+
+mod plan;
+mod run;
+mod state;
+
+use serde::{Deserialize, Serialize};
+
+use super::Engine;
+use crate::model::supervised::{Attempt, Event, Observation, Tool};
+use crate::model::{Digest, Span, Timestamp};
+
+/// An older observation does not describe the present.
+const FRESH: Span = Span::secs(5);
+
+/// What the tool reported last.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Supervision {
+    observed: Option<(Observation, Timestamp)>,
+    /// Why the last poll failed; empty if it did not.
+    trouble: String,
+    /// The plan that this process has sent to the tool, and the result once there is one.
+    sent: Option<(Digest, Option<Attempt>)>,
+}
+
+impl Supervision {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Engine {
+    /// The tool that runs the cluster; `None` if quorate's agents do.
+    pub fn supervisor(&self) -> Option<Tool> {
+        self.cluster.supervisor.as_ref().map(|supervisor| supervisor.tool)
+    }
+
+    pub(super) fn hear_supervisor(&mut self, event: Event) {
+        let known = &mut self.supervision;
+        match event {
+            Event::Observed(Ok(observation)) => {
+                (known.observed, known.trouble) = (Some((*observation, self.now)), String::new());
+            }
+            Event::Observed(Err(why)) => known.trouble = why,
+            Event::Attempted(plan, attempt) => {
+                if let Some((_, result)) = known.sent.as_mut().filter(|(sent, _)| *sent == plan) {
+                    *result = Some(attempt);
+                }
+            }
+        }
+    }
+
+    fn observation(&self) -> Option<&Observation> {
+        let (observation, at) = self.supervision.observed.as_ref()?;
+        (self.now.since(*at) < FRESH).then_some(observation)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,186 @@
+//! The verdicts, the cluster's state and the view of a supervised cluster.
+
+use super::FRESH;
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::evidence::node::NodeEvidence;
+use crate::engine::{Engine, rules};
+use crate::model::outlook::{Answer, IfDied, Next, Outlook};
+use crate::model::reason::{NodeReason, StateReason};
+use crate::model::supervised::{Observation, SupervisorView, Tool};
+use crate::model::topology::{Node, Role};
+use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
+use crate::model::{Epoch, Member, NodeId};
+
+/// The most members that are shown.
+const NODES_MAX: usize = 64;
+
+/// The tool does not say when a member was reinstalled.
+pub(super) fn member(node: &NodeId) -> Member {
+    Member::new(node.clone(), "")
+}
+
+impl Engine {
+    /// Takes the place of `judge`.
+    pub(crate) fn judge_supervised(&mut self, making: &mut DecisionBuilder, tool: Tool) {
+        let observation = self.observation().cloned();
+        if let Some(observation) = &observation {
+            self.add_undeclared(observation);
+            if let Some(leader) = &observation.leader {
+                let before = (self.durable.epoch, self.durable.holder.replace(member(leader)));
+                self.durable.epoch = Epoch(observation.epoch);
+                self.record_role(making, before);
+            }
+        }
+        self.take_verdicts(making, tool, observation.as_ref());
+        let (state, why) = self.supervised_state(tool, observation.as_ref());
+        self.set_cluster_state(making, state, StateReason::Words(why));
+        self.record_unknown_identities(making);
+        if self.durable.run.is_some() {
+            return self.advance(making);
+        }
+        self.expire_pending(making);
+        self.drop_overtaken_plan(making);
+        let has_settled = self.now.since(self.durable.phase_since) >= self.policy.stabilise;
+        let serves = matches!(self.state, ClusterState::Healthy | ClusterState::Degraded);
+        if self.durable.phase != Phase::Steady && has_settled && serves {
+            self.enter(making, rules::STABLE, Phase::Steady, "stable".into());
+        }
+    }
+
+    fn drop_overtaken_plan(&mut self, making: &mut DecisionBuilder) {
+        let is_overtaken =
+            |pending: &mut crate::engine::Pending| pending.plan.epoch != self.durable.epoch;
+        let mut pending = self.durable.pending.clone();
+        if let Some(overtaken) = pending.take_if(is_overtaken) {
+            let text = format!(
+                "plan {} is no longer valid: there was a role change",
+                overtaken.digest.short()
+            );
+            self.durable.pending = None;
+            self.set_plan_notice(text.clone());
+            self.enter(making, rules::WORLD_MOVED, self.durable.phase, text);
+        }
+    }
+
+    fn add_undeclared(&mut self, observation: &Observation) {
+        for server in &observation.servers {
+            if !self.nodes.contains_key(&server.node) && self.nodes.len() < NODES_MAX {
+                self.nodes.insert(server.node.clone(), NodeEvidence::new(&self.policy.detection));
+                self.cluster.nodes.push(Node::undeclared(server.node.clone(), &server.address));
+                self.cluster.nodes.sort_by(|a, b| a.node_id.cmp(&b.node_id));
+            }
+        }
+    }
+
+    fn take_verdicts(
+        &mut self,
+        making: &mut DecisionBuilder,
+        tool: Tool,
+        observation: Option<&Observation>,
+    ) {
+        let mut changes = vec![];
+        for (node, evidence) in &mut self.nodes {
+            let (verdict, why) = match observation.map(|observation| observation.server(node)) {
+                Some(Some(server)) => (server.verdict, server.why.clone()),
+                Some(None) => (Verdict::Failed, format!("{} does not list it", tool.name())),
+                None => (Verdict::Unknown, String::new()),
+            };
+            if verdict != evidence.verdict {
+                changes.push((node.clone(), evidence.verdict.word(), verdict.word(), why.clone()));
+            }
+            let why = if why.is_empty() { NodeReason::Well } else { NodeReason::Words(why) };
+            (evidence.verdict, evidence.why) = (verdict, why);
+        }
+        for (node, from, to, why) in changes {
+            let text =
+                format!("{node}: {from} → {to}{}{why}", if why.is_empty() { "" } else { ": " });
+            let data = serde_json::json!({"node": node, "from": from, "to": to});
+            self.note(making, rules::VERDICT, "plane", "verdict", text, data);
+        }
+    }
+
+    fn supervised_state(
+        &self,
+        tool: Tool,
+        observation: Option<&Observation>,
+    ) -> (ClusterState, String) {
+        let (name, title) = (tool.name(), tool.leader());
+        let Some(observation) = observation else {
+            return match self.supervision.trouble.as_str() {
+                "" => (ClusterState::Unknown, format!("waiting for {name}")),
+                trouble => (ClusterState::Unknown, trouble.to_owned()),
+            };
+        };
+        let mut problems = observation.warnings.clone();
+        let unhealthy =
+            self.nodes.iter().filter(|(_, evidence)| evidence.verdict != Verdict::Healthy);
+        problems.extend(unhealthy.map(|(node, evidence)| format!("{node}: {}", evidence.why)));
+        let (state, first) = match observation.leading() {
+            None => (ClusterState::Critical, format!("{name} has no {title}")),
+            Some(leader) if matches!(leader.verdict, Verdict::Healthy | Verdict::Degraded) => {
+                let state = if problems.is_empty() {
+                    ClusterState::Healthy
+                } else {
+                    ClusterState::Degraded
+                };
+                (state, format!("{} is the {title} under {name}", leader.node))
+            }
+            Some(leader) => (
+                ClusterState::Critical,
+                format!("the {title} {} is {}", leader.node, leader.verdict.word()),
+            ),
+        };
+        if problems.is_empty() && state == ClusterState::Healthy {
+            problems.push("all members healthy".into());
+        }
+        (state, std::iter::once(first).chain(problems).collect::<Vec<_>>().join("; "))
+    }
+
+    /// Fills in what a view otherwise takes from the agents' reports.
+    pub(crate) fn draw_supervised(&self, view: &mut ClusterView, tool: Tool) {
+        let observation = self.observation();
+        let age = self.supervision.observed.as_ref().map(|(_, at)| self.now.since(*at));
+        view.primary = observation.and_then(|observation| observation.leader.clone());
+        (view.votes, view.voters, view.quorum) = match &self.supervision.observed {
+            Some((last, _)) => {
+                (if age < Some(FRESH) { last.votes } else { 0 }, last.voters, last.quorum)
+            }
+            None => (0, self.nodes.len(), 1),
+        };
+        (view.strategy, view.phi_limits) = (None, None);
+        let facts = observation.map_or(vec![], |observation| observation.facts.clone());
+        view.supervisor = Some(SupervisorView { tool, facts });
+        for node in &mut view.nodes {
+            let server = observation.and_then(|observation| observation.server(&node.node));
+            node.role = if view.primary.as_ref() == Some(&node.node) {
+                Role::Primary
+            } else {
+                Role::Secondary
+            };
+            (node.health, node.votes) = (None, vec![]);
+            node.heartbeat_age = age.filter(|_| server.is_some() || observation.is_none());
+            node.lag_bytes = server.and_then(|server| server.lag).filter(|_| tool != Tool::Etcd);
+            node.address =
+                server.map_or_else(|| node.address.clone(), |server| server.address.clone());
+            node.server = server.cloned();
+        }
+        let waits =
+            format!("{} handles failures; quorate asks it only for switchovers", tool.name());
+        let next = match self.plan_time_left() {
+            Some(left) => Next::Pending { left },
+            None => Next::Words(waits.clone()),
+        };
+        view.outlook = Outlook {
+            next,
+            answer: Answer::Words(format!("{}; {waits}", view.why)),
+            if_primary_died: observation
+                .map_or(IfDied::NotSaid, |o| IfDied::Words(o.forecast.clone())),
+            plan_news: self.plan_news(),
+            candidates: observation
+                .map_or(vec![], |observation| self.supervised_candidates(observation)),
+            constraints: observation
+                .map_or(vec![], |observation| self.supervised_constraints(observation)),
+            ..Outlook::default()
+        };
+    }
+}

@@ -1,0 +1,125 @@
+//! A supervised switchover is sent once, and judged by what the cluster shows afterwards.
+
+use crate::engine::{Effect, Engine, Input, PersonOrder};
+use crate::model::plan::{Approval, Proposal};
+use crate::model::supervised::{Attempt, Event, Observation, Server, Setting};
+use crate::model::view::{ClusterState, Outcome, Verdict};
+use crate::model::{Digest, NodeId, Span, Timestamp, WallTime};
+
+struct Plane(Engine, Timestamp, Vec<Effect>);
+
+impl Plane {
+    fn new() -> Self {
+        let text = "cluster_id: c\nname: C\nregions: [r]\nsupervisor: {tool: patroni, endpoints: ['http://a']}\n\
+                    nodes: [{node_id: a, hostname: a, role: primary, region: r, site: s}]";
+        let cluster = crate::config::cluster::parse("cluster.yaml".as_ref(), text).unwrap();
+        let policy = crate::config::policy::of_observer(&cluster).unwrap();
+        let mut plane =
+            Self(Engine::new(cluster, policy, Timestamp(0), WallTime(0)), Timestamp(0), vec![]);
+        plane.sees("a", 1);
+        plane
+    }
+
+    fn feed(&mut self, after: Span, input: Input) {
+        self.1 = self.1 + after;
+        let decision = self.0.handle(self.1, WallTime(0), input);
+        self.2.extend(decision.release(&crate::engine::tests::Receipt(self.1)));
+    }
+
+    fn sees(&mut self, leader: &str, epoch: u64) {
+        let server = |name: &str| Server {
+            node: NodeId::new(name),
+            verdict: Verdict::Healthy,
+            lag: Some(0),
+            settings: vec![Setting { address: name.into(), name: "n".into(), value: "v".into() }],
+            ..Server::default()
+        };
+        let observation = Observation {
+            epoch,
+            identity: format!("{leader}/{epoch}"),
+            leader: Some(NodeId::new(leader)),
+            servers: ["a", "b", "c"].map(server).into(),
+            ..Observation::default()
+        };
+        self.feed(Span::millis(100), Input::Supervisor(Event::Observed(Ok(observation.into()))));
+    }
+
+    fn propose(&mut self) -> Digest {
+        let order =
+            PersonOrder::Propose(Proposal { to: Some(NodeId::new("b")), ..Proposal::default() });
+        self.feed(Span(1), Input::Person { who: "op".into(), order });
+        self.0.snapshot().pending.clone().unwrap().digest
+    }
+
+    fn execute(&mut self) -> Digest {
+        let plan = self.propose();
+        let (by, reason, signature) = ("op".into(), String::new(), String::new());
+        let approval = Approval {
+            plan: plan.clone(),
+            by,
+            reason,
+            nonce: String::new(),
+            expires: WallTime(1),
+            signature,
+        };
+        let order = PersonOrder::Execute { plan: plan.clone(), demoted: "a".into(), approval };
+        self.feed(Span(1), Input::Person { who: "op".into(), order });
+        assert!(matches!(self.2[..], [Effect::SwitchOver(_)]));
+        plan
+    }
+
+    fn outcome(&self) -> Option<Outcome> {
+        self.0.view().run.as_ref()?.outcome
+    }
+}
+
+#[test]
+fn the_outcome_comes_from_the_cluster_and_not_from_the_reply() {
+    let made = Attempt::Made { took: Span::secs(1), loss: None };
+    for (attempt, leader, epoch, outcome) in [
+        (made.clone(), "b", 2, Some(Outcome::Verified)),
+        (Attempt::Unknown("503".into()), "b", 2, Some(Outcome::Verified)),
+        (made.clone(), "a", 1, None),
+        (made.clone(), "c", 2, Some(Outcome::Unknown)),
+        (made, "b", 4, Some(Outcome::Unproved)),
+        (Attempt::Refused("412".into()), "a", 1, Some(Outcome::Aborted)),
+    ] {
+        let mut plane = Plane::new();
+        let plan = plane.execute();
+        plane.feed(Span(1), Input::Supervisor(Event::Attempted(plan, attempt)));
+        plane.sees(leader, epoch);
+        assert_eq!(plane.outcome(), outcome, "{leader} in {epoch}");
+        let run = plane.0.view().run.clone().unwrap();
+        assert!(run.fence.is_none() && !run.rpo.is_some_and(|loss| loss.within(0)));
+    }
+}
+
+#[test]
+fn a_restarted_plane_does_not_ask_again_and_restores_the_settings() {
+    let mut plane = Plane::new();
+    plane.execute();
+    let (cluster, policy, snapshot) =
+        (plane.0.cluster().clone(), plane.0.policy().clone(), plane.0.snapshot().clone());
+    plane =
+        Plane(Engine::restore(cluster, policy, snapshot, plane.1, WallTime(0)).0, plane.1, vec![]);
+    plane.sees("a", 1);
+    plane.sees("b", 2);
+    assert_eq!(plane.outcome(), Some(Outcome::Verified));
+    assert!(
+        matches!(&plane.2[..], [Effect::Restore(settings)] if settings.len() == 2),
+        "{:?}",
+        plane.2
+    );
+}
+
+#[test]
+fn a_plan_needs_a_recent_observation_of_the_same_leadership() {
+    let mut plane = Plane::new();
+    let plan = plane.propose();
+    assert!(plane.0.would_execute(&plan, "a").is_ok());
+    plane.feed(Span::secs(6), Input::Wakeup);
+    assert_eq!((plane.0.view().state, &plane.0.view().primary), (ClusterState::Unknown, &None));
+    assert!(plane.0.would_execute(&plan, "a").is_err());
+    plane.sees("a", 3);
+    assert!(plane.0.would_execute(&plan, "a").is_err(), "it left and came back");
+}

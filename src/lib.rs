@@ -40,6 +40,7 @@ pub mod setup;
 pub mod sim;
 /// Storage for records, in SQLite or in memory.
 pub mod store;
+pub mod supervised;
 /// The network protocol: envelopes, TLS and feeds. No other module uses protobuf.
 pub mod wire;
 

@@ -191,6 +191,25 @@ pub fn check_signature(
         .map_err(|_| format!("{by}'s signature does not match"))
 }
 
+/// Checks an unsigned, automatic failover that accepts unknown data loss against this node's own
+/// policy. `None` for any other command, which [`check_order`] decides.
+pub fn check_accepted_by_policy(
+    order: &Order,
+    policy: &crate::model::topology::Policy,
+    engine: crate::model::DatabaseKind,
+) -> Option<Result<(), String>> {
+    let Order::Arm { plan, approvals } = order else { return None };
+    let is_automatic = plan.is_by_policy() && approvals.is_empty();
+    let is_failover = plan.kind == crate::model::plan::PlanKind::Failover;
+    let applies = is_automatic && is_failover && plan.accept_unknown_loss;
+    applies.then(|| match policy.accepts_unknown_loss(engine) {
+        true => Ok(()),
+        false => Err("the plan accepts unknown data loss, which this node's policy leaves to an \
+                      operator (redis.accept_unknown_loss)"
+            .into()),
+    })
+}
+
 /// Whether a plan has the signatures that this node's policy requires. It needs them under the
 /// manual strategy, if an operator requested it, or if it accepts unknown data loss or more than
 /// `max_loss_bytes`.

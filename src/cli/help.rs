@@ -6,7 +6,7 @@ use clap::CommandFactory as _;
 
 /// The visible commands, in the order of the help and of the reference.
 pub(super) const GROUPS: [(&str, &[&str]); 9] = [
-    ("Inspect", &["console", "status", "regions", "why", "verify"]),
+    ("Inspect", &["console", "attach", "status", "regions", "why", "verify"]),
     ("Change the primary", &["switchover", "plan", "execute", "dismiss", "evacuate"]),
     (
         "Runbooks and approvals",

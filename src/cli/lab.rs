@@ -10,7 +10,7 @@ use color_eyre::Result;
 
 use super::{Outcome, output::say};
 use crate::agent::adapter::postgres::{ProgramError, Programs};
-use crate::lab::{Lab, Options, PlaneState, What, load, measure, net};
+use crate::lab::{Engine, Lab, NodeState, Options, PlaneState, What, load, measure, net};
 use crate::model::text::counted;
 use crate::model::topology::Strategy;
 use crate::presentation::SIMULATED;
@@ -31,6 +31,9 @@ pub(super) struct Arguments {
 enum Command {
     /// Create a lab and wait until it accepts writes.
     Up {
+        /// The database, and what runs it.
+        #[arg(long, value_enum, default_value = "postgres", conflicts_with = "simulated")]
+        engine: Engine,
         /// Number of nodes.
         #[arg(long, default_value_t = 3)]
         nodes: usize,
@@ -46,7 +49,7 @@ enum Command {
         /// Use synchronous replication with one standby (the default).
         #[arg(long, conflicts_with = "asynchronous")]
         sync: bool,
-        /// Use asynchronous replication.
+        /// Use asynchronous replication. With Redis alone, `lab load` then does not use WAIT.
         #[arg(long = "async", id = "asynchronous")]
         asynchronous: bool,
         /// Duration of the primary's lease.
@@ -154,6 +157,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
     };
     match arguments.command {
         Command::Up {
+            engine,
             nodes,
             clusters,
             planes,
@@ -177,7 +181,9 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 clusters: clusters.into(),
                 planes: planes.into(),
                 plane: !no_plane,
-                simulated: simulated || (postgres.is_none() && must_simulate()?),
+                engine,
+                simulated: simulated
+                    || (engine == Engine::Postgres && postgres.is_none() && must_simulate()?),
                 postgres: postgres.map(|p| p.canonicalize()).transpose()?,
                 ..Options::default()
             };
@@ -193,11 +199,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             }
             say!("The lab in {} accepts writes.", lab.dir().display());
             for n in lab.status() {
-                let (host, postgres, http) = (n.host, n.postgres_port, n.http_address);
-                say!(
-                    "{:<8} postgres {host}:{postgres}  health check http://{http}/primary",
-                    n.node_id
-                );
+                say!("{:<8} {}", n.node_id, addresses(&lab, &n));
             }
             if !others.is_empty() {
                 say!(
@@ -327,6 +329,25 @@ pub(super) fn must_simulate() -> Result<bool> {
     }
 }
 
+/// Where clients reach a node.
+fn addresses(lab: &Lab, node: &NodeState) -> String {
+    let has_postgres = lab.state.options.engine.database() != crate::model::DatabaseKind::Redis;
+    let ports = [
+        ("postgres", has_postgres.then_some(node.postgres_port)),
+        ("redis", node.redis_port),
+        ("sentinel", node.sentinel_port),
+    ];
+    let mut all: Vec<String> = ports
+        .into_iter()
+        .filter_map(|(what, port)| Some(format!("{what} {}:{}", node.host, port?)))
+        .collect();
+    all.extend(
+        (!node.http_address.is_empty())
+            .then(|| format!("health check http://{}/primary", node.http_address)),
+    );
+    all.join("  ")
+}
+
 fn status(lab: &Lab, output: &str) -> Result<()> {
     let nodes = lab.status();
     // The planes belong to the first cluster's lab.
@@ -364,6 +385,19 @@ fn status(lab: &Lab, output: &str) -> Result<()> {
     }
     for n in nodes {
         let pid = |p: Option<u32>| p.map_or("-".to_owned(), |p| p.to_string());
+        if lab.state.options.engine != Engine::Postgres {
+            let runner = lab.state.options.engine.supervisor().map_or("agent", |tool| tool.name());
+            let (server, agent) =
+                (pid(n.pids.postmaster), pid(Some(n.pids.agent).filter(|p| *p > 0)));
+            let cut = if n.cut { "  PARTITIONED" } else { "" };
+            say!(
+                "{:<8} {:<8} {}  server pid {server}  {runner} pid {agent}{cut}",
+                n.node_id,
+                n.role,
+                addresses(lab, &n)
+            );
+            continue;
+        }
         say!(
             "{:<8} {:<8} postgres {}:{} (pid {})  agent {} (pid {})  health check http://{}  \
              guard {}{}",

@@ -13,6 +13,7 @@ mod adopt;
 mod appearance;
 mod approval_key;
 mod approvals;
+mod attach;
 mod audit;
 pub mod bytes;
 mod clusters;
@@ -122,6 +123,8 @@ enum Command {
     },
     /// Open the interactive console.
     Console(console::Arguments),
+    /// Open the console, read-only, on a cluster that Patroni, Sentinel or etcd runs.
+    Attach(attach::Arguments),
     /// List, show or check console themes.
     Theme(appearance::Arguments),
     /// List, show or check console keymaps.
@@ -360,6 +363,7 @@ pub fn main() -> ExitCode {
         Some(Command::Incident(arguments)) => incident::run(arguments),
         Some(Command::Report(arguments)) => report::run(&arguments),
         Some(Command::Drill(arguments)) => drill::run(&arguments),
+        Some(Command::Attach(arguments)) => attach::run(&arguments),
         Some(Command::Lab(arguments)) => lab::run(arguments),
         None => console::alone(&arguments.alone),
     };

@@ -144,6 +144,9 @@ pub(super) struct SwitchoverArguments {
     /// Allow a candidate whose WAL replay is blocked or far behind; see `plan --help`.
     #[arg(long)]
     free_replay: bool,
+    /// Allow the plan even if the data loss is unknown.
+    #[arg(long)]
+    accept_unknown_loss: bool,
     /// Confirm with the name of the node to be demoted; prompted for on a terminal.
     #[arg(long)]
     confirm: Option<String>,
@@ -442,6 +445,7 @@ pub(super) fn switchover(arguments: &SwitchoverArguments) -> Result<Outcome> {
         output: arguments.output,
         planned_only: false,
         free_replay: arguments.free_replay,
+        accept_unknown_loss: arguments.accept_unknown_loss,
     };
     super::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
@@ -464,6 +468,8 @@ pub(super) struct Move {
     pub(super) planned_only: bool,
     /// See [`Proposal::free_replay`].
     pub(super) free_replay: bool,
+    /// See [`Proposal::accept_unknown_loss`].
+    pub(super) accept_unknown_loss: bool,
 }
 
 /// Creates and prints the plan, gets confirmation, executes it and waits for the result.
@@ -472,11 +478,13 @@ pub(super) async fn move_role(
     identity: &Identity,
     wanted: Move,
 ) -> Result<Outcome> {
-    let Move { to, confirm, reason, output, planned_only, free_replay } = wanted;
+    let Move { to, confirm, reason, output, planned_only, free_replay, accept_unknown_loss } =
+        wanted;
     let proposal = Proposal {
         to: to.map(NodeId::new),
         reason: reason.clone(),
         free_replay,
+        accept_unknown_loss,
         ..Proposal::default()
     };
     let (plan, digest) = match propose(client, proposal).await? {
@@ -731,7 +739,7 @@ fn show(plan: &Plan, digest: &Digest) {
         plan.epoch,
         plan.requested_by
     );
-    say!("loss     {}", plan.loss);
+    say!("loss     {}", plan.overall_loss());
     for share in &plan.shares {
         say!(
             "share    {:<12} {:>4} → {:>4} of {} units",
@@ -747,11 +755,7 @@ fn show(plan: &Plan, digest: &Digest) {
     if let Some(conflicts) = &plan.conflicts {
         say!("write conflicts: {}. {}", conflicts.policy.word(), conflicts.may_lose);
     }
-    say!(
-        "fencing  minimum: {}; time limit for the plan: {}",
-        plan.least_fence.words(),
-        plan.budget
-    );
+    say!("fencing  {}; time limit for the plan: {}", plan.fencing(), plan.budget);
     for text in &plan.blast_radius {
         say!("impact   {text}");
     }

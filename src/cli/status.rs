@@ -122,7 +122,7 @@ fn fetch_view(person: &IdentityArguments) -> Result<ClusterView> {
     })
 }
 
-fn table(view: &ClusterView, from_plane: bool) {
+pub(super) fn table(view: &ClusterView, from_plane: bool) {
     let simulated = if view.simulated { "  SIMULATED" } else { "" };
     let [environment, name, why] =
         [&view.environment, &view.name, &view.why].map(|s| output::text(s));
@@ -145,7 +145,8 @@ fn table(view: &ClusterView, from_plane: bool) {
     } else {
         format!("shares {}", shares.join(", "))
     };
-    say!("epoch {}  {who}  phase {}  from {}", view.epoch, view.phase.phase.word(), view.source);
+    let epoch = view.supervisor.as_ref().map_or("epoch", |by| by.tool.epoch());
+    say!("{epoch} {}  {who}  phase {}  from {}", view.epoch, view.phase.phase.word(), view.source);
     say!("");
     node_table(view);
     super::why::ways(&view.phase);
@@ -204,8 +205,10 @@ fn table(view: &ClusterView, from_plane: bool) {
 }
 
 fn node_table(view: &ClusterView) {
-    const HEAD: [&str; 10] =
-        ["NODE", "ADDRESS", "ROLE", "STATE", "TL", "LSN", "SYNC", "LAG", "REPLAY", "SEEN"];
+    let ((timeline, offset), has_redis) =
+        (nodes::position_titles(view), view.engine.capabilities().has_companion);
+    let ninth = if has_redis { "REDIS" } else { "REPLAY" };
+    let head = ["NODE", "ADDRESS", "ROLE", "STATE", timeline, offset, "SYNC", "LAG", ninth, "SEEN"];
     let row = |node: &NodeView| {
         let position = nodes::position(node, Span::ZERO);
         let cells = [
@@ -214,15 +217,19 @@ fn node_table(view: &ClusterView) {
             Some(nodes::role(view, node).into()),
             Some(nodes::state(node, Span::ZERO).into()),
             position.map(|p| p.timeline.to_string()),
-            position.map(|p| p.lsn.to_string()),
+            position.map(|p| nodes::offset(view, p)),
             nodes::sync_state(view, node, Span::ZERO).map(Into::into),
-            node.lag_bytes.map(number::bytes),
-            node.replay_lag_bytes.map(number::bytes),
+            nodes::lag(view, node),
+            if has_redis {
+                nodes::redis(node, Span::ZERO).map(Into::into)
+            } else {
+                node.replay_lag_bytes.map(number::bytes)
+            },
             Some(node.heartbeat_age.map_or("never".into(), number::age)),
         ];
         cells.map(|cell| cell.unwrap_or_else(|| "-".into()))
     };
-    output::table(HEAD, view.nodes.iter().map(row));
+    output::table(head, view.nodes.iter().map(row));
     for node in view.nodes.iter().filter(|node| !node.why.is_empty()) {
         say!("{}: {}", node.node, output::text(&node.why));
     }

@@ -116,11 +116,15 @@ fn table(e: &Explanation, within: &str) {
         let sees = node.votes.iter().filter(|(_, v)| *v).count();
         let score =
             node.health.as_ref().map_or(String::new(), |h| format!("score {} of 1000", h.score));
+        let seen = if node.votes.is_empty() {
+            String::new()
+        } else {
+            format!("seen by {sees} of {}", node.votes.len())
+        };
         say!(
-            "  {:<12} {:<9} seen by {sees} of {}  {score}  {}",
+            "  {:<12} {:<9} {seen}  {score}  {}",
             node.node,
             node.verdict.word(),
-            node.votes.len(),
             output::text(&node.why)
         );
     }

@@ -1,4 +1,4 @@
-//! `agent.yaml`: one node's agent and PostgreSQL server.
+//! `agent.yaml`: one node's agent and its database.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,11 @@ use serde_saphyr::Spanned;
 
 use super::number::{Mebibytes, Millis, Whole};
 use super::planes::Planes;
+use super::redis::{RedisConfig, RedisEntry, SentinelConfig};
 pub use super::sources::Sources;
 use super::{Allowlist, Problem, TlsFiles, beside, real};
 use crate::model::topology::{Cluster, Node, Policy, Role};
-use crate::model::{NodeId, Span};
+use crate::model::{DatabaseKind, NodeId, Span};
 
 /// The kind of database that the agent manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -19,10 +20,32 @@ use crate::model::{NodeId, Span};
 pub enum ResourceKind {
     /// A PostgreSQL instance.
     Postgres,
+    /// A Redis or Valkey server.
+    Redis,
+    /// One of each.
+    #[serde(rename = "postgres+redis")]
+    PostgresRedis,
     /// A simulated database, for trying quorate without PostgreSQL.
     Sim,
     /// No database: the node is a witness.
     None,
+}
+
+impl ResourceKind {
+    /// Whether the agent runs a real PostgreSQL.
+    pub fn has_postgres(self) -> bool {
+        matches!(self, Self::Postgres | Self::PostgresRedis)
+    }
+
+    /// The `engine` of a cluster of such nodes; `None` for a witness, which fits any.
+    fn engine(self) -> Option<DatabaseKind> {
+        match self {
+            Self::Postgres | Self::Sim => Some(DatabaseKind::Postgres),
+            Self::Redis => Some(DatabaseKind::Redis),
+            Self::PostgresRedis => Some(DatabaseKind::PostgresRedis),
+            Self::None => None,
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -39,7 +62,7 @@ struct File {
     /// Path of `rbac.yaml`. Default: `rbac.yaml` in the allowlist's directory, if it exists.
     rbac: Option<PathBuf>,
     /// The directory for the agent's durable state, including its votes. It must be on persistent
-    /// storage and outside `postgres.data_dir`. Required.
+    /// storage and outside every `data_dir`. Required.
     state_dir: Spanned<PathBuf>,
     /// The `host:port` on which the agent accepts TLS connections from other agents and from
     /// clients, such as `0.0.0.0:7420`. Required.
@@ -54,12 +77,18 @@ struct File {
     plane: Option<Planes>,
     /// The agent's TLS files. The certificate must be issued for `node_id`. Required.
     tls: TlsFiles,
-    /// What the agent manages: `postgres`, `sim` (a simulated database) or `none`. Use `none` for a
-    /// witness, and only for a witness. Required.
+    /// What the agent manages: the cluster's `engine` (`postgres`, `redis` or `postgres+redis`), `sim`
+    /// (a simulated database) or `none`. Use `none` for a witness, and only for a witness. Required.
     resource: Spanned<ResourceKind>,
-    /// The local PostgreSQL server. Required unless `resource` is `none`.
+    /// The local PostgreSQL server. Required unless `resource` is `redis` or `none`.
     #[serde(default)]
     postgres: Option<PostgresEntry>,
+    /// The local [Redis](redis.md) server. Required if `resource` includes `redis`.
+    #[serde(default)]
+    redis: Option<RedisEntry>,
+    /// Makes the agent answer [Sentinel clients](redis.md#connecting-clients). Default: disabled.
+    #[serde(default)]
+    sentinel: Option<SentinelConfig>,
     /// Addresses at which this node reaches other nodes, by `node_id`, for example through NAT or a
     /// proxy. Default: the addresses in `cluster.yaml`.
     #[serde(default)]
@@ -125,8 +154,12 @@ struct PostgresEntry {
 pub struct Route {
     /// The `host:port` of the peer's agent. Required.
     pub agent: String,
-    /// The `host:port` of the peer's PostgreSQL server. Required.
+    /// The `host:port` of the peer's PostgreSQL server. Default: as in `cluster.yaml`.
+    #[serde(default)]
     pub postgres: String,
+    /// The `host:port` of the peer's Redis server. Default: as in `cluster.yaml`.
+    #[serde(default)]
+    pub redis: String,
 }
 
 /// A PostgreSQL instance.
@@ -186,6 +219,10 @@ pub struct AgentConfig {
     pub resource: ResourceKind,
     /// For PostgreSQL and the simulated database.
     pub postgres: Option<PostgresConfig>,
+    /// `None` if the node runs no Redis.
+    pub redis: Option<RedisConfig>,
+    /// `None` if the agent does not answer Sentinel clients.
+    pub sentinel: Option<SentinelConfig>,
     /// The addresses of each peer.
     pub routes: BTreeMap<NodeId, Route>,
     /// The interval between reports; `None` derives it from the lease.
@@ -213,7 +250,40 @@ fn forks_max_mb() -> Mebibytes {
     Whole(10_240)
 }
 
+impl File {
+    /// Checks that `resource` fits the cluster, and that the file has the sections for it.
+    fn check_sections(&self, path: &Path, engine: DatabaseKind) -> Result<(), Problem> {
+        let own = self.resource.value.engine();
+        let (postgres, redis) = (
+            own.is_some_and(|own| own != DatabaseKind::Redis),
+            own.is_some_and(DatabaseKind::has_redis),
+        );
+        let what = if own.is_some_and(|own| own != engine) {
+            format!("resource does not match cluster.yaml, which has engine: {}", engine.word())
+        } else if postgres && self.postgres.is_none() {
+            "expected a postgres: section with data_dir and socket_dir".into()
+        } else if redis && self.redis.is_none() {
+            "expected a redis: section with data_dir".into()
+        } else if !redis && self.redis.is_some() {
+            "the file has a redis: section, but this resource has no Redis".into()
+        } else if own == Some(DatabaseKind::Redis) && self.postgres.is_some() {
+            "the file has a postgres: section, but this resource has no PostgreSQL".into()
+        } else if self.sentinel.is_some() && !engine.has_redis() {
+            "the file has a sentinel: section, but the cluster has no Redis".into()
+        } else {
+            return Ok(());
+        };
+        Err(Problem::at(path, &self.resource, what))
+    }
+}
+
 impl AgentConfig {
+    /// The directory of the node's database, PostgreSQL's if it has two; `None` on a witness.
+    pub fn data_dir(&self) -> Option<&Path> {
+        let redis = self.redis.as_ref().map(|redis| redis.data_dir.as_path());
+        self.postgres.as_ref().map(|postgres| postgres.data_dir.as_path()).or(redis)
+    }
+
     /// Reads `agent.yaml` and the files it names.
     ///
     /// # Errors
@@ -244,6 +314,10 @@ impl AgentConfig {
             return Err(Problem::at(path, &file.node_id, what).nearest(&file.node_id.value, known));
         };
         super::cluster::check_single_writer(path, &cluster)?;
+        if let Some(supervisor) = &cluster.supervisor {
+            let what = format!("{} runs this cluster, so it has no agents", supervisor.tool.name());
+            return Err(Problem::file(path, what));
+        }
         let witness = node.role == Role::Witness;
         if witness != (file.resource.value == ResourceKind::None) {
             let what = format!(
@@ -254,20 +328,21 @@ impl AgentConfig {
             );
             return Err(Problem::at(path, &file.resource, what));
         }
-        if !witness && file.postgres.is_none() {
-            return Err(Problem::at(
-                path,
-                &file.resource,
-                "expected a postgres: section with data_dir and socket_dir",
-            ));
-        }
+        file.check_sections(path, cluster.engine)?;
         let mut routes = BTreeMap::new();
         for peer in cluster.nodes.iter().filter(|n| n.node_id != node.node_id) {
-            let declared = Route {
-                agent: peer.agent_address.clone(),
-                postgres: format!("{}:{}", peer.hostname, peer.postgres_port),
+            let own = file.routes.get(peer.node_id.as_str());
+            let or = |own: Option<&String>, declared| {
+                own.filter(|own| !own.is_empty()).cloned().unwrap_or(declared)
             };
-            let route = file.routes.get(peer.node_id.as_str()).cloned().unwrap_or(declared);
+            let route = Route {
+                agent: or(own.map(|own| &own.agent), peer.agent_address.clone()),
+                postgres: or(
+                    own.map(|own| &own.postgres),
+                    format!("{}:{}", peer.hostname, peer.postgres_port),
+                ),
+                redis: or(own.map(|own| &own.redis), peer.address_for(DatabaseKind::Redis)),
+            };
             routes.insert(peer.node_id.clone(), route);
         }
         let state_dir = beside(path, &file.state_dir.value);
@@ -278,6 +353,22 @@ impl AgentConfig {
                         contents to a volume as durable as the data directory, and set \
                         state_dir to the new path";
             return Err(Problem::at(path, &file.state_dir, what));
+        }
+        let redis = file
+            .redis
+            .zip(node.redis_port)
+            .map(|(entry, port)| entry.resolve(path, &state_dir, port));
+        let others =
+            [Some(state_dir.clone()), file.postgres.as_ref().map(|p| beside(path, &p.data_dir))];
+        if let Some(redis) = &redis
+            && others.iter().flatten().any(|other| {
+                real(&redis.data_dir).starts_with(real(other)) && other != &state_dir
+                    || real(other) == real(&redis.data_dir)
+            })
+        {
+            let what =
+                "redis.data_dir must differ from state_dir, and be outside postgres.data_dir";
+            return Err(Problem::at(path, &file.resource, what));
         }
         let postgres = file.postgres.map(|p| PostgresConfig {
             bin_dir: p.bin_dir.map(|folder| beside(path, &folder)),
@@ -306,6 +397,8 @@ impl AgentConfig {
             tls: file.tls.beside(path),
             resource: file.resource.value,
             postgres,
+            redis,
+            sentinel: file.sentinel.map(|sentinel| sentinel.resolve(path)),
             routes,
             heartbeat: file.heartbeat_ms.map(|ms| Span::millis(ms.0.clamp(10, 60_000))),
             cluster,

@@ -8,8 +8,9 @@ use serde_saphyr::Spanned;
 use super::number::Millis;
 use super::{Problem, names};
 use crate::model::share::{ConflictPolicy, Pattern};
+use crate::model::supervised::{Supervisor, Tool};
 use crate::model::topology::{Cluster, DeclaredStatus, Node, Role};
-use crate::model::{ClusterId, NodeId, Span};
+use crate::model::{ClusterId, DatabaseKind, NodeId, Span};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -18,6 +19,13 @@ struct File {
     cluster_id: Spanned<String>,
     /// The cluster's display name. Required.
     name: String,
+    /// The database that the nodes run: `postgres`, [`redis`](redis.md) or
+    /// [`postgres+redis`](redis.md#postgresql-and-redis-together). Default: `postgres`.
+    #[serde(default)]
+    engine: DatabaseKind,
+    /// The tool that already runs the cluster, in place of agents: see [supervised
+    /// clusters](supervised.md). Default: none.
+    supervisor: Option<Spanned<Supervisor>>,
     /// A label shown on every screen, such as `PROD` or `LAB`. The console highlights a label that
     /// starts with `PROD` as production. Default: `PROD`.
     #[serde(default = "environment")]
@@ -31,8 +39,8 @@ struct File {
     /// The cluster's nodes, including witnesses; at most 50. Required.
     nodes: Spanned<Vec<NodeEntry>>,
     /// The number of standbys that must acknowledge each commit, from 0 (asynchronous replication)
-    /// to the number of `secondary` nodes. It must be 0 with several writers. Default: 1, or 0 if
-    /// the cluster has no standby or has several writers.
+    /// to the number of `secondary` nodes. It must be 0 with several writers or with Redis alone.
+    /// Default: 1, or 0 in those cases or if the cluster has no standby.
     #[serde(default)]
     synchronous_standbys: Option<Spanned<usize>>,
     /// The duration of the primary's lease, in milliseconds, from 1000 to 300000. If the primary's
@@ -97,6 +105,9 @@ struct NodeEntry {
     /// The TCP port of the node's PostgreSQL server, from 1 to 65535. Default: 5432.
     #[serde(default = "postgres_port")]
     postgres_port: u16,
+    /// The TCP port of the node's Redis server, from 1 to 65535. Default: 6379.
+    #[serde(default = "redis_port")]
+    redis_port: u16,
 }
 
 fn environment() -> String {
@@ -117,6 +128,9 @@ fn hundred_f() -> f64 {
 }
 fn agent_port() -> u16 {
     7420
+}
+fn redis_port() -> u16 {
+    6379
 }
 fn postgres_port() -> u16 {
     5432
@@ -160,7 +174,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     for (i, node) in nodes.iter().enumerate() {
         names::node_id(path, &node.node_id, nodes[..i].iter().map(|n| &n.node_id))?;
         names::hostname(path, &node.hostname)?;
-        if node.agent_port == 0 || node.postgres_port == 0 {
+        if [node.agent_port, node.postgres_port, node.redis_port].contains(&0) {
             let what = format!("{} has port 0: expected 1 to 65535", node.node_id.value);
             return Err(Problem::at(path, &node.node_id, what));
         }
@@ -223,6 +237,26 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
             ),
         ));
     }
+    let checked = |section: &Spanned<Supervisor>| {
+        super::supervisor::check(path, section.value.clone())
+            .map_err(|what| Problem::at(path, section, what))
+    };
+    let supervisor = file.supervisor.as_ref().map(checked).transpose()?;
+    let engine = match supervisor.as_ref().map(|supervisor| supervisor.tool) {
+        Some(Tool::Sentinel) => DatabaseKind::Redis,
+        Some(Tool::Patroni | Tool::Etcd) => DatabaseKind::Postgres,
+        None => file.engine,
+    };
+    let waits = engine.capabilities().durable_writes;
+    if let Some(k) = file.synchronous_standbys.as_ref().filter(|k| k.value > 0 && !waits) {
+        let what = format!(
+            "synchronous_standbys is {}, but must be 0: {} replicates asynchronously. A client \
+             waits for replicas with WAIT",
+            k.value,
+            engine.vocabulary().product
+        );
+        return Err(Problem::at(path, k, what));
+    }
     let lease_ms = file.lease_ms.as_ref().map_or(5_000, |l| l.value.0);
     if let Some(lease) =
         file.lease_ms.as_ref().filter(|l| !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&l.value.0))
@@ -236,15 +270,17 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         environment: file.environment,
         quorum_size: file.quorum_size.map_or(majority, |q| q.value),
         regions: file.regions,
-        nodes: file.nodes.value.into_iter().map(node).collect(),
+        nodes: file.nodes.value.into_iter().map(|entry| node(entry, engine)).collect(),
         synchronous_standbys: match file.synchronous_standbys {
             Some(k) => k.value,
-            None => usize::from(standbys > 0 && !file.pattern.value.has_several_writers()),
+            None => usize::from(waits && standbys > 0 && !file.pattern.value.has_several_writers()),
         },
         lease: Span::millis(lease_ms),
         data_classes: file.data_classes,
         pattern: file.pattern.value,
         conflicts: file.conflicts,
+        engine,
+        supervisor,
     })
 }
 
@@ -341,7 +377,7 @@ fn check_shares(path: &Path, file: &File) -> Result<(), Problem> {
     Ok(())
 }
 
-fn node(entry: NodeEntry) -> Node {
+fn node(entry: NodeEntry, engine: DatabaseKind) -> Node {
     // An IPv6 address needs brackets when a port follows it.
     let hostname = entry.hostname.value;
     let bare = hostname.parse::<std::net::Ipv6Addr>().is_ok();
@@ -358,5 +394,6 @@ fn node(entry: NodeEntry) -> Node {
         capacity: entry.capacity,
         share: entry.share.map_or(0, |s| s.value),
         postgres_port: entry.postgres_port,
+        redis_port: engine.has_redis().then_some(entry.redis_port),
     }
 }

@@ -140,7 +140,8 @@ pub fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
                 let is_missing = value_a.is_none() || value_b.is_none();
                 // A witness has no postgres section.
                 let is_per_node = PER_NODE.iter().any(|start| key.starts_with(start))
-                    || key.starts_with("agent.postgres") && [a, b].iter().any(|p| is_witness(p));
+                    || (key.starts_with("agent.postgres") || key.starts_with("agent.redis"))
+                        && [a, b].iter().any(|p| is_witness(p));
                 if value_a != value_b && !is_per_node {
                     found.push(Drift {
                         cluster: cluster.clone(),

@@ -24,9 +24,11 @@ mod planes;
 pub mod policy;
 pub mod problem;
 pub mod rbac;
+pub mod redis;
 pub mod secret;
 pub mod sources;
 pub mod store;
+pub mod supervisor;
 pub mod token;
 
 pub use agent::AgentConfig;

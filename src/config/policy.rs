@@ -9,7 +9,7 @@ use super::Problem;
 use super::constraints::Sections;
 use super::number::{Bytes, Millis, Percent, Seconds, Whole};
 use crate::model::Span;
-use crate::model::topology::{Cluster, Detection, Policy, Strategy, Unsynchronised};
+use crate::model::topology::{Cluster, Detection, Policy, RedisPolicy, Strategy, Unsynchronised};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -82,6 +82,9 @@ struct File {
     /// `PROD`. Default: `false`.
     #[serde(default)]
     drills: bool,
+    /// Settings that apply only to [Redis](redis.md).
+    #[serde(default)]
+    redis: RedisPolicy,
     /// A directory of [layers](regions.md#policy-layers) that override this file by region and
     /// environment. Default: none.
     layers: Option<Spanned<String>>,
@@ -190,6 +193,13 @@ pub fn parse(path: &Path, text: &str, cluster: &Cluster) -> Result<Policy, Probl
     check(path, super::parse(path, text)?, cluster)
 }
 
+/// The policy for a cluster that is only observed.
+pub(crate) fn of_observer(cluster: &Cluster) -> Result<Policy, Problem> {
+    let text = "{policy_id: observer, name: Observer, strategy: manual, max_failover_time_s: 60, \
+                require_quorum: true, min_healthy_nodes: 0, stabilise_s: 1}";
+    parse(Path::new("policy.yaml"), text, cluster)
+}
+
 fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> {
     if let Some(layers) = &file.layers {
         return Err(Problem::at(
@@ -286,6 +296,7 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
         constraints: file.constraints.check(path, cluster)?,
         unsynchronised: file.unsynchronised,
         drills: file.drills,
+        redis: file.redis,
     })
 }
 

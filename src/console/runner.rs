@@ -41,6 +41,8 @@ pub enum Source {
     /// The same for a drill, whose runner also sends its progress and takes the participant's
     /// input. The console closes if the runner stops sending.
     Drill(mpsc::Receiver<Result<Step, String>>, mpsc::Sender<DrillInput>),
+    /// Views that this process makes itself, from the tool at this address. There is no plane.
+    Views(String, mpsc::Receiver<ClusterView>),
 }
 
 /// Progress of a lab that is starting.
@@ -179,6 +181,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
             runner.model.guided.demo = true;
             starting = Some(steps);
         }
+        Source::Views(address, views) => runner.follow(address, views),
         Source::Drill(steps, inputs) => (starting, runner.drill) = (Some(steps), Some(inputs)),
     }
     let over_ssh = std::env::var_os("SSH_CONNECTION").is_some();
@@ -394,6 +397,19 @@ impl Runner {
             tokio::spawn(link::run(door, identity.clone(), self.events.clone(), now.clone()));
             self.ways.push(PlaneConnection { identity, hands, now });
         }
+    }
+
+    fn follow(&mut self, target: String, mut views: mpsc::Receiver<ClusterView>) {
+        self.model.doors[0].plane.clone_from(&target);
+        let events = self.events.clone();
+        tokio::spawn(async move {
+            let mut event = Some(Event::Link(0, super::event::Link::Live { target, plane: true }));
+            while let Some(next) = event
+                && events.send(next).await.is_ok()
+            {
+                event = views.recv().await.map(|view| Event::View(0, Box::new(view)));
+            }
+        });
     }
 
     /// The connection of `cluster`, or of the current cluster if that is `None`.

@@ -81,6 +81,12 @@ impl Controller {
             access::check_signers(&digest, signatures, (signers, privilege), &self.allowlist, wall)
                 .map_err(approval_refused)
         };
+        use PersonOrder::{History, Hold, Override, Restart, Voters};
+        if let Voters { .. } | Override { .. } | History { .. } | Restart { .. } | Hold { .. } =
+            order
+        {
+            engine.needs_agents(&order.words())?;
+        }
         match order {
             PersonOrder::Propose(proposal) => {
                 within_limit("the reason", &proposal.reason)?;

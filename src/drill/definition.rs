@@ -22,7 +22,8 @@ pub fn built_in(library: &Library) -> impl Iterator<Item = (&'static str, Result
         "network-partition",
         "lagging-standby",
         "lost-quorum",
-        "region-lost"
+        "region-lost",
+        "redis-primary-lost"
     ];
     all.into_iter().map(|(id, text)| (id, Drill::parse(Path::new(id), text, library)))
 }
@@ -117,6 +118,7 @@ impl Fault {
         let node = node.unwrap_or("all nodes");
         let part = |what: &What| match what {
             What::Postgres => "the database server",
+            What::Redis => "the Redis server",
             What::Agent => "the agent",
             What::Host => "the host",
         };

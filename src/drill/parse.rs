@@ -48,6 +48,8 @@ struct File {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LabEntry {
+    #[serde(default)]
+    engine: crate::lab::Engine,
     nodes: Option<usize>,
     regions: Option<usize>,
     synchronous_standbys: Option<usize>,
@@ -216,6 +218,7 @@ fn lab_options(checker: &Checker<'_>, entry: &Spanned<LabEntry>) -> Result<Optio
         nodes,
         regions,
         synchronous_standbys,
+        engine: lab.engine,
         strategy: lab.strategy.unwrap_or(default.strategy),
         approvals: lab.required_approvers,
         allowed_regions: lab.allowed_regions.iter().map(|region| region.value.clone()).collect(),

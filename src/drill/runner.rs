@@ -132,7 +132,11 @@ impl Runner {
                 return Err(failed("a drill on a cluster needs an identity"));
             }
         };
-        let options = Options { simulated: *simulated, scripted_approver: *solo, ..options };
+        let options = Options {
+            simulated: *simulated && options.engine == crate::lab::Engine::Postgres,
+            scripted_approver: *solo,
+            ..options
+        };
         if let Some(own) = &self.setup.runbooks {
             let copies = dir.join("plane/runbooks");
             std::fs::create_dir_all(&copies).map_err(failed)?;

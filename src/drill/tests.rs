@@ -40,10 +40,10 @@ fn parse(text: &str) -> Result<Drill, String> {
 }
 
 #[test]
-fn the_six_built_in_drills_load_under_their_names() {
+fn the_built_in_drills_load_under_their_names() {
     let library = Library::load(None).unwrap();
     let same = built_in(&library).filter(|(name, drill)| drill.as_ref().unwrap().id == *name);
-    assert_eq!(same.count(), 6);
+    assert_eq!(same.count(), 7);
 }
 
 #[test]

@@ -21,6 +21,10 @@ pub enum Effect {
         /// The command to send.
         command: Box<Command>,
     },
+    /// Ask the tool that runs the cluster to carry out this plan.
+    SwitchOver(Box<crate::model::plan::Plan>),
+    /// Restore the settings that such a switchover changes for a moment.
+    Restore(Vec<crate::model::supervised::Setting>),
 }
 
 /// Upper bound on the effects of one decision. The largest is an override, which goes to every
@@ -128,6 +132,10 @@ impl DecisionBuilder {
 
     pub(super) fn command(&mut self, node: NodeId, command: Command) {
         self.decision.effects.push(Effect::Command { node, command: Box::new(command) });
+    }
+
+    pub(super) fn effect(&mut self, effect: Effect) {
+        self.decision.effects.push(effect);
     }
 
     /// Sends a command again; its first attempt has the audit record.

@@ -55,6 +55,8 @@ pub enum Input {
     Certificates(Vec<Certificate>),
     /// The free disk space in the plane's state directory.
     Room(Room),
+    /// News from the tool that runs a supervised cluster.
+    Supervisor(crate::model::supervised::Event),
     /// Only time has passed; lets the engine check its deadlines.
     Wakeup,
 }
@@ -71,6 +73,7 @@ impl Input {
             Input::Refused(_) => "refused",
             Input::Certificates(_) => "certificates",
             Input::Room(_) => "room",
+            Input::Supervisor(_) => "supervisor",
             Input::Wakeup => "time",
         }
     }

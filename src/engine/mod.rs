@@ -8,7 +8,7 @@
 //! Reports go to `evidence`, which assesses each node and the cluster. `planning` decides whether
 //! the primary has to change, `execution` runs the plan, and `status` builds the view for users.
 //! `requests` handles operators' requests, and `sharing` handles clusters with several writable
-//! nodes.
+//! nodes. `supervised` handles clusters that another tool runs.
 //!
 //! The engine has no I/O, clock, randomness, callbacks or retries within a call, and knows no other
 //! cluster. The same state and input give the same decision, byte for byte.
@@ -28,6 +28,7 @@ pub mod requests;
 pub mod rules;
 mod sharing;
 pub mod status;
+mod supervised;
 
 // Paths of earlier releases.
 #[doc(hidden)]
@@ -61,6 +62,7 @@ use crate::model::{Digest, Epoch, Member, NodeId, Span, Timestamp, WallTime};
 use decision::DecisionBuilder;
 use evidence::node::NodeEvidence;
 use parts::{Attempts, PendingPlanState, PlaneState, PrimaryHistory, Simulated, Triggers};
+use supervised::Supervision;
 
 /// The evaluation interval while the cluster is not steady or a heartbeat is overdue.
 pub const JUDGE_INTERVAL: Span = Span::millis(50);
@@ -234,6 +236,8 @@ pub struct Engine {
     attempts: Attempts,
     #[serde(flatten)]
     pending_plan: PendingPlanState,
+    #[serde(default, skip_serializing_if = "Supervision::is_empty")]
+    supervision: Supervision,
     #[serde(skip)]
     simulated: Simulated,
 }
@@ -344,6 +348,7 @@ impl Engine {
             triggers: Triggers { retry_at: now, planned_at: now, ..Triggers::default() },
             attempts: Attempts::default(),
             pending_plan: PendingPlanState::default(),
+            supervision: Supervision::default(),
             simulated: Simulated::default(),
             view: OnceCell::new(),
         }
@@ -415,6 +420,10 @@ impl Engine {
                 judge = true;
                 self.plane.disk_space = Some(found);
             }
+            Input::Supervisor(event) => {
+                judge = true;
+                self.hear_supervisor(event);
+            }
             Input::Wakeup => judge = true,
         }
         if judge {
@@ -433,6 +442,9 @@ impl Engine {
             && self.durable.pending.is_none();
         if !calm || self.now.since(self.plane.started) < Span::secs(5) {
             return soon;
+        }
+        if self.supervisor().is_some() {
+            return self.now + Span(JUDGE_INTERVAL_CALM.0 / 2);
         }
         let due = self.nodes.values().map(|m| m.detector.due()).min().unwrap_or(soon);
         due.clamp(soon, self.now + JUDGE_INTERVAL_CALM)
@@ -472,6 +484,10 @@ impl Engine {
     /// The cluster's topology.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+    /// What the cluster's database can do.
+    pub(crate) fn database(&self) -> crate::model::Capabilities {
+        self.cluster.engine.capabilities()
     }
     /// The policy in effect.
     pub fn policy(&self) -> &Policy {

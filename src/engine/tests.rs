@@ -25,7 +25,7 @@ nodes:
   - {node_id: n3, hostname: h, role: secondary, region: r}
 ";
 
-struct Receipt(Timestamp);
+pub(super) struct Receipt(pub(super) Timestamp);
 impl Durable for Receipt {
     fn at(&self) -> Timestamp {
         self.0
@@ -100,7 +100,8 @@ impl World {
     fn take(&mut self, decision: Decision) {
         self.rules.extend(decision.records().iter().map(|r| r.rule));
         let receipt = Receipt(decision.at());
-        for Effect::Command { node, command } in decision.release(&receipt) {
+        for effect in decision.release(&receipt) {
+            let Effect::Command { node, command } = effect else { panic!("{effect:?}") };
             self.sent.push((node, *command));
         }
     }

@@ -56,7 +56,7 @@ pub async fn once(
 ) -> Result<Report, LabError> {
     let programs = Programs::find(programs).map_err(|e| error_in("baseline")(&e))?;
     let servers = Servers::make(&dir.join("floor"), programs, user).await?;
-    let target = Target { nodes: servers.ports.postgres.clone(), simulated: false };
+    let target = Target { nodes: servers.ports.postgres.clone(), simulated: false, redis: None };
     target.prepare(STARTS_WITHIN).await.map_err(LabError)?;
     let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let running = tokio::spawn({

@@ -1,4 +1,4 @@
-//! A client connection to a lab's database, PostgreSQL or simulated.
+//! A client connection to a lab's database, PostgreSQL, Redis, both, or simulated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
+use super::redis::{RedisTarget, Writer};
 use crate::agent::adapter::sim::database::{Answer, Request};
 use crate::agent::adapter::sim::log::Write;
 
@@ -19,6 +20,8 @@ pub struct Target {
     pub nodes: BTreeMap<String, u16>,
     /// Simulated databases instead of PostgreSQL.
     pub simulated: bool,
+    /// The nodes' Redis servers, if they have any.
+    pub redis: Option<RedisTarget>,
 }
 
 const CONNECT_MAX: Duration = Duration::from_millis(250);
@@ -33,6 +36,8 @@ pub(super) enum Connection {
     Postgres(Client, Arc<AtomicU64>),
     /// To a simulated database.
     Simulated(BufReader<TcpStream>),
+    /// To Redis, and to the PostgreSQL beside it. A row counts only if both have it.
+    Redis(Writer, Option<Box<Connection>>),
 }
 
 /// The result of a write.
@@ -47,6 +52,14 @@ pub(super) enum Wrote {
 
 impl Target {
     pub(super) async fn connect(&self, port: u16) -> Option<Connection> {
+        let Some(redis) = &self.redis else { return self.connect_database(port).await };
+        let is_alone = redis.ports.get(&port) == Some(&port);
+        let postgres =
+            if is_alone { None } else { Some(Box::new(self.connect_database(port).await?)) };
+        Some(Connection::Redis(redis.connect(port).await?, postgres))
+    }
+
+    async fn connect_database(&self, port: u16) -> Option<Connection> {
         if self.simulated {
             let stream = TcpStream::connect(("127.0.0.1", port));
             let stream = tokio::time::timeout(CONNECT_MAX, stream).await.ok()?.ok()?;
@@ -145,6 +158,10 @@ impl Connection {
             Connection::Simulated(stream) => {
                 matches!(ask(stream, Request::Write(Write::Clear)).await, Some(Answer::Wrote(_)))
             }
+            Connection::Redis(redis, None) => redis.clear().await,
+            Connection::Redis(redis, Some(postgres)) => {
+                Box::pin(postgres.clear()).await && redis.clear().await
+            }
         }
     }
 
@@ -152,6 +169,13 @@ impl Connection {
     pub(super) async fn insert(&mut self, n: i64, node: &str) -> Wrote {
         let (client, warned) = match self {
             Connection::Postgres(client, warned) => (client, warned),
+            Connection::Redis(redis, None) => return redis.insert(n).await,
+            Connection::Redis(redis, Some(postgres)) => {
+                return match Box::pin(postgres.insert(n, node)).await {
+                    Wrote::Acknowledged(_) => redis.insert(n).await,
+                    other => other,
+                };
+            }
             Connection::Simulated(stream) => {
                 return match ask(stream, Request::Write(Write::Row(n))).await {
                     Some(Answer::Wrote(timeline)) => Wrote::Acknowledged(timeline),
@@ -193,6 +217,10 @@ impl Connection {
             Connection::Postgres(client, _) => {
                 let rows = client.query("SELECT n FROM load WHERE n <> 0", &[]).await.ok()?;
                 Some(rows.iter().map(|r| r.get(0)).collect())
+            }
+            Connection::Redis(redis, None) => redis.rows().await,
+            Connection::Redis(redis, Some(postgres)) => {
+                Some(&Box::pin(postgres.rows()).await? & &redis.rows().await?)
             }
             Connection::Simulated(stream) => match ask(stream, Request::Rows).await? {
                 Answer::Rows(rows) => Some(rows.into_iter().filter(|n| *n != 0).collect()),

@@ -10,13 +10,15 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use super::client::{self, Target};
+use super::engine::Engine;
 use super::layout::{self, Options, User};
 use super::load::Report;
 use super::measure::Event;
 use super::ports::{Block, Ports};
+use super::redis::RedisTarget;
 use super::{baseline, net, process};
 use crate::agent::fencing::guard;
-use crate::model::ClusterId;
+use crate::model::{ClusterId, DatabaseKind};
 use crate::os;
 
 /// A lab error, as a message for the user.
@@ -35,9 +37,13 @@ pub(super) fn io(what: impl std::fmt::Display) -> impl FnOnce(std::io::Error) ->
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
-    /// The database server.
+    /// The database server; PostgreSQL if the node has two.
+    #[value(alias = "database")]
+    #[serde(alias = "database")]
     Postgres,
-    /// The agent only; the guard and the database keep running.
+    /// The Redis server.
+    Redis,
+    /// The agent, Patroni or Sentinel only; the guard and the database keep running.
     Agent,
     /// The agent, the guard and the database together.
     Host,
@@ -71,12 +77,18 @@ pub struct State {
 pub struct NodeState {
     /// The node's name.
     pub node_id: String,
-    /// The state of its database: `primary`, `standby` or `stopped`.
+    /// The state of its database: `primary`, `standby` (`replica` for Redis) or `stopped`.
     pub role: String,
     /// The address that its database listens on.
     pub host: String,
     /// The database's TCP port.
     pub postgres_port: u16,
+    /// The TCP port of its Redis, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redis_port: Option<u16>,
+    /// The TCP port for Sentinel clients, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sentinel_port: Option<u16>,
     /// A superuser that needs no password on loopback.
     pub user: String,
     /// `host:port` of its agent.
@@ -119,6 +131,10 @@ impl Lab {
         if options.planes > 1 {
             super::planes::etcd_program()?;
         }
+        options.engine.check_programs(options.postgres.as_deref())?;
+        if options.engine.supervisor().is_some() && options.clusters > 1 {
+            return Err(LabError("a lab with Patroni or Sentinel has one cluster".into()));
+        }
         std::fs::create_dir_all(dir).map_err(io(dir.display()))?;
         let dir = dir.canonicalize().map_err(io(dir.display()))?;
         if dir.as_os_str().len() > 70 {
@@ -151,7 +167,12 @@ impl Lab {
             let mut own = Ports::find(&mut block, &nodes).map_err(io("no free ports"))?;
             match ports.first() {
                 Some(first) => own.use_planes_of(first),
-                None => own.add_planes(&mut block, options.planes).map_err(io("no free ports"))?,
+                None => own
+                    .add_planes(&mut block, options.planes, options.engine == Engine::Patroni)
+                    .map_err(io("no free ports"))?,
+            }
+            if options.engine.database().has_redis() {
+                own.add_redis(&mut block).map_err(io("no free ports"))?;
             }
             own.link_planes(&mut block).map_err(io("no free ports"))?;
             blocks.push(block);
@@ -215,8 +236,19 @@ impl Lab {
         self.save()?;
         let nodes: Vec<String> =
             self.nodes().filter(|_| self.state.options.agents).cloned().collect();
+        let tool = self.state.options.engine.supervisor();
+        if tool.is_some() {
+            self.start_etcd()?;
+        }
+        if self.state.options.engine == Engine::Sentinel {
+            // A Sentinel looks for new replicas only every ten seconds.
+            nodes.iter().try_for_each(|node| self.start_supervised_redis(node))?;
+        }
         for node in nodes {
-            said(&format!("starting the agent of {node}{of}"));
+            said(&format!(
+                "starting the {} of {node}{of}",
+                tool.map_or("agent", |tool| tool.name())
+            ));
             self.start_agent(&node)?;
         }
         Ok(())
@@ -266,7 +298,15 @@ impl Lab {
     }
     /// The databases that a client can write to.
     pub fn target(&self) -> Target {
-        Target { nodes: self.state.ports.postgres.clone(), simulated: self.state.options.simulated }
+        let State { options, ports, index, .. } = &self.state;
+        let is_redis = options.engine.database() == DatabaseKind::Redis;
+        let nodes = if is_redis { &ports.redis } else { &ports.postgres };
+        let redis = options.engine.database().has_redis().then(|| RedisTarget {
+            ports: nodes.values().copied().zip(ports.redis.values().copied()).collect(),
+            waits: is_redis && options.synchronous_standbys > 0 && options.nodes > 1,
+            marker: format!("quorate:{}", layout::cluster_id(*index)),
+        });
+        Target { nodes: nodes.clone(), simulated: options.simulated, redis }
     }
     /// TCP ports of the databases.
     pub fn postgres_ports(&self) -> &BTreeMap<String, u16> {
@@ -281,7 +321,12 @@ impl Lab {
 
     /// `host:port` of the HTTP health checks of `node`.
     pub fn http_address(&self, node: &str) -> Option<String> {
-        self.state.ports.http.get(node).map(|port| format!("127.0.0.1:{port}"))
+        self.state
+            .ports
+            .http
+            .get(node)
+            .filter(|_| self.state.options.engine != Engine::Sentinel)
+            .map(|port| format!("127.0.0.1:{port}"))
     }
 
     pub(super) fn save(&self) -> Result<(), LabError> {
@@ -321,13 +366,20 @@ impl Lab {
         node: &str,
     ) -> Result<(), LabError> {
         let node = self.known(node)?;
-        if self.state.agents.get(&node).is_some_and(|pid| process::is_ours(*pid, &self.dir)) {
+        if self.state.options.engine == Engine::Sentinel {
+            self.start_supervised_redis(&node)?;
+        }
+        if self.agent_pid(&node).is_some() {
             return Ok(());
         }
         let config = self.dir.join(&node).join("agent.yaml").display().to_string();
         let arguments = ["agent", "--config", &config];
-        let pid =
-            self.spawn(environment, &arguments, Stdio::null(), &format!("{node}/agent.log"))?;
+        let pid = match self.state.options.engine.supervisor() {
+            Some(tool) => self.start_supervisor(tool, &node)?,
+            None => {
+                self.spawn(environment, &arguments, Stdio::null(), &format!("{node}/agent.log"))?
+            }
+        };
         self.state.agents.insert(node, pid);
         self.save()
     }
@@ -364,6 +416,12 @@ impl Lab {
         process::is_ours(pid, &self.dir).then_some(pid)
     }
 
+    /// The database server of a lab with Redis alone is Redis.
+    fn resolve(&self, what: What) -> What {
+        let is_redis = self.state.options.engine.database() == DatabaseKind::Redis;
+        if what == What::Postgres && is_redis { What::Redis } else { what }
+    }
+
     fn pids(&self, node: &str, what: What) -> Vec<u32> {
         let postgres = || {
             let data = self.data_dir(node);
@@ -371,14 +429,17 @@ impl Lab {
             let rest = os::processes_in(&self.folders(node));
             os::postmaster(&data).into_iter().chain(rest).collect::<Vec<_>>()
         };
-        match what {
+        let redis = || os::processes_in(&self.redis_folders(node));
+        match self.resolve(what) {
             What::Postgres => postgres(),
+            What::Redis => redis(),
             What::Agent => self.agent_pid(node).into_iter().collect(),
             What::Host => self
                 .agent_pid(node)
                 .into_iter()
                 .chain(self.guard_pid(node))
                 .chain(postgres())
+                .chain(redis())
                 .collect(),
         }
     }
@@ -390,7 +451,8 @@ impl Lab {
     /// [`LabError`].
     pub fn kill(&self, node: &str, what: What) -> Result<Vec<u32>, LabError> {
         let node = self.known(node)?;
-        let pids = match what {
+        let pids = match self.resolve(what) {
+            What::Redis => self.redis_pid(&node).into_iter().collect(),
             What::Postgres => os::postmaster(&self.data_dir(&node)).into_iter().collect(),
             What::Agent | What::Host => self.pids(&node, what),
         };
@@ -450,6 +512,14 @@ impl Lab {
     }
 
     fn tell_net(&self, line: &str) -> Result<(), LabError> {
+        if let Some(tool) =
+            self.state.options.engine.supervisor().filter(|_| !line.starts_with("heal"))
+        {
+            return Err(LabError(format!(
+                "a lab with {} cannot be partitioned; use freeze --what host",
+                tool.name()
+            )));
+        }
         let failed =
             |e: std::io::Error| LabError(format!("the lab's network proxy does not respond: {e}"));
         let mut stream =
@@ -463,8 +533,10 @@ impl Lab {
     pub fn status(&self) -> Vec<NodeState> {
         let node = |node: &String| {
             let data = self.data_dir(node);
-            let postmaster = os::postmaster(&data);
+            let is_redis = self.resolve(What::Postgres) == What::Redis;
+            let postmaster = if is_redis { self.redis_pid(node) } else { os::postmaster(&data) };
             let role = match (postmaster, data.join("standby.signal").exists()) {
+                _ if is_redis => self.redis_role(node),
                 (None, _) => "stopped",
                 (Some(_), true) => "standby",
                 (Some(_), false) => "primary",
@@ -474,6 +546,8 @@ impl Lab {
                 role: role.to_owned(),
                 host: "127.0.0.1".to_owned(),
                 postgres_port: self.state.ports.postgres[node],
+                redis_port: self.redis_ports().get(node).copied(),
+                sentinel_port: self.sentinel_ports().get(node).copied(),
                 user: client::USER.to_owned(),
                 agent_address: format!("127.0.0.1:{}", self.state.ports.agent[node]),
                 http_address: self.http_address(node).unwrap_or_default(),
@@ -534,6 +608,16 @@ impl Lab {
         pids.extend(nodes.iter().filter_map(|n| self.guard_pid(n)));
         pids.iter().for_each(|pid| os::signal(*pid, Signal::KILL));
         self.end_servers();
+        for node in &nodes {
+            pids.extend(
+                os::kill_all_in(
+                    &self.redis_folders(node),
+                    None,
+                    os::now() + crate::model::Span::secs(5),
+                )
+                .1,
+            );
+        }
         for node in &nodes {
             let server = os::postmaster(&self.data_dir(node)).and_then(os::Process::of);
             let until = os::now() + crate::model::Span::secs(5);

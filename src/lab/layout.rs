@@ -5,8 +5,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::engine::Engine;
 use super::ports::{PlanePorts, Ports};
+use super::supervisors;
 use crate::access::ApprovalKey;
+use crate::model::DatabaseKind;
 use crate::model::observation::SIMULATED;
 use crate::model::topology::Strategy;
 use crate::setup::authority::Usage;
@@ -17,7 +20,8 @@ use crate::setup::{Authority, FileSet};
 pub struct Options {
     /// The number of nodes.
     pub nodes: usize,
-    /// The number of standbys that must acknowledge a commit.
+    /// The number of standbys that must acknowledge a commit. With Redis alone, any but 0 makes the
+    /// test client use `WAIT 1`.
     pub synchronous_standbys: usize,
     /// The number of regions, assigned to nodes round-robin. A single region is named `local`.
     pub regions: usize,
@@ -54,6 +58,9 @@ pub struct Options {
     /// The number of planes. Several share an etcd.
     #[serde(default = "one")]
     pub planes: usize,
+    /// The database, and what runs it.
+    #[serde(default)]
+    pub engine: Engine,
 }
 
 /// The name of the identity that approves requests in the demo and in solo drills.
@@ -96,6 +103,7 @@ impl Default for Options {
             allowed_regions: vec![],
             clusters: 1,
             planes: 1,
+            engine: Engine::Postgres,
         }
     }
 }
@@ -177,7 +185,7 @@ fn plane_file(
             "http:\n  monitoring: 127.0.0.1:{port}\n  api: 127.0.0.1:{tls}\n  api_plain: 127.0.0.1:{plain}\n"
         );
     }
-    if let Some((port, _)) = etcd {
+    if let Some((port, _)) = etcd.filter(|_| options.planes > 1) {
         text += &format!(
             "store:\n  etcd:\n    name: plane-{}\n    endpoints: [https://127.0.0.1:{port}]\n    \
              ca: tls/ca.pem\n    cert: tls/cert.pem\n    key: tls/key.pem\n",
@@ -199,7 +207,10 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
     add_access(&mut files, options, nodes, &signers)?;
     for (index, ports) in all.iter().enumerate() {
         add_topology(&mut files, options, nodes, (index, ports))?;
-        add_agents(&mut files, &authority, options, nodes, (index, ports))?;
+        match options.engine.supervisor() {
+            Some(tool) => supervisors::add_files(&mut files, (dir, tool), options, ports)?,
+            None => add_agents(&mut files, &authority, options, nodes, (index, ports))?,
+        }
     }
     let (ports, several) = (all.first().ok_or("a lab needs a cluster")?, all.len() > 1);
     for (index, own) in ports.planes().into_iter().enumerate() {
@@ -219,7 +230,7 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
         if several {
             writeln!(addresses, "  {}:", cluster_id(index))?;
         }
-        for (node, port) in &ports.agent {
+        for (node, port) in ports.agent.iter().filter(|_| options.engine.supervisor().is_none()) {
             writeln!(addresses, "{}{node}: 127.0.0.1:{port}", if several { "    " } else { "  " })?;
         }
     }
@@ -253,11 +264,13 @@ fn add_topology(
         0 | 1 => vec!["local".into()],
         several => (1..=several.min(nodes.len())).map(|n| format!("region-{n}")).collect(),
     };
+    let database = options.engine.database();
+    let waited_for = if database == DatabaseKind::Redis { 0 } else { options.synchronous_standbys };
     let mut cluster = format!(
         "# made by the lab\ncluster_id: {id}\nname: {name}\nenvironment: LAB\nregions: \
             [{}]\nsynchronous_standbys: {}\nlease_ms: {}\nnodes:\n",
         regions.join(", "),
-        options.synchronous_standbys.min(nodes.len().saturating_sub(1)),
+        waited_for.min(nodes.len().saturating_sub(1)),
         options.lease_ms
     );
     for (i, node) in nodes.iter().enumerate() {
@@ -272,6 +285,14 @@ fn add_topology(
             ports.agent[node],
             ports.postgres[node]
         )?;
+        if let Some(port) = ports.redis.get(node) {
+            writeln!(cluster, "    redis_port: {port}")?;
+        }
+    }
+    match options.engine.supervisor() {
+        Some(tool) => cluster += &supervisors::section(tool, &id, ports),
+        None if database.has_redis() => writeln!(cluster, "engine: {}", database.word())?,
+        None => {}
     }
     let mut policy = format!(
         "policy_id: lab-policy\nname: Lab Policy\nstrategy: {}\nmax_failover_time_s: \
@@ -280,6 +301,9 @@ fn add_topology(
         options.stabilise_s,
         options.reclaim_after_s
     );
+    if database.has_redis() && options.engine.supervisor().is_none() {
+        writeln!(policy, "redis: {{accept_unknown_loss: true}}")?;
+    }
     if !options.allowed_regions.is_empty() {
         let allowed = options.allowed_regions.join(", ");
         writeln!(cluster, "data_classes: [customer_data]")?;
@@ -344,26 +368,42 @@ fn add_agents(
         files.add_certificate(&home.join(node).join("tls"), authority, &issued);
         let mut routes = String::new();
         for peer in nodes.iter().filter(|n| *n != node) {
-            let (agent, postgres) =
-                (ports.link(node, peer, "agent"), ports.link(node, peer, "postgres"));
-            writeln!(
-                routes,
-                "  {peer}: {{agent: \"127.0.0.1:{agent}\", postgres: \"127.0.0.1:{postgres}\"}}"
-            )?;
+            let route = |what: &&str| ports.link(node, peer, what) > 0;
+            let named = ["agent", "postgres", "redis"].iter().filter(|what| route(what));
+            let all: Vec<String> = named
+                .map(|what| format!("{what}: \"127.0.0.1:{}\"", ports.link(node, peer, what)))
+                .collect();
+            writeln!(routes, "  {peer}: {{{}}}", all.join(", "))?;
         }
         let links = ports.links.iter().filter(|link| link.from == *node && link.to == "plane");
         let plane = plane_list(links.map(|link| link.listen));
         let programs = options.postgres.as_ref();
         let programs = programs.map_or(String::new(), |p| format!("  bin_dir: {}\n", p.display()));
-        let kind = if options.simulated { SIMULATED } else { "postgres" };
+        let database = options.engine.database();
+        let kind = if options.simulated { SIMULATED } else { database.word() };
+        let mut servers = String::new();
+        if database != DatabaseKind::Redis {
+            write!(
+                servers,
+                "postgres:\n  data_dir: data\n  socket_dir: socket\n{programs}  initdb_args: [--auth=trust, --no-sync]\n"
+            )?;
+        }
+        if let Some(port) = ports.sentinel.get(node) {
+            let program = super::engine::redis_program()?;
+            writeln!(
+                servers,
+                "redis:\n  data_dir: redis\n  config_file: redis.conf\n  program: {}",
+                program.display()
+            )?;
+            writeln!(servers, "sentinel:\n  listen: 127.0.0.1:{port}")?;
+            files.add(home.join(node).join("redis.conf"), "bind 127.0.0.1\n");
+        }
         let agent = format!(
             "node_id: {node}\ncluster: ../cluster.yaml\npolicy: ../policy.yaml\nallowlist: \
                 {up}/allowlist.yaml\nstate_dir: state\n\
              listen: 127.0.0.1:{}\nhttp: 127.0.0.1:{}\nplane: {plane}\ntls: {{ca: tls/ca.pem, cert: \
              tls/cert.pem, key: tls/key.pem}}\n\
-             resource: {kind}\npostgres:\n  data_dir: data\n  socket_dir: \
-             socket\n\
-             {programs}  initdb_args: [--auth=trust, --no-sync]\nroutes:\n{routes}",
+             resource: {kind}\n{servers}routes:\n{routes}",
             ports.agent[node], ports.http[node]
         );
         files.add(home.join(node).join("agent.yaml"), agent);

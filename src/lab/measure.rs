@@ -130,9 +130,12 @@ pub fn is_calm(view: &ClusterView) -> bool {
         n.report.as_ref().is_some_and(|r| r.resource.state == ResourceState::Standby)
             && line(n) < primary.and_then(line)
     };
+    let restarted = |n: &NodeView| {
+        n.report.as_ref().and_then(|r| r.resource.redis()).is_some_and(|redis| redis.restarted)
+    };
     view.state == ClusterState::Healthy
         && view.phase.phase == Phase::Steady
-        && !view.nodes.iter().any(|n| refused(n) || behind(n))
+        && !view.nodes.iter().any(|n| refused(n) || behind(n) || restarted(n))
 }
 
 /// Runs one event under load on a steady cluster, then heals the affected node.
@@ -163,9 +166,12 @@ pub async fn once(
         Event::Cut => lab.cut(node)?,
         Event::Switchover => switchover(client, identity, &primary).await?,
     }
+    // After a crash, Patroni restarts the same server, and Sentinel needs no plan.
+    let is_unplanned = calm.supervisor.is_some() && event != Event::Switchover;
     let moved = |v: &ClusterView| {
-        v.primary.as_ref().is_some_and(|p| *p != primary)
-            && v.run.as_ref().is_some_and(|r| r.outcome.is_some())
+        is_unplanned
+            || v.primary.as_ref().is_some_and(|p| *p != primary)
+                && v.run.as_ref().is_some_and(|r| r.outcome.is_some())
     };
     // Polling during the role change would take CPU time from what is measured.
     tokio::time::sleep(UNDISTURBED).await;
@@ -245,6 +251,9 @@ pub async fn run(
     floor: bool,
     mut said: impl FnMut(usize, &Report),
 ) -> Result<Figures, LabError> {
+    if floor && lab.state.options.engine != super::Engine::Postgres {
+        return Err(LabError("the baseline is for --engine postgres".into()));
+    }
     if floor {
         super::baseline::is_for(event)?;
     }

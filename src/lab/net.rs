@@ -76,8 +76,9 @@ async fn serve(listener: TcpListener, link: Link, cut: watch::Receiver<Cuts>) {
 
 /// Waits until neither end of the link is partitioned.
 async fn open(link: &Link, cut: &mut watch::Receiver<Cuts>) -> Result<(), watch::error::RecvError> {
-    let passes =
-        |cut: Option<&bool>| cut.is_none_or(|only_wal| *only_wal && link.what != "postgres");
+    let passes = |cut: Option<&bool>| {
+        cut.is_none_or(|only_wal| *only_wal && !matches!(&*link.what, "postgres" | "redis"))
+    };
     cut.wait_for(|c| passes(c.get(&link.from)) && passes(c.get(&link.to))).await.map(|_| ())
 }
 

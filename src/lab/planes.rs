@@ -33,9 +33,7 @@ pub struct PlaneState {
 
 /// The path of the `etcd` program.
 pub(super) fn etcd_program() -> Result<PathBuf, LabError> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|at| at.join("etcd")).find(|file| file.is_file());
-    found.ok_or_else(|| {
+    os::on_path("etcd").ok_or_else(|| {
         LabError("several planes need etcd. Hint: apt-get install etcd-server".into())
     })
 }
@@ -207,7 +205,7 @@ fn kill(pid: Option<u32>) -> Result<(), LabError> {
     wait_gone(pid.as_slice(), KILLED)
 }
 
-fn wait_listening(pid: u32, port: u16) {
+pub(super) fn wait_listening(pid: u32, port: u16) {
     let deadline = Instant::now() + START_MAX;
     while os::runs(pid)
         && Instant::now() < deadline

@@ -86,6 +86,12 @@ pub(super) struct Ports {
     pub(super) etcd: Option<(u16, u16)>,
     pub(super) agent: BTreeMap<String, u16>,
     pub(super) postgres: BTreeMap<String, u16>,
+    /// The ports of the Redis servers, by node; empty in a lab without Redis.
+    #[serde(default)]
+    pub(super) redis: BTreeMap<String, u16>,
+    /// The ports for Sentinel clients, by node.
+    #[serde(default)]
+    pub(super) sentinel: BTreeMap<String, u16>,
     /// The ports of the HTTP health checks, by node.
     #[serde(default)]
     pub(super) http: BTreeMap<String, u16>,
@@ -108,7 +114,7 @@ pub struct Link {
     pub from: String,
     /// The destination node, or `plane`.
     pub to: String,
-    /// `agent`, `postgres` or `plane`.
+    /// `agent`, `postgres`, `redis` or `plane`.
     pub what: String,
     /// The port that the proxy listens on.
     pub listen: u16,
@@ -148,14 +154,32 @@ impl Ports {
         Ok(ports)
     }
 
+    /// Allocates the ports of Redis, and of Sentinel clients.
+    pub(super) fn add_redis(&mut self, block: &mut Block) -> io::Result<()> {
+        for node in self.agent.keys() {
+            self.redis.insert(node.clone(), block.take()?);
+            self.sentinel.insert(node.clone(), block.take()?);
+        }
+        for link in self.links.clone().into_iter().filter(|link| link.what == "postgres") {
+            let (listen, target) = (block.take()?, self.redis[&link.to]);
+            self.links.push(Link { what: "redis".into(), listen, target, ..link });
+        }
+        Ok(())
+    }
+
     /// Allocates the ports of more planes, and of their etcd.
-    pub(super) fn add_planes(&mut self, block: &mut Block, planes: usize) -> io::Result<()> {
+    pub(super) fn add_planes(
+        &mut self,
+        block: &mut Block,
+        planes: usize,
+        needs_etcd: bool,
+    ) -> io::Result<()> {
         for _ in 1..planes {
             let (listen, monitoring) = (block.take()?, Some(block.take()?));
             let api = Some((block.take()?, block.take()?));
             self.other_planes.push(PlanePorts { listen, monitoring, api });
         }
-        if planes > 1 {
+        if planes > 1 || needs_etcd {
             self.etcd = Some((block.take()?, block.take()?));
         }
         Ok(())

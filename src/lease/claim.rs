@@ -7,7 +7,7 @@ use super::loss::{Account, list};
 use super::message::{ClaimRequest, Grant};
 use crate::model::epoch_history::EpochSync;
 use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::{Epoch, Member, NodeId, Position, Timestamp, VoterSet};
+use crate::model::{Capabilities, Epoch, Member, NodeId, Position, Timestamp, VoterSet};
 
 /// A claim under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -82,6 +82,12 @@ impl Claim {
         Self { request, sent, account }
     }
 
+    /// A claim for a database with these capabilities, instead of PostgreSQL's.
+    #[must_use]
+    pub fn of_database(self, database: Capabilities) -> Self {
+        Self { account: self.account.of_database(database), ..self }
+    }
+
     /// The request that is sent to the voters.
     pub fn request(&self) -> &ClaimRequest {
         &self.request
@@ -130,7 +136,9 @@ impl Claim {
         let mut worst =
             if self.account.is_incomplete() { FenceRung::PoweredOff } else { FenceRung::Stopped };
         for entry in self.account.open_epochs() {
-            let rung = if entry.holder == self.request.candidate
+            let rung = if self.account.was_demoted(&entry) {
+                FenceRung::Demoted
+            } else if entry.holder == self.request.candidate
                 || self.account.released(&entry).is_some()
             {
                 FenceRung::Stopped

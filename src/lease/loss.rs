@@ -1,13 +1,13 @@
 //! Assesses data loss from the voters' evidence. The plane uses this to forecast the loss from
 //! reports, and the candidate to compute it from grants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
 use crate::model::injected_bugs::{Bug, planted};
 use crate::model::loss::LossAccount;
 use crate::model::words::{Basis, Excluded};
-use crate::model::{Epoch, Lsn, Member, NodeId, Position, SyncSet, VoterSet};
+use crate::model::{Capabilities, Epoch, Lsn, Member, NodeId, Position, SyncSet, VoterSet};
 
 /// A final position is the start of the shutdown checkpoint record. A standby that received the
 /// record is at most this many bytes further (a `CheckPoint` of 88 bytes, plus headers).
@@ -31,6 +31,8 @@ pub struct Account {
     forecast: bool,
     /// The commits that a proof based on standbys does not cover.
     unsynchronised: Excluded,
+    /// What the database guarantees.
+    database: Capabilities,
 }
 
 impl Account {
@@ -42,7 +44,18 @@ impl Account {
         released: Vec<ReleaseNotice>,
     ) -> Self {
         let (said, known, unsynchronised) = (BTreeMap::new(), vec![], Excluded::Unsynchronised);
-        Self { voters, candidate, has_data, said, known, released, forecast: false, unsynchronised }
+        let database = Capabilities::default();
+        Self {
+            voters,
+            candidate,
+            has_data,
+            said,
+            known,
+            released,
+            forecast: false,
+            unsynchronised,
+            database,
+        }
     }
 
     /// An empty assessment for a candidate that has not claimed yet. `known` lists the known
@@ -60,6 +73,12 @@ impl Account {
     #[must_use]
     pub fn counting(self, cancelled: Option<u32>) -> Self {
         Self { unsynchronised: Excluded::Counted { cancelled }, ..self }
+    }
+
+    /// Assesses a database with these capabilities, instead of PostgreSQL's.
+    #[must_use]
+    pub fn of_database(self, database: Capabilities) -> Self {
+        Self { database, ..self }
     }
 
     /// Adds a voter's evidence. Non-members are ignored.
@@ -164,6 +183,12 @@ impl Account {
         all().find(|r| r.epoch == entry.epoch && r.holder == entry.holder).or_else(covering)
     }
 
+    /// Whether the holder released this epoch with its server still running, as a standby.
+    pub(super) fn was_demoted(&self, entry: &EpochSync) -> bool {
+        self.database.demotes_in_place
+            && self.released(entry).is_some_and(|release| release.final_position.is_some())
+    }
+
     /// Whether the holder reports no writes in this epoch and no voter has seen any. The report
     /// alone is not enough, because the holder's data may be an older copy.
     pub(super) fn is_unwritten(&self, entry: &EpochSync) -> bool {
@@ -223,7 +248,8 @@ impl Account {
         let own = self.own_position();
         let open = self.written_epochs();
         self.said.iter().filter_map(move |(voter, said)| {
-            let position = said.position?;
+            let usable = self.database.fetches || *voter == self.candidate;
+            let position = said.position.filter(|_| usable)?;
             let alone = open.iter().any(|e| {
                 let shown = e.doubt.why.is_none() && self.is_sync_fenced(e);
                 e.holder == *voter && e.holder != self.candidate && shown
@@ -276,6 +302,9 @@ impl Account {
         let release = self.released(entry);
         if self.is_unwritten(entry) {
             return None;
+        }
+        if !self.database.durable_writes {
+            return Some(self.loss_from_memory(entry, release));
         }
         let (holder, forecast) = (entry.holder.node.clone(), self.forecast);
         let by_its_log = |basis: Basis| {
@@ -340,6 +369,47 @@ impl Account {
         let members = self.first_unfenced_set(entry).into_iter().flat_map(|set| set.members.iter());
         let missing = members.filter(lacks).map(|m| m.node.clone()).collect();
         Some(Basis::StandbysMissing { holder, missing, count, needs, forecast }.unknown())
+    }
+
+    /// The assessment of an epoch whose writes were acknowledged from memory. Only the final position
+    /// proves anything: a restarted server has older data, even if it was the primary.
+    fn loss_from_memory(&self, entry: &EpochSync, release: Option<&ReleaseNotice>) -> LossAccount {
+        let holder = entry.holder.node.clone();
+        match release.and_then(|release| release.final_position).zip(self.own_position()) {
+            Some((end, own)) if own.timeline == end.timeline && own.lsn >= end.lsn => {
+                let by = vec![holder.clone()];
+                Basis::HandedOver { holder, offset: end.lsn.0 }.proves(by, &[])
+            }
+            Some((end, own)) if own.timeline == end.timeline => {
+                Basis::HandedOverAhead { holder, end: end.lsn.0, reached: own.lsn.0 }
+                    .bounds(end.lsn.bytes_since(own.lsn))
+            }
+            _ => Basis::InMemory { holder, wait: self.safe_wait(entry) }.unknown(),
+        }
+    }
+
+    /// The smallest number of replicas that makes a write safe if that many acknowledged it: one more
+    /// than the replicas that may have something the candidate lacks. `None` if no number does.
+    fn safe_wait(&self, entry: &EpochSync) -> Option<usize> {
+        // On an earlier timeline, the candidate may lack writes of earlier epochs.
+        let own = self.own_position().filter(|own| u64::from(own.timeline) == entry.epoch.0)?;
+        // A replica that is not a member counts for WAIT too.
+        if entry.doubt.why.is_some() || !entry.doubt.excluded.is_empty() {
+            return None;
+        }
+        let is_covered = |replica: &&Member| {
+            let said = self.said.get(*replica).filter(|said| !said.restarted);
+            said.and_then(|said| said.position).is_some_and(|position| position <= own)
+        };
+        // The voters include replicas that were added during the epoch.
+        let listed = entry.sync.sets.iter().flat_map(|set| set.members.iter());
+        let with_data =
+            |voter: &&Member| self.said.get(*voter).is_none_or(|said| said.position.is_some());
+        let others =
+            self.voters.members.iter().filter(with_data).filter(|voter| **voter != entry.holder);
+        let replicas: BTreeSet<&Member> = listed.chain(others).collect();
+        let unknown = replicas.iter().filter(|replica| !is_covered(replica)).count();
+        (unknown < replicas.len()).then_some(unknown + 1)
     }
 
     fn none_by_grants(&self, entry: &EpochSync) -> LossAccount {

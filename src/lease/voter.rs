@@ -520,6 +520,7 @@ impl Voter {
     fn testimony(&self, before: Epoch, local: Local) -> Testimony {
         let history = self.record.history.iter().filter(|h| h.epoch < before);
         Testimony {
+            restarted: false,
             taken: self.record.taken,
             position: local.cut.position(),
             history: history.cloned().collect(),

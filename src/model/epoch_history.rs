@@ -87,6 +87,9 @@ pub struct Testimony {
     /// No database process that could accept writes remains on its host.
     #[serde(default)]
     pub not_writable: bool,
+    /// Its server keeps data in memory, and may lack writes that it acknowledged before a restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restarted: bool,
     /// The highest timeline that it knows was created by a manual promotion; 0 if none.
     #[serde(default)]
     pub taken: Epoch,

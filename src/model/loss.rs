@@ -13,6 +13,8 @@ use super::{Lsn, Member, NodeId, Span};
 pub enum FenceRung {
     /// Its agent reported that no server process remains, and released the lease.
     Stopped,
+    /// Its agent made the running server a read-only replica, and released the lease.
+    Demoted,
     /// Operators attested that its host is powered off.
     PoweredOff,
     /// Enough of its synchronous standbys have detached that no commit can be acknowledged.
@@ -29,6 +31,7 @@ impl FenceRung {
     pub fn words(self) -> &'static str {
         match self {
             FenceRung::Stopped => "stopped",
+            FenceRung::Demoted => "demoted to a replica",
             FenceRung::PoweredOff => "powered off (attested)",
             FenceRung::SyncFenced => "sync standbys detached",
             FenceRung::WatchdogPassed => "watchdog deadline passed",

@@ -12,6 +12,7 @@ pub mod approval;
 pub mod command;
 pub mod constraints;
 pub mod data;
+pub mod database;
 pub mod drift;
 pub mod drill;
 pub mod epoch_history;
@@ -40,6 +41,7 @@ pub mod runbook;
 pub mod seal;
 pub mod share;
 pub mod size;
+pub mod supervised;
 pub mod text;
 pub mod time;
 pub mod topology;
@@ -53,6 +55,7 @@ pub use {
 };
 
 pub use data::{DataFault, DataFound, DataMark, LogPrint};
+pub use database::{Capabilities, DatabaseKind};
 pub use id::{
     ClusterId, Digest, Epoch, Incarnation, Member, Members, NodeId, SyncSet, SyncStage, VoterSet,
 };

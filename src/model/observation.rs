@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::database::{Companion, ReplicationId};
 use super::epoch_history::{EpochSync, ReleaseNotice};
 use super::loss::Doubt;
 use super::readiness::Serving;
@@ -266,6 +267,14 @@ impl ResourceFacts {
     }
 }
 
+impl ResourceFacts {
+    /// The node's Redis, whether it runs alone or beside PostgreSQL; `None` if it has none.
+    pub fn redis(&self) -> Option<&ResourceFacts> {
+        let alone = Some(self).filter(|facts| facts.kind == super::DatabaseKind::Redis.word());
+        self.companion.as_ref().map(|companion| &companion.facts).or(alone)
+    }
+}
+
 impl StandbyFacts {
     /// Whether the standby has caught up and is streaming.
     pub fn streams(&self) -> bool {
@@ -311,7 +320,7 @@ pub struct StopEvidence {
 /// A resource as the agent sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ResourceFacts {
-    /// `postgres`, `sim` or `none`.
+    /// `postgres`, `redis`, `sim` or `none`.
     pub kind: String,
     /// Server version, for display.
     pub version: String,
@@ -381,6 +390,18 @@ pub struct ResourceFacts {
     /// The most recent deviations from the desired state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub found: Vec<Found>,
+    /// As a Redis primary: what its replicas need to place their data in the cluster's history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_id: Option<ReplicationId>,
+    /// The server keeps its data in memory, and has not caught up with a primary since it started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restarted: bool,
+    /// Another failover tool that watches this server; empty if there is none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub supervisor: String,
+    /// The Redis beside this PostgreSQL, in a cluster that has both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub companion: Option<Box<Companion>>,
 }
 
 /// A checkpoint before a planned stop, run while clients are still served.
@@ -451,6 +472,11 @@ pub enum Blocked {
         /// The number of slots for ordinary roles.
         limit: u32,
     },
+    /// The server answers writes with an error, such as Redis's `OOM`.
+    Rejected {
+        /// The server's error.
+        error: String,
+    },
     /// Commits are waiting for standbys that are streaming.
     Waiting {
         /// How many sessions wait.
@@ -498,6 +524,7 @@ impl std::fmt::Display for Blocked {
                 "all {limit} non-superuser connection slots are in use: new clients are refused \
                  (the rest are reserved for superusers)"
             ),
+            Blocked::Rejected { error } => write!(f, "writes are refused: {error}"),
             Blocked::Waiting { sessions: 1, longest } => write!(
                 f,
                 "a commit has waited {longest} for a streaming standby: slow or paused replay, or \

@@ -170,6 +170,12 @@ pub struct Plan {
     /// How conflicting writes are resolved, and what that may lose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conflicts: Option<Conflicts>,
+    /// What Redis is expected to lose, where it runs beside PostgreSQL. `loss` is PostgreSQL's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redis_loss: Option<LossAccount>,
+    /// In a cluster that another tool runs, what must still hold when that tool is asked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supervised: Option<super::supervised::Preconditions>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -205,11 +211,27 @@ impl Plan {
             shares: vec![],
             shed: 0,
             conflicts: None,
+            redis_loss: None,
+            supervised: None,
         }
     }
 }
 
 impl Plan {
+    /// The fencing that it requires, for display.
+    pub fn fencing(&self) -> String {
+        match self.supervised {
+            Some(_) => "left to the tool that runs the cluster".into(),
+            None => format!("at least \"{}\"", self.least_fence.words()),
+        }
+    }
+
+    /// The expected data loss over all of the cluster's databases.
+    pub fn overall_loss(&self) -> LossAccount {
+        let both = |redis| super::database::Losses { postgres: self.loss.clone(), redis }.overall();
+        self.redis_loss.clone().map_or_else(|| self.loss.clone(), both)
+    }
+
     /// Whether an operator chose the target although its replay is blocked or far behind.
     pub fn frees_replay(&self) -> bool {
         let target = self.candidates.iter().filter(|c| c.node == self.to.node);
@@ -329,6 +351,8 @@ pub enum StepKind {
     Claim,
     /// Promote the candidate.
     Promote,
+    /// Promote the Redis that runs beside PostgreSQL.
+    Redis,
     /// Point the standbys at the new primary.
     Follow,
     /// Wait until a node that lost its share has replicated all the writes that it accepted.
@@ -349,6 +373,7 @@ impl StepKind {
             StepKind::Fence => "fence",
             StepKind::Claim => "claim",
             StepKind::Promote => "promote",
+            StepKind::Redis => "redis",
             StepKind::Follow => "follow",
             StepKind::Drain => "drain",
             StepKind::Keep => "keep",

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::share::{ConflictPolicy, Pattern, Shares};
-use super::{ClusterId, Epoch, NodeId, Span};
+use super::{ClusterId, DatabaseKind, Epoch, NodeId, Span};
 
 /// A node's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -69,15 +69,48 @@ pub struct Node {
     pub agent_address: String,
     /// TCP port of its PostgreSQL.
     pub postgres_port: u16,
+    /// TCP port of its Redis; `None` if the cluster has no Redis.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redis_port: Option<u16>,
 }
 
 impl Node {
+    /// A member of a supervised cluster that the tool lists and `cluster.yaml` does not.
+    pub fn undeclared(node_id: NodeId, address: &str) -> Self {
+        Self {
+            node_id,
+            hostname: address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned(),
+            role: Role::Secondary,
+            region: "unknown".into(),
+            site: "unknown".into(),
+            status: DeclaredStatus::Unknown,
+            priority: 0,
+            capacity: 0.0,
+            share: 0,
+            agent_address: String::new(),
+            postgres_port: 5432,
+            redis_port: None,
+        }
+    }
+
     /// `host:port` of its database, or only the host for a witness.
     pub fn address(&self) -> String {
+        self.address_at(self.postgres_port)
+    }
+
+    /// The same for a cluster of this kind.
+    pub fn address_for(&self, engine: DatabaseKind) -> String {
+        match (engine, self.redis_port) {
+            (DatabaseKind::Redis, Some(port)) => self.address_at(port),
+            _ => self.address(),
+        }
+    }
+
+    fn address_at(&self, port: u16) -> String {
         match (self.role, self.hostname.contains(':')) {
             (Role::Witness, _) => self.hostname.clone(),
-            (_, true) => format!("[{}]:{}", self.hostname, self.postgres_port),
-            (_, false) => format!("{}:{}", self.hostname, self.postgres_port),
+            (_, true) => format!("[{}]:{port}", self.hostname),
+            (_, false) => format!("{}:{port}", self.hostname),
         }
     }
 }
@@ -110,6 +143,12 @@ pub struct Cluster {
     /// The classes of data that it holds, for the residency rules.
     #[serde(default)]
     pub data_classes: Vec<String>,
+    /// Its database.
+    #[serde(default, skip_serializing_if = "DatabaseKind::is_default")]
+    pub engine: DatabaseKind,
+    /// The tool that runs it; `None` if quorate's agents do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supervisor: Option<super::supervised::Supervisor>,
 }
 
 impl Cluster {
@@ -233,6 +272,36 @@ pub struct Policy {
     /// Whether drills may run on this cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drills: bool,
+    /// What applies only to Redis.
+    #[serde(default, skip_serializing_if = "RedisPolicy::is_default")]
+    pub redis: RedisPolicy,
+}
+
+impl Policy {
+    /// Whether a failover of such a database may start automatically although its data loss is
+    /// unknown. Never true for a database that could prove its data loss.
+    pub fn accepts_unknown_loss(&self, engine: DatabaseKind) -> bool {
+        self.redis.accept_unknown_loss
+            && !engine.capabilities().durable_writes
+            && self.strategy != Strategy::Manual
+    }
+}
+
+/// The part of a policy that applies only to Redis.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RedisPolicy {
+    /// Whether a crashed Redis primary is replaced automatically, although the writes that it had
+    /// not replicated are lost and cannot be counted. Both the plane and the promoted node's agent
+    /// need it. It has no effect on PostgreSQL. Default: `false`, an operator decides.
+    #[serde(default)]
+    pub accept_unknown_loss: bool,
+}
+
+impl RedisPolicy {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Roles and databases whose commits need not wait for a standby. The data-loss assessment excludes

@@ -287,6 +287,9 @@ pub struct NodeView {
     /// Set if the node is drained because its host is about to be stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<Drained>,
+    /// In a supervised cluster, what the tool reports in place of `report`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<super::supervised::Server>,
 }
 
 impl NodeView {
@@ -446,6 +449,9 @@ pub struct RunView {
     pub times: Option<Times>,
     /// The data-loss assessment.
     pub rpo: Option<LossAccount>,
+    /// The same for each database, where Redis runs beside PostgreSQL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub losses: Option<super::database::Losses>,
     /// How the former primary was fenced.
     pub fence: Option<super::loss::FenceRung>,
     /// The parts of the verification: name, whether it passed, and the finding.
@@ -531,6 +537,12 @@ pub struct ClusterView {
     pub environment: String,
     /// Whether its databases are simulated.
     pub simulated: bool,
+    /// The cluster's database.
+    #[serde(default, skip_serializing_if = "super::DatabaseKind::is_default")]
+    pub engine: super::DatabaseKind,
+    /// The tool that runs it; `None` if quorate's agents do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supervisor: Option<super::supervised::SupervisorView>,
     /// Who made this view.
     pub source: Maker,
     /// When it was made.

@@ -24,14 +24,19 @@ impl Listener {
     /// Whether the command line suggests PostgreSQL, or PostgreSQL cannot be ruled out, as when the
     /// socket belongs to another user who runs a server.
     pub fn may_be_postgres(&self) -> bool {
+        self.may_be(processes::POSTGRES)
+    }
+
+    /// The same for a server with one of these process names.
+    pub fn may_be(&self, names: &[&str]) -> bool {
         let of = |user: u32| processes::all().filter(move |pid| owner(*pid) == Some(user));
         // `/proc` may hide other users' processes (its `hidepid`).
         let told = std::fs::read_to_string("/proc/1/comm").is_ok();
         match (self.pid, self.user) {
-            (Some(pid), _) => processes::is_postgres(pid),
+            (Some(pid), _) => names.iter().any(|name| command_of(pid).contains(name)),
             // A socket of our own user without a process may belong to a server that is exiting.
             (None, Some(user)) if told && user != rustix::process::geteuid().as_raw() => {
-                of(user).any(processes::has_servers_name)
+                of(user).any(|pid| processes::is_named(pid, names))
             }
             (None, _) => true,
         }

@@ -105,6 +105,12 @@ pub fn read_text(path: impl AsRef<Path>) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
 }
 
+/// The first file of this name in a directory of `PATH`.
+pub fn on_path(name: &str) -> Option<std::path::PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).map(|at| at.join(name)).find(|file| file.is_file())
+}
+
 /// Replaces a file atomically and durably: after a crash it has the old or the new contents.
 ///
 /// # Errors

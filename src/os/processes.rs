@@ -221,8 +221,13 @@ pub(crate) fn with_descendants(of: impl Iterator<Item = u32>) -> Vec<u32> {
 
 /// Whether the process's `comm` is a name of the PostgreSQL server.
 pub fn has_servers_name(raw: u32) -> bool {
+    is_named(raw, POSTGRES)
+}
+
+/// Whether the process's `comm` is one of `names`.
+pub(crate) fn is_named(raw: u32, names: &[&str]) -> bool {
     let name = super::read_text(format!("/proc/{raw}/comm"));
-    name.is_ok_and(|name| POSTGRES.contains(&name.trim()))
+    name.is_ok_and(|name| names.contains(&name.trim()))
 }
 
 /// Whether `folder` is on a network file system that holds none of `folders`. The deepest mount

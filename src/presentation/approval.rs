@@ -22,9 +22,10 @@ pub fn card(
     let digest = plan.digest();
     let what = Said::text(format!("{} ", plan.kind.word())).say(Ink::Strong, plan.nodes("→"));
     let requester = request.requested_by.as_deref().unwrap_or("the policy");
-    let mut loss = recovery_options::loss(&plan.loss);
-    if !plan.loss.reason().is_empty() {
-        loss = loss.say(Ink::Text, format!(": {}", plan.loss.reason()));
+    let expected = plan.overall_loss();
+    let mut loss = recovery_options::loss(&expected);
+    if !expected.reason().is_empty() {
+        loss = loss.say(Ink::Text, format!(": {}", expected.reason()));
     }
     let tolerated = match plan.accept_unknown_loss {
         true => Said::new().say(Ink::Bad, "any amount: the plan accepts unknown data loss"),

@@ -237,6 +237,9 @@ fn by_whom(run: &RunView) -> String {
 
 /// Whether the cluster accepts writes, and why.
 pub fn verdict(view: &ClusterView) -> Said {
+    if view.supervisor.is_some() {
+        return Said::from_words(&view.why, Ink::Text);
+    }
     let Some(primary) = view.primary.as_ref().and_then(|p| node(view, p)) else {
         return stopped(view);
     };
@@ -268,6 +271,9 @@ pub fn verdict(view: &ClusterView) -> Said {
             let confirmed = match synchronous_set(primary) {
                 Some((k, names)) if k > 0 => {
                     format!("commits are acknowledged by {k} of {}", names.join(", "))
+                }
+                Some(_) if view.engine == crate::model::DatabaseKind::Redis => {
+                    "replication is asynchronous".to_owned()
                 }
                 Some(_) => "commits do not wait for a standby".to_owned(),
                 None => "commits are acknowledged as configured".to_owned(),
@@ -457,7 +463,7 @@ pub fn yours(view: &ClusterView) -> Said {
             .say(Ink::Strong, plan.to.node.as_str())
             .say(Ink::Text, waits)
             .then(0, " · loss ")
-            .and(0, "", recovery_options::loss(&plan.loss));
+            .and(0, "", recovery_options::loss(&plan.overall_loss()));
         let frees = plan.frees_replay().then(|| Said::text("unblocks WAL replay"));
         let said = said.and(0, " · ", frees.unwrap_or_default());
         // A hold does not block a manual plan, but the operator should know about it.
@@ -652,6 +658,7 @@ fn verb(kind: StepKind, run: &RunView) -> String {
         StepKind::Fence => "is being fenced".into(),
         StepKind::Claim => format!("claims epoch {}", run.body.epoch.next()),
         StepKind::Promote => "is being promoted".into(),
+        StepKind::Redis => "promotes its Redis".into(),
         StepKind::Follow => "waits for standbys to follow".into(),
         StepKind::Drain => "is draining".into(),
         StepKind::Keep => "is checked against its capacity".into(),
@@ -668,6 +675,7 @@ fn after(kind: StepKind, run: &RunView) -> String {
         StepKind::Fence => "the old primary is fenced".into(),
         StepKind::Claim => format!("{to} claims epoch {}", run.body.epoch.next()),
         StepKind::Promote => "promotion".into(),
+        StepKind::Redis => "Redis is promoted".into(),
         StepKind::Follow => "the standbys follow".into(),
         StepKind::Drain => "draining".into(),
         StepKind::Keep => "a capacity check".into(),
@@ -694,7 +702,7 @@ pub fn cost(view: &ClusterView, since: Span) -> Line {
         let clock = Said::text(words).say(Ink::Warn, number::countdown(time));
         let said =
             clock.say(Ink::Text, format!(", target {}", number::span(view.rto))).then(0, " · ");
-        let said = match (&run.rpo, &run.body.loss) {
+        let said = match (&run.rpo, &run.body.overall_loss()) {
             (Some(account), _) => {
                 said.say(Ink::Text, "loss ").and(0, "", recovery_options::loss(account))
             }
@@ -709,7 +717,7 @@ pub fn cost(view: &ClusterView, since: Span) -> Line {
     // A switchover shows its cost with the plan, so this line keeps the failure forecast.
     let failover = |plan: &&Plan| view.primary.is_none() || !plan.kind.is_planned();
     if let Some(plan) = view.plan.as_ref().filter(failover) {
-        let mut said = recovery_options::loss(&plan.loss);
+        let mut said = recovery_options::loss(&plan.overall_loss());
         // The forecast is for a primary failure, and would overstate a switchover.
         let death = view.outlook.forecast.as_ref().filter(|_| !plan.kind.is_planned());
         if let Some(f) = death.filter(|f| f.read_only == 0) {

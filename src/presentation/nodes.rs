@@ -2,9 +2,10 @@
 
 use super::votes::heard;
 use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::supervised::{Server, Tool};
 use crate::model::topology::Role;
 use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::{Lsn, Position, Span};
+use crate::model::{DatabaseKind, Lsn, Position, Span};
 
 /// The node's report, unless it is too old to describe the present. `since` is the age of the view.
 pub fn current(node: &NodeView, since: Span) -> Option<&NodeReport> {
@@ -12,7 +13,10 @@ pub fn current(node: &NodeView, since: Span) -> Option<&NodeReport> {
 }
 
 /// The node's role: `primary`, `standby`, `witness`, `candidate` or `ex-primary`.
-pub fn role(view: &ClusterView, node: &NodeView) -> &'static str {
+pub fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
+    if view.supervisor.is_some() {
+        return node.server.as_ref().map_or("unknown", |server| &server.role);
+    }
     let run = view.run.as_ref().filter(|run| run.outcome.is_none());
     let last_reported_primary =
         node.report.as_ref().is_some_and(|r| r.resource.state == ResourceState::Primary);
@@ -33,14 +37,21 @@ pub fn role(view: &ClusterView, node: &NodeView) -> &'static str {
         _ if node.verdict == Verdict::Failed && (replaced || last_reported_primary) => "ex-primary",
         _ if run.is_some_and(|run| run.body.to.node == node.node) => "candidate",
         Role::Primary => "primary",
-        Role::Secondary => "standby",
+        Role::Secondary => view.engine.vocabulary().standby,
         Role::Witness => "witness",
     }
 }
 
 /// One word for the node: what its server does if that is the most useful fact, otherwise its
 /// health.
-pub fn state(node: &NodeView, since: Span) -> &'static str {
+pub fn state(node: &NodeView, since: Span) -> &str {
+    if let Some(server) = served(node, since) {
+        return if node.drained.is_some() && node.verdict == Verdict::Healthy {
+            "drained"
+        } else {
+            &server.state
+        };
+    }
     let Some(report) = current(node, since) else { return node.verdict.word() };
     let server = &report.resource;
     match (node.verdict, &server.state) {
@@ -60,12 +71,64 @@ pub fn state(node: &NodeView, since: Span) -> &'static str {
 
 /// The end of the node's WAL; `None` if it is unknown or the node has no data.
 pub fn position(node: &NodeView, since: Span) -> Option<Position> {
+    if let Some(server) = served(node, since) {
+        return server.position;
+    }
     Some(current(node, since)?.resource.position).filter(|position| position.lsn > Lsn(0))
 }
 
 /// The node's `sync_state` in the primary's `pg_stat_replication`; `None` if it is not listed.
 pub fn sync_state<'a>(view: &'a ClusterView, node: &NodeView, since: Span) -> Option<&'a str> {
+    if view.supervisor.is_some() {
+        let own = view.nodes.iter().find(|other| other.node == node.node)?;
+        return Some(served(own, since)?.sync.as_str()).filter(|state| !state.is_empty());
+    }
     let primary = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref())?;
     let standbys = &current(primary, since)?.resource.standbys;
     standbys.iter().find(|s| s.node == node.node).map(|s| s.sync_state.as_str())
+}
+
+/// What a supervised cluster's tool reports about the node, if that is recent.
+fn served(node: &NodeView, since: Span) -> Option<&Server> {
+    node.server.as_ref().filter(|_| heard(node, since))
+}
+
+fn is_etcd(view: &ClusterView) -> bool {
+    view.supervisor.as_ref().is_some_and(|by| by.tool == Tool::Etcd)
+}
+
+/// The headings for the two parts of a position.
+pub fn position_titles(view: &ClusterView) -> (&'static str, &'static str) {
+    match view.engine {
+        _ if is_etcd(view) => ("TERM", "INDEX"),
+        DatabaseKind::Redis => ("EPOCH", "OFFSET"),
+        DatabaseKind::Postgres | DatabaseKind::PostgresRedis => ("TL", "LSN"),
+    }
+}
+
+/// The second part of a position, as the database's own tools write it.
+pub fn offset(view: &ClusterView, position: Position) -> String {
+    if view.engine == DatabaseKind::Redis || is_etcd(view) {
+        position.lsn.0.to_string()
+    } else {
+        position.lsn.to_string()
+    }
+}
+
+/// The node's lag with its unit; `None` if it is unknown, or the node is the primary.
+pub fn lag(view: &ClusterView, node: &NodeView) -> Option<String> {
+    match &node.server {
+        Some(server) if is_etcd(view) => server.lag.map(|entries| entries.to_string()),
+        _ => node.lag_bytes.map(super::number::bytes),
+    }
+}
+
+/// The state of the Redis beside the node's PostgreSQL; `None` if unknown or there is none.
+pub fn redis(node: &NodeView, since: Span) -> Option<&'static str> {
+    let redis = current(node, since)?.resource.companion.as_ref()?;
+    Some(match &redis.facts.state {
+        ResourceState::Standby if redis.facts.receiving_from.is_some() => "replica",
+        ResourceState::Standby => "detached",
+        state => state.word(),
+    })
 }

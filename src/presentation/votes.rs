@@ -14,6 +14,9 @@ pub fn heard(node: &NodeView, since: Span) -> bool {
 
 /// The number of voters to display, and a word for what was counted.
 pub fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
+    if let Some(by) = &view.supervisor {
+        return (view.votes, by.tool.voters());
+    }
     let granted: usize = match view.run.as_ref().filter(|r| r.outcome.is_none()) {
         Some(run) => {
             let next = run.body.epoch.next();

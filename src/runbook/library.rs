@@ -26,6 +26,8 @@ const BUILT_IN: &[(&str, &str)] = built_in![
     "quorum-not-achieved",
     "region-failure",
     "promotion-fails",
+    "redis-primary-failure",
+    "sentinel-does-not-fail-over",
     "no-target-found",
     "primary-failure",
     "verification-failed",

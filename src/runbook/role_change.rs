@@ -94,6 +94,11 @@ impl Run {
             self.record_step(rules::RUNBOOK_PLAN, PLANE, &text, json!({"plan": request.plan}));
             self.bind(request.plan.clone());
         }
+        if let Some(by) = facts.view.supervisor.as_ref().filter(|_| self.awaits_simulation()) {
+            let result = format!("not simulated, because {} runs the cluster", by.tool.name());
+            self.record_step(rules::RUNBOOK_PLAN, PLANE, &format!("is {result}"), json!({}));
+            self.clear_simulation(result);
+        }
         if let Some(simulate) = change.simulate.as_ref().filter(|_| self.awaits_simulation()) {
             let now = self.evaluator(facts);
             if simulate.holds(&now) == Some(true) {

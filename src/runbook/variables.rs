@@ -34,6 +34,8 @@ pub const FIELDS: [(&str, &[&str]); 6] = [
             "automatic",
             "window_open",
             "held",
+            "engine",
+            "supervisor",
             "others_in_failed_region",
         ],
     ),
@@ -87,6 +89,8 @@ pub(super) fn enumeration(variable: &str, field: &str) -> &'static [&'static str
             "rolled_back",
             "needs_person",
         ],
+        ("cluster", "engine") => &["postgres", "redis", "postgres+redis"],
+        ("cluster", "supervisor") => &["none", "patroni", "sentinel", "etcd"],
         ("nodes", "role") => &["primary", "secondary", "witness"],
         ("nodes", "verdict") => &["unknown", "healthy", "degraded", "suspect", "failed"],
         (_, "loss") => &["none", "at_most", "unknown"],
@@ -131,6 +135,8 @@ impl Variables {
                 "max_lag_bytes": view.rpo_bytes,
                 "automatic": view.strategy != Some(Strategy::Manual) && view.automation_off.is_none(),
                 "window_open": passed(CheckName::Window).unwrap_or(true),
+                "engine": view.engine,
+                "supervisor": view.supervisor.as_ref().map_or(json!("none"), |by| json!(by.tool)),
                 "held": view.automation_off.is_some(),
             },
             "quorum": {
@@ -212,6 +218,11 @@ fn failover(view: &ClusterView) -> Value {
         view.run.as_ref().filter(|run| run.outcome.is_none() && !run.body.kind.is_planned());
     if let Some(body) = running.map(|run| &run.body) {
         return json!({"possible": true, "target": body.to.node, "loss": loss_word(&body.loss)});
+    }
+    // The tool decides a failover, so only the best target of a switchover is known.
+    if view.supervisor.is_some() {
+        let best = view.outlook.candidates.iter().find(|candidate| candidate.eligible);
+        return json!({"possible": false, "target": best.map(|candidate| &candidate.node)});
     }
     let IfDied::Judged(death) = &view.outlook.if_primary_died else { return json!({}) };
     match &death.then {

@@ -214,7 +214,8 @@ impl World {
         }
         self.records.extend(decision.records().iter().map(|r| (plane, r.clone())));
         let kept = Kept(decision.at());
-        for Effect::Command { node, command } in decision.release(&kept) {
+        for effect in decision.release(&kept) {
+            let Effect::Command { node, command } = effect else { continue };
             let Some(to) = self.index(&node) else { continue };
             let place = self.plane_place(plane);
             if let Some(at) = self.net.stream(self.now, &mut self.random, place, to, Carries::Calls)

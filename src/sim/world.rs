@@ -320,6 +320,13 @@ impl World {
     }
 
     fn blank(cluster: &Cluster, policy: &Policy, conditions: &Conditions, seed: u64) -> Self {
+        // A simulated node has one database, and an agent.
+        let engine = if cluster.engine.capabilities().has_companion {
+            Default::default()
+        } else {
+            cluster.engine
+        };
+        let cluster = &Cluster { engine, supervisor: None, ..cluster.clone() };
         let mut random = Random::new(seed);
         let hosts: Vec<Host> = cluster
             .nodes
@@ -442,6 +449,7 @@ impl World {
             strategy: self.policy.strategy,
             reclaim_after: self.policy.reclaim_after,
             first_round: self.hosts[host].clock(self.now).0,
+            database: self.cluster.engine.capabilities(),
         }
     }
 

@@ -100,7 +100,11 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
     let mut cluster = Cluster::start(quick());
     cluster.calm();
     let router = cluster.router();
-    let target = Target { nodes: [("router".to_owned(), router.write)].into(), simulated: false };
+    let target = Target {
+        nodes: [("router".to_owned(), router.write)].into(),
+        simulated: false,
+        redis: None,
+    };
     cluster.runtime.block_on(target.prepare(Duration::from_secs(30))).unwrap();
     let load = cluster.load_on(target);
     for round in 0..3 {

@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 const FILES: [(&str, &str, &str); 8] = [
     ("cluster.yaml", "cluster", "The nodes of one cluster. It must be the same on every host."),
     ("policy.yaml", "policy", "When and where to fail over. Planes and agents read it."),
-    ("agent.yaml", "agent", "One node's agent and its PostgreSQL server."),
+    ("agent.yaml", "agent", "One node's agent and its database."),
     ("plane.yaml", "plane", "The control plane."),
     ("allowlist.yaml", "allowlist", "Who may connect, and with which permission."),
     ("rbac.yaml", "rbac", "Roles and approval workflows. See [access](access.md)."),
@@ -24,7 +24,9 @@ const FILES: [(&str, &str, &str); 8] = [
 ];
 
 /// The modules with sections that other modules' files use.
-const SHARED: [&str; 6] = [
+const SHARED: [&str; 8] = [
+    "model/supervised",
+    "config/redis",
     "config/secret",
     "config/store",
     "config/constraints",

@@ -7,7 +7,8 @@ use serde_json::{Map, Value, json};
 use crate::{FILES, Item, body, items, source, sources};
 
 /// The modules with enums that the files use.
-const ENUMS: [&str; 4] = ["model/notification", "model/constraints", "model/share", "config/agent"];
+const ENUMS: [&str; 5] =
+    ["model/database", "model/notification", "model/constraints", "model/share", "config/agent"];
 
 fn snake_case(name: &str) -> String {
     let words = name.chars().map(|c| if c.is_uppercase() { format!("_{c}") } else { c.into() });

@@ -1,4 +1,5 @@
-//! Database adapters: `postgres`, `sim` (a simulated database) and `none` (a witness).
+//! Database adapters: `postgres`, `redis`, `combined` (both), `sim` (a simulated database) and `none`
+//! (a witness).
 //!
 //! An adapter is a task that drives the local database towards a `Goal` and reports what it
 //! observes. A goal is a desired state, not an event: only the latest one counts.
@@ -9,9 +10,11 @@
 
 mod background;
 mod catch_up;
+pub mod combined;
 mod idle;
 pub mod none;
 pub mod postgres;
+pub mod redis;
 pub mod sim;
 
 pub use idle::Rest;
@@ -21,9 +24,11 @@ use std::collections::BTreeMap;
 use tokio::sync::{mpsc, watch};
 
 use super::machine::{Goal, Resource};
+use crate::model::database::ReplicationId;
 use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
 use crate::model::topology::Unsynchronised;
-use crate::model::{DataMark, Lsn, NodeId, Timestamp};
+use crate::model::{DataMark, Lsn, NodeId, Position, Timestamp};
+use combined::Acceptance;
 
 /// The error for a `Goal::Sharing`, which no adapter supports.
 pub(crate) const ONE_WRITER: &str =
@@ -84,6 +89,33 @@ pub struct Word {
     pub follows: bool,
     /// The database that its agent is configured for does not exist there.
     pub database_missing: bool,
+    /// Its Redis.
+    pub redis: RedisWord,
+}
+
+/// What a peer's agent reports about its Redis.
+#[derive(Clone, Debug, Default)]
+pub struct RedisWord {
+    /// As primary: its replication ID.
+    pub replication_id: Option<ReplicationId>,
+    /// The timeline of its data; 0 without any.
+    pub timeline: u32,
+    /// It runs, and has none of the cluster's data.
+    pub is_empty: bool,
+    /// Beside PostgreSQL: its final position as primary.
+    pub demoted: Option<Position>,
+}
+
+impl RedisWord {
+    fn of(resource: &ResourceFacts) -> Option<Self> {
+        let redis = resource.redis()?;
+        Some(Self {
+            replication_id: redis.replication_id.clone(),
+            timeline: redis.position.timeline,
+            is_empty: redis.position.timeline == 0 && redis.state == ResourceState::Rebuilding,
+            demoted: resource.companion.as_ref().and_then(|companion| companion.demoted),
+        })
+    }
 }
 
 impl Word {
@@ -93,6 +125,7 @@ impl Word {
         let slots = serving.map_or(&[][..], |s| &s.slots);
         Self {
             asked,
+            redis: RedisWord::of(&report.resource).unwrap_or_default(),
             receiver: Receiver::of(report, me),
             flushed: report.resource.flushed,
             follows: report.resource.state == ResourceState::Standby
@@ -123,6 +156,8 @@ pub struct Handle {
     pub words: watch::Sender<Words>,
     /// The policy's `unsynchronised` after a reload; `None` until then.
     pub unsynchronised: watch::Sender<Option<Unsynchronised>>,
+    /// Who has accepted that the Redis beside PostgreSQL may lose writes.
+    pub acceptance: watch::Sender<Acceptance>,
     /// Whether the database is idle.
     pub rest: Rest,
     /// Messages from the adapter.
@@ -152,6 +187,8 @@ pub struct Port {
     pub words: watch::Receiver<Words>,
     /// The policy's `unsynchronised` after a reload; `None` until then.
     pub unsynchronised: watch::Receiver<Option<Unsynchronised>>,
+    /// Who has accepted that the Redis beside PostgreSQL may lose writes.
+    pub acceptance: watch::Receiver<Acceptance>,
     /// Set by the adapter while the database is idle.
     pub rest: Rest,
     /// Messages to the runtime.
@@ -168,15 +205,26 @@ pub fn pair() -> (Handle, Port) {
     let (words, words_port) = watch::channel(Words::new());
     let (seen_port, seen) = mpsc::channel(64);
     let (unsynchronised, unsynchronised_port) = watch::channel(None);
+    let (acceptance, acceptance_port) = watch::channel(Acceptance::default());
     let rest = Rest::default();
-    let handle =
-        Handle { goal, prove, checkpoint, data, words, unsynchronised, rest: rest.clone(), seen };
+    let handle = Handle {
+        goal,
+        prove,
+        checkpoint,
+        data,
+        words,
+        unsynchronised,
+        acceptance,
+        rest: rest.clone(),
+        seen,
+    };
     let port = Port {
         goal: goal_port,
         asked: Asked { prove: prove_port, checkpoint: checkpoint_port },
         data: data_port,
         words: words_port,
         unsynchronised: unsynchronised_port,
+        acceptance: acceptance_port,
         rest,
         seen: seen_port,
     };

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::standby_latch::Latch;
 use crate::agent::adapter::postgres::system_identifier;
 use crate::config::real;
+use crate::config::redis::RedisConfig;
 use crate::model::{Span, Timestamp};
 use crate::os;
 use crate::os::listeners::Listener;
@@ -70,10 +71,25 @@ struct Former {
 
 /// What is needed to find and kill this node's server. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct ManagedServer(Arc<Shared>);
+pub struct ManagedServer(Arc<Shared>, Option<Box<Self>>);
+
+/// What differs between the kinds of server.
+#[derive(Debug)]
+struct Kind {
+    product: &'static str,
+    /// The names of its process.
+    names: &'static [&'static str],
+    /// What the names of its files in the state directory start with.
+    prefix: &'static str,
+}
+
+const POSTGRES: Kind = Kind { product: "PostgreSQL", names: os::processes::POSTGRES, prefix: "" };
+const REDIS: Kind =
+    Kind { product: "Redis", names: &["redis-server", "valkey-server"], prefix: "redis-" };
 
 #[derive(Debug)]
 struct Shared {
+    kind: &'static Kind,
     file: PathBuf,
     /// The file that lists the directories this node's servers ran in.
     former: PathBuf,
@@ -108,7 +124,19 @@ pub fn file(state_dir: &Path) -> PathBuf {
 /// # Errors
 /// A message, if the record exists but cannot be read.
 pub fn recorded(state_dir: &Path) -> Result<Option<Server>, String> {
-    let file = file(state_dir);
+    recorded_as(state_dir, &POSTGRES)
+}
+
+/// Like [`recorded`], for the node's Redis.
+///
+/// # Errors
+/// The same.
+pub fn recorded_redis(state_dir: &Path) -> Result<Option<Server>, String> {
+    recorded_as(state_dir, &REDIS)
+}
+
+fn recorded_as(state_dir: &Path, kind: &Kind) -> Result<Option<Server>, String> {
+    let file = state_dir.join(format!("{}server.json", kind.prefix));
     let text = match std::fs::read_to_string(&file) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -116,10 +144,11 @@ pub fn recorded(state_dir: &Path) -> Result<Option<Server>, String> {
     };
     let server: Server = serde_json::from_str(&text).map_err(|e| {
         format!(
-            "{} is unreadable ({e}), so the agent cannot tell which PostgreSQL server it started. \
+            "{} is unreadable ({e}), so the agent cannot tell which {} server it started. \
              Make sure that no server is running on this host, remove the file, and start the \
              agent again",
-            file.display()
+            file.display(),
+            kind.product
         )
     })?;
     Ok((server.boot == boot_id()).then_some(server))
@@ -136,8 +165,52 @@ impl ManagedServer {
         socket_dir: &Path,
         port: u16,
     ) -> Result<Self, String> {
-        let server = recorded(state_dir)?;
-        let former = state_dir.join("folders.json");
+        Self::open_as(
+            &POSTGRES,
+            state_dir,
+            data_dir,
+            socket_dir.join(format!(".s.PGSQL.{port}")),
+            port,
+        )
+    }
+
+    /// Reads the record of the node's Redis.
+    ///
+    /// # Errors
+    /// See [`recorded`].
+    pub fn open_redis(state_dir: &Path, redis: &RedisConfig) -> Result<Self, String> {
+        Self::open_as(&REDIS, state_dir, &redis.data_dir, redis.socket.clone(), redis.port)
+    }
+
+    /// A handle whose directories include those of `other`, for a guard and a self-fence that kill
+    /// both servers.
+    #[must_use]
+    pub fn and(&self, other: Option<Self>) -> Self {
+        Self(Arc::clone(&self.0), other.map(Box::new))
+    }
+
+    /// Describes a server that listens in this one's place, and that no agent started.
+    pub fn foreign(&self) -> Option<String> {
+        let listeners = listeners::at(self.0.port, &self.0.socket);
+        let is_foreign = |l: &Listener| {
+            l.may_be(self.0.kind.names) && !l.pid.is_some_and(|pid| self.is_recorded(pid))
+        };
+        listeners
+            .into_iter()
+            .find(is_foreign)
+            .filter(|_| self.server().is_none())
+            .map(|l| l.to_string())
+    }
+
+    fn open_as(
+        kind: &'static Kind,
+        state_dir: &Path,
+        data_dir: &Path,
+        socket: PathBuf,
+        port: u16,
+    ) -> Result<Self, String> {
+        let server = recorded_as(state_dir, kind)?;
+        let former = state_dir.join(format!("{}folders.json", kind.prefix));
         // Without this file, a server in a renamed data directory counts as a copy: it is reported
         // but not killed.
         let folders = os::read_text(&former).ok().and_then(|t| serde_json::from_str(&t).ok());
@@ -147,14 +220,18 @@ impl ManagedServer {
             former: folders.unwrap_or_default(),
             ..Known::default()
         };
-        let ours = Self(Arc::new(Shared {
-            file: file(state_dir),
-            former,
-            data_dir: data_dir.to_owned(),
-            socket: socket_dir.join(format!(".s.PGSQL.{port}")),
-            port,
-            known: Mutex::new(known),
-        }));
+        let ours = Self(
+            Arc::new(Shared {
+                kind,
+                file: state_dir.join(format!("{}server.json", kind.prefix)),
+                former,
+                data_dir: data_dir.to_owned(),
+                socket,
+                port,
+                known: Mutex::new(known),
+            }),
+            None,
+        );
         ours.folders();
         Ok(ours)
     }
@@ -286,11 +363,15 @@ impl ManagedServer {
     /// The possible working directories of the server's processes, as last seen. Does no disk I/O.
     pub fn known_folders(&self) -> Folders {
         self.with(|known| known.server.as_ref().map(|s| s.folder).into_iter().chain(known.path))
+            .chain(self.1.iter().flat_map(|other| other.known_folders()))
             .collect()
     }
 
     /// Like `known_folders`, after checking the configured path again.
     pub fn folders(&self) -> Folders {
+        if let Some(other) = &self.1 {
+            other.folders();
+        }
         let path = FolderId::of(&self.0.data_dir).ok();
         let server = self.server().map(|s| s.process.pid);
         let memory = server.and_then(|pid| os::memory::segment_of(&self.0.data_dir, pid));
@@ -393,7 +474,7 @@ impl ManagedServer {
                 .partition(|l| l.pid.is_some_and(|pid| self.is_ours(pid, &folders)));
             strangers = others;
             // The socket of an exiting process has no PID for a moment.
-            let ends = |l: &Listener| l.pid.is_none() && l.may_be_postgres();
+            let ends = |l: &Listener| l.pid.is_none() && l.may_be(self.0.kind.names);
             let ending = os::now().since(began) < ENDS_WITHIN && strangers.iter().any(ends);
             if ours.is_empty() && !ending || os::now() >= until {
                 remaining.extend(ours.into_iter().filter_map(|l| l.pid));
@@ -412,7 +493,7 @@ impl ManagedServer {
         }
         // Another program may use this port at another address. Only a possible PostgreSQL could be
         // this node's server, unrecognised.
-        if let Some(stranger) = strangers.iter().find(|s| s.may_be_postgres()) {
+        if let Some(stranger) = strangers.iter().find(|s| s.may_be(self.0.kind.names)) {
             return Err(format!("{stranger}: not managed by this agent; it was not killed"));
         }
         let looked = self.words(server.as_ref(), &folders, latched);
@@ -425,7 +506,9 @@ impl ManagedServer {
     pub fn is_gone(&self) -> Option<Stopped> {
         let latched = self.latch().is_some_and(Latch::set);
         let quiet = self.remaining().is_empty()
-            && !listeners::at(self.0.port, &self.0.socket).iter().any(Listener::may_be_postgres);
+            && !listeners::at(self.0.port, &self.0.socket)
+                .iter()
+                .any(|l| l.may_be(self.0.kind.names));
         quiet.then(|| {
             let looked = self.words(self.server().as_ref(), &self.known_folders(), latched);
             self.forget();
@@ -439,8 +522,9 @@ impl ManagedServer {
         let process =
             server.map_or_else(String::new, |s| format!("process {} gone; ", s.process.pid));
         format!(
-            "{process}no process in directory {}; no PostgreSQL listens on port {} or {}{next}",
+            "{process}no process in directory {}; no {} listens on port {} or {}{next}",
             if folders.is_empty() { "(none)".to_owned() } else { folders.join(", ") },
+            self.0.kind.product,
             self.0.port,
             self.0.socket.display()
         )

@@ -44,6 +44,9 @@ pub struct RouterFacts {
     pub received: Position,
     /// The primary's last reported position, and when the report arrived; `None` if none has.
     pub ahead: Option<(Position, Timestamp)>,
+    /// The last promoted primary that this node's voter knows, and until when it grants that node the
+    /// lease.
+    pub primary: Option<(NodeId, Timestamp)>,
 }
 
 impl RouterFacts {
@@ -89,6 +92,13 @@ impl RouterFacts {
             self.follows.as_ref() == Some(&won.holder.node)
                 && !sets.is_empty()
                 && sets.iter().all(waits)
+        });
+        self.primary = record.history.iter().rfind(|epoch| epoch.promoted).map(|last| {
+            let grants = record.holder.as_ref() == Some(&last.holder)
+                && record.epoch == last.epoch
+                && !record.is_released();
+            let left = if grants { machine.voter().lease_left(now) } else { Span::ZERO };
+            (last.holder.node.clone(), now + left)
         });
         self.received = found.position;
         self.replayed = Position { lsn: found.replayed, ..found.position };

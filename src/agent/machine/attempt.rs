@@ -319,7 +319,8 @@ impl Machine {
         }
         turn.effects.push(Effect::Note(format!("claiming epoch {}", request.epoch)));
         let has_data = self.resource.has_data && self.data_fault().is_none();
-        let claim = Box::new(Claim::new(request, voters, now, has_data));
+        let claim =
+            Box::new(Claim::new(request, voters, now, has_data).of_database(self.setup.database));
         if let Some(attempt) = &mut self.attempt {
             let patience = Span(CLAIM_MAX.0 << self.unanswered.min(CLAIM_DOUBLED_MAX));
             let (passed, until) = (BTreeSet::new(), now + patience);
@@ -355,7 +356,10 @@ impl Machine {
                 let own = self.voter.claim(now, &request, local);
                 Self::persist(turn, own.persist);
                 match own.reply {
-                    Ok(grant) => claim.grant(grant),
+                    Ok(mut grant) => {
+                        grant.said.restarted = self.resource.restarted;
+                        claim.grant(grant);
+                    }
                     Err(refusal) => *why = format!("{} itself: {refusal}", self.setup.me.node),
                 }
             }

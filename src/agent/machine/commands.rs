@@ -82,6 +82,10 @@ impl Machine {
                 }
                 self.fits(&plan)?;
                 let digest = plan.digest();
+                if let Some((_, why)) = self.cancelled.as_ref().filter(|(plan, _)| *plan == digest)
+                {
+                    return Err(why.clone());
+                }
                 let LeaseState::Holding { stopping, promoted, .. } = &mut self.tenure else {
                     return Err("this node is not the primary".into());
                 };
@@ -95,7 +99,15 @@ impl Machine {
                 let record = self.voter.begin_hand_over(plan.epoch);
                 Self::persist(turn, Some(record));
                 self.attempt = None;
-                self.set_goal(Goal::Stopped(Manner::Graceful), turn);
+                let goal =
+                    if self.setup.database.demotes_in_place || self.setup.database.has_companion {
+                        Goal::HandOver { successor: plan.to.node.clone() }
+                    } else {
+                        Goal::Stopped(Manner::Graceful)
+                    };
+                // Only a failure from now on cancels the hand-over.
+                self.resource.failure.clear();
+                self.set_goal(goal, turn);
                 turn.effects.push(Effect::Report);
                 Ok(())
             }

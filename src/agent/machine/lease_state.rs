@@ -167,7 +167,11 @@ impl Machine {
         let Some((epoch, won, was_promoted)) = open else { return };
         // A promotion opens its timeline before the first write. If the WAL had moved to another
         // timeline since, the epoch would be closed.
-        let timeline = self.resource.position.map(|p| p.timeline).or(self.resource.newest_timeline);
+        let (loaded, newest) =
+            (self.resource.position.map(|p| p.timeline), self.resource.newest_timeline);
+        // A server that keeps its data in memory may have loaded an older snapshot.
+        let timeline =
+            if self.setup.database.durable_writes { loaded.or(newest) } else { loaded.max(newest) };
         // A bumped epoch keeps the timeline of the previous one.
         let unknown = timeline.is_none() || self.data_fault().is_some();
         let promoted =
@@ -176,7 +180,7 @@ impl Machine {
             "releasing epoch {epoch}: no writable server runs on this \
                                         node"
         )));
-        self.release(epoch, None, promoted, turn);
+        self.release(epoch, self.resource.demoted.filter(|_| promoted), promoted, turn);
         if won && self.is_incumbent() {
             self.plan_reclaim(self.now);
         }
@@ -220,6 +224,9 @@ impl Machine {
                 (holder.epoch(), format!("the data changed after the epoch was won: {fault}"));
             return self.end(epoch, &why, turn);
         }
+        if matches!(self.goal, Goal::HandOver { .. }) && self.advance_hand_over(now, turn) {
+            return;
+        }
         let LeaseState::Holding { holder, promoted, stopping, since, .. } = &mut self.tenure else {
             return;
         };
@@ -261,6 +268,31 @@ impl Machine {
             }
         }
         self.renew_due(now, turn);
+    }
+
+    /// Releases the lease once the server is demoted, or stays primary if the successor did not catch
+    /// up. Returns whether the lease was released.
+    fn advance_hand_over(&mut self, now: Timestamp, turn: &mut Output) -> bool {
+        let is_demoted =
+            self.is_settled() && !self.resource.writable && self.resource.demoted.is_some();
+        let LeaseState::Holding { holder, stopping, .. } = &mut self.tenure else { return false };
+        let epoch = holder.epoch();
+        if is_demoted {
+            turn.effects.push(Effect::Note(format!("demoted as planned: releasing epoch {epoch}")));
+            self.given_back(now, epoch, true, turn);
+        } else if self.resource.writable
+            && !self.resource.failure.is_empty()
+            && let Some((plan, _)) = stopping.take()
+        {
+            let sync = holder.sync().sets.last().cloned().unwrap_or_default();
+            let why = self.resource.failure.clone();
+            turn.effects.push(Effect::Note(format!("the switchover is cancelled: {why}")));
+            self.cancelled = Some((plan, why));
+            Self::persist(turn, self.voter.end_hand_over());
+            self.set_goal(Goal::Primary { epoch, sync }, turn);
+            turn.effects.push(Effect::Report);
+        }
+        is_demoted
     }
 
     /// Sends a change of the durability warning to the voters immediately; they save it. The
@@ -485,7 +517,12 @@ impl Machine {
     }
 
     fn given_back(&mut self, now: Timestamp, epoch: Epoch, was_promoted: bool, turn: &mut Output) {
-        let final_position = self.resource.stopped.as_ref().and_then(|s| s.final_position);
+        let stopped = self.resource.stopped.as_ref();
+        let final_position = stopped.map_or(self.resource.demoted, |s| s.final_position);
+        let goal = match stopped {
+            Some(_) => Goal::Stopped(Manner::Kill),
+            None => Goal::Standby { upstream: None, may_init: false },
+        };
         // A promotion opens its timeline before the first write. Without that timeline nothing was
         // written, provided that the data has not been replaced.
         let promoted = was_promoted
@@ -493,7 +530,7 @@ impl Machine {
             || self.resource.newest_timeline.is_none_or(|t| u64::from(t) >= epoch.0);
         self.attempt = None;
         self.tenure = LeaseState::None;
-        self.set_goal(Goal::Stopped(Manner::Kill), turn);
+        self.set_goal(goal, turn);
         self.release(epoch, final_position, promoted, turn);
         turn.effects.push(Effect::StandDown);
         self.idle_at = Some(now + self.setup.reclaim_after);

@@ -8,7 +8,7 @@
 //! Invariants:
 //!
 //! - The resource is writable only in `LeaseState::Holding`.
-//! - A lease is released only with evidence that the resource is stopped.
+//! - A lease is released only with evidence that the resource is stopped or demoted.
 //! - A node follows only the lease holder that its voter has durably recorded.
 //! - A command is refused if the cluster state that it was made for has changed.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -50,8 +50,8 @@ use crate::model::observation::{ArmedFacts, HoldingFacts, StopEvidence, VoteFact
 use crate::model::share::Shares;
 use crate::model::topology::Strategy;
 use crate::model::{
-    ClusterId, DataFound, Epoch, Member, NodeId, Position, Span, SyncSet, TimelineHistory,
-    Timestamp,
+    Capabilities, ClusterId, DataFound, Digest, Epoch, Member, NodeId, Position, Span, SyncSet,
+    TimelineHistory, Timestamp,
 };
 use crate::wire::message::PeerMessage;
 
@@ -65,6 +65,13 @@ pub use self::Output as Turn;
 pub enum Goal {
     /// No server process runs.
     Stopped(Manner),
+    /// The primary stops accepting writes once `successor` has all of them. A database that is not
+    /// demoted in place is stopped. If the adapter reports a failure while the server is
+    /// writable, the switchover is cancelled.
+    HandOver {
+        /// The node that is promoted next.
+        successor: NodeId,
+    },
     /// A standby that streams from `upstream`.
     Standby {
         /// The node to stream from; `None` to be detached.
@@ -155,6 +162,11 @@ pub struct Resource {
     pub backed: bool,
     /// As primary: the standbys that are streaming and have caught up.
     pub followers: Vec<NodeId>,
+    /// The final position of a primary that was made a read-only standby without a restart; `None`
+    /// once it follows another node.
+    pub demoted: Option<Position>,
+    /// The server keeps its data in memory, and has not caught up with a primary since it started.
+    pub restarted: bool,
 }
 
 /// An action that the machine asks the runtime to carry out.
@@ -220,6 +232,8 @@ pub struct Setup {
     pub reclaim_after: Span,
     /// A number that no earlier agent process on this node used.
     pub first_round: u64,
+    /// What the database can do.
+    pub database: Capabilities,
 }
 
 /// What was found on the host when the agent started.
@@ -263,6 +277,8 @@ pub struct Machine {
     /// When to next check for voters with another version of the voter set.
     straggle_at: Timestamp,
     last_armed: Option<ArmedFacts>,
+    /// The plan whose hand-over failed, and why.
+    cancelled: Option<(Digest, String)>,
     /// The end of the lease as last sent to the guard.
     guarded_until: Option<Timestamp>,
     /// Since when the guard has not acknowledged the newest deadline.
@@ -340,6 +356,7 @@ impl Machine {
             received: BTreeMap::new(),
             straggle_at: now,
             last_armed: None,
+            cancelled: None,
             guarded_until: None,
             unguarded: None,
             saves: true,

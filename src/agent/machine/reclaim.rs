@@ -20,7 +20,9 @@ impl Machine {
             let idle = matches!(self.goal, Goal::Stopped(_))
                 && self.attempt.is_none()
                 && self.resource.stopped.is_some();
-            if idle && self.resource.has_data && self.is_settled() {
+            // What a server keeps in memory is known only once it runs again.
+            let may_have_data = self.resource.has_data || !self.setup.database.durable_writes;
+            if idle && may_have_data && self.is_settled() {
                 // There is no primary to follow. Running detached, the server can at least report
                 // the end of its WAL.
                 self.cut(turn);

@@ -29,6 +29,7 @@ pub(super) fn setup(node: &str) -> Setup {
         strategy: Strategy::Automatic,
         reclaim_after: Span::secs(10),
         first_round: 7,
+        database: Default::default(),
     }
 }
 

@@ -73,13 +73,14 @@ impl Machine {
                 let said = self.voter.claim(now, &request, self.local());
                 Self::persist(turn, said.persist);
                 match said.reply {
-                    Ok(grant) => {
+                    Ok(mut grant) => {
                         // Detach, so that the grant also holds after a restart of the database.
                         let helps = matches!(&self.goal, Goal::Standby { upstream: Some(u), .. } if u.node != grant.candidate.node);
                         if helps {
                             self.cut(turn);
                         }
                         turn.effects.push(Effect::Report);
+                        grant.said.restarted = self.resource.restarted;
                         PeerReply::Grant(grant)
                     }
                     Err(Refusal::Cutting) => {
@@ -179,6 +180,7 @@ impl Machine {
             }
             Goal::Standby { upstream: None, .. }
             | Goal::Stopped(_)
+            | Goal::HandOver { .. }
             | Goal::Primary { .. }
             | Goal::Sharing { .. } => None,
         };

@@ -52,7 +52,7 @@ impl Rooms {
     ) -> std::io::Result<Self> {
         let config = Arc::clone(&running.borrow());
         let state_dir = config.state_dir.clone();
-        let data_dir = config.postgres.as_ref().map(|p| p.data_dir.clone());
+        let data_dir = config.data_dir().map(Path::to_owned);
         let (cluster, me) = (config.cluster.clone(), config.node.clone());
         let rooms = Self {
             rooms: Arc::new(Mutex::new(look(&state_dir, data_dir.as_deref()))),

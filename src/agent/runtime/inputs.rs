@@ -7,6 +7,7 @@ use crate::agent::runtime::peers::Answered;
 use crate::agent::runtime::unmanaged::UnmanagedServer;
 use crate::model::Timestamp;
 use crate::model::command::{CommandReply, Order};
+use crate::model::database::Companion;
 use crate::model::observation::{NodeReport, Pids};
 use crate::wire::message::{PeerMessage, PeerReply};
 use crate::{access, os};
@@ -44,12 +45,26 @@ impl Agent {
             Request::Order(command, answer) => {
                 self.asked.clone_from(&command.id);
                 let authority = self.authority(&command.order);
+                let accepts = match &command.order {
+                    Order::Arm { plan, .. } => Some(plan.accept_unknown_loss),
+                    _ => None,
+                };
                 let (turn, outcome) = self.machine.order(now, command.order, authority);
+                self.publish_acceptance(accepts.filter(|_| outcome.is_ok()));
                 if self.perform(turn) {
                     let _ = answer.send(CommandReply { id: command.id, outcome });
                 }
             }
         }
+    }
+
+    /// Tells the adapter who accepts that Redis loses writes. `by_operator` is that of a new plan.
+    pub(super) fn publish_acceptance(&self, by_operator: Option<bool>) {
+        let policy = &self.config.policy;
+        self.adapter.acceptance.send_modify(|accepted| {
+            accepted.by_policy = policy.redis.accept_unknown_loss;
+            accepted.by_operator = by_operator.unwrap_or(accepted.by_operator);
+        });
     }
 
     /// Each voter verifies the operator's approval itself, if the policy requires one.
@@ -66,6 +81,11 @@ impl Agent {
 
     fn authority(&self, order: &Order) -> Result<(), String> {
         let policy = &self.config.policy;
+        if let Some(verdict) =
+            access::check_accepted_by_policy(order, policy, self.config.cluster.engine)
+        {
+            return verdict;
+        }
         access::check_order(
             order,
             (policy.strategy, policy.max_loss_bytes),
@@ -86,6 +106,9 @@ impl Agent {
             || facts.proof != self.facts.proof
             || facts.unproved != self.facts.unproved
             || facts.checkpoint != self.facts.checkpoint
+            || facts.replication_id != self.facts.replication_id
+            || facts.restarted != self.facts.restarted
+            || Companion::differs(facts.companion.as_deref(), self.facts.companion.as_deref())
             || facts.trouble != self.facts.trouble;
         self.report_due |= changed;
         self.facts = facts;

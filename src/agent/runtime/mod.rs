@@ -30,14 +30,16 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::start::{adopt, kill_unguarded, kill_unrecorded, own_server, setup, start_adapter};
+use self::start::{
+    adopt, kill_unguarded, kill_unrecorded, own_redis, own_server, setup, start_adapter,
+};
 use super::adapter;
 use super::fencing::guard_supervisor::{Keeper, Kept};
+use super::fencing::managed_server::ManagedServer;
 use super::fencing::self_fence::Fence;
 use super::http::{self, RouterFacts};
 use super::machine::{Effect, Found, Goal, LeaseState, Machine, Output, Setup};
 use crate::config::AgentConfig;
-use crate::config::agent::ResourceKind;
 use crate::model::command::{Command, CommandReply};
 use crate::model::observation::{Checkpoint, NodeReport, ResourceFacts};
 use crate::model::{DataMark, NodeId, Timestamp};
@@ -144,12 +146,16 @@ struct Agent {
 /// # Errors
 /// [`StartError`], if the agent cannot start or cannot continue.
 pub async fn run(config: AgentConfig) -> Result<(), StartError> {
-    let postgres = config.resource == ResourceKind::Postgres;
+    let postgres = config.resource.has_postgres();
     check_startable(&config)?;
     // Deal with an unguarded server before anything else that may fail the startup.
     let ours = config.postgres.as_ref().map(|p| own_server(&config, p)).transpose();
     let ours = ours.inspect_err(|_| kill_unrecorded(&config))?;
-    let (found, adopted, armed) = match &ours {
+    let redis =
+        config.redis.as_ref().map(|redis| ManagedServer::open_redis(&config.state_dir, redis));
+    let redis = redis.transpose().map_err(StartError::Other)?;
+    let fenced = ours.as_ref().map(|ours| ours.and(redis.clone())).or_else(|| redis.clone());
+    let (found, adopted, armed) = match &fenced {
         Some(ours) => adopt(&config, ours),
         None => (Found::default(), None, None),
     };
@@ -159,6 +165,12 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     {
         kill_unguarded(ours, postgres);
     }
+    let redis = match config.redis.as_ref().zip(redis) {
+        Some((section, ours)) => {
+            Some(own_redis(&config, section, ours, found.running_guarded).await?)
+        }
+        None => None,
+    };
     let programs = match (&config.postgres, postgres) {
         (Some(p), true) => Some(adapter::postgres::Programs::of(p)?),
         _ => None,
@@ -167,6 +179,10 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let listener = bind(&config.listen).await?;
     let door = match &config.http {
         Some(address) => Some(bind(address).await?),
+        None => None,
+    };
+    let sentinel = match &config.sentinel {
+        Some(sentinel) => Some((sentinel, bind(&sentinel.listen).await?)),
         None => None,
     };
     let mut timer = os::Timer::new().map_err(|e| other("cannot create a timer", e))?;
@@ -182,7 +198,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     };
     let found = Found { beside: beside.is_some(), adopted: begun, ..found };
     let (mut keeper, mut fence) = (None, None);
-    if let Some(ours) = &ours {
+    if let Some(ours) = &fenced {
         let threads = |e| other("cannot start the agent's threads", e);
         let fence = fence.insert(Fence::start(ours.clone()).map_err(threads)?);
         if let Some(until) = armed.filter(|_| found.running_guarded) {
@@ -200,7 +216,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let peers = Peers::start(&config, &credentials, &answers_in)?;
     let (adapter, port) = adapter::pair();
     let leftovers = programs.clone().map(|programs| programs.of_agent(&config.state_dir));
-    start_adapter(&config, programs, ours, port)
+    start_adapter(&config, programs, ours, redis, port)
         .map_err(|e| other("cannot start the agent's threads", e))?;
     let (requests_in, mut requests) = mpsc::channel(64);
     let (shown, shown_out) = watch::channel(Shown::default());
@@ -210,6 +226,10 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     if let Some(door) = door {
         http::start(door, routers.subscribe())
             .map_err(|e| other("cannot start the HTTP endpoint", e))?;
+    }
+    if let Some((sentinel, listener)) = sentinel {
+        super::sentinel::start(&config, sentinel, listener, routers.subscribe(), shown_out.clone())
+            .map_err(StartError::Other)?;
     }
     if let Some(plane) = &config.plane {
         attach::start(plane, &reloader, &credentials, requests_in, shown_out, leaderless)?;
@@ -246,6 +266,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         restarting: None,
     };
     tracing::info!(node = %agent.config.node.node_id, incarnation = %agent.setup.me.incarnation, "agent started");
+    agent.publish_acceptance(None);
     agent.perform(turn);
     agent.sync_store_status();
     serve(&mut agent, &mut requests, &mut answers, &mut timer).await?;
@@ -264,7 +285,7 @@ fn other(what: &str, error: std::io::Error) -> StartError {
 
 /// Refuses to run as root or on a released node, and creates the state directory.
 fn check_startable(config: &AgentConfig) -> Result<(), StartError> {
-    if config.resource == ResourceKind::Postgres && rustix::process::geteuid().is_root() {
+    if config.resource.has_postgres() && rustix::process::geteuid().is_root() {
         let why = "PostgreSQL refuses to run as root: start the agent as the user that owns the \
             data directory (postgres)";
         return Err(StartError::Other(why.into()));
@@ -489,6 +510,9 @@ impl Agent {
                     let ends = adapter::postgres::end_for_restart(postmaster, postgres);
                     let before = self.restarting.replace(tokio::spawn(ends).abort_handle());
                     before.inspect(|before| before.abort());
+                } else if let Some(redis) = self.postmaster {
+                    tracing::info!(redis, "restarting Redis at an operator's request");
+                    os::signal(redis, rustix::process::Signal::TERM);
                 }
             }
             Effect::Renounce(why) => self.renounce(&why),
@@ -549,7 +573,7 @@ impl Agent {
                         && saved.holder.as_ref().is_some_and(|h| h.node == upstream.node)
             }
             Goal::Sharing { .. } => self.record.is_saved(),
-            Goal::Standby { upstream: None, .. } | Goal::Stopped(_) => true,
+            Goal::Standby { upstream: None, .. } | Goal::Stopped(_) | Goal::HandOver { .. } => true,
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::settings::{self, Kind};
 use crate::agent::adapter::postgres::without_secrets;
-use crate::config::agent::{PostgresConfig, ResourceKind};
+use crate::config::agent::PostgresConfig;
 use crate::config::{AgentConfig, drift};
 use crate::model::drift::{Setting, Settings};
 
@@ -32,9 +32,7 @@ const PER_NODE: [&str; 12] = [
 
 pub(super) async fn read(config: &AgentConfig) -> Settings {
     let mut found = drift::settings(config.sources.texts());
-    if let Some(postgres) =
-        config.postgres.as_ref().filter(|_| config.resource == ResourceKind::Postgres)
-    {
+    if let Some(postgres) = config.postgres.as_ref().filter(|_| config.resource.has_postgres()) {
         match tokio::time::timeout(READ_MAX, of_server(postgres)).await {
             Ok(Ok(section)) => _ = found.sections.insert("postgresql".into(), section),
             Ok(Err(why)) => found.unknown = Some(without_secrets(&why)),

@@ -2,11 +2,13 @@
 
 use super::StartError;
 use crate::agent::adapter;
+use crate::agent::adapter::combined::Combined;
 use crate::agent::fencing::guard::Guard;
 use crate::agent::fencing::managed_server::{ManagedServer, Server};
 use crate::agent::machine::{Found, Setup};
 use crate::config::AgentConfig;
 use crate::config::agent::{PostgresConfig, ResourceKind};
+use crate::config::redis::RedisConfig;
 use crate::lease::{Terms, VoterRecord};
 use crate::model::topology::Role;
 use crate::model::{Span, Timestamp};
@@ -123,20 +125,62 @@ pub(super) fn setup(config: &AgentConfig, record: &VoterRecord) -> Setup {
         strategy: config.policy.strategy,
         reclaim_after: config.policy.reclaim_after,
         first_round: os::now().0,
+        database: cluster.engine.capabilities(),
     }
+}
+
+/// Loads the record of this node's Redis, and makes the server read-only unless a guard is armed for
+/// it.
+pub(super) async fn own_redis(
+    config: &AgentConfig,
+    redis: &RedisConfig,
+    ours: ManagedServer,
+    is_guarded: bool,
+) -> Result<adapter::redis::Setup, StartError> {
+    if !is_guarded {
+        adapter::redis::demote_unguarded(redis, &ours).await;
+    }
+    // Once it has managed a server here, the agent replaces any other in its data directory.
+    if let Some(foreign) = ours.foreign().filter(|_| !adapter::redis::was_managed(redis)) {
+        return Err(StartError::Other(format!(
+            "{foreign}, and no agent started it. Nothing was changed. Hint: stop it with SHUTDOWN \
+             SAVE and disable its service (docs/redis.md, \"Taking over a server\")"
+        )));
+    }
+    adapter::redis::Setup::new(config, redis, ours).map_err(StartError::Other)
+}
+
+/// Runs an adapter on a thread of its own, so that a hung disk cannot stall the agent's loop.
+fn on_own_thread<F: Future<Output = ()>>(
+    name: &str,
+    run: impl FnOnce() -> F + Send + 'static,
+) -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    std::thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(run())).map(drop)
 }
 
 pub(super) fn start_adapter(
     config: &AgentConfig,
     programs: Option<adapter::postgres::Programs>,
     ours: Option<ManagedServer>,
-    port: adapter::Port,
+    redis: Option<adapter::redis::Setup>,
+    mut port: adapter::Port,
 ) -> std::io::Result<()> {
+    let me = config.node.node_id.clone();
+    if let Some(redis) = redis {
+        if config.postgres.is_none() {
+            return on_own_thread("redis", move || adapter::redis::run(redis, port));
+        }
+        let (combined, postgres_port, redis_port) =
+            Combined::new(me.clone(), redis.peers().cloned().collect(), port);
+        tokio::spawn(combined.run());
+        on_own_thread("redis", move || adapter::redis::run(redis, redis_port))?;
+        port = postgres_port;
+    }
     match (config.resource, &config.postgres, programs.zip(ours)) {
-        (ResourceKind::Postgres, Some(postgres), Some((programs, ours))) => {
-            let others = config.cluster.data_nodes().filter(|n| n.node_id != config.node.node_id);
+        (_, Some(postgres), Some((programs, ours))) => {
+            let others = config.cluster.data_nodes().filter(|n| n.node_id != me);
             let setup = adapter::postgres::Setup {
-                me: config.node.node_id.clone(),
                 config: postgres.clone(),
                 programs: programs.of_agent(&config.state_dir),
                 routes: config.routes.clone(),
@@ -146,20 +190,12 @@ pub(super) fn start_adapter(
                 synchronous_standbys: config.cluster.synchronous_standbys,
                 ours,
                 write_checks: adapter::postgres::WriteChecks::for_lease(config.cluster.lease),
+                me,
             };
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            std::thread::Builder::new()
-                .name("database".into())
-                .spawn(move || runtime.block_on(adapter::postgres::run(setup, port)))?;
+            on_own_thread("database", move || adapter::postgres::run(setup, port))?;
         }
         (ResourceKind::Sim, Some(postgres), _) => {
-            let routes = config.routes.clone();
-            tokio::spawn(adapter::sim::run(
-                config.node.node_id.clone(),
-                postgres.clone(),
-                routes,
-                port,
-            ));
+            tokio::spawn(adapter::sim::run(me, postgres.clone(), config.routes.clone(), port));
         }
         _ => {
             tokio::spawn(adapter::none::run(port));

@@ -126,6 +126,7 @@ pub(super) async fn look(config: &AgentConfig) -> Vec<Finding> {
         unreadable(&postgres.data_dir, &mut findings);
         check_autostart(Path::new("/etc"), &postgres.data_dir, &mut findings);
     }
+    findings.extend(config.redis.as_ref().map(redis));
     room(config, &mut findings);
     clocks(&mut findings);
     certificates(config, &mut findings);
@@ -134,6 +135,15 @@ pub(super) async fn look(config: &AgentConfig) -> Vec<Finding> {
         findings = findings.into_iter().map(adjust_for_unmanaged).collect();
     }
     findings
+}
+
+/// Whether the agent could start its Redis.
+fn redis(config: &crate::config::redis::RedisConfig) -> Finding {
+    use crate::agent::adapter::redis::{find_program, login};
+    match login(config).and_then(|_| find_program(config.program.as_deref())) {
+        Ok(program) => Finding::new("redis", "server", program.display().to_string()),
+        Err(why) => Finding::new("redis", "server", "cannot be started").but(Verdict::Wrong, why),
+    }
 }
 
 /// One plane is a supported setup, so it is explained and is not a warning.
@@ -573,7 +583,7 @@ fn unreadable(data_dir: &Path, findings: &mut Vec<Finding>) {
 }
 
 fn room(config: &AgentConfig, findings: &mut Vec<Finding>) {
-    let data = config.postgres.as_ref().map(|p| p.data_dir.as_path());
+    let data = config.data_dir();
     // The server cannot start unless it can write its socket lock file and its log.
     let besides = config.postgres.iter().flat_map(|p| {
         let log = p.log_file.as_ref().and_then(|file| file.parent());

@@ -131,7 +131,15 @@ impl Confirm {
     /// Takes the reason, and moves on to the next field.
     pub fn give_reason(&mut self, reason: &str) {
         reason.trim().clone_into(&mut self.reason);
-        let unknown = matches!(self.plan.loss, crate::model::loss::LossAccount::Unknown { .. });
+        // Redis is not promoted with a loss that the plan does not accept.
+        let loss = if self.plan.accept_unknown_loss {
+            self.plan.overall_loss()
+        } else {
+            self.plan.loss.clone()
+        };
+        // Another tool's switchover is not known to lose anything; it only offers no proof.
+        let unknown = self.plan.supervised.is_none()
+            && matches!(loss, crate::model::loss::LossAccount::Unknown { .. });
         self.field = match () {
             () if self.reason.is_empty() => Field::Reason,
             () if unknown => Field::Loss,

@@ -101,6 +101,7 @@ pub(super) fn node(name: &str, role: Role, place: &str) -> NodeView {
         [0, 0, 4_096, 0, 0, 98_304, 65_536, 0, 0, 98_304].iter().map(|n| Some(*n)).collect();
     let secondary = role == Role::Secondary;
     NodeView {
+        server: None,
         node: name.into(),
         declared: role,
         role,
@@ -281,6 +282,8 @@ pub(super) fn pay_ledger() -> ClusterView {
         });
     }
     ClusterView {
+        engine: Default::default(),
+        supervisor: None,
         cluster: "pay-ledger".into(),
         name: "pay-ledger".into(),
         environment: "PROD".into(),
@@ -449,6 +452,8 @@ pub(super) fn failover() -> Plan {
         shares: vec![],
         shed: 0,
         conflicts: None,
+        redis_loss: None,
+        supervised: None,
     }
 }
 
@@ -486,6 +491,7 @@ pub(super) fn failing_over() -> ClusterView {
         ways_out: vec![WayOut::new(Act::Wait, Ground::Runs { kind: PlanKind::Failover })],
     };
     view.run = Some(RunView {
+        losses: None,
         ended: None,
         plan: Digest::new("7c1e09ab".repeat(8)),
         body: plan,

@@ -72,7 +72,10 @@ pub(super) fn lag<'a>(
         writes.rate.map_or("unknown".into(), |rate| format!("{}/s", parts::lag(rate, u64::MAX)));
     Some(
         Panel::later("lag", &format!("REPLICATION LAG of {node}"), height(model), lines)
-            .fact(Ink::Strong, "WAL WRITTEN ")
+            .fact(
+                Ink::Strong,
+                if view.engine.capabilities().durable_writes { "WAL WRITTEN " } else { "WRITTEN " },
+            )
             .fact(Ink::Muted, rate)
             .whole(),
     )

@@ -47,7 +47,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             panels.push(options_panel(model, &ways, width));
         }
         let why = blocking_checks(model, view, width);
-        if !why.is_empty() {
+        if !why.is_empty() && view.supervisor.is_none() {
             let least = why.len().min(3);
             // With a working primary, the failed checks concern a future failover.
             let title = match view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref()) {
@@ -62,6 +62,9 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             );
         }
         panels.push(node_table::panel(model, view, width));
+    } else if let Some(supervisor) = &view.supervisor {
+        panels.push(node_table::panel(model, view, width));
+        panels.push(super::supervised::tool(model, view, supervisor, width));
     } else {
         panels.push(node_table::panel(model, view, width));
         let mut rows = ladder(model, view, width);
@@ -76,7 +79,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
                 .least(least),
         );
     }
-    if !(yours || asked) || model.size.1 >= TALL {
+    if view.supervisor.is_none() && (!(yours || asked) || model.size.1 >= TALL) {
         panels.push(detail(model, view, width));
         panels.extend(chart::lag(model, view, model.chosen("nodes"), width));
     }
@@ -89,6 +92,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     let elsewhere = view.chain == ChainVerdict::Elsewhere;
     let kept = match elsewhere {
         true => "stored on the plane".to_owned(),
+        false if matches!(view.source, Maker::Words(_)) => "since attaching; not stored".to_owned(),
         false => format!("{} in the audit log", number::count(view.record_count)),
     };
     if lines.is_empty() && elsewhere {
@@ -269,7 +273,8 @@ fn detail<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Panel<'a
 }
 
 fn beside<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Vec<Panel<'a>> {
-    let mut panels = vec![topology::panel(model, view)];
+    let mut panels =
+        Vec::from_iter(view.supervisor.is_none().then(|| topology::panel(model, view)));
     let unreachable = unreachable(model, view, width);
     if !unreachable.is_empty() {
         panels.push(Panel::lines("sight", "REACHABILITY", unreachable).least(3));

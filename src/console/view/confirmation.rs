@@ -90,11 +90,12 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
     };
     lines.extend(parts::said(model, &moves, 2, width));
     lines.push(Line::default());
-    let mut loss = recovery_options::loss(&plan.loss);
-    if !plan.loss.reason().is_empty() {
-        loss = loss.then(1, ": ").say(Ink::Text, plan.loss.reason());
+    let expected = plan.overall_loss();
+    let mut loss = recovery_options::loss(&expected);
+    if !expected.reason().is_empty() {
+        loss = loss.then(1, ": ").say(Ink::Text, expected.reason());
     }
-    for words in plan.loss.excluded() {
+    for words in expected.excluded() {
         loss = loss.then(1, " · ").say(Ink::Warn, format!("not counted: {words}"));
     }
     lines.extend(parts::labelled(model, " data loss", Ink::Muted, &loss, 13, width));

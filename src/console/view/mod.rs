@@ -31,6 +31,7 @@ mod run;
 mod runbook;
 mod settings;
 mod states;
+mod supervised;
 mod topology;
 mod war_room;
 mod why;
@@ -288,6 +289,7 @@ pub(super) fn page(model: &Model) -> Page<'_> {
         Screen::Fleet => fleet::page(model),
         Screen::Cluster => cluster::page(model, view),
         Screen::Node => match model.node_view() {
+            Some(node) if view.supervisor.is_some() => supervised::node_page(model, view, node),
             Some(node) => node::page(model, view, node),
             None => cluster::page(model, view),
         },

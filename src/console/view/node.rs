@@ -98,7 +98,7 @@ pub(super) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
         if let Some(holding) = &r.holding {
             let names: Vec<&str> = holding.sync.members.iter().map(|m| m.node.as_str()).collect();
             let confirms = if holding.sync.k == 0 {
-                "no synchronous standby required".to_owned()
+                format!("no synchronous {} required", view.engine.vocabulary().standby)
             } else {
                 format!("synchronous standbys: any {} of {}", holding.sync.k, names.join(", "))
             };
@@ -196,7 +196,18 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeVi
     }
     let (head, lines) = voter_states(model, view, node, width);
     panels.push(Panel::lines("belief", "REACHABILITY AND VOTER STATE", lines).head(head).least(4));
-    panels.push(Panel::lines("log", "WAL POSITIONS", positions(model, view, node, width)).least(2));
+    panels.push(
+        Panel::lines(
+            "log",
+            if view.engine.capabilities().durable_writes {
+                "WAL POSITIONS"
+            } else {
+                "REPLICATION OFFSETS"
+            },
+            positions(model, view, node, width),
+        )
+        .least(2),
+    );
     panels.push(super::states::of_node(model, view, node, width));
     if node.lag_bytes.is_some() {
         panels.extend(super::chart::lag(model, view, Some(node.node.as_str()), width));
@@ -391,11 +402,18 @@ fn positions(
         );
     };
     let r = &report.resource;
-    let (ink, word) = database(Some(&r.state));
-    let mut said = Said::new()
-        .say(ink, word)
-        .say(Ink::Text, format!(" · timeline {}, LSN {}", r.position.timeline, r.position.lsn));
-    if matches!(r.state, ResourceState::Standby) {
+    let ((ink, word), terms) = (database(Some(&r.state)), view.engine.vocabulary());
+    let mut said = Said::new().say(ink, word).say(
+        Ink::Text,
+        format!(
+            " · {} {}, {} {}",
+            terms.timeline,
+            r.position.timeline,
+            terms.offset,
+            nodes::offset(view, r.position)
+        ),
+    );
+    if matches!(r.state, ResourceState::Standby) && view.engine.capabilities().durable_writes {
         said = said.say(Ink::Text, format!(" · flushed {} · replayed {}", r.flushed, r.replayed));
     }
     if let Some(lag) = node.lag_bytes {
@@ -406,6 +424,14 @@ fn positions(
         said = said.say(Ink::Text, format!(" · replay lag {}", number::bytes(lag)));
     }
     let mut lines = parts::said(model, &said, 1, width);
+    if let Some(redis) = &r.companion {
+        let (state, at) =
+            (nodes::redis(node, model.since()).unwrap_or("unknown"), redis.facts.position);
+        let said =
+            Said::text(format!("Redis: {state} · epoch {}, offset {}", at.timeline, at.lsn.0));
+        let said = said.and(0, " · ", Said::from_words(&redis.facts.trouble, Ink::Warn));
+        lines.extend(parts::said(model, &said, 1, width));
+    }
     if !r.trouble.is_empty() {
         lines.extend(parts::said(model, &Said::new().say(Ink::Warn, r.trouble.clone()), 1, width));
     }

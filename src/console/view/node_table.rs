@@ -7,6 +7,7 @@ use super::super::model::Model;
 use super::page::{Panel, left, right};
 use super::{ROOMY_ROWS, parts, piece};
 use crate::model::Span;
+use crate::model::supervised::Tool;
 use crate::model::topology::Role;
 use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::presentation::votes::{HEARD, votes};
@@ -18,6 +19,7 @@ enum Column {
     Address,
     Role,
     State,
+    Redis,
     Timeline,
     Lsn,
     Sync,
@@ -30,9 +32,9 @@ enum Column {
 }
 
 /// The columns, most useful first.
-const BY_USE: [Column; 12] = {
+const BY_USE: [Column; 13] = {
     use Column::*;
-    [Role, State, Lag, Seen, Sync, Timeline, Lsn, Address, Vote, Replay, Trend, Sessions]
+    [Role, State, Redis, Lag, Seen, Sync, Timeline, Lsn, Address, Vote, Replay, Trend, Sessions]
 };
 /// The width that long names leave for the first columns of `BY_USE`.
 const RESERVED: usize = 52;
@@ -40,20 +42,41 @@ const RESERVED: usize = 52;
 const MARGIN: usize = 3;
 
 impl Column {
+    /// Whether the column means anything in this cluster.
+    fn applies(self, view: &ClusterView) -> bool {
+        let (tool, database) =
+            (view.supervisor.as_ref().map(|by| by.tool), view.engine.capabilities());
+        match self {
+            Column::Redis => database.has_companion,
+            Column::Sync => database.durable_writes && tool != Some(Tool::Etcd),
+            Column::Replay => database.durable_writes && tool.is_none(),
+            Column::Trend | Column::Vote | Column::Sessions => tool.is_none(),
+            _ => true,
+        }
+    }
+
     /// The heading, the width, and whether the cells are right-aligned.
     fn layout(self, view: &ClusterView) -> (&'static str, usize, bool) {
+        let titles = nodes::position_titles(view);
         match self {
             Column::Address => {
                 let longest = view.nodes.iter().map(|n| n.address.width()).max();
                 ("ADDRESS", longest.unwrap_or(0).clamp(7, 24), false)
             }
-            Column::Role => ("ROLE", 10, false),
+            Column::Role => ("ROLE", if view.supervisor.is_some() { 14 } else { 10 }, false),
+            Column::Redis => ("REDIS", 10, false),
             Column::State => ("STATE", 12, false),
-            Column::Timeline => ("TL", 3, true),
+            Column::Timeline => (titles.0, titles.0.len().max(3), true),
             Column::Lsn => {
-                let lsn = |n: &NodeView| n.report.as_ref().map(|r| r.resource.position.lsn);
-                let highest = view.nodes.iter().filter_map(lsn).max().unwrap_or_default();
-                ("LSN", highest.to_string().len().max(11), true)
+                let own = |n: &NodeView| {
+                    n.report
+                        .as_ref()
+                        .map(|r| r.resource.position)
+                        .or_else(|| n.server.as_ref()?.position)
+                };
+                let longest =
+                    view.nodes.iter().filter_map(own).map(|at| nodes::offset(view, at).len()).max();
+                (titles.1, longest.unwrap_or(0).max(11), true)
             }
             Column::Sync => ("SYNC", 6, false),
             Column::Lag => ("LAG", 8, true),
@@ -77,8 +100,9 @@ fn columns(view: &ClusterView, mut width: usize) -> Vec<Placed> {
     };
     if view.nodes.iter().any(unreplayed) {
         wanted.retain(|column| *column != Column::Replay);
-        wanted.insert(4, Column::Replay);
+        wanted.insert(5, Column::Replay);
     }
+    wanted.retain(|column| column.applies(view));
     let fits =
         |(_, (_, cells, _)): &Placed| width.checked_sub(cells + 1).map(|w| width = w).is_some();
     let mut placed: Vec<Placed> =
@@ -175,7 +199,8 @@ fn cell(
             (ink, format!("{mark} {}", nodes::state(node, since)))
         }
         Column::Timeline => muted(nodes::position(node, since).map(|p| p.timeline.to_string())),
-        Column::Lsn => muted(nodes::position(node, since).map(|p| p.lsn.to_string())),
+        Column::Lsn => muted(nodes::position(node, since).map(|p| nodes::offset(view, p))),
+        Column::Redis => (Ink::Text, nodes::redis(node, since).unwrap_or("unknown").into()),
         Column::Sync => match nodes::sync_state(view, node, since).unwrap_or_default() {
             "potential" => (Ink::Text, "spare".into()),
             state => (Ink::Text, state.into()),
@@ -184,7 +209,8 @@ fn cell(
         // Without a primary there is no lag; "unknown" would seem to contradict a proved zero loss.
         Column::Lag | Column::Replay if view.primary.is_none() => (Ink::Muted, "–".into()),
         Column::Lag => match node.lag_bytes {
-            None => (Ink::Unknown, "unknown".into()),
+            None => nodes::lag(view, node)
+                .map_or((Ink::Unknown, "unknown".into()), |lag| (Ink::Text, lag)),
             Some(lag) if lag > view.rpo_bytes => (Ink::Bad, format!("{}!", number::bytes(lag))),
             Some(lag) => (Ink::Text, parts::lag(lag, view.rpo_bytes)),
         },

@@ -57,7 +57,7 @@ pub(super) fn loss(model: &Model, account: &LossAccount, width: usize) -> Vec<Li
 }
 
 fn costs(model: &Model, view: &ClusterView, plan: &Plan, width: usize) -> Vec<Line<'static>> {
-    let mut lines = loss(model, &plan.loss, width);
+    let mut lines = loss(model, &plan.overall_loss(), width);
     if let Some(request) = view.approvals.request.as_ref().filter(|r| r.required > 0) {
         let said = approval::progress(request);
         lines.extend(parts::labelled(model, "APPROVAL", Ink::Strong, &said, 13, width));
@@ -82,7 +82,7 @@ fn costs(model: &Model, view: &ClusterView, plan: &Plan, width: usize) -> Vec<Li
         say(if i == 0 { "IMPACT" } else { "" }, words, Ink::Text);
     }
     say("ROLLBACK", &plan.way_back, Ink::Text);
-    say("FENCE", &format!("at least \"{}\"", plan.least_fence.words()), Ink::Muted);
+    say("FENCE", &plan.fencing(), Ink::Muted);
     for transfer in &plan.transfers {
         say("TRANSFER", transfer, Ink::Warn);
     }

@@ -264,7 +264,7 @@ fn proofs(model: &Model, run: &RunView, width: usize) -> Panel<'static> {
     match account {
         Some(account) => lines.extend(super::plan::loss(model, account, width)),
         None => {
-            let mut expected = super::plan::loss(model, &run.body.loss, width);
+            let mut expected = super::plan::loss(model, &run.body.overall_loss(), width);
             if let Some(first) = expected.first_mut() {
                 first.spans[0] = piece(model, Ink::Muted, left(" expected", 13));
             }

@@ -163,7 +163,7 @@ fn facts(
     let commander = shown.and_then(|incident| incident.commander.as_ref());
     let commander = commander.map(|name| format!("; commander: {name}")).unwrap_or_default();
     let loss = match (shown.and_then(|incident| incident.loss.as_ref()), &view.plan) {
-        (_, Some(plan)) => format!("Expected, if the plan runs: {}", plan.loss.short()),
+        (_, Some(plan)) => format!("Expected, if the plan runs: {}", plan.overall_loss().short()),
         (Some(loss), None) => loss.short(),
         (None, None) if view.state == ClusterState::Critical => "Unknown so far".into(),
         (None, None) => "No failover to assess".into(),

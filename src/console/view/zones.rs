@@ -288,7 +288,7 @@ fn frozen(model: &Model, seen: &Seen, missed: u32) -> Said {
 fn of_place(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     match model.place() {
         Screen::Fleet => super::fleet::band(model),
-        Screen::Node => match model.node_view() {
+        Screen::Node => match model.node_view().filter(|_| view.supervisor.is_none()) {
             Some(node) => super::node::band(view, node),
             None => headline::of(view, model.since()),
         },

@@ -245,6 +245,12 @@ fn may_change_decision(a: &NodeReport, b: &NodeReport) -> bool {
         || a.resource.setback.is_some() != b.resource.setback.is_some()
         || a.resource.refuses != b.resource.refuses
         || a.resource.blocked.is_some() != b.resource.blocked.is_some()
+        || a.resource.restarted != b.resource.restarted
+        || crate::model::database::Companion::differs(
+            a.resource.companion.as_deref(),
+            b.resource.companion.as_deref(),
+        )
+        || a.resource.supervisor != b.resource.supervisor
         || a.resource.found != b.resource.found
         || a.data_fault != b.data_fault
         || a.resource.proof != b.resource.proof

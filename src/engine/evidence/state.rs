@@ -28,6 +28,9 @@ pub(crate) fn connection_refusal(report: &NodeReport) -> Option<&str> {
 impl Engine {
     /// Updates the verdicts and the cluster state, then advances the failover state machine.
     pub(crate) fn judge(&mut self, making: &mut DecisionBuilder) {
+        if let Some(tool) = self.supervisor() {
+            return self.judge_supervised(making, tool);
+        }
         if self.shares_traffic() {
             self.update_shares();
         } else {
@@ -54,7 +57,10 @@ impl Engine {
             .nodes
             .iter()
             .filter_map(|(node, mind)| Some((node, mind.report.as_ref()?)))
-            .flat_map(|(node, report)| report.resource.found.iter().map(move |f| (node, f)))
+            .flat_map(|(node, report)| {
+                let redis = report.resource.companion.iter().flat_map(|redis| &redis.facts.found);
+                report.resource.found.iter().chain(redis).map(move |f| (node, f))
+            })
             .filter(|(node, f)| self.durable.found.get(*node).is_none_or(|seen| *seen < f.at))
             .map(|(node, f)| (node.clone(), f.clone()))
             .collect();
@@ -62,12 +68,17 @@ impl Engine {
             let text = format!("{node}: {}: {}", found.what, found.done);
             let data = serde_json::json!({ "found": found });
             self.note(making, rules::FOUND, "plane", "found", text, data);
-            self.durable.found.insert(node, found.at);
+            let seen = self.durable.found.entry(node).or_insert(found.at);
+            *seen = found.at.max(*seen);
         }
     }
 
     /// Records a new epoch that no run of this plane caused.
-    fn record_role(&self, making: &mut DecisionBuilder, before: (Epoch, Option<Member>)) {
+    pub(crate) fn record_role(
+        &self,
+        making: &mut DecisionBuilder,
+        before: (Epoch, Option<Member>),
+    ) {
         let (Some(former), Some(holder)) = (before.1, &self.durable.holder) else { return };
         if self.durable.epoch == before.0 || self.durable.run.is_some() {
             return;
@@ -304,6 +315,15 @@ impl Engine {
 
     pub(crate) fn update_cluster_state(&mut self, making: &mut DecisionBuilder) {
         let (state, why) = self.conclude_cluster();
+        self.set_cluster_state(making, state, why);
+    }
+
+    pub(crate) fn set_cluster_state(
+        &mut self,
+        making: &mut DecisionBuilder,
+        state: ClusterState,
+        why: StateReason,
+    ) {
         if state != self.state {
             // Record which problem ended; the reason of a healthy cluster is on every screen
             // anyway.
@@ -492,6 +512,9 @@ impl Engine {
             };
             return (ClusterState::Critical, why);
         }
+        if let Some(why) = self.redis_outage(&primary) {
+            return (ClusterState::Critical, StateReason::Words(why));
+        }
         let wanted = self.cluster.synchronous_standbys.min(sync.members.len());
         if in_force < wanted {
             let why = StateReason::FewerConfirm { needed: in_force, wanted, node: primary };
@@ -499,7 +522,7 @@ impl Engine {
         }
         if let Some(blocked) = &report.resource.blocked {
             let state = match blocked {
-                Blocked::ReadOnly { .. } => ClusterState::Critical,
+                Blocked::ReadOnly { .. } | Blocked::Rejected { .. } => ClusterState::Critical,
                 Blocked::Waiting { .. } | Blocked::Database { .. } | Blocked::Full { .. } => {
                     ClusterState::Degraded
                 }
@@ -530,6 +553,8 @@ impl Engine {
         if !warnings.is_empty() {
             warnings.extend(list.iter().map(Amiss::to_string));
             (ClusterState::Degraded, StateReason::Words(warnings.join("; ")))
+        } else if list.is_empty() && !self.database().durable_writes {
+            (ClusterState::Healthy, StateReason::Words("all nodes are healthy".into()))
         } else if list.is_empty() {
             (ClusterState::Healthy, StateReason::Well)
         } else {

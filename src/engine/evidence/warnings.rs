@@ -19,6 +19,16 @@ impl Engine {
                 report.member.node, report.resolver
             )
         }));
+        all.extend(self.said().find(|report| !report.resource.supervisor.is_empty()).map(
+            |report| {
+                format!(
+                    "{} watches the server on {}, so quorate makes no role change: the two would \
+                 promote different servers (hint: run SENTINEL REMOVE on every Sentinel)",
+                    report.resource.supervisor, report.member.node
+                )
+            },
+        ));
+        all.extend(self.redis_warnings(primary));
         let mut servers = self.said().filter_map(|report| report.resource.serving.as_ref());
         all.extend(servers.find(|server| !server.missing_database.is_empty()).map(|server| {
             format!(

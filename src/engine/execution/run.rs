@@ -92,6 +92,9 @@ impl Engine {
                 .and_then(|r| r.steps.first())
                 .map_or(StepKind::Arm, |s| s.kind),
         ));
+        if let Some(tool) = self.supervisor() {
+            self.ask_supervisor(making, tool);
+        }
         self.advance(making);
     }
 
@@ -164,7 +167,7 @@ impl Engine {
                         {
                             (rules::ABANDONED, Outcome::Aborted)
                         }
-                        _ if kind >= StepKind::Follow => (rules::STEP_LATE, Outcome::Unproved),
+                        _ if kind >= StepKind::Redis => (rules::STEP_LATE, Outcome::Unproved),
                         _ => (rules::STEP_LATE, Outcome::Unknown),
                     };
                     self.end(making, run, rule, outcome, why.to_string());
@@ -180,7 +183,7 @@ impl Engine {
                         step.budget
                     );
                     let shifted = !run.plan.shares.is_empty() && kind > StepKind::Shift;
-                    let outcome = if kind >= StepKind::Follow || shifted {
+                    let outcome = if kind >= StepKind::Redis || shifted {
                         Outcome::Unproved
                     } else {
                         Outcome::Unknown
@@ -236,6 +239,9 @@ impl Engine {
 
     /// Sends the command that a step needs, unless it was just sent.
     fn order(&mut self, making: &mut DecisionBuilder, run: &mut Run, kind: StepKind) {
+        if self.supervisor().is_some() {
+            return;
+        }
         let pause = Span(RESEND.0 << run.attempts.saturating_sub(PROMPT_ATTEMPTS).min(3));
         if run.sent.0 > 0 && self.now.since(run.sent) < pause {
             return;
@@ -268,6 +274,7 @@ impl Engine {
             return making.repeat(node, Command { id, order });
         }
         let what = match &order {
+            Order::Demote { .. } if self.database().demotes_in_place => "become a replica",
             Order::Demote { .. } => "stop its server",
             Order::Arm { .. } => "take over as primary",
             Order::Checkpoint => "run a checkpoint",
@@ -306,6 +313,9 @@ impl Engine {
     /// The outcome if the former primary or a third node has won a newer epoch, which ends the run
     /// at any step.
     fn over(&self, run: &Run) -> Option<(u16, Outcome, String)> {
+        if let Some(tool) = self.supervisor() {
+            return self.supervised_run_over(run, tool);
+        }
         if !run.plan.shares.is_empty() {
             return self.share_run_over(run);
         }
@@ -366,6 +376,10 @@ impl Engine {
 
     /// Verifies the result of a run whose steps have all succeeded, and ends it.
     pub(crate) fn conclude(&mut self, making: &mut DecisionBuilder, run: Run) {
+        if let Some(tool) = self.supervisor() {
+            let (took, loss, parts) = self.supervised_result(&run, tool);
+            return self.finish_verified_run(making, run, took, Some(loss), parts);
+        }
         if !run.plan.shares.is_empty() {
             let took = self.share_took(&run);
             let parts = self.share_proof(&run, self.share_acted(&run));
@@ -453,8 +467,11 @@ impl Engine {
         verification: Vec<Part>,
     ) {
         crate::engine::remember(&mut self.durable.ended, run.digest.clone());
+        self.clean_up_supervised(making, &run);
         let fence = self.armed(&run).and_then(|a| a.fence);
         let took = self.now.since(run.since);
+        let losses = self.losses(&run, rpo.as_ref());
+        let rpo = losses.as_ref().map(crate::model::database::Losses::overall).or(rpo);
         let times = rto.map(|_| self.times(&run));
         let measured = rto.zip(times).map_or(String::new(), |(t, times)| {
             format!(
@@ -468,7 +485,10 @@ impl Engine {
             run.plan.kind.word(),
             outcome.word()
         );
-        let data = serde_json::json!({"plan": run.digest.as_str(), "rto_ms": rto.map(Span::as_millis), "times": times, "fence": fence, "steps": run.steps});
+        let mut data = serde_json::json!({"plan": run.digest.as_str(), "rto_ms": rto.map(Span::as_millis), "times": times, "fence": fence, "steps": run.steps});
+        if let Some(losses) = &losses {
+            data["losses"] = serde_json::json!(losses);
+        }
         self.note(making, rule, "plane", "outcome", text, data);
         // A switchover that was rolled back also caused an outage.
         let began =
@@ -518,6 +538,7 @@ impl Engine {
             rto,
             times,
             rpo,
+            losses,
             fence,
             verification,
             confidence,
@@ -549,7 +570,7 @@ fn phase_of(kind: StepKind) -> Phase {
         StepKind::Checkpoint => Phase::Deciding,
         StepKind::Arm | StepKind::Claim => Phase::Claiming,
         StepKind::Fence => Phase::Fencing,
-        StepKind::Promote => Phase::Promoting,
+        StepKind::Promote | StepKind::Redis => Phase::Promoting,
         StepKind::Shift | StepKind::Drain | StepKind::Keep | StepKind::Follow => Phase::Routing,
         StepKind::Verify => Phase::Verifying,
     }

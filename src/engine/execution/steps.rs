@@ -42,6 +42,9 @@ impl Engine {
     }
 
     pub(crate) fn standing(&self, run: &Run, kind: StepKind) -> StepStatus {
+        if let Some(tool) = self.supervisor() {
+            return self.supervised_step(run, kind, tool);
+        }
         if !run.plan.shares.is_empty() {
             return self.share_step_status(run, kind);
         }
@@ -90,7 +93,13 @@ impl Engine {
                     if r.resource.state == ResourceState::Primary
                         && u64::from(r.resource.position.timeline) > run.plan.epoch.0 =>
                 {
-                    StepStatus::Done(Progress::Promoted { timeline: r.resource.position.timeline })
+                    let timeline = r.resource.position.timeline;
+                    StepStatus::Done(match self.database().durable_writes {
+                        true => Progress::Promoted { timeline },
+                        false => {
+                            Progress::Doing { said: format!("accepts writes in epoch {timeline}") }
+                        }
+                    })
                 }
                 Some(r) => StepStatus::Running(match r.resource.replays_first {
                     Some(bytes) => Progress::Replays { bytes },
@@ -98,6 +107,10 @@ impl Engine {
                 }),
                 None => StepStatus::Running(Progress::WaitsForWord),
             },
+            StepKind::Redis => self.redis_step(run),
+            StepKind::Follow if !self.database().durable_writes => {
+                StepStatus::Done(Progress::Doing { said: "writes wait for no replica".into() })
+            }
             StepKind::Follow => match self.won(run) {
                 Some(r) => {
                     let streaming: Vec<NodeId> = r
@@ -119,6 +132,14 @@ impl Engine {
                 None => StepStatus::Running(Progress::WaitsForWord),
             },
             StepKind::Verify => match self.won(run) {
+                Some(r)
+                    if r.resource
+                        .companion
+                        .as_ref()
+                        .is_some_and(|redis| self.redis_part(run, redis).is_none()) =>
+                {
+                    StepStatus::Running(Progress::WaitsForWrite)
+                }
                 Some(r) => match self.proof_of(run, r) {
                     Some(proof) => StepStatus::Done(Progress::Proved { proof }),
                     None => StepStatus::Running(match &r.resource.unproved {

@@ -21,7 +21,7 @@ pub fn confidence(parts: &[Part]) -> u64 {
         PartName::Loss | PartName::Capacity => 15,
         PartName::Freshness => 10,
         PartName::Policy => 5,
-        PartName::Conflicts | PartName::Other(_) => 0,
+        PartName::Conflicts | PartName::Redis | PartName::Other(_) => 0,
     };
     parts.iter().filter(|(_, held, _)| *held).map(|(name, ..)| weight(name)).sum()
 }
@@ -39,20 +39,26 @@ impl Engine {
             Proof::Age { age }.part(age < RECENT),
             self.in_time(self.now.since(run.since)),
             match self.armed(run).and_then(|a| a.loss.as_ref()) {
-                Some(loss) => {
-                    Proof::Lost { loss: loss.clone() }.part(loss.within(run.plan.max_loss_bytes))
-                }
+                Some(loss) => Proof::Lost { loss: loss.clone() }
+                    .part(loss.within(run.plan.max_loss_bytes) || self.policy_accepts(loss)),
                 None => Proof::NoAccount.part(false),
             },
         ];
         parts.extend(self.proof_of(run, report).map(|written| written.part(true)));
+        parts.extend(
+            report.resource.companion.as_ref().and_then(|redis| self.redis_part(run, redis)),
+        );
         parts
     }
 
     /// Verifies the current state as at the end of a run, including the test write if one was
     /// requested. Returns the parts and the confidence.
     pub fn verify(&self) -> (Vec<Part>, u64) {
-        let parts = if self.shares_traffic() { self.verify_shares() } else { self.verify_role() };
+        let parts = match self.supervisor() {
+            Some(tool) => self.verify_supervised(tool),
+            None if self.shares_traffic() => self.verify_shares(),
+            None => self.verify_role(),
+        };
         let confidence = confidence(&parts);
         (parts, confidence)
     }
@@ -107,7 +113,9 @@ impl Engine {
         let Some((loss, plan)) = last.and_then(|r| Some((r.rpo.clone()?, r.plan.clone()))) else {
             return Proof::NoMove.part(true);
         };
-        let held = loss.within(self.policy.max_loss_bytes);
+        // Redis is promoted beside PostgreSQL only if its own loss was accepted.
+        let limited = last.and_then(|run| run.losses.as_ref()).map_or(&loss, |each| &each.postgres);
+        let held = limited.within(self.policy.max_loss_bytes) || self.policy_accepts(limited);
         Proof::LostBefore { loss, plan }.part(held)
     }
 

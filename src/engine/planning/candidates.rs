@@ -106,10 +106,12 @@ impl Engine {
             let behind = furthest.map_or(0, |end| end.lsn.bytes_since(at.lsn));
             (at.timeline, Reverse(behind / unit))
         };
+        // What the winner cannot fetch is lost.
+        let data_first = self.policy.constraints.data_first || !self.database().fetches;
         let key = |(candidate, node): &(Candidate, &Node)| {
             let report = self.nodes[&node.node_id].report.as_ref();
             let position = report.map(|r| place_in_log(r.resource.position));
-            let first = if self.policy.constraints.data_first { position } else { None };
+            let first = position.filter(|_| data_first);
             let places = (
                 place(&self.policy.region_priority, &node.region),
                 place(&self.policy.site_priority, &node.site),
@@ -164,6 +166,13 @@ impl Engine {
         key(a).cmp(&key(b)).then_with(|| b.capacity.total_cmp(&a.capacity))
     }
 
+    /// The last reported position of a failed primary whose writes no standby had to acknowledge.
+    fn lost_position(&self, from: Option<&NodeId>) -> Option<Position> {
+        let from = from.filter(|_| !self.database().durable_writes)?;
+        let serves = |r: &&NodeReport| r.holding.is_some() && self.has_fresh_report(from);
+        self.report(from).filter(|r| !serves(r)).map(|r| r.resource.position)
+    }
+
     fn checks(&self, node: &Node, from: Option<&NodeId>, furthest: Option<Position>) -> Vec<Check> {
         let mind = &self.nodes[&node.node_id];
         let report = mind.report.as_ref();
@@ -214,8 +223,14 @@ impl Engine {
         let lag = if shares {
             behind(&node.node_id)
         } else {
-            furthest.map_or(0, |f| f.lsn.bytes_since(resource.position.lsn))
+            let end = furthest.max(self.lost_position(from));
+            end.map_or(0, |f| f.lsn.bytes_since(resource.position.lsn))
         };
+        if resource.restarted {
+            measured(Finding::Restarted.check(false));
+        }
+        supervisor_check(report).into_iter().for_each(&mut measured);
+        super::companion::candidate_check(report).into_iter().for_each(&mut measured);
         let most = self.policy.max_lag_bytes;
         // The lag of a server that is not running is unknown.
         measured(Finding::Lag { lag: runs.then_some(lag), most }.check(runs && lag <= most));
@@ -260,14 +275,18 @@ impl Engine {
 /// The checks that are waived when an operator accepts an unknown data loss. They include the lag,
 /// which may be measured against a node that never returns.
 pub(crate) fn is_waived_by_accepted_loss(check: &Check) -> bool {
-    matches!(check.name, CheckName::Refusals | CheckName::Lag)
+    matches!(
+        check.name,
+        CheckName::Refusals | CheckName::Lag | CheckName::Synced | CheckName::Redis
+    )
 }
 
 /// The checks that block a switchover but are not worth an outage. A failover waives them if no
 /// other node is eligible.
 pub(crate) fn is_waived_in_outage(check: &Check) -> bool {
     use CheckName::{
-        Certificate, Connections, CrashLoop, Drained, Followed, Guard, Libraries, Replays, Writes,
+        Certificate, Connections, CrashLoop, Drained, Followed, Guard, Libraries, Redis, Replays,
+        Writes,
     };
     matches!(
         check.name,
@@ -280,6 +299,7 @@ pub(crate) fn is_waived_in_outage(check: &Check) -> bool {
             | Guard
             | Certificate
             | Connections
+            | Redis
     )
 }
 
@@ -289,6 +309,12 @@ pub(crate) fn freshness_check(age: Option<Span>) -> Check {
         Some(age) if age <= FRESH => Finding::Heard.check(true),
         age => Finding::Silent { age }.check(false),
     }
+}
+
+/// The failed check if another failover tool watches the node's server; otherwise `None`.
+pub(crate) fn supervisor_check(report: &NodeReport) -> Option<Check> {
+    let by = Some(&report.resource.supervisor).filter(|by| !by.is_empty())?;
+    Some(Finding::Supervised { by: by.clone() }.check(false))
 }
 
 /// Checks that the node can vote.

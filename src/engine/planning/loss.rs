@@ -16,6 +16,10 @@ impl Engine {
     /// The expected data loss. The candidate computes it again from the grants, and refuses to
     /// promote beyond the limit.
     pub(crate) fn expected_loss(&self, from: &Member, to: &Member, kind: PlanKind) -> LossAccount {
+        if kind.is_planned() && !self.database().durable_writes {
+            let basis = Basis::HandsOver { from: from.node.clone(), to: to.node.clone() };
+            return basis.proves(vec![from.node.clone()], &[]);
+        }
         if kind.is_planned() {
             let basis = Basis::StopsFirst { from: from.node.clone(), to: to.node.clone() };
             return basis.proves(vec![from.node.clone()], &[Excluded::Unlogged]);
@@ -63,7 +67,8 @@ impl Engine {
             .is_some_and(|r| r.data.system.is_some() && r.data_fault.is_none());
         // Epoch history stays true, so stale reports count too.
         let known = reports().flat_map(|r| r.vote.history.clone()).chain(self.last_known());
-        let mut account = Account::forecast(voters, candidate.clone(), has_data, known.collect());
+        let mut account = Account::forecast(voters, candidate.clone(), has_data, known.collect())
+            .of_database(self.database());
         for report in self.nodes.values().filter(|m| self.could_grant(m, version)) {
             let Some(report) = report.report.as_ref() else { continue };
             if report.member != *candidate && self.withholds(&report.member.node) {
@@ -111,6 +116,7 @@ fn testimony(report: &NodeReport) -> Testimony {
         unproved_line: report.vote.unproved_line,
         history_signed: report.vote.history_signed,
         taken: report.vote.taken,
+        restarted: report.resource.restarted,
         not_writable: matches!(
             state,
             ResourceState::Standby | ResourceState::Stopped(_) | ResourceState::None

@@ -8,6 +8,7 @@
 //! succeed.
 
 pub mod candidates;
+mod companion;
 pub(super) mod constraints;
 pub(super) mod loss;
 #[cfg(test)]
@@ -18,4 +19,5 @@ pub mod plans;
 pub(super) mod readiness;
 pub(super) mod resume;
 pub(super) mod stalemate;
+mod steps;
 pub(super) mod triggers;

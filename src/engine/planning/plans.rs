@@ -4,13 +4,13 @@
 use super::candidates::is_waived_by_accepted_loss;
 use crate::engine::decision::RuleId;
 use crate::engine::{Engine, rules};
-use crate::model::loss::FenceRung;
-use crate::model::plan::{self, Candidate, Check, Plan, PlanKind, Proposal, Step, StepKind};
+use crate::model::loss::{FenceRung, LossAccount};
+use crate::model::plan::{self, Candidate, Check, Plan, PlanKind, Proposal};
 use crate::model::readiness::Slot;
 use crate::model::topology::Strategy;
 use crate::model::view::Verdict;
 use crate::model::words::{CheckName, Refusal, joined};
-use crate::model::{Member, NodeId, Span};
+use crate::model::{Member, NodeId};
 
 /// A request for a plan.
 #[derive(Clone, Debug)]
@@ -70,6 +70,9 @@ impl Engine {
     /// As [`Engine::make_plan`].
     pub(crate) fn draft(&self, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         let what = &wish.what;
+        if let Some(tool) = self.supervisor() {
+            return self.draft_supervised(wish, tool);
+        }
         if self.shares_traffic() {
             return self.draft_shares(wish);
         }
@@ -106,12 +109,19 @@ impl Engine {
         let member = self.nodes[&chosen].report.as_ref().map(|r| r.member.clone());
         let member = member.ok_or_else(|| NoPlan::new(Refusal::CandidateUnheard))?;
         let loss = self.expected_loss(&from, &member, kind);
-        if !what.accept_unknown_loss && !loss.within(self.policy.max_loss_bytes) {
+        let accept_unknown_loss = what.accept_unknown_loss
+            || kind == PlanKind::Failover
+                && plan::is_policy(wish.requested_by)
+                && self.policy_accepts(&loss);
+        if !accept_unknown_loss && !loss.within(self.policy.max_loss_bytes) {
             return Err(NoPlan::new(Refusal::TooMuchLoss {
                 loss,
                 most: self.policy.max_loss_bytes,
             }));
         }
+        let redis_loss = self.expected_redis_loss(&from.node, &chosen, kind);
+        let mut blast_radius = self.blast_radius(kind, &from.node, &chosen);
+        blast_radius.extend(self.redis_warning(redis_loss.as_ref(), accept_unknown_loss));
         let transfers = self.cluster.node(&chosen).map_or(vec![], |n| self.residency(n).1);
         Ok(Plan {
             number: self.durable.plans + 1,
@@ -119,17 +129,21 @@ impl Engine {
             kind,
             epoch: self.durable.epoch,
             steps: self.steps(kind, &from.node, &chosen),
-            blast_radius: self.blast_radius(kind, &from.node, &chosen),
+            blast_radius,
             way_back: way_back(kind, &from.node, &chosen),
             from: Some(from),
             to: member,
             made: self.wall,
             requested_by: wish.requested_by.to_owned(),
             reason: what.reason.clone(),
-            least_fence: FenceRung::SyncFenced,
+            least_fence: if self.database().durable_writes {
+                FenceRung::SyncFenced
+            } else {
+                FenceRung::Demoted
+            },
             loss,
             max_loss_bytes: self.policy.max_loss_bytes,
-            accept_unknown_loss: what.accept_unknown_loss,
+            accept_unknown_loss,
             budget: self.policy.max_failover_time,
             candidates: table,
             constraints,
@@ -137,8 +151,16 @@ impl Engine {
             shares: vec![],
             shed: 0,
             conflicts: None,
+            redis_loss,
+            supervised: None,
         }
         .in_words())
+    }
+
+    /// Whether the loss is unknown, and the policy accepts that for this database.
+    pub(crate) fn policy_accepts(&self, loss: &LossAccount) -> bool {
+        matches!(loss, LossAccount::Unknown { .. })
+            && self.policy.accepts_unknown_loss(self.cluster.engine)
     }
 
     /// The kind of role change that fits the request, given the state of the last primary.
@@ -343,121 +365,9 @@ impl Engine {
         }
         words
     }
-
-    fn steps(&self, kind: PlanKind, from: &NodeId, to: &NodeId) -> Vec<Step> {
-        let lease = self.cluster.lease;
-        let step = |kind,
-                    node: &NodeId,
-                    action: &str,
-                    precondition: &str,
-                    verification: &str,
-                    compensation: &str,
-                    budget| Step {
-            kind,
-            node: node.clone(),
-            action: action.into(),
-            precondition: precondition.into(),
-            verification: verification.into(),
-            compensation: compensation.into(),
-            budget,
-        };
-        let claim_budget = Span(lease.0 * 2 + Span::secs(5).0);
-        let (fence_action, fence_check, fence_undo, fence_budget) = match kind {
-            PlanKind::Switchover | PlanKind::Failback => (
-                format!("checkpoint, stop {from} cleanly, release epoch {}", self.durable.epoch),
-                "no server process remains; the final LSN is known; a voter has stored the release",
-                format!(
-                    "{from} resumes as primary after {} if no other node won",
-                    self.policy.reclaim_after
-                ),
-                Span::secs(30),
-            ),
-            PlanKind::Failover | PlanKind::Resume => (
-                format!(
-                    "wait until {from} cannot acknowledge writes: it steps down, or its lease \
-                     expires and its synchronous standbys vote"
-                ),
-                "stopped, or fenced by its synchronous standbys",
-                "none needed".to_owned(),
-                claim_budget,
-            ),
-        };
-        let mut steps = vec![
-            step(
-                StepKind::Checkpoint,
-                from,
-                &format!("run a checkpoint on {from}; clients are not interrupted"),
-                "the node is primary",
-                "the checkpoint has completed",
-                "none needed",
-                CHECKPOINT_MAX,
-            ),
-            step(
-                StepKind::Arm,
-                to,
-                &format!("prepare {to} for promotion"),
-                "the candidate is eligible",
-                "the candidate's agent has accepted the plan",
-                "withdraw the plan",
-                Span::secs(3),
-            ),
-            step(
-                StepKind::Fence,
-                from,
-                &fence_action,
-                "the candidate is prepared",
-                fence_check,
-                &fence_undo,
-                fence_budget,
-            ),
-            step(
-                StepKind::Claim,
-                to,
-                "win the next epoch from a majority of voters, and fetch missing WAL from them",
-                "the former primary's lease has ended",
-                "a majority has stored its vote; the data loss is within the plan's limit",
-                "the epoch is abandoned and released",
-                claim_budget,
-            ),
-            step(
-                StepKind::Promote,
-                to,
-                "load the synchronous set, and promote to the timeline with the epoch's number",
-                "the epoch is won, and a guard is running",
-                "the server accepts writes on that timeline under its lease",
-                "stop the server and release the epoch; the next candidate is tried",
-                Span::secs(30),
-            ),
-            step(
-                StepKind::Follow,
-                to,
-                "the other nodes follow the new primary",
-                "the candidate is promoted",
-                "enough synchronous standbys are streaming",
-                "none: a standby that cannot follow is rebuilt by its agent",
-                Span::secs(30),
-            ),
-            step(
-                StepKind::Verify,
-                to,
-                "commit a real write and read it back",
-                "commits can be acknowledged",
-                "the write was read back; lease, timeline and freshness checks pass",
-                "none: the primary has changed; an operator handles what failed",
-                Span::secs(15),
-            ),
-        ];
-        // A resume has no other node to fence.
-        steps.retain(|s| kind != PlanKind::Resume || s.kind != StepKind::Fence);
-        steps.retain(|s| kind.is_planned() || s.kind != StepKind::Checkpoint);
-        steps
-    }
 }
 
-/// The checkpoint of a large server may take minutes.
-const CHECKPOINT_MAX: Span = Span::secs(600);
-
-fn choose(table: &[Candidate], to: Option<&NodeId>) -> Result<NodeId, NoPlan> {
+pub(crate) fn choose(table: &[Candidate], to: Option<&NodeId>) -> Result<NodeId, NoPlan> {
     match to {
         Some(node) => match table.iter().find(|c| c.node == *node) {
             None => Err(NoPlan::new(Refusal::NoTarget { node: node.clone() })),

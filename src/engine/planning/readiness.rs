@@ -65,8 +65,13 @@ pub(crate) fn guard_and_certificate_checks(report: &NodeReport) -> impl Iterator
 
 /// Whether a failure of this check is transient, or already shown by the node's verdict.
 fn is_transient(check: &Check) -> bool {
-    use CheckName::{Data, Database, Health, Heard, HoldsData, Lag, Timeline, Verdict};
-    matches!(check.name, HoldsData | Heard | Verdict | Database | Data | Timeline | Lag | Health)
+    use CheckName::{
+        Data, Database, Health, Heard, HoldsData, Lag, Redis, Synced, Timeline, Verdict,
+    };
+    matches!(
+        check.name,
+        Redis | Synced | HoldsData | Heard | Verdict | Database | Data | Timeline | Lag | Health
+    )
 }
 
 impl Engine {

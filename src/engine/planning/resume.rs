@@ -1,7 +1,7 @@
 //! Checks whether the former primary can resume. It flushed its own WAL before acknowledging any
 //! commit, so it loses nothing unless another node may have won an epoch since.
 
-use super::candidates::{FRESH, freshness_check, votes_check};
+use super::candidates::{FRESH, freshness_check, supervisor_check, votes_check};
 use crate::engine::Engine;
 use crate::engine::evidence::disk_space;
 use crate::model::observation::{NodeReport, ResourceState};
@@ -59,6 +59,14 @@ impl Engine {
             disk_space::check(report, self.policy.constraints.disk_free_min),
         ];
         checks.extend(measured.map(|check| check.reported(age)));
+        checks.extend(supervisor_check(report));
+        // After a restart it may have older data than a standby, and would overwrite that one's.
+        if !self.database().durable_writes {
+            let (own, others) = (report.resource.position, self.furthest(Some(&from.node)));
+            let ahead = others.filter(|others| *others > own);
+            let lag = ahead.map_or(0, |others| others.lsn.bytes_since(own.lsn).max(1));
+            checks.push(Finding::Lag { lag: Some(lag), most: 0 }.check(lag == 0));
+        }
         checks
     }
 }

@@ -264,7 +264,12 @@ impl Engine {
         let home = self
             .failback_due_to(primary)
             .filter(|_| self.policy.constraints.failback.automatic && by_itself);
-        if class != DecisionClass::None {
+        if self.should_move_for_redis(primary) {
+            if self.now >= self.triggers.planned_at {
+                let reason = format!("Redis on {primary} accepts no writes");
+                self.start_automatic_change(making, rules::GRACEFUL, Trigger::Graceful, &reason);
+            }
+        } else if class != DecisionClass::None {
             let since = *self.last_primary.low_since.get_or_insert(self.now);
             let patience = if class == DecisionClass::Immediate {
                 Span::ZERO
@@ -515,7 +520,7 @@ impl Engine {
         self.triggers.retry_at = self.now + pause;
     }
 
-    fn expire_pending(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn expire_pending(&mut self, making: &mut DecisionBuilder) {
         let Some(pending) = &self.durable.pending else { return };
         if self.plan_time_left() == Some(Span::ZERO) {
             let plan = pending.digest.short();

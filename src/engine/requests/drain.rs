@@ -54,6 +54,10 @@ impl Engine {
         if primary == *node {
             return Err(Refusal::Holds { node: primary }.into());
         }
+        // The tool decides what it needs. A drain only keeps quorate's own plans away from the node.
+        if self.supervisor().is_some() {
+            return Ok(());
+        }
         // A drained node that became primary anyway still counts.
         let gone = |n: &NodeId| n == node || self.durable.draining.contains_key(n) && *n != primary;
         let (version, voters) = self.voter_set();
@@ -110,7 +114,8 @@ impl Engine {
         }
         let primary = self.primary();
         let other = |c: &Candidate| c.eligible && !self.durable.draining.contains_key(&c.node);
-        let alone = !self.candidates(primary.as_ref()).iter().any(other);
+        let alone =
+            self.supervisor().is_none() && !self.candidates(primary.as_ref()).iter().any(other);
         let warns = if rule == rules::DRAINED && alone {
             "; no other node could be promoted while it is down"
         } else {

@@ -231,6 +231,9 @@ impl Engine {
 
     /// What has changed since the plan was made, as far as it invalidates the plan.
     pub(crate) fn moved(&self, plan: &Plan) -> Vec<Moved> {
+        if self.supervisor().is_some() {
+            return self.supervised_changes(plan);
+        }
         let mut moved = vec![];
         if plan.epoch != self.durable.epoch {
             moved.push(Moved::Epoch { then: plan.epoch, now: self.durable.epoch });
@@ -332,6 +335,17 @@ impl Engine {
             }
             PersonOrder::Execute { plan, demoted, approval } => {
                 self.execute(making, &plan, &demoted, None, vec![approval]);
+            }
+            PersonOrder::Verify { reason } if self.supervisor().is_some() => {
+                let text = format!("{who} requested a verification: {reason}");
+                self.note(
+                    making,
+                    rules::VERIFY_ASKED,
+                    who,
+                    "command",
+                    text,
+                    serde_json::Value::Null,
+                );
             }
             PersonOrder::Verify { reason } if self.shares_traffic() => {
                 self.verify_everywhere(making, who, &reason)

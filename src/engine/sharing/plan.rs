@@ -127,6 +127,8 @@ impl Engine {
             .filter_map(|s| self.cluster.node(&s.node));
         let transfers = transfers.flat_map(|n| self.residency(n).1).collect();
         Ok(Plan {
+            redis_loss: None,
+            supervised: None,
             number: self.durable.plans + 1,
             cluster: self.cluster.cluster_id.clone(),
             kind,

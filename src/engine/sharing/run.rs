@@ -129,6 +129,7 @@ impl Engine {
             | StepKind::Arm
             | StepKind::Fence
             | StepKind::Claim
+            | StepKind::Redis
             | StepKind::Follow => StepStatus::Done(Progress::NotNeeded),
         }
     }

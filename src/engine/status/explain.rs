@@ -42,7 +42,7 @@ impl Engine {
             phase: view.phase.clone(),
             nodes: view.nodes.clone(),
             nearest: nearest.map(|c| c.node.clone()),
-            loss: holder.map(|h| {
+            loss: holder.filter(|_| self.supervisor().is_none()).map(|h| {
                 let failed = self.nodes.get(&h.node).is_some_and(|m| m.verdict == Verdict::Failed);
                 self.loss_of_failure(!failed, h, &candidates)
             }),

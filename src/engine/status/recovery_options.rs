@@ -38,6 +38,9 @@ impl Engine {
             return ways;
         }
         let mut ways = self.pending_plan_options();
+        if self.supervisor().is_some() {
+            return ways;
+        }
         let calm = matches!(
             self.durable.phase,
             Phase::Steady | Phase::Stabilising | Phase::Aborted | Phase::RolledBack

@@ -1,6 +1,7 @@
 //! Builds the `ClusterView` that users see from the engine's state.
 
 use crate::engine::{Engine, JUDGE_INTERVAL, sharing};
+use crate::model::database::Losses;
 use crate::model::observation::ResourceState;
 use crate::model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
 use crate::model::plan::{Candidate, PlanKind};
@@ -23,6 +24,8 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         name: cluster.name.clone(),
         environment: cluster.environment.clone(),
         simulated: false,
+        engine: cluster.engine,
+        supervisor: None,
         source: Maker::Plane,
         made,
         state: ClusterState::Unknown,
@@ -98,7 +101,10 @@ impl Engine {
         view.run = self.draw_run();
         view.phase = self.draw_phase();
         view.automation_off = self.automation_off().cloned();
-        view.outlook = self.outlook();
+        match self.supervisor() {
+            Some(tool) => self.draw_supervised(&mut view, tool),
+            None => view.outlook = self.outlook(),
+        }
         view
     }
 
@@ -134,7 +140,7 @@ impl Engine {
             declared: node.role,
             role,
             place: format!("{}/{}", node.region, node.site),
-            address: node.address(),
+            address: node.address_for(self.cluster.engine),
             verdict: mind.verdict,
             why: reason.to_string(),
             reason,
@@ -152,6 +158,7 @@ impl Engine {
             replay_lag_bytes: replay_lag.filter(|_| heard && led && follows),
             lag: lag.filter(|_| role == Role::Secondary),
             lag_history: mind.lag_history(self.now),
+            server: None,
             interval: mind.detector.interval(),
             health: Some(crate::engine::evidence::health::view(mind, &self.policy, self.now)),
             share: self.shares_traffic().then(|| self.units(&node.node_id)),
@@ -172,6 +179,8 @@ impl Engine {
             .and_then(|m| m.report.as_ref())
             .and_then(|r| r.armed.as_ref());
         let armed = armed.filter(|a| a.plan == run.digest);
+        let loss = armed.and_then(|a| a.loss.as_ref());
+        let losses = self.losses(run, loss);
         Some(RunView {
             plan: run.digest.clone(),
             body: run.plan.clone(),
@@ -181,7 +190,8 @@ impl Engine {
             ended: None,
             rto: None,
             times: Some(self.times(run)),
-            rpo: armed.and_then(|a| a.loss.clone()),
+            rpo: losses.as_ref().map(Losses::overall).or(loss.cloned()),
+            losses,
             fence: armed.and_then(|a| a.fence),
             verification: vec![],
             confidence: 0,
@@ -280,13 +290,17 @@ impl Engine {
                 let kind = if failed { PlanKind::Failover } else { PlanKind::Switchover };
                 self.constraints(h, kind, self.policy.strategy != Strategy::Manual)
             });
-        if let Then::TooMuch { loss, .. } | Then::Promotes { loss, .. } = &then {
+        // The limit applies to PostgreSQL, and not to a Redis beside it.
+        let is_limited = !self.database().has_companion || matches!(then, Then::TooMuch { .. });
+        if let Then::TooMuch { loss, .. } | Then::Promotes { loss, .. } = &then
+            && is_limited
+        {
             let limit = self.policy.max_loss_bytes;
             let data = self.cluster.nodes.iter().filter(|n| n.role != Role::Witness);
             let silent =
                 data.map(|n| n.node_id.clone()).filter(|n| !self.has_fresh_report(n)).collect();
             let found = Finding::Loss { loss: loss.clone(), most: limit, silent };
-            constraints.push(found.check(loss.within(limit)));
+            constraints.push(found.check(loss.within(limit) || self.policy_accepts(loss)));
         }
         let waits = self.durable.pending.as_ref().map(|pending| &pending.digest);
         Outlook {
@@ -389,7 +403,7 @@ impl Engine {
             return Then::HeldBack { check: Box::new(check) };
         }
         let loss = self.loss_of_failure(true, holder, candidates);
-        if by_itself && !loss.within(self.policy.max_loss_bytes) {
+        if by_itself && !loss.within(self.policy.max_loss_bytes) && !self.policy_accepts(&loss) {
             return Then::TooMuch { loss, limit: self.policy.max_loss_bytes };
         }
         // Of the checks that a failover waives, blocked replay is resolved by it; the other
@@ -406,7 +420,7 @@ impl Engine {
             held_up: of(true),
             despite: of(false),
             waits_for: self.commits_would_wait(primary, &best.node).unwrap_or_default(),
-            loss,
+            loss: self.with_redis_of_lost_host(loss),
             slots: self.slots_lost(primary, &best.node),
             measured: self.attempts.outages.back().copied(),
             bound: crate::lease::Terms::for_duration(self.cluster.lease).promise(),

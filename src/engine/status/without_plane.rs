@@ -67,7 +67,7 @@ pub fn from_agents(
                 declared: node.role,
                 role,
                 place: format!("{}/{}", node.region, node.site),
-                address: node.address(),
+                address: node.address_for(cluster.engine),
                 verdict,
                 why: reason.to_string(),
                 reason,
@@ -90,6 +90,7 @@ pub fn from_agents(
                     .and_then(|s| s.of.get(&node.node_id).copied()),
                 capacity: None,
                 drained: None,
+                server: None,
                 report,
             }
         })
@@ -105,6 +106,8 @@ pub fn from_agents(
         name: cluster.name.clone(),
         environment: cluster.environment.clone(),
         simulated: heard.iter().any(|h| h.report.resource.is_simulated()),
+        engine: cluster.engine,
+        supervisor: None,
         source: Maker::Agent(me.clone()),
         made,
         state,
@@ -136,6 +139,12 @@ pub fn from_agents(
                 .map(|p| p.member.node.clone())
                 .or_else(|| last_holder(heard))
                 .map_or(IfDied::NotSaid, |node| {
+                    if !cluster.engine.capabilities().durable_writes {
+                        return IfDied::Words(
+                            "no plane: no failover; writes stop, and the last ones may be lost"
+                                .into(),
+                        );
+                    }
                     let takes_back = policy.strategy != Strategy::Manual;
                     IfDied::Judged(Box::new(Death {
                         node,

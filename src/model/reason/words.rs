@@ -275,7 +275,10 @@ impl fmt::Display for StateReason {
                 "commits wait for only {needed} of {wanted} standbys (synchronous_standbys): that \
                  many must stream from {node}, and its agent must be started with that setting"
             ),
-            Self::Blocked { node, blocked: blocked @ Blocked::ReadOnly { .. } } => {
+            Self::Blocked {
+                node,
+                blocked: blocked @ (Blocked::ReadOnly { .. } | Blocked::Rejected { .. }),
+            } => {
                 write!(f, "{node}: {blocked}")
             }
             Self::Blocked { node, blocked } => write!(f, "{node} accepts writes, but {blocked}"),

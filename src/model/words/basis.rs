@@ -30,6 +30,11 @@ sentences! {
             joined(by, ", "),
             grant(*forecast)
         ),
+        HandsOver { from: NodeId, to: NodeId } =>
+            format!("{from} pauses writes until {to} has all of them, and then becomes a replica"),
+        HandedOver { holder: NodeId, offset: u64 } =>
+            format!("{holder} stopped accepting writes at offset {offset}, which the candidate has reached"),
+        Raft => "Raft elects only a member that has every committed entry".into(),
         AllGoOn => "every writable node stays writable".into(),
         ServesUntilCopied { node: NodeId } => format!(
             "{node} keeps serving until the other nodes have all of its writes; this is checked \
@@ -39,8 +44,23 @@ sentences! {
         // Bounded data loss.
         StoppedAhead { holder: NodeId, end: Position, reached: Position } =>
             format!("{holder} stopped at {end}, the candidate is at {reached}"),
+        HandedOverAhead { holder: NodeId, end: u64, reached: u64 } =>
+            format!("{holder} stopped accepting writes at offset {end}, the candidate is at {reached}"),
 
         // Unknown data loss.
+        InMemory { holder: NodeId, wait: Option<usize> } => format!(
+            "{holder} acknowledged writes before its replicas had them, and its final offset is \
+             unknown; {}",
+            match wait {
+                Some(replicas) =>
+                    format!("no write is lost for which WAIT returned {replicas} or more"),
+                None => "writes confirmed by WAIT may be lost too".into(),
+            }
+        ),
+        PatroniStops => "Patroni shuts the leader down cleanly first, which normally loses nothing, but its API \
+                         does not show the final LSN"
+            .into(),
+        NoFinalOffset => "Redis replicates asynchronously, and its former primary reported no final offset".into(),
         NoVoterHeard => "no voter is reachable".into(),
         NoDataHeard => "no other data node was reachable".into(),
         TooFew { said: usize, voters: usize, needed: usize, forecast: bool } =>

@@ -52,6 +52,9 @@ names! {
         Rate = "max_failovers_per_hour",
         Incumbent = "incumbent" as "former primary",
         Loss = "loss",
+        Supervisor = "supervisor",
+        Synced = "synced",
+        Redis = "redis",
     }
 }
 
@@ -139,6 +142,30 @@ worded! {
             fault.to_string(),
             "an intact copy of the cluster's data",
             "the node is rewound or cloned from the primary",
+        ),
+        Supervised { by: String } => check_of(
+            N::Supervisor,
+            format!("watched by {by}"),
+            "no other failover tool",
+            format!("{by} no longer monitors this cluster"),
+        ),
+        Redis { problem: Option<String> } => check_of(
+            N::Redis,
+            or(problem.as_ref(), "a replica"),
+            "a replica with the cluster's data",
+            "its Redis has caught up, or an operator accepts unknown data loss",
+        ),
+        Obstacles { list: Vec<String> } => check_of(
+            N::Supervisor,
+            if list.is_empty() { "no obstacle".to_owned() } else { list.join("; ") },
+            "no obstacle to a switchover",
+            "",
+        ),
+        Restarted => check_of(
+            N::Synced,
+            "not since it restarted",
+            "the data that it had before",
+            "it has caught up with a primary, or an operator accepts unknown data loss",
         ),
         Votes => check_of(N::Votes, "yes", "a vote", ""),
         CannotSave => check_of(

@@ -55,6 +55,8 @@ sentences! {
         Database { state: ResourceState } => state.word().into(),
         Replays { bytes: u64 } => format!("replaying {} MiB of WAL first", bytes >> 20),
         Promoted { timeline: u32 } => format!("accepts writes on timeline {timeline}"),
+        RedisPromoted => "Redis accepts writes".into(),
+        RedisWithheld { why: String } => format!("Redis stays read-only: {why}"),
         TooFewStream { count: usize, needed: usize } => format!("{count} of {needed} standbys streaming"),
         Stream { nodes: Vec<NodeId> } => match &nodes[..] {
             [] => "no standby required".into(),

@@ -17,6 +17,7 @@ names! {
         Write = "write",
         Capacity = "capacity",
         Conflicts = "conflicts",
+        Redis = "redis",
     }
 }
 
@@ -83,6 +84,9 @@ worded! {
         NotAsked => (N::Write, "no test write was requested".into()),
         NotAllowed { said: String } => (N::Write, format!("not attempted: {said}")),
         NotBack => (N::Write, "the test write has not returned".into()),
+
+        RedisWritten { took: Span } => (N::Redis, format!("a key was written and read back in {took}")),
+        RedisReadOnly { why: String } => (N::Redis, format!("Redis accepts no writes: {why}")),
 
         Carried { units: u64, of: u64 } =>
             (N::Capacity, format!("{units} of {of} load units are served")),

@@ -17,6 +17,7 @@ worded! {
     Refusal -> (&'static str, String) {
         // No plan can be made.
         NeverHeld => (PLAN, "this cluster has never had a primary".into()),
+        Supervised { why: String } => (PLAN, why.clone()),
         NothingToMove { node: NodeId } => (
             PLAN,
             format!("{node} is not the primary: there is nothing to switch over from"),
@@ -184,6 +185,7 @@ sentences! {
             now.limit
         ),
         Constraint { now: Check } => format!("{}: {}", now.name, now.value),
+        Supervisor { what: String } => what.clone(),
         Gone { node: NodeId } => format!("{node} is no longer a member of this cluster"),
         Reinstalled { node: NodeId } => format!("{node} was reinstalled"),
     }

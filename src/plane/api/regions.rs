@@ -11,7 +11,7 @@ use super::continuity::Ended;
 use super::error::{ApiError, Body};
 use crate::model::plan::{Approval, Proposal, StepKind};
 use crate::model::view::ClusterView;
-use crate::model::{Digest, NodeId, NotDone};
+use crate::model::{DatabaseKind, Digest, NodeId, NotDone};
 use crate::os;
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -45,7 +45,7 @@ pub(super) struct Stages {
     health_check: Option<f64>,
     /// Fencing, the election and the promotion.
     database_promotion: Option<f64>,
-    /// Null, because the cluster has no Redis.
+    /// The promotion of Redis after PostgreSQL's, or the whole change of a cluster with Redis alone.
     redis_failover: Option<f64>,
     /// Pointing the standbys at the new primary.
     routing_update: Option<f64>,
@@ -61,6 +61,10 @@ pub(super) struct FailoverReply {
     /// Whether it succeeded in less than 5 s.
     tier0_compliant: bool,
     steps: Stages,
+    /// With PostgreSQL and Redis: the data-loss assessments, as `postgres` and `redis`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    data_loss: Option<serde_json::Value>,
     timestamp: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -141,7 +145,7 @@ pub(super) async fn failover(
         );
         (StatusCode::ACCEPTED, FailoverReply { error: Some(hint), ..FailoverReply::default() })
     } else if let Some(ended) = caller.execute(&plan, signatures).await? {
-        (StatusCode::OK, result(&ended))
+        (StatusCode::OK, result(&ended, view.engine))
     } else {
         let error = Some("unknown: the plan is still running; see /api/v1/status".into());
         (StatusCode::ACCEPTED, FailoverReply { error, ..FailoverReply::default() })
@@ -150,24 +154,27 @@ pub(super) async fn failover(
     Ok((status, Json(FailoverReply { target_region: region, plan_id, timestamp, ..result })))
 }
 
-fn result(ended: &Ended) -> FailoverReply {
+fn result(ended: &Ended, engine: DatabaseKind) -> FailoverReply {
     use StepKind::*;
     let seconds = |of: &dyn Fn(StepKind) -> bool| {
         let took = ended.steps.iter().filter(|step| of(step.kind)).filter_map(|step| step.took);
         took.reduce(|a, b| a + b).map(|sum| sum.as_millis() as f64 / 1e3)
     };
     let (success, total) = (ended.is_verified(), seconds(&|_| true));
+    let change = seconds(&|kind| matches!(kind, Fence | Claim | Promote));
     FailoverReply {
         success,
         total_failover_time: total,
         tier0_compliant: success && total.is_some_and(|total| total < TIER_0_MAX),
         steps: Stages {
             health_check: seconds(&|kind| matches!(kind, Checkpoint | Arm)),
-            database_promotion: seconds(&|kind| matches!(kind, Fence | Claim | Promote)),
-            redis_failover: None,
+            database_promotion: change.filter(|_| engine != DatabaseKind::Redis),
+            redis_failover: seconds(&|kind| kind == Redis)
+                .or(change.filter(|_| engine == DatabaseKind::Redis)),
             routing_update: seconds(&|kind| matches!(kind, Follow | Shift | Drain | Keep)),
             validation: seconds(&|kind| kind == Verify),
         },
+        data_loss: ended.record.record.data.get("losses").cloned(),
         error: (!success).then(|| ended.record.record.text.clone()),
         ..FailoverReply::default()
     }

@@ -7,6 +7,7 @@ mod incidents;
 mod notifications;
 mod regions;
 mod reload;
+mod supervision;
 mod witnessing;
 
 use std::collections::BTreeMap;
@@ -80,6 +81,8 @@ pub(super) enum Request {
     Room(Room),
     /// The configuration files were read again.
     Reviewed(Box<Reviewed>),
+    /// News from the tool that runs a supervised cluster.
+    Supervisor(crate::model::supervised::Event),
     /// The process received SIGHUP.
     Hangup,
     /// The cluster was added to the plane, or is about to be removed. `done` is dropped once that is
@@ -151,6 +154,8 @@ struct Plane {
     monitoring: Monitoring,
     /// `None` unless the plane has a directory of clusters.
     fleet: Option<fleet::Member>,
+    /// `None` unless another tool runs the cluster.
+    supervision: Option<supervision::Supervision>,
     /// The replication across regions that is in the audit log.
     transfers: regions::Transfers,
     trouble: String,
@@ -199,6 +204,7 @@ pub(super) async fn serve(
     let open = controller.open_incident().and_then(|open| Incident::number_of(&open.id));
     let mut plane = Plane {
         monitoring: Monitoring::new(controller.view()),
+        supervision: supervision::Supervision::start(&config.cluster, &requests_in)?,
         fleet: coordination.map(fleet::Member::new),
         running,
         notifications: Notifications::start(&config, store.local(), audit_log.count())?,
@@ -242,7 +248,9 @@ pub(super) async fn serve(
     }
     let _ = started.map(|started| started.send(()));
     let (forecasts, mut forecast) = mpsc::channel(1);
-    for simulate in [super::whatif::forecast_failures, super::whatif::simulate_plans] {
+    let simulations = [super::whatif::forecast_failures, super::whatif::simulate_plans];
+    // The simulator knows only quorate's own protocol.
+    for simulate in simulations.into_iter().filter(|_| plane.supervision.is_none()) {
         let (running, views, forecasts) =
             (current.clone(), plane.monitoring.published(), forecasts.clone());
         std::thread::spawn(move || simulate(&running, &views, &forecasts));
@@ -343,6 +351,7 @@ impl Plane {
                 }
             }
             Request::Certificates(found) => self.input(Input::Certificates(found)),
+            Request::Supervisor(event) => self.input(Input::Supervisor(event)),
             Request::Room(found) => self.input(Input::Room(found)),
             Request::Call { who, request, answer } => self.call(&who, &request, answer),
         }
@@ -494,7 +503,12 @@ impl Plane {
     }
 
     fn act(&mut self, effect: Effect) {
-        let Effect::Command { node, command } = effect;
+        let (node, command) = match (effect, &mut self.supervision) {
+            (Effect::Command { node, command }, _) => (node, command),
+            (Effect::SwitchOver(plan), Some(tool)) => return tool.switch_over(plan),
+            (Effect::Restore(settings), Some(tool)) => return tool.restore(settings),
+            (Effect::SwitchOver(_) | Effect::Restore(_), None) => return,
+        };
         match self.agents.get(&node) {
             // A full or closed queue counts as a lost message: the engine resends.
             Some(sender) => _ = sender.try_send(ToAgent::Command(*command)),

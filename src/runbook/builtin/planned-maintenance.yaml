@@ -33,10 +33,14 @@ steps:
       kind: switchover
       to: "${params.target}"
       simulate: simulation.read_only == 0 && simulation.outage_max_ms < cluster.rto_ms
-    help: The simulation is the dry run. The old primary stops cleanly, so no commit is lost.
+    help: The simulation is the dry run. Read the data loss in the plan before you execute it.
   - id: way-back
     title: Keep the way back ready
-    check: {that: "nodes.exists(n, n.id == params.node && n.eligible)", timeout: 5m}
+    check:
+      that: >-
+        nodes.exists(n, n.id == params.node
+        && (n.eligible || cluster.supervisor == 'patroni' && n.verdict == 'healthy'))
+      timeout: 5m
     help: "${params.node} has to stream from the new primary before you could switch back."
   - id: smoke-test
     title: Test the application
@@ -55,7 +59,7 @@ steps:
     help: A drained node is not a failover target, so its host can be stopped.
   - id: work
     title: Do the work
-    task: Carry out ${params.ticket} on ${params.node}. Then start its agent, not PostgreSQL itself.
+    task: Carry out ${params.ticket} on ${params.node}. Then start its agent or Patroni, not the database.
   - id: undrain
     title: Undrain ${params.node}
     action: {order: undrain, node: "${params.node}"}

@@ -151,7 +151,7 @@ impl World {
     /// If a promotion relies on the fence "stopped", no earlier primary may still accept writes. A
     /// later one may, if this host and its clock were paused since its claim.
     pub(crate) fn check_fenced(&mut self, host: usize, fence: Option<FenceRung>) {
-        if !matches!(fence, Some(FenceRung::Stopped | FenceRung::PoweredOff)) {
+        if !matches!(fence, Some(FenceRung::Stopped | FenceRung::Demoted | FenceRung::PoweredOff)) {
             return;
         }
         let won = self.hosts[host].db.history.timeline;

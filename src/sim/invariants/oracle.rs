@@ -99,7 +99,9 @@ impl Oracle {
             && match self.newest.fence {
                 Some(FenceRung::LeaseExpired) => true,
                 Some(FenceRung::SyncFenced | FenceRung::WatchdogPassed) => !ack.waited,
-                Some(FenceRung::Stopped | FenceRung::PoweredOff) | None => false,
+                Some(FenceRung::Stopped | FenceRung::Demoted | FenceRung::PoweredOff) | None => {
+                    false
+                }
             };
         // A setting was changed manually just before the host paused, so no other node knew.
         let unheard = ack.named && ack.loose;

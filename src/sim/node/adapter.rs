@@ -42,7 +42,7 @@ impl World {
         let (goal, task) = (agent.goal.1.clone(), agent.task);
         match goal {
             Goal::Stopped(Manner::Kill) => self.step_kill(host, task),
-            Goal::Stopped(Manner::Graceful) => self.step_stop(host, task),
+            Goal::Stopped(Manner::Graceful) | Goal::HandOver { .. } => self.step_stop(host, task),
             Goal::Standby { upstream, may_init } => {
                 if task == Task::Begin
                     && let Some(agent) = &mut self.hosts[host].agent
@@ -529,7 +529,7 @@ impl World {
         }
         let allowed = match &agent.goal.1 {
             Goal::Primary { .. } => !db.by_hand,
-            Goal::Stopped(Manner::Graceful) => db.stopping || !db.by_hand,
+            Goal::Stopped(Manner::Graceful) | Goal::HandOver { .. } => db.stopping || !db.by_hand,
             // The kill is already in progress.
             Goal::Stopped(Manner::Kill) => agent.task != Task::Settled,
             Goal::Sharing { .. } => true,

@@ -491,7 +491,7 @@ impl World {
                 agent.is_saved() || here.record.epoch == upstream.epoch && followed
             }
             Goal::Sharing { .. } => agent.is_saved(),
-            Goal::Standby { upstream: None, .. } | Goal::Stopped(_) => true,
+            Goal::Standby { upstream: None, .. } | Goal::Stopped(_) | Goal::HandOver { .. } => true,
         }
     }
 
@@ -675,6 +675,10 @@ impl World {
         });
         let witness = here.node.role == Role::Witness;
         let resource = ResourceFacts {
+            companion: None,
+            replication_id: None,
+            restarted: false,
+            supervisor: String::new(),
             kind: SIMULATED.into(),
             version: "simulated".into(),
             state: agent.state.clone(),
@@ -799,6 +803,7 @@ impl World {
 fn goal_words(goal: &Goal) -> String {
     match goal {
         Goal::Stopped(_) => "goal: stopped".into(),
+        Goal::HandOver { successor } => format!("goal: hand over to {successor}"),
         Goal::Standby { upstream: None, .. } => "goal: standby without upstream (detached)".into(),
         Goal::Standby { upstream: Some(u), .. } => {
             format!("goal: standby of {} in epoch {}", u.node, u.epoch)

@@ -269,7 +269,7 @@ impl Driver {
                                 tokio::time::sleep(Duration::from_millis(200) * pauses).await;
                                 break;
                             }
-                            Goal::Primary { .. } | Goal::Sharing { .. } | Goal::Stopped(_) => {}
+                            Goal::Primary { .. } | Goal::Sharing { .. } | Goal::Stopped(_) | Goal::HandOver { .. } => {}
                         }
                     }
                     changed = asked.checkpoint.changed(), if checkpointing.is_none() => {
@@ -366,7 +366,7 @@ impl Driver {
     async fn reach(&mut self, goal: &Goal) -> Done {
         match goal {
             Goal::Stopped(Manner::Kill) => self.kill("kill").await,
-            Goal::Stopped(Manner::Graceful) => self.stop_gracefully().await,
+            Goal::Stopped(Manner::Graceful) | Goal::HandOver { .. } => self.stop_gracefully().await,
             Goal::Standby { upstream, may_init } => {
                 self.stand_by(upstream.as_ref(), *may_init).await
             }

@@ -177,7 +177,7 @@ impl Driver {
                 self.stop("kill");
                 Ok(())
             }
-            Goal::Stopped(Manner::Graceful) => {
+            Goal::Stopped(Manner::Graceful) | Goal::HandOver { .. } => {
                 self.drain().await;
                 self.stop("after its standbys had everything");
                 Ok(())

@@ -270,6 +270,7 @@ impl Driver {
             Goal::Standby { .. }
             | Goal::Stopped(_)
             | Goal::Primary { .. }
+            | Goal::HandOver { .. }
             | Goal::Sharing { .. } => false,
         }
     }

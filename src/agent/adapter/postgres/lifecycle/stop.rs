@@ -203,7 +203,10 @@ impl Driver {
         let why = self.crash_cause();
         let how = match goal {
             Goal::Stopped(_) => "stopped".to_owned(),
-            Goal::Standby { .. } | Goal::Primary { .. } | Goal::Sharing { .. } => {
+            Goal::Standby { .. }
+            | Goal::Primary { .. }
+            | Goal::Sharing { .. }
+            | Goal::HandOver { .. } => {
                 why.map_or("found dead".to_owned(), |why| format!("found dead: {why}"))
             }
         };

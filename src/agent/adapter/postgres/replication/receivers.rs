@@ -181,6 +181,7 @@ mod tests {
             logical,
             follows: false,
             database_missing: false,
+            redis: Default::default(),
         };
         [(NodeId::new("a"), word)].into_iter().collect()
     }

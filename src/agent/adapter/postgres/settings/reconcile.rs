@@ -515,7 +515,10 @@ impl Driver {
         let since = match goal {
             Goal::Standby { upstream: None, .. } => Some(reached),
             Goal::Standby { .. } => self.upstream.stall.since.map(|since| since.max(reached)),
-            Goal::Primary { .. } | Goal::Sharing { .. } | Goal::Stopped(_) => None,
+            Goal::Primary { .. }
+            | Goal::Sharing { .. }
+            | Goal::Stopped(_)
+            | Goal::HandOver { .. } => None,
         };
         let eager = |ordered: &&Moving| ordered.retry.as_deref() != Some(RETRY_LATER);
         if since.is_some_and(|since| os::now().since(since) >= FAST_RETRY_MAX)

@@ -17,20 +17,26 @@ fn curl(arguments: &[&str]) -> (u16, Value) {
 }
 
 /// The lab's service identity.
-struct Service {
+pub(crate) struct Service {
     url: String,
     header: String,
 }
 
 impl Service {
+    pub(crate) fn of(cluster: &mut Cluster) -> Self {
+        let token = std::fs::read_to_string(cluster.lab().dir().join("service/token")).unwrap();
+        let url = format!("http://{}", cluster.lab().plane_api_address(false).unwrap());
+        Self { url, header: format!("Authorization: Bearer {token}") }
+    }
+
     /// Waits its turn if a fast machine reaches the rate limit.
-    fn send(&self, path: &str, more: &[&str]) -> (u16, Value) {
+    pub(crate) fn send(&self, path: &str, more: &[&str]) -> (u16, Value) {
         let url = format!("{}{path}", self.url);
         let send = || curl(&[&["--header", &self.header, &url], more].concat());
         std::iter::repeat_with(send).take(1_000).find(|(status, _)| *status != 429).unwrap()
     }
 
-    fn post(&self, route: &str, body: &Value) -> (u16, Value) {
+    pub(crate) fn post(&self, route: &str, body: &Value) -> (u16, Value) {
         self.send(route, &["--data-binary", &body.to_string()])
     }
 
@@ -54,13 +60,7 @@ fn has_fields((status, body): &(u16, Value), fields: &str) {
 fn curl_plans_simulates_and_executes_with_approvals_and_meets_the_limits() {
     let mut cluster = Cluster::start(Options { approvals: 1, regions: 3, ..quick() });
     let primary = cluster.calm().primary.unwrap();
-    let (dir, plain) =
-        (cluster.lab().dir().to_owned(), cluster.lab().plane_api_address(false).unwrap());
-    let token = std::fs::read_to_string(dir.join("service/token")).unwrap();
-    let api = Service {
-        url: format!("http://{plain}"),
-        header: format!("Authorization: Bearer {token}"),
-    };
+    let (dir, api) = (cluster.lab().dir().to_owned(), Service::of(&mut cluster));
 
     let status = api.continuity("status", &json!({"cluster": "lab"}));
     has_fields(

@@ -89,7 +89,7 @@ fn ends(cluster: &Cluster, load: Load) -> quorate::lab::load::Report {
     report
 }
 
-fn edit(path: &Path, from: &str, to: &str) {
+pub(crate) fn edit(path: &Path, from: &str, to: &str) {
     let text = std::fs::read_to_string(path).unwrap();
     assert!(text.contains(from), "{from:?} is not in {}", path.display());
     std::fs::write(path, text.replacen(from, to, 1)).unwrap();

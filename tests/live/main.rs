@@ -15,6 +15,7 @@ mod bare;
 mod certificates;
 mod clusters;
 mod confirmed;
+mod conformance;
 mod console;
 mod data;
 mod doors;
@@ -37,6 +38,7 @@ mod plane;
 mod power;
 mod rebuilding;
 mod receivers;
+mod redis;
 mod regions;
 mod release;
 mod reload;
@@ -52,6 +54,7 @@ mod slots;
 mod sources;
 mod stops;
 mod store;
+mod supervised;
 mod twice;
 mod unseen;
 mod upgrade;
@@ -63,7 +66,7 @@ use std::time::Duration;
 
 use quorate::config::Identity;
 use quorate::lab::ports::Block;
-use quorate::lab::{Lab, Options, measure};
+use quorate::lab::{Engine, Lab, Options, measure};
 use quorate::wire::Client;
 
 /// The nodes of every lab that the tests build.
@@ -89,7 +92,11 @@ impl Cluster {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let client = runtime.block_on(async { Client::of(&identity).unwrap() });
         let ports = lab.postgres_ports().clone();
-        let laws = Some(laws::Laws::watch(&identity, folder.path().join("lab"), ports));
+        // The invariants are checked against a real PostgreSQL that an agent runs.
+        let engine = lab.state.options.engine;
+        let is_checked = matches!(engine, Engine::Postgres | Engine::PostgresRedis);
+        let laws =
+            is_checked.then(|| laws::Laws::watch(&identity, folder.path().join("lab"), ports));
         Self { lab: Some(lab), folder, identity, client, runtime, laws }
     }
     fn lab(&mut self) -> &mut Lab {

@@ -21,7 +21,7 @@ fn with_one_approver() -> Cluster {
 
 impl Cluster {
     /// Waits until the only run is at this step, waiting for this.
-    fn run_awaits(&self, step: &str, awaits: Awaits) -> RunbookRun {
+    pub(crate) fn run_awaits(&self, step: &str, awaits: Awaits) -> RunbookRun {
         let is_there = |view: &ClusterView| {
             let at = view.runbooks.runs.first().and_then(RunbookRun::at);
             at.is_some_and(|(current, at)| at.id == step && current.awaits == awaits)

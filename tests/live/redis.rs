@@ -1,0 +1,338 @@
+//! Redis under quorate's agents, alone and beside PostgreSQL.
+
+use std::io::{BufRead as _, BufReader, Lines};
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use quorate::lab::measure::Event;
+use quorate::lab::{Engine, Options, What};
+use quorate::model::loss::{FenceRung, LossAccount};
+use quorate::model::view::{ClusterState, ClusterView, Outcome, Phase};
+use quorate::setup::authority::Usage;
+use quorate::setup::{Authority, FileSet};
+use quorate::wire::redis::{ClientTls, Connection, Error, Login};
+use serde_json::{Value, json};
+
+use crate::api::Service;
+use crate::fencing::edit;
+use crate::{Cluster, NODES, free_port, nothing_lost, quick, short_lease};
+
+/// redis-py's Sentinel client, writing without pause.
+pub(crate) struct Python(Child, Lines<BufReader<ChildStdout>>);
+
+impl Python {
+    pub(crate) fn start(cluster: &mut Cluster, password: Option<&str>) -> Self {
+        let ports: Vec<String> =
+            cluster.lab().sentinel_ports().values().map(u16::to_string).collect();
+        let mut command = Command::new("timeout");
+        command.args([
+            "300",
+            "/usr/bin/python3",
+            "tests/live/sentinel_client.py",
+            &ports.join(","),
+        ]);
+        let mut child =
+            command.args(password).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        Self(child, lines)
+    }
+
+    /// Waits until its writes go to the primary.
+    pub(crate) fn follows(&mut self, cluster: &mut Cluster) {
+        let primary = cluster.calm().primary.unwrap();
+        let wanted = format!("writes to {}", cluster.lab().redis_ports()[primary.as_str()]);
+        assert_eq!(self.1.next().unwrap().unwrap(), wanted);
+    }
+
+    pub(crate) fn end(mut self) -> String {
+        drop(self.0.stdin.take());
+        let last = self.1.last().unwrap().unwrap();
+        assert!(self.0.wait().unwrap().success());
+        last
+    }
+}
+
+impl Cluster {
+    /// A lab whose files are edited before its agents start.
+    fn prepared(options: Options, prepare: impl Fn(&Path)) -> Self {
+        let mut cluster = Self::start(Options { agents: false, plane: false, ..options });
+        prepare(cluster.lab().dir());
+        NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
+        cluster.lab().start_plane().unwrap();
+        cluster
+    }
+
+    pub(crate) fn redis<T: ::redis::FromRedisValue + Send>(
+        &self,
+        node: &str,
+        words: &[&str],
+    ) -> Result<T, Error> {
+        self.redis_as(&Login::default(), node, words)
+    }
+
+    fn redis_as<T: ::redis::FromRedisValue + Send>(
+        &self,
+        login: &Login,
+        node: &str,
+        words: &[&str],
+    ) -> Result<T, Error> {
+        let address = format!("127.0.0.1:{}", self.lab.as_ref().unwrap().redis_ports()[node]);
+        let (runtime, call) =
+            (&self.runtime, async || Connection::tcp(&address, login).await?.call(words).await);
+        // `until` asks from within the runtime.
+        std::thread::scope(|scope| scope.spawn(|| runtime.block_on(call())).join().unwrap())
+    }
+
+    pub(crate) fn switch_over(&self, more: &[&str]) -> ClusterView {
+        let primary = self.calm().primary.unwrap();
+        self.runs(
+            &[&["switchover", "--confirm", primary.as_str(), "--reason", "test"], more].concat(),
+        );
+        self.calm()
+    }
+}
+
+fn redis_lab() -> Options {
+    Options { engine: Engine::Redis, ..quick() }
+}
+
+fn without_opt_in(lab: &Path) {
+    edit(&lab.join("policy.yaml"), "accept_unknown_loss: true", "accept_unknown_loss: false");
+}
+
+#[test]
+fn a_sentinel_client_follows_a_switchover_and_a_failover() {
+    let mut cluster =
+        Cluster::prepared(Options { synchronous_standbys: 0, ..redis_lab() }, |lab| {
+            std::fs::write(lab.join("secret"), "for clients\n").unwrap();
+            for node in NODES {
+                edit(
+                    &lab.join(node).join("agent.yaml"),
+                    "sentinel:\n",
+                    "sentinel:\n  password_file: ../secret\n",
+                );
+            }
+        });
+    cluster.calm();
+    let (load, mut python) = (cluster.load(), Python::start(&mut cluster, Some("for clients")));
+    python.follows(&mut cluster);
+    let run = cluster.switch_over(&[]).run.unwrap();
+    assert_eq!(
+        (run.fence, run.rpo.unwrap().short()),
+        (Some(FenceRung::Demoted), "none (proved)".into())
+    );
+    python.follows(&mut cluster);
+    // Neither client used WAIT.
+    nothing_lost(&load.end(&cluster));
+    assert!(python.end().starts_with("lost 0,"));
+
+    let mut python = Python::start(&mut cluster, Some("for clients"));
+    python.follows(&mut cluster);
+    let before = cluster.calm().primary.unwrap();
+    cluster.lab().kill(before.as_str(), What::Redis).unwrap();
+    let after = cluster.until("a failover", 60, |view| {
+        view.primary.as_ref().is_some_and(|p| *p != before) && view.phase.phase == Phase::Steady
+    });
+    let loss = after.run.unwrap().rpo.unwrap();
+    assert!(
+        matches!(&loss, LossAccount::Unknown { why } if why.contains("WAIT returned")),
+        "{loss}"
+    );
+    python.follows(&mut cluster);
+    python.end();
+}
+
+#[test]
+fn an_empty_restart_wipes_nothing_and_only_an_operator_accepts_the_loss() {
+    let mut cluster = Cluster::prepared(redis_lab(), |lab| {
+        for node in NODES {
+            std::fs::write(lab.join(node).join("redis.conf"), "bind 127.0.0.1\nsave \"\"\n")
+                .unwrap();
+            // Only the plane's policy has the opt-in.
+            std::fs::copy(lab.join("policy.yaml"), lab.join(node).join("policy.yaml")).unwrap();
+            without_opt_in(&lab.join(node));
+            edit(&lab.join(node).join("agent.yaml"), "../policy.yaml", "policy.yaml");
+        }
+    });
+    cluster.calm_at("node-1");
+    cluster.redis::<()>("node-1", &["SET", "kept", "yes"]).unwrap();
+    let have_it = |cluster: &Cluster, nodes: &[&str]| {
+        nodes.iter().all(|node| cluster.redis(node, &["EXISTS", "kept"]) == Ok(1))
+    };
+    cluster.until("the replicas to have the key", 30, |_| have_it(&cluster, &NODES));
+    cluster.lab().kill("node-1", What::Redis).unwrap();
+    let refused = |view: &ClusterView| {
+        view.records.iter().any(|r| r.record.text.contains("redis.accept_unknown_loss"))
+    };
+    let waiting = cluster.until("the agents to refuse, and an empty server", 60, |view| {
+        refused(view) && cluster.redis("node-1", &["DBSIZE"]) == Ok(0)
+    });
+    assert!(waiting.primary.is_none() && have_it(&cluster, &NODES[1..]));
+    assert!(cluster.redis::<()>("node-1", &["SET", "x", "1"]).unwrap_err().is("READONLY"));
+    let accept = ["failover", "--accept-unknown-loss", "--confirm", "node-1", "--reason", "test"];
+    assert_eq!(cluster.quorate(&[&accept[..], &["--to", "node-1"]].concat()).0, 3, "it is empty");
+    cluster.runs(&["hold", "--for", "10m", "--reason", "an operator decides"]);
+    cluster.until("the policy to stop trying", 30, |view| {
+        view.run.as_ref().is_none_or(|run| run.outcome.is_some())
+    });
+    cluster.runs(&accept);
+    let primary = cluster.calm().primary.unwrap();
+    assert!(primary.as_str() != "node-1" && have_it(&cluster, &NODES));
+
+    // A replica that is promoted manually is demoted, and its writes are saved.
+    cluster.lab().freeze("node-1", What::Agent, true).unwrap();
+    cluster.redis::<()>("node-1", &["REPLICAOF", "NO", "ONE"]).unwrap();
+    cluster.redis::<()>("node-1", &["SET", "rogue", "1"]).unwrap();
+    cluster.lab().heal("node-1").unwrap();
+    cluster.until("the rogue write to be gone", 60, |_| {
+        cluster.redis("node-1", &["EXISTS", "rogue", "kept"]) == Ok(1)
+    });
+    assert_eq!(
+        std::fs::read_dir(cluster.lab().dir().join("node-1/redis/diverged")).unwrap().count(),
+        1
+    );
+}
+
+#[test]
+fn an_acl_user_and_tls_work_and_a_real_sentinel_blocks_role_changes() {
+    let password = "a \"quoted\" \\password";
+    let mut cluster = Cluster::prepared(redis_lab(), |lab| {
+        let (authority, mut files) = (Authority::new("redis", None).unwrap(), FileSet::default());
+        files.add_certificate(
+            Path::new("redis-tls"),
+            &authority,
+            &authority.issue("127.0.0.1", Usage::Service, None).unwrap(),
+        );
+        files.write(lab).unwrap();
+        assert!(
+            Command::new("chmod")
+                .args(["-R", "a+rX"])
+                .arg(lab.join("redis-tls"))
+                .status()
+                .unwrap()
+                .success()
+        );
+        std::fs::write(lab.join("secret"), format!("{password}\r\n")).unwrap();
+        for node in NODES {
+            let users = format!(
+                "bind 127.0.0.1\nuser default off\nuser agent on {:?} +@all ~* &*\n",
+                format!(">{password}")
+            );
+            std::fs::write(lab.join(node).join("redis.conf"), users).unwrap();
+            let keys = "redis:\n  user: agent\n  password_file: ../secret\n  \
+                        tls: {ca: ../redis-tls/ca.pem, cert: ../redis-tls/cert.pem, key: ../redis-tls/key.pem}\n";
+            edit(&lab.join(node).join("agent.yaml"), "redis:\n", keys);
+        }
+    });
+    let tls = cluster.lab().dir().join("redis-tls");
+    let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| tls.join(name));
+    let tls = Some(ClientTls { ca: Some(ca.clone()), identity: Some((cert.clone(), key.clone())) });
+    let login =
+        Login { user: Some("agent".into()), password: Some(password.into()), tls: tls.clone() };
+    cluster.calm_at("node-1");
+    cluster.redis_as::<()>(&login, "node-1", &["SET", "kept", "yes"]).unwrap();
+    assert!(cluster.redis::<()>("node-1", &["PING"]).is_err(), "no TLS");
+    assert!(
+        cluster
+            .redis_as::<()>(&Login { tls, ..Login::default() }, "node-1", &["PING"])
+            .unwrap_err()
+            .is("NOAUTH")
+    );
+    cluster.switch_over(&["--to", "node-2"]);
+    assert_eq!(cluster.redis_as(&login, "node-2", &["GET", "kept"]), Ok("yes".to_owned()));
+
+    let file = cluster.folder.path().join("sentinel.conf");
+    let text = format!(
+        "bind 127.0.0.1\nport {}\ntls-replication yes\ntls-ca-cert-file {ca:?}\ntls-cert-file {cert:?}\ntls-key-file {key:?}\n\
+         sentinel monitor m 127.0.0.1 {} 9\nsentinel auth-user m agent\nsentinel auth-pass m {password:?}\n",
+        free_port(),
+        cluster.lab().redis_ports()["node-2"]
+    );
+    std::fs::write(&file, text).unwrap();
+    let mut command = Command::new("redis-server");
+    let _sentinel =
+        Killed(command.arg(&file).arg("--sentinel").stdout(Stdio::null()).spawn().unwrap());
+    let is_watched = |view: &ClusterView| {
+        view.nodes.iter().flat_map(|n| &n.report).all(|r| !r.resource.supervisor.is_empty())
+    };
+    assert!(
+        cluster.until("the Sentinel to be noticed", 60, is_watched).why.contains("SENTINEL REMOVE")
+    );
+    let (code, _, why) =
+        cluster.quorate(&["switchover", "--confirm", "node-2", "--reason", "test"]);
+    assert!(code == 3 && why.contains("Redis Sentinel"), "{why}");
+}
+
+/// A process that ends with the test.
+pub(crate) struct Killed(pub(crate) Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+#[test]
+fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
+    let options = Options { engine: Engine::PostgresRedis, regions: 3, ..short_lease() };
+    let mut cluster = Cluster::prepared(options, without_opt_in);
+    cluster.calm_at("node-1");
+    let (api, load) = (Service::of(&mut cluster), cluster.load());
+    let (_, plan) = api.post("/failover/region-2", &json!({}));
+    let signature: Value =
+        serde_json::from_str(&cluster.runs(&["sign", plan["plan_id"].as_str().unwrap()])).unwrap();
+    let (status, moved) = api.post("/failover/region-2", &json!({"signatures": [signature]}));
+    assert!(status == 200 && moved["success"] == true, "{moved}");
+    assert!(moved["steps"].as_object().unwrap().values().all(Value::is_number), "{moved}");
+    assert_eq!(
+        [&moved["data_loss"]["postgres"]["account"], &moved["data_loss"]["redis"]["account"]],
+        ["none"; 2]
+    );
+    assert_eq!(api.send("/status", &[]).1["current_region"], "region-2");
+    load.reach(200);
+    nothing_lost(&load.end(&cluster));
+
+    // If only PostgreSQL crashes, Redis is demoted in order, and needs no opt-in.
+    nothing_lost(&cluster.once(Event::Kill));
+    let before = cluster.calm();
+    assert!(before.run.unwrap().rpo.unwrap().within(0));
+
+    cluster.runs(&["acknowledge", "--reason", "the next event"]);
+    let lost = before.primary.unwrap();
+    cluster.redis::<()>(lost.as_str(), &["SET", "kept", "yes"]).unwrap();
+    cluster.until("the replicas to have the key", 30, |_| {
+        NODES.iter().all(|n| cluster.redis(n, &["EXISTS", "kept"]) == Ok(1))
+    });
+    cluster.lab().kill(lost.as_str(), What::Host).unwrap();
+    let half = cluster.until("PostgreSQL alone", 90, |view| {
+        view.run.as_ref().is_some_and(|run| run.outcome == Some(Outcome::Unproved))
+    });
+    let (primary, losses) = (half.primary.unwrap(), half.run.unwrap().losses.unwrap());
+    assert!(losses.postgres.within(0) && matches!(losses.redis, LossAccount::Unknown { .. }));
+    assert!(
+        half.state == ClusterState::Critical && half.why.contains("but not Redis"),
+        "{}",
+        half.why
+    );
+    assert!(cluster.redis::<()>(primary.as_str(), &["SET", "x", "1"]).unwrap_err().is("READONLY"));
+
+    cluster.lab().heal(lost.as_str()).unwrap();
+    let other =
+        NODES.into_iter().find(|node| ![lost.as_str(), primary.as_str()].contains(node)).unwrap();
+    let is_ready = |view: &ClusterView| {
+        view.nodes.iter().all(|node| node.verdict == quorate::model::view::Verdict::Healthy)
+    };
+    cluster.until("three healthy PostgreSQL servers", 90, is_ready);
+    cluster.runs(&[
+        "switchover",
+        "--to",
+        other,
+        "--accept-unknown-loss",
+        "--confirm",
+        primary.as_str(),
+        "--reason",
+        "test",
+    ]);
+    cluster.calm();
+    assert_eq!(cluster.redis(other, &["GETDEL", "kept"]), Ok("yes".to_owned()));
+}

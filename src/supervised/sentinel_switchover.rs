@@ -151,12 +151,10 @@ impl Sentinels {
         }
         let began = os::now();
         let held = self.drain(&mut master, to).await?;
-        match chosen.call::<()>(&["SENTINEL", "FAILOVER", &self.name]).await {
-            Err(crate::wire::redis::Error::Refused(why)) => {
-                return Err(format!("Sentinel refused: {why}"));
-            }
-            // Without a reply, the failover may have started all the same.
-            Ok(()) | Err(_) => {}
+        // Without a reply, the failover may have started all the same.
+        let started = chosen.call::<()>(&["SENTINEL", "FAILOVER", &self.name]).await;
+        if let Err(crate::wire::redis::Error::Refused(why)) = started {
+            return Err(format!("Sentinel refused: {why}"));
         }
         // Sentinel may still choose another replica, and one that hangs must not delay the others.
         let promoted = |address: &String| {

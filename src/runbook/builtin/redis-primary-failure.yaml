@@ -24,7 +24,8 @@ steps:
     help: >-
       Redis acknowledges a write before its replicas have it, so the last writes may be lost. The
       plan says which writes WAIT protects. Waiting rarely helps, because a restarted server has
-      only what it last saved.
+      only what it last saved. Servers that have restarted from an AOF cannot be ranked: compare
+      their data first, and run `quorate failover --accept-unknown-loss --to NODE` instead.
     next: verify
     on_failure: repair
   - id: repair

@@ -18,13 +18,8 @@ impl Driver {
         primary: &ReplicationId,
         node: &NodeId,
     ) -> Done<()> {
-        let is_contained = self.lineage.place(info).is_some_and(|placed| {
-            // Without an offset, only a primary can have had writes that no other node has.
-            let is_known = placed.is_exact || !self.lineage.has_written(placed.position.timeline);
-            is_known
-                && placed.system == primary.system
-                && primary.history.continues(placed.position)
-        });
+        let is_contained =
+            self.lineage.place(info).is_some_and(|placed| placed.is_part_of(primary));
         let directory = self.setup.config.data_dir.join("diverged");
         let file = directory.join(format!("{}-{}.rdb", info.replid(), info.offset()));
         if is_contained || info.keys() == 0 || file.exists() {

@@ -52,6 +52,16 @@ pub(super) struct Placed {
     pub(super) is_exact: bool,
 }
 
+impl Placed {
+    /// Whether the primary with this ID has every write in the data. Without an offset, that is known
+    /// only if the data came from this very primary.
+    pub(super) fn is_part_of(&self, primary: &ReplicationId) -> bool {
+        (self.is_exact || self.position.timeline == primary.history.timeline)
+            && self.system == primary.system
+            && primary.history.continues(self.position)
+    }
+}
+
 impl Lineage {
     pub(super) fn bind(&mut self, id: ReplicationId) {
         if !self.known.contains(&id) {
@@ -151,11 +161,6 @@ impl Lineage {
         self.opened.max(self.current.as_ref().map_or(0, |id| id.history.timeline))
     }
 
-    /// Whether this node's server was the primary of that timeline.
-    pub(super) fn has_written(&self, timeline: u32) -> bool {
-        self.opened == timeline
-    }
-
     /// Whether the server may lack data that it had before it last started.
     pub(super) fn is_restarted(&self, info: &Info) -> bool {
         self.synced != info.run_id()
@@ -169,6 +174,22 @@ impl Lineage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn data_from_an_aof_may_be_ahead_of_any_later_primary() {
+        let first = TimelineHistory { timeline: 2, left: vec![(1, Lsn(0))] };
+        let next = TimelineHistory { timeline: 3, left: vec![(1, Lsn(0)), (2, Lsn(0))] };
+        let primary = |history: &TimelineHistory| ReplicationId {
+            id: "p".into(),
+            system: 7,
+            history: history.clone(),
+        };
+        let position = Position { timeline: 2, lsn: Lsn(0) };
+        let from_aof = Placed { system: 7, history: first.clone(), position, is_exact: false };
+        assert!(from_aof.is_part_of(&primary(&first)));
+        assert!(!from_aof.is_part_of(&primary(&next)));
+        assert!(Placed { is_exact: true, ..from_aof }.is_part_of(&primary(&next)));
+    }
 
     const DETACHED: &str = "role:slave\nmaster_host:127.0.0.1\nmaster_port:0";
 

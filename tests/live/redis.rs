@@ -151,6 +151,8 @@ fn an_empty_restart_wipes_nothing_and_only_an_operator_accepts_the_loss() {
             // Only the plane's policy has the opt-in.
             std::fs::copy(lab.join("policy.yaml"), lab.join(node).join("policy.yaml")).unwrap();
             without_opt_in(&lab.join(node));
+            let hardened = "bind 127.0.0.1\nrename-command CONFIG \"\"\n";
+            std::fs::write(lab.join(node).join("redis.conf"), hardened).unwrap();
             edit(&lab.join(node).join("agent.yaml"), "../policy.yaml", "policy.yaml");
         }
     });

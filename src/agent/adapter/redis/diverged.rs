@@ -1,5 +1,6 @@
 //! Saves a server's data before a full synchronisation overwrites writes that the primary lacks.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use super::{Done, Driver, POLL_INTERVAL};
@@ -9,6 +10,8 @@ use crate::wire::redis::Info;
 
 /// How many snapshots are kept.
 const KEPT: usize = 3;
+/// The default of `dbfilename`.
+const USUAL_SNAPSHOT: &str = "dump.rdb";
 
 impl Driver {
     /// The server must be detached. It does not follow `primary` until the snapshot is saved.
@@ -45,6 +48,9 @@ impl Driver {
     /// Writes an RDB file of the present data, and returns its name.
     async fn snapshot(&mut self) -> Done<String> {
         self.wait_for_children().await?;
+        let usual = self.setup.config.data_dir.join(USUAL_SNAPSHOT);
+        let identity = || usual.metadata().ok().map(|file| (file.ino(), file.modified().ok()));
+        let before = identity();
         if let Err(error) = self.call::<()>(&["BGSAVE"]).await {
             if !error.is("MASTERDOWN") {
                 return Err(error.into());
@@ -58,7 +64,14 @@ impl Driver {
         if self.wait_for_children().await?.text("rdb_last_bgsave_status") != "ok" {
             return Err("BGSAVE failed; see the server log".into());
         }
-        Ok(self.call::<(String, String)>(&["CONFIG", "GET", "dbfilename"]).await?.1)
+        match self.call::<(String, String)>(&["CONFIG", "GET", "dbfilename"]).await {
+            Ok((_, name)) => Ok(name),
+            // Hardened servers have no CONFIG command.
+            Err(_) if identity().is_some_and(|now| Some(now) != before) => {
+                Ok(USUAL_SNAPSHOT.into())
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn wait_for_children(&mut self) -> Done<Info> {

@@ -125,6 +125,7 @@ impl Engine {
             (
                 before,
                 Reverse(first),
+                Reverse(self.stranded_redis(from, &node.node_id)),
                 places,
                 -node.priority,
                 Reverse(Capacity(node.capacity)),

@@ -34,6 +34,18 @@ impl Engine {
         self.report(node)?.resource.companion.as_deref()
     }
 
+    /// The position of a candidate's Redis, unless that of `from` serves and can still bring it up to date.
+    pub(super) fn stranded_redis(
+        &self,
+        from: Option<&NodeId>,
+        node: &NodeId,
+    ) -> Option<crate::model::Position> {
+        let serves = |from: &NodeId| {
+            self.has_fresh_report(from) && self.companion(from).is_some_and(Companion::is_primary)
+        };
+        self.companion(node).filter(|_| !from.is_some_and(serves)).map(|redis| redis.facts.position)
+    }
+
     /// What Redis is expected to lose; `None` in a cluster without such a Redis.
     pub(super) fn expected_redis_loss(
         &self,
@@ -147,5 +159,30 @@ impl Engine {
                 unfit(redis).or(detached)?
             ))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{World, report};
+    use crate::model::topology::Strategy;
+    use crate::model::{Lsn, Position};
+
+    #[test]
+    fn the_newest_redis_ranks_first_once_the_primarys_has_stopped() {
+        let best = |of_primary: ResourceState| {
+            let mut world = World::calm(Strategy::Manual);
+            for (node, offset) in [("n1", 0), ("n2", 10), ("n3", 20)] {
+                let (mut heard, mut redis) = (report(node), Companion::default());
+                redis.facts.state =
+                    if node == "n1" { of_primary.clone() } else { ResourceState::Standby };
+                redis.facts.position = Position { timeline: 2, lsn: Lsn(offset) };
+                heard.resource.companion = Some(Box::new(redis));
+                world.hear(heard);
+            }
+            world.engine.candidates(Some(&"n1".into()))[0].node.to_string()
+        };
+        assert_eq!([ResourceState::Primary, ResourceState::Rebuilding].map(best), ["n2", "n3"]);
     }
 }

@@ -1101,3 +1101,21 @@ fn a_switchover_to_the_primary_says_that_it_is_the_primary() {
     world.input(Input::Person { who: "ann".into(), order });
     assert_eq!(world.engine.refusal(), "n1 is already the primary");
 }
+
+/// A Redis can restart from an older snapshot, and the node with the newer timeline may never return.
+#[test]
+fn an_accepted_loss_waives_the_timeline_of_redis_only() {
+    use crate::model::DatabaseKind;
+    let is_eligible = |engine| {
+        let mut world = World::calm(Strategy::Manual);
+        world.engine.cluster.engine = engine;
+        let mut older = gave_back("n3");
+        older.resource.position.timeline = 1;
+        [gave_back("n1"), older].into_iter().for_each(|report| world.hear(report));
+        let table = world
+            .engine
+            .targets(&"n1".into(), |check| world.engine.is_waived_by_accepted_loss(check));
+        table.iter().any(|candidate| candidate.node.as_str() == "n3" && candidate.eligible)
+    };
+    assert_eq!([DatabaseKind::Redis, DatabaseKind::Postgres].map(is_eligible), [true, false]);
+}

@@ -144,6 +144,15 @@ impl Engine {
         table.into_iter().map(|(candidate, _)| candidate).collect()
     }
 
+    /// The checks that are waived when an operator accepts an unknown data loss. They include the lag,
+    /// which may be measured against a node that never returns. So may the timeline of a database that
+    /// can restart from an older snapshot.
+    pub(crate) fn is_waived_by_accepted_loss(&self, check: &Check) -> bool {
+        use CheckName::{Lag, Redis, Refusals, Synced, Timeline};
+        matches!(check.name, Refusals | Lag | Synced | Redis)
+            || check.name == Timeline && !self.database().durable_writes
+    }
+
     /// How often the node abandoned a promotion in this epoch.
     fn gave_up(&self, node: &NodeId) -> usize {
         self.attempts
@@ -271,15 +280,6 @@ impl Engine {
         checks.extend(self.refusals_check(&node.node_id));
         checks
     }
-}
-
-/// The checks that are waived when an operator accepts an unknown data loss. They include the lag,
-/// which may be measured against a node that never returns.
-pub(crate) fn is_waived_by_accepted_loss(check: &Check) -> bool {
-    matches!(
-        check.name,
-        CheckName::Refusals | CheckName::Lag | CheckName::Synced | CheckName::Redis
-    )
 }
 
 /// The checks that block a switchover but are not worth an outage. A failover waives them if no

@@ -1,7 +1,6 @@
 //! Building a plan: the constraints, the target, the steps with their time budgets, and the
 //! data-loss assessment.
 
-use super::candidates::is_waived_by_accepted_loss;
 use crate::engine::decision::RuleId;
 use crate::engine::{Engine, rules};
 use crate::model::loss::{FenceRung, LossAccount};
@@ -86,7 +85,7 @@ impl Engine {
         let kind = self.kind_of(wish, &from)?;
         let constraints = self.permitted(wish, &from, kind)?;
         let overruled = |c: &Check| {
-            what.accept_unknown_loss && is_waived_by_accepted_loss(c)
+            what.accept_unknown_loss && self.is_waived_by_accepted_loss(c)
                 || what.free_replay && c.name == CheckName::Replays
         };
         let table = match kind {

@@ -270,8 +270,7 @@ impl Engine {
             return moved;
         }
         let overruled = |c: &Check| {
-            plan.accept_unknown_loss
-                && crate::engine::planning::candidates::is_waived_by_accepted_loss(c)
+            plan.accept_unknown_loss && self.is_waived_by_accepted_loss(c)
                 || !plan.kind.is_planned()
                     && crate::engine::planning::candidates::is_waived_in_outage(c)
                 || c.name == CheckName::Replays && plan.frees_replay()

@@ -60,7 +60,7 @@ use clap::{FromArgMatches as _, Parser, Subcommand};
 
 use crate::access::Verdict;
 
-/// Automatic failover for PostgreSQL, with a terminal console.
+/// Automatic failover for PostgreSQL and Redis, with a terminal console.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = crate::wire::PROGRAM, after_help = EXIT_CODES, args_conflicts_with_subcommands = true)]
 struct Arguments {

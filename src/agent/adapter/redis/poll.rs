@@ -155,7 +155,8 @@ fn explain(error: &Error) -> String {
     if ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| error.is(code)) {
         return format!(
             "Redis refuses the agent: {error}. Hint: check redis.user and redis.password_file in \
-             agent.yaml; the user needs +@all ~* &*"
+             agent.yaml; the user needs +@all ~* &*, and `user` or `requirepass` in \
+             redis.config_file overrides the password"
         );
     }
     format!("Redis does not answer: {error}")

@@ -34,6 +34,7 @@ pub mod os;
 pub mod plane;
 /// Renders a view as text for the console and the command line, in clauses ranked by importance.
 pub mod presentation;
+pub mod probe;
 pub mod runbook;
 pub mod setup;
 /// A simulator that runs the production code on a virtual clock, for forecasts and tests.

@@ -25,6 +25,7 @@ const ROOMS: &[&str] = &[
     "store",
     "wire",
     "notify",
+    "probe",
     "supervised",
     "setup",
     "control",

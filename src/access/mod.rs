@@ -255,6 +255,7 @@ pub fn check_order(
     match order {
         Order::Arm { plan, approvals }
         | Order::Demote { plan, approvals }
+        | Order::Pause { plan, approvals }
         | Order::Shift { plan, approvals } => {
             check_authority(plan, &plan.digest(), approvals, policy, allowlist, now)
         }
@@ -267,7 +268,11 @@ pub fn check_order(
         Order::History { order, approvals } => {
             check_signed(&order.digest(), approvals, 2, allowlist, now)
         }
-        Order::Disarm { .. } | Order::Prove | Order::Checkpoint | Order::Restart => Ok(()),
+        Order::Disarm { .. }
+        | Order::Unpause { .. }
+        | Order::Prove
+        | Order::Checkpoint
+        | Order::Restart => Ok(()),
     }
 }
 

@@ -7,12 +7,14 @@
 //! - `adapter` brings the resource to the desired state and reports what it observes.
 //! - `fencing` kills the server if the lease is not extended in time.
 //! - `http` answers the health checks of load balancers.
+//! - `routing` points poolers, proxies, DNS names and virtual IPs at the primary.
 //! - `sentinel` tells Redis Sentinel clients where the primary is.
 
 pub mod adapter;
 pub mod fencing;
 pub mod http;
 pub mod machine;
+pub mod routing;
 pub mod runtime;
 mod sentinel;
 

@@ -133,6 +133,7 @@ fn outcome(rule: u16) -> Outcome {
     match rule {
         rules::VERIFIED => Outcome::Verified,
         rules::UNPROVED => Outcome::Unproved,
+        rules::NOT_ROUTED => Outcome::NotRouted,
         rules::ROLLED_BACK => Outcome::RolledBack,
         rules::ABANDONED | rules::OVERTAKEN | rules::DISMISSED | rules::REFUSED => Outcome::Aborted,
         _ => Outcome::Unknown,

@@ -61,6 +61,9 @@ enum Command {
         /// Require this many approvers for every plan that an operator executes (0 to 8).
         #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=8))]
         approvals: u8,
+        /// Also start a PgBouncer that follows the primary.
+        #[arg(long, conflicts_with = "simulated")]
+        pgbouncer: bool,
         /// Do not start a control plane.
         #[arg(long)]
         no_plane: bool,
@@ -105,7 +108,7 @@ enum Command {
     },
     /// Kill a node's server, agent or both with SIGKILL.
     Kill {
-        /// Name of the node, `plane` for the leading plane, or `etcd`.
+        /// Name of the node, `plane` for the leading plane, `etcd` or `pgbouncer`.
         node: String,
         /// Processes to kill.
         #[arg(long, value_enum, default_value = "postgres")]
@@ -130,7 +133,7 @@ enum Command {
     ///
     /// Restores the node's network, resumes frozen processes and restarts a dead agent.
     Heal {
-        /// Name of the node, `plane` for all planes, or `etcd`.
+        /// Name of the node, `plane` for all planes, `etcd` or `pgbouncer`.
         node: String,
     },
     /// Stop all of the lab's processes and delete its directory.
@@ -166,6 +169,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             lease,
             manual,
             approvals,
+            pgbouncer,
             no_plane,
             simulated,
             postgres,
@@ -181,6 +185,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 clusters: clusters.into(),
                 planes: planes.into(),
                 plane: !no_plane,
+                pgbouncer,
                 engine,
                 simulated: simulated
                     || (engine == Engine::Postgres && postgres.is_none() && must_simulate()?),
@@ -200,6 +205,9 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             say!("The lab in {} accepts writes.", lab.dir().display());
             for n in lab.status() {
                 say!("{:<8} {}", n.node_id, addresses(&lab, &n));
+            }
+            if let Some(port) = lab.pgbouncer_port() {
+                say!("Through PgBouncer: psql -h 127.0.0.1 -p {port} -U postgres");
             }
             if !others.is_empty() {
                 say!(
@@ -297,6 +305,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         }
         Command::Kill { node, .. } if node == "plane" => Lab::open(&dir)?.kill_plane()?,
         Command::Kill { node, .. } if node == "etcd" => Lab::open(&dir)?.kill_etcd()?,
+        Command::Kill { node, .. } if node == "pgbouncer" => open()?.kill_pgbouncer()?,
         Command::Kill { node, what } => say!("killed {:?}", open()?.kill(&node, what)?),
         Command::Freeze { node, .. } if node == "plane" => {
             say!("froze [{}]", Lab::open(&dir)?.freeze_plane()?)
@@ -307,6 +316,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Cut { node } => open()?.cut(&node)?,
         Command::Heal { node } if node == "plane" => Lab::open(&dir)?.start_plane()?,
         Command::Heal { node } if node == "etcd" => Lab::open(&dir)?.start_etcd()?,
+        Command::Heal { node } if node == "pgbouncer" => open()?.start_pgbouncer()?,
         Command::Heal { node } => open()?.heal(&node)?,
         Command::Down { keep } => Lab::open(&dir)?.down(keep)?,
         Command::Net => {
@@ -361,6 +371,7 @@ fn status(lab: &Lab, output: &str) -> Result<()> {
         let document = serde_json::json!({
             "dir": lab.dir(), "plane": plane, "identity": lab.identity("operator"), "options": lab.state.options, "nodes": nodes,
             "planes": planes.planes(), "etcd_pid": planes.etcd_pid(),
+            "pgbouncer_port": lab.pgbouncer_port(), "pgbouncer_pid": lab.pgbouncer_pid(),
         });
         say!("{}", serde_json::to_string_pretty(&document)?);
         return Ok(());
@@ -382,6 +393,9 @@ fn status(lab: &Lab, output: &str) -> Result<()> {
             }
             say!("etcd     {}", process(planes.etcd_pid()));
         }
+    }
+    if let Some(port) = lab.pgbouncer_port() {
+        say!("pgbouncer 127.0.0.1:{port}  {}", process(lab.pgbouncer_pid()));
     }
     for n in nodes {
         let pid = |p: Option<u32>| p.map_or("-".to_owned(), |p| p.to_string());

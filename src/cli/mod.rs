@@ -104,6 +104,9 @@ enum Command {
         #[arg(long)]
         state_dir: PathBuf,
     },
+    /// Resume a paused PgBouncer if the agent cannot (started by the agent).
+    #[command(hide = true)]
+    PauseGuard,
     /// Fetch a WAL file from the archive (used as `restore_command`).
     #[command(hide = true)]
     WalFetch {
@@ -312,6 +315,10 @@ pub fn main() -> ExitCode {
         Some(Command::Guard { state_dir }) => crate::agent::fencing::guard::run(&state_dir)
             .map(|()| Outcome::Done)
             .map_err(Into::into),
+        Some(Command::PauseGuard) => runtime().map_err(Into::into).and_then(|runtime| {
+            let resumed = runtime.block_on(crate::agent::routing::pause_guard::run());
+            resumed.map(|()| Outcome::Done).map_err(color_eyre::eyre::Error::msg)
+        }),
         Some(Command::WalFetch { state_dir, file, path, restart }) => {
             let restart = restart.unwrap_or_default();
             let fetched =

@@ -666,7 +666,9 @@ async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Res
                 }
                 return Ok(match outcome {
                     view::Outcome::Verified => Outcome::Done,
-                    view::Outcome::Unproved | view::Outcome::Unknown => Outcome::Unknown,
+                    view::Outcome::Unproved | view::Outcome::Unknown | view::Outcome::NotRouted => {
+                        Outcome::Unknown
+                    }
                     view::Outcome::Aborted | view::Outcome::RolledBack => Outcome::NotDone,
                 });
             }

@@ -155,6 +155,9 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
         let planes: Vec<String> = view.planes.iter().map(ToString::to_string).collect();
         say!("{:<11} {}", "planes", output::text(&planes.join(", ")));
     }
+    for row in crate::presentation::applications::rows(view) {
+        say!("{:<11} {} {}: {}", row.what, row.name, row.state, output::text(&row.details));
+    }
     if let Some(line) = earliest_expiry(view) {
         say!("{:<11} {line}", "expiry");
     }

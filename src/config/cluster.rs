@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_saphyr::Spanned;
 
 use super::number::Millis;
+use super::routes::RouteEntry;
 use super::{Problem, names};
 use crate::model::share::{ConflictPolicy, Pattern};
 use crate::model::supervised::{Supervisor, Tool};
@@ -60,6 +61,10 @@ struct File {
     /// `last_write_wins`. Default: `last_write_wins`.
     #[serde(default)]
     conflicts: ConflictPolicy,
+    /// At most 16 [routes](applications.md#routes), each with exactly one of `pgbouncer`, `haproxy`,
+    /// `dns`, `virtual_ip` and `command`. Default: none.
+    #[serde(default)]
+    routes: Vec<RouteEntry>,
 }
 
 #[derive(Deserialize)]
@@ -264,7 +269,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         let what = format!("lease_ms {lease_ms} is outside {LEASE_MS_MIN} to {LEASE_MS_MAX}");
         return Err(Problem::at(path, lease, what));
     }
-    Ok(Cluster {
+    let cluster = Cluster {
         cluster_id: ClusterId::new(&file.cluster_id.value),
         name: file.name,
         environment: file.environment,
@@ -281,7 +286,9 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         conflicts: file.conflicts,
         engine,
         supervisor,
-    })
+        routes: vec![],
+    };
+    Ok(Cluster { routes: super::routes::check(path, &file.routes, &cluster)?, ..cluster })
 }
 
 /// Checks that agents can run this cluster, which requires a single writer. The other patterns can

@@ -64,3 +64,21 @@ pub(super) fn hostname(path: &Path, value: &Spanned<String>) -> Result<(), Probl
     );
     Err(Problem::at(path, value, what))
 }
+
+/// Whether `text` is a host name or an IP address.
+pub(super) fn is_host(text: &str) -> bool {
+    ServerName::try_from(text).is_ok()
+}
+
+/// Splits `host:port`, and removes the brackets of an IPv6 address.
+pub(super) fn host_and_port(
+    path: &Path,
+    text: &Spanned<String>,
+    key: &str,
+) -> Result<(String, u16), Problem> {
+    let parsed = text.value.rsplit_once(':').and_then(|(host, port)| {
+        let host = Some(host.trim_matches(['[', ']'])).filter(|host| is_host(host))?;
+        Some((host.into(), port.parse().ok()?))
+    });
+    parsed.ok_or_else(|| Problem::at(path, text, format!("{key}: expected host:port")))
+}

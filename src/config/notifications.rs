@@ -467,12 +467,7 @@ fn plain(path: &Path, text: &Spanned<String>) -> Result<Endpoint, Problem> {
 }
 
 fn server(path: &Path, text: &Spanned<String>) -> Result<Server, Problem> {
-    let parsed = text.value.rsplit_once(':').and_then(|(host, port)| {
-        let host = host.trim_matches(['[', ']']);
-        tokio_rustls::rustls::pki_types::ServerName::try_from(host).ok()?;
-        Some(Server { host: host.into(), port: port.parse().ok()? })
-    });
-    parsed.ok_or_else(|| Problem::at(path, text, "server: expected host:port"))
+    names::host_and_port(path, text, "server").map(|(host, port)| Server { host, port })
 }
 
 /// Whether a host name or address means this machine.

@@ -35,6 +35,8 @@ struct File {
     /// Path of `notifications.yaml`. Default: `notifications.yaml` in this file's directory, if it
     /// exists.
     notifications: Option<PathBuf>,
+    /// Path of `probes.yaml`. Default: `probes.yaml` in this file's directory, if it exists.
+    probes: Option<PathBuf>,
     /// The directory for the plane's durable state: the audit log, the journal and plans. Required.
     state_dir: PathBuf,
     /// How the state is stored. Default: in SQLite, unencrypted.
@@ -80,6 +82,8 @@ pub struct PlaneConfig {
     pub runbooks: Option<PathBuf>,
     /// Its channels.
     pub notifications: Notifications,
+    /// Its probes.
+    pub probes: Vec<super::probes::Probe>,
     /// Where records, journal and plans are kept.
     pub state_dir: PathBuf,
     /// How they are stored.
@@ -251,7 +255,9 @@ impl File {
         let allowlist = own("allowlist.yaml").unwrap_or(shared);
         let channels = optional("notifications.yaml", &self.notifications);
         let usual = beside(path, Path::new("notifications.yaml"));
+        let probes = optional("probes.yaml", &self.probes);
         let sources = Sources::of([
+            ("probes.yaml", probes.clone().unwrap_or(usual.with_file_name("probes.yaml"))),
             ("notifications.yaml", channels.clone().unwrap_or(usual)),
             ("plane.yaml", super::whole(path)),
             ("cluster.yaml", cluster_file.clone()),
@@ -273,7 +279,15 @@ impl File {
             }
             state_dir = state_dir.join("clusters").join(id.as_str());
         }
+        // A file that several clusters share may name the regions of the others.
+        let is_own = of.is_none() || own("probes.yaml").is_some();
+        let probes = probes.map(|file| super::probes::read(&file, is_own.then_some(&cluster)));
+        let mut probes = probes.transpose()?.unwrap_or_default();
+        probes.retain(|probe| {
+            probe.region.as_ref().is_none_or(|region| cluster.regions.contains(region))
+        });
         Ok(PlaneConfig {
+            probes,
             policy: super::policy::read(&policy, &cluster)?,
             allowlist: Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?,
             runbooks: optional("runbooks", &self.runbooks),

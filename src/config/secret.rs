@@ -37,15 +37,19 @@ impl Secret {
             (Some(file), None, None) => Ok(Self::File(beside(path, file))),
             (None, Some(name), None) => Ok(Self::Env(name.clone())),
             (None, None, Some([program, arguments @ ..])) => {
-                let program = match program.contains('/') {
-                    true => beside(path, Path::new(program)).display().to_string(),
-                    false => program.clone(),
-                };
-                Ok(Self::Command(program, arguments.to_vec()))
+                Ok(Self::Command(self::program(path, program), arguments.to_vec()))
             }
             _ => {
                 Err(Problem::at(path, entry, "a secret needs exactly one of file, env and command"))
             }
         }
+    }
+}
+
+/// A program that the file `path` names. One with a `/` is relative to that file.
+pub(super) fn program(path: &Path, program: &str) -> String {
+    match program.contains('/') {
+        true => beside(path, Path::new(program)).display().to_string(),
+        false => program.to_owned(),
     }
 }

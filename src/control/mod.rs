@@ -34,6 +34,7 @@ use crate::engine::{Decision, Engine, Input, RuleId, Snapshot, rules};
 use crate::incident::{self, Incidents};
 use crate::model::drill::ActiveDrill;
 use crate::model::outlook::{ForecastView, Rehearsed};
+use crate::model::probe::ProbeStatus;
 use crate::model::record::Record;
 use crate::model::runbook::RunbooksView;
 use crate::model::topology::{Cluster, Policy};
@@ -146,6 +147,7 @@ pub struct Controller {
     evacuation: Option<Evacuation>,
     /// How many other clusters have their primaries in a region where this one's nodes have failed.
     stranded: usize,
+    probes: Vec<ProbeStatus>,
     allowlist: Arc<Allowlist>,
     library: Arc<Library>,
     sends_messages: bool,
@@ -198,6 +200,7 @@ impl Controller {
             drill,
             evacuation,
             stranded: 0,
+            probes: vec![],
             allowlist,
             library,
             sends_messages,
@@ -372,6 +375,11 @@ impl Controller {
         self.engine.show_forecast(forecast);
     }
 
+    /// Sets the probes' states, for the view and for runbooks. No failover depends on them.
+    pub fn show_probes(&mut self, probes: Vec<ProbeStatus>) {
+        self.probes = probes;
+    }
+
     /// Shows the simulation of the pending plan.
     pub fn show_simulation(&mut self, simulation: Option<Rehearsed>) {
         self.engine.show_rehearsal(simulation);
@@ -381,6 +389,7 @@ impl Controller {
     pub fn view(&self) -> ClusterView {
         let mut view = self.engine.view().clone();
         let surroundings = self.surroundings();
+        view.probes.clone_from(&self.probes);
         view.runbooks = RunbooksView {
             available: self.library.summaries(Some(&view)),
             runs: self.runs.view(surroundings.facts(&self.engine, view.made)),

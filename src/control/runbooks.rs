@@ -20,11 +20,12 @@ pub(super) struct Surroundings {
     verification: Vec<Part>,
     sends_messages: bool,
     stranded: usize,
+    probes: Vec<crate::model::probe::ProbeStatus>,
 }
 
 impl Surroundings {
     pub(super) fn facts<'a>(&'a self, engine: &'a Engine, wall: WallTime) -> Facts<'a> {
-        let Self { approvals, verification, sends_messages, stranded } = self;
+        let Self { approvals, verification, sends_messages, stranded, probes } = self;
         Facts {
             view: engine.view(),
             approvals,
@@ -32,6 +33,7 @@ impl Surroundings {
             wall,
             sends_messages: *sends_messages,
             others_in_failed_region: *stranded,
+            probes,
         }
     }
 }
@@ -43,6 +45,7 @@ impl Controller {
             verification: self.engine.verify().0,
             sends_messages: self.sends_messages,
             stranded: self.stranded,
+            probes: self.probes.clone(),
         }
     }
 

@@ -7,6 +7,7 @@ use crate::model::NodeId;
 use crate::model::constraints::{DecisionClass, DecisionClasses, Failback};
 use crate::model::loss::LossAccount;
 use crate::model::outlook::{IfDied, Then};
+use crate::model::probe::{ProbeState, ProbeStatus};
 use crate::model::region::{LossRisk, RegionDecision, RegionHealth, RegionPlan};
 use crate::model::text::counted;
 use crate::model::view::{ClusterView, NodeView, Verdict};
@@ -62,15 +63,34 @@ pub fn assess(views: &[&ClusterView]) -> Vec<RegionHealth> {
             .iter()
             .for_each(|node| members.entry(node.region()).or_default().push((view, node)));
     }
-    let mean = |nodes: &[(&ClusterView, &NodeView)]| {
-        let known = || nodes.iter().filter_map(|(_, node)| score(node));
-        known().sum::<u64>().checked_div(known().count() as u64)
+    // Clusters that share a file run the same probes, which count once.
+    let probes = |region: &str| {
+        let all = views
+            .iter()
+            .flat_map(|view| &view.probes)
+            .filter(|probe| probe.region.as_deref() == Some(region));
+        let mut all: Vec<&ProbeStatus> = all.collect();
+        all.sort_by_key(|probe| (&probe.name, probe.score().is_none(), probe.score()));
+        all.dedup_by_key(|probe| &probe.name);
+        all
     };
-    let scores = members.iter().map(|(name, nodes)| (*name, mean(nodes))).collect::<Scores<'_>>();
+    let mean = |region: &str, nodes: &[(&ClusterView, &NodeView)]| {
+        let of_nodes = nodes.iter().filter_map(|(_, node)| score(node));
+        let known: Vec<u64> =
+            of_nodes.chain(probes(region).into_iter().filter_map(ProbeStatus::score)).collect();
+        known.iter().sum::<u64>().checked_div(known.len() as u64)
+    };
+    let scores =
+        members.iter().map(|(name, nodes)| (*name, mean(name, nodes))).collect::<Scores<'_>>();
     let health = |(name, nodes): (&&str, &Vec<(&ClusterView, &NodeView)>)| {
         let unhealthy = nodes.iter().filter(|(_, node)| node.verdict != Verdict::Healthy);
         let failed =
             unhealthy.map(|(view, node)| format!("{}/{}: {}", view.cluster, node.node, node.why));
+        let failing = probes(name).into_iter().filter(|probe| probe.state != ProbeState::Healthy);
+        let failed =
+            failed.chain(failing.map(|probe| {
+                format!("probe {} is {}: {}", probe.name, probe.state.word(), probe.why)
+            }));
         RegionHealth {
             region: (*name).to_owned(),
             healthy: scores[name]

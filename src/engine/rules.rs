@@ -64,6 +64,7 @@ rules! {
     OVERTAKEN = 413, "Another node holds a newer epoch than the plan's, so the plan has ended.";
     DISARMED = 415, "A candidate was still prepared for a plan that is not running, and was told \
                      to discard it.";
+    NOT_ROUTED = 416, "The new primary is verified, but a route does not lead to it. The agents keep trying.";
     REFUSED = 414, "An agent refused a command.";
     VERIFIED = 408, "All parts of the verification passed, including a test write. The plan is \
                      complete.";
@@ -117,7 +118,7 @@ rules! {
     RECONFIGURED = 904, "The plane or an agent applied changed configuration files. The record has \
                          the author, the reason, the diff and any sign-off.";
     ALERT_RAISED = 905, "A certificate expires soon, a disk is nearly full, the audit log does not \
-                         verify, or the error budget is exhausted.";
+                         verify, the error budget is exhausted, or a probe is not healthy.";
     ALERT_CLEARED = 906, "The cause of an alert has been gone for 30 seconds.";
     RESIDENCY_REFUSED = 907, "A data residency rule blocked a requested or automatic role change.";
     CHANNEL_TESTED = 908, "An operator requested a test message on a notification channel.";

@@ -132,6 +132,8 @@ impl World {
             Order::Demote { .. } => "demote",
             Order::Disarm { .. } => "disarm",
             Order::Prove => "prove",
+            Order::Pause { .. } => "pause",
+            Order::Unpause { .. } => "unpause",
             Order::Checkpoint => "checkpoint",
             Order::Restart => "restart",
             Order::Voters { .. } => "voters",
@@ -186,6 +188,7 @@ pub(super) fn report(node: &str) -> NodeReport {
         lag: None,
     };
     NodeReport {
+        routes: Default::default(),
         member: member(node),
         process: 1,
         sequence: 0,

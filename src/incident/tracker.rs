@@ -246,7 +246,7 @@ impl Incidents {
             let from = WallTime(until.0.saturating_sub_unsigned(rto.as_millis()));
             open.add_outage(Outage { from, until: Some(until) });
         }
-        if matches!(outcome, Outcome::Verified | Outcome::Unproved | Outcome::Unknown) {
+        if outcome.is_promoted() || outcome == Outcome::Unknown {
             let why = format!("plan {} ended without an assessment", run.plan.short());
             open.add_loss(run.rpo.clone().unwrap_or(LossAccount::Unknown { why }));
         }

@@ -64,6 +64,8 @@ pub struct State {
     pub(super) other_planes: BTreeMap<usize, u32>,
     #[serde(default)]
     pub(super) etcd: Option<u32>,
+    #[serde(default)]
+    pub(super) pgbouncer: Option<u32>,
     agents: BTreeMap<String, u32>,
     #[serde(default)]
     cut: Vec<String>,
@@ -132,6 +134,14 @@ impl Lab {
             super::planes::etcd_program()?;
         }
         options.engine.check_programs(options.postgres.as_deref())?;
+        if options.pgbouncer {
+            if options.simulated
+                || !matches!(options.engine, Engine::Postgres | Engine::PostgresRedis)
+            {
+                return Err(LabError("PgBouncer needs a real PostgreSQL that agents run".into()));
+            }
+            super::pgbouncer::program()?;
+        }
         if options.engine.supervisor().is_some() && options.clusters > 1 {
             return Err(LabError("a lab with Patroni or Sentinel has one cluster".into()));
         }
@@ -174,6 +184,8 @@ impl Lab {
             if options.engine.database().has_redis() {
                 own.add_redis(&mut block).map_err(io("no free ports"))?;
             }
+            own.pgbouncer =
+                options.pgbouncer.then(|| block.take()).transpose().map_err(io("no free ports"))?;
             own.link_planes(&mut block).map_err(io("no free ports"))?;
             blocks.push(block);
             ports.push(own);
@@ -192,6 +204,7 @@ impl Lab {
             plane: None,
             other_planes: BTreeMap::new(),
             etcd: None,
+            pgbouncer: None,
             agents: BTreeMap::new(),
             cut: vec![],
             index: 0,
@@ -234,6 +247,7 @@ impl Lab {
         self.state.net =
             Some(self.spawn(&[], &["lab", "net", "--dir", &dir], block.into(), "net.log")?);
         self.save()?;
+        self.start_pgbouncer()?;
         let nodes: Vec<String> =
             self.nodes().filter(|_| self.state.options.agents).cloned().collect();
         let tool = self.state.options.engine.supervisor();
@@ -603,6 +617,7 @@ impl Lab {
         let mut pids: Vec<u32> = nodes.iter().flat_map(|n| self.pids(n, What::Agent)).collect();
         pids.extend((0..self.state.options.planes).filter_map(|index| self.pid_of_plane(index)));
         pids.extend(self.etcd_pid());
+        pids.extend(self.pgbouncer_pid());
         pids.extend(self.state.net.filter(|pid| process::is_ours(*pid, &self.dir)));
         // SIGKILL, unlike other signals, also terminates a frozen process.
         pids.extend(nodes.iter().filter_map(|n| self.guard_pid(n)));

@@ -61,6 +61,9 @@ pub struct Options {
     /// The database, and what runs it.
     #[serde(default)]
     pub engine: Engine,
+    /// Whether clients can connect through a PgBouncer.
+    #[serde(default)]
+    pub pgbouncer: bool,
 }
 
 /// The name of the identity that approves requests in the demo and in solo drills.
@@ -104,6 +107,7 @@ impl Default for Options {
             clusters: 1,
             planes: 1,
             engine: Engine::Postgres,
+            pgbouncer: false,
         }
     }
 }
@@ -206,7 +210,7 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
     let signers: Vec<&str> = std::iter::once("operator").chain(options.approvers()).collect();
     add_access(&mut files, options, nodes, &signers)?;
     for (index, ports) in all.iter().enumerate() {
-        add_topology(&mut files, options, nodes, (index, ports))?;
+        add_topology(&mut files, (dir, options), nodes, (index, ports))?;
         match options.engine.supervisor() {
             Some(tool) => supervisors::add_files(&mut files, (dir, tool), options, ports)?,
             None => add_agents(&mut files, &authority, options, nodes, (index, ports))?,
@@ -254,7 +258,7 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
 
 fn add_topology(
     files: &mut FileSet,
-    options: &Options,
+    (dir, options): (&Path, &Options),
     nodes: &[String],
     (index, ports): (usize, &Ports),
 ) -> Written {
@@ -293,6 +297,10 @@ fn add_topology(
         Some(tool) => cluster += &supervisors::section(tool, &id, ports),
         None if database.has_redis() => writeln!(cluster, "engine: {}", database.word())?,
         None => {}
+    }
+    if let Some(port) = ports.pgbouncer {
+        cluster += &super::pgbouncer::section(&dir.join(home(index)), nodes, port);
+        super::pgbouncer::add_files(files, (dir, &home(index)), port);
     }
     let mut policy = format!(
         "policy_id: lab-policy\nname: Lab Policy\nstrategy: {}\nmax_failover_time_s: \

@@ -18,6 +18,7 @@ mod layout;
 pub mod load;
 pub mod measure;
 pub mod net;
+mod pgbouncer;
 mod planes;
 pub mod ports;
 mod process;

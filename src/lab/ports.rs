@@ -95,6 +95,9 @@ pub(super) struct Ports {
     /// The ports of the HTTP health checks, by node.
     #[serde(default)]
     pub(super) http: BTreeMap<String, u16>,
+    /// PgBouncer's port; `None` in a lab without it.
+    #[serde(default)]
+    pub(super) pgbouncer: Option<u16>,
     /// (from, to, what) → the port on which `from` reaches `to`.
     pub(super) links: Vec<Link>,
 }

@@ -39,6 +39,18 @@ pub enum Order {
         /// Signatures over it.
         approvals: Vec<Approval>,
     },
+    /// Pause this node's poolers until the plan has a new primary.
+    Pause {
+        /// The full plan of the switchover.
+        plan: Box<Plan>,
+        /// Signatures over it.
+        approvals: Vec<Approval>,
+    },
+    /// Resume the poolers that are paused for a plan that has ended.
+    Unpause {
+        /// The plan's digest.
+        plan: Digest,
+    },
     /// Cancel a plan that has not started.
     Disarm {
         /// The plan's digest.

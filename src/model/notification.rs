@@ -54,6 +54,8 @@ pub enum EventKind {
     ResidencyRefusal,
     /// A node has a copy of data in a region that its class forbids.
     ResidencyViolation,
+    /// A probe is degraded, has failed or does not answer.
+    ProbeFailing,
     /// An evacuation began, or the cluster's part of it ended.
     Evacuation,
     /// A user's request was refused.

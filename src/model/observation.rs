@@ -76,6 +76,9 @@ pub struct NodeReport {
     /// Why the local data has no valid position; `None` if it is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_fault: Option<DataFault>,
+    /// The routes that its agent updates, by name.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub routes: std::collections::BTreeMap<String, super::route::RouteReport>,
 }
 
 impl NodeReport {

@@ -343,6 +343,8 @@ pub enum StepKind {
     Checkpoint,
     /// Send the plan to the candidate.
     Arm,
+    /// Make clients wait in their poolers.
+    Pause,
     /// Give every node its new share of the traffic.
     Shift,
     /// Make the former primary unable to acknowledge writes.
@@ -361,6 +363,8 @@ pub enum StepKind {
     Keep,
     /// Verify, with a real write.
     Verify,
+    /// Wait until every route leads to the new primary.
+    Route,
 }
 
 impl StepKind {
@@ -378,6 +382,8 @@ impl StepKind {
             StepKind::Drain => "drain",
             StepKind::Keep => "keep",
             StepKind::Verify => "verify",
+            StepKind::Pause => "pause",
+            StepKind::Route => "route",
         }
     }
 }

@@ -149,6 +149,9 @@ pub struct Cluster {
     /// The tool that runs it; `None` if quorate's agents do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supervisor: Option<super::supervised::Supervisor>,
+    /// How clients reach the primary.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<super::route::Route>,
 }
 
 impl Cluster {

@@ -411,6 +411,8 @@ pub enum Outcome {
     RolledBack,
     /// The result is unknown, and an operator must investigate.
     Unknown,
+    /// The role change was verified, but a route does not lead to the new primary.
+    NotRouted,
 }
 
 impl Outcome {
@@ -422,7 +424,13 @@ impl Outcome {
             Outcome::Aborted => "aborted",
             Outcome::RolledBack => "rolled back",
             Outcome::Unknown => "unknown",
+            Outcome::NotRouted => "promoted, not routed",
         }
+    }
+
+    /// Whether the plan's target is known to have become the primary.
+    pub fn is_promoted(self) -> bool {
+        matches!(self, Outcome::Verified | Outcome::Unproved | Outcome::NotRouted)
     }
 }
 
@@ -632,6 +640,12 @@ pub struct ClusterView {
     /// The preferred node, if it is a standby and has been healthy long enough for a failback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failback_ready: Option<NodeId>,
+    /// Each route, once for every agent that updates it. Empty in an agent's view.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<super::route::RouteStatus>,
+    /// The state of each probe. Empty in an agent's view.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub probes: Vec<super::probe::ProbeStatus>,
 }
 
 impl ClusterView {

@@ -20,6 +20,12 @@ const CLEAR_AFTER: Span = Span::secs(30);
 pub struct Alerts(BTreeMap<String, Option<WallTime>>);
 
 impl Alerts {
+    /// The subjects of the raised alerts of one kind.
+    pub fn subjects(&self, kind: EventKind) -> Vec<String> {
+        let prefix = format!("{}/", kind.word());
+        self.0.keys().filter_map(|key| Some(key.strip_prefix(&prefix)?.to_owned())).collect()
+    }
+
     /// Takes in what is known now, and returns the rule, text and data of the record to write. A
     /// condition that is unknown is not passed in, so it stays as it was.
     pub fn update(

@@ -16,7 +16,6 @@ use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use super::event::Event;
 use super::progress::Failure;
@@ -28,6 +27,7 @@ use crate::config::secret::Secret;
 use crate::model::{Span, WallTime};
 use crate::os;
 use crate::wire::credentials::certificates;
+use crate::wire::outbound::{cause, tls};
 
 /// Secrets and CA certificates are read again after this time, and after every failure.
 const CACHE_TIME: Duration = Duration::from_secs(60);
@@ -42,11 +42,6 @@ pub(super) struct Sender<'a> {
     client: Option<reqwest::Client>,
     /// The id of the event being mailed, and the recipients who have it.
     mailed: (String, Vec<Address>),
-}
-
-/// The innermost cause, which is the informative one.
-fn cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), cause)
 }
 
 fn failed(error: impl std::error::Error) -> Failure {
@@ -128,23 +123,6 @@ impl<'a> Sender<'a> {
         Ok(secret)
     }
 
-    /// Without `encrypted`, nothing is trusted, so that a host with no CA certificates works.
-    fn tls(&self, encrypted: bool) -> Result<ClientConfig, Failure> {
-        use rustls_platform_verifier::BuilderVerifierExt as _;
-        let builder =
-            ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
-        let mut roots = RootCertStore::empty();
-        match &self.channel.ca {
-            Some(path) => _ = roots.add_parsable_certificates(certificates(path).map_err(failed)?),
-            None if encrypted => {
-                return Ok(builder.with_platform_verifier().map_err(failed)?.with_no_client_auth());
-            }
-            None => {}
-        }
-        Ok(builder.with_root_certificates(roots).with_no_client_auth())
-    }
-
     async fn request(&mut self, method: Method, url: &Endpoint) -> Result<RequestBuilder, Failure> {
         let url = match url {
             Endpoint::Plain(url) => url.clone(),
@@ -155,7 +133,10 @@ impl<'a> Sender<'a> {
             Some(client) => client,
             None => {
                 let mut builder = reqwest::Client::builder()
-                    .tls_backend_preconfigured(self.tls(url.scheme() == "https")?)
+                    .tls_backend_preconfigured(tls(
+                        self.channel.ca.as_deref(),
+                        url.scheme() == "https",
+                    )?)
                     .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
                     // A redirect would take the secrets elsewhere.
                     .redirect(reqwest::redirect::Policy::none());
@@ -258,7 +239,8 @@ impl<'a> Sender<'a> {
             return write_frame(stream, message).await.map_err(failed);
         }
         let name = ServerName::try_from(server.host.clone()).map_err(failed)?;
-        let connector = tokio_rustls::TlsConnector::from(Arc::new(self.tls(true)?));
+        let connector =
+            tokio_rustls::TlsConnector::from(Arc::new(tls(self.channel.ca.as_deref(), true)?));
         write_frame(connector.connect(name, stream).await.map_err(failed)?, message)
             .await
             .map_err(failed)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::access::reload::{self, Files, invalid};
 use crate::config::notifications::Notifications;
+use crate::config::probes::Probe;
 use crate::config::sources::Sources;
 use crate::config::{PlaneConfig, Problem};
 use crate::control::Setup;
@@ -20,6 +21,7 @@ use crate::wire::tls::Credentials;
 pub(super) struct Running {
     pub(super) setup: Setup,
     pub(super) notifications: Notifications,
+    pub(super) probes: Vec<Probe>,
     pub(super) sources: Sources,
     in_directory: bool,
 }
@@ -44,7 +46,13 @@ impl Running {
             allowlist: Arc::new(config.allowlist.clone()),
             library: Arc::new(library),
         };
-        Ok(Self { setup, notifications, sources, in_directory: config.in_directory })
+        Ok(Self {
+            setup,
+            notifications,
+            probes: config.probes.clone(),
+            sources,
+            in_directory: config.in_directory,
+        })
     }
 
     fn files(&self) -> Files<'_> {

@@ -663,6 +663,8 @@ fn verb(kind: StepKind, run: &RunView) -> String {
         StepKind::Drain => "is draining".into(),
         StepKind::Keep => "is checked against its capacity".into(),
         StepKind::Verify => "runs a test write".into(),
+        StepKind::Pause => "waits for PgBouncer to pause".into(),
+        StepKind::Route => "waits for the routes".into(),
     }
 }
 
@@ -680,6 +682,8 @@ fn after(kind: StepKind, run: &RunView) -> String {
         StepKind::Drain => "draining".into(),
         StepKind::Keep => "a capacity check".into(),
         StepKind::Verify => "a test write".into(),
+        StepKind::Pause => "PgBouncer is paused".into(),
+        StepKind::Route => "clients are routed".into(),
     }
 }
 

@@ -12,6 +12,7 @@
 //! This module knows nothing of colours, keys or terminals, and draws no conclusions of its own:
 //! what the engine does not know is shown as unknown.
 
+pub mod applications;
 pub mod approval;
 pub mod channels;
 pub mod check;

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use cel::{Context, Env, IdedExpr, Value};
 
 use super::lint::{self, Fault, Scope};
-use super::variables::Variables;
+use super::variables::{Variables, is_list};
 
 /// The longest expression, in characters.
 pub const LENGTH_MAX: usize = 1_000;
@@ -32,13 +32,16 @@ impl Evaluator {
     }
 }
 
-/// Every number becomes a signed integer, so that it compares with literals such as `1000`.
+/// Every whole number becomes a signed integer, so that it compares with literals such as `1000`.
 #[expect(clippy::disallowed_types, reason = "CEL's maps are hash maps; none is ever iterated")]
 fn to_cel(value: &serde_json::Value) -> Value {
     use serde_json::Value as Json;
     match value {
         Json::Null => Value::Null,
         Json::Bool(value) => Value::Bool(*value),
+        Json::Number(number) if number.is_f64() => {
+            Value::Float(number.as_f64().unwrap_or_default())
+        }
         Json::Number(number) => Value::Int(number.as_i64().unwrap_or(i64::MAX)),
         Json::String(text) => text.as_str().into(),
         Json::Array(items) => items.iter().map(to_cel).collect::<Vec<_>>().into(),
@@ -102,10 +105,11 @@ impl Expression {
 
     /// The variables that it reads, with their values.
     pub fn values(&self, with: &Evaluator) -> BTreeMap<String, String> {
-        let shown =
-            self.reads.iter().filter(|(variable, field)| variable != "nodes" || field != "id");
+        let shown = self.reads.iter().filter(|(variable, field)| {
+            !is_list(variable) || !["id", "name"].contains(&field.as_str())
+        });
         let value = |(variable, field): &(String, String)| {
-            let list = if variable == "nodes" { "[]" } else { "" };
+            let list = if is_list(variable) { "[]" } else { "" };
             (format!("{variable}{list}.{field}"), with.variables.describe(variable, field))
         };
         shown.map(value).collect()

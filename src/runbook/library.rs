@@ -30,6 +30,7 @@ const BUILT_IN: &[(&str, &str)] = built_in![
     "sentinel-does-not-fail-over",
     "no-target-found",
     "primary-failure",
+    "routing-failed",
     "verification-failed",
     "replication-failure",
     "data-corruption",

@@ -7,7 +7,7 @@ use cel::IdedExpr;
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
 
 use super::expression::DEPTH_MAX;
-use super::variables::{FIELDS, LOAD, enumeration};
+use super::variables::{FIELDS, LISTS, LOAD, enumeration, is_list};
 use crate::config::problem::nearest;
 
 /// How deeply `exists`, `all`, `filter` and `map` may be nested.
@@ -32,7 +32,8 @@ const FUNCTIONS: [&str; 13] = [
 const FLAGS: [&str; 8] =
     ["writable", "automatic", "window_open", "held", "reached", "drained", "eligible", "possible"];
 /// The fields that are numbers, besides those that end in a unit.
-const COUNTS: [&str; 9] = [
+const COUNTS: [&str; 10] = [
+    "value",
     "others_in_failed_region",
     "epoch",
     "needed",
@@ -88,10 +89,10 @@ impl Fault {
 /// What is known about the value of a subexpression.
 #[derive(Clone, Debug, PartialEq)]
 enum Shape {
-    /// A variable that has fields, or one element of `nodes`.
+    /// A variable that has fields, or one element of a list.
     Object(String),
-    /// `nodes`, or a filtered part of it.
-    Nodes,
+    /// A variable that is a list, or a filtered part of it.
+    Elements(String),
     /// A list literal.
     List,
     /// One field of a variable.
@@ -109,7 +110,7 @@ impl Shape {
             Shape::Field(_, field) if is_number(field) => "a number",
             Shape::Field(..) | Shape::Text(_) => "a string",
             Shape::Number => "a number",
-            Shape::Object(_) | Shape::Nodes | Shape::List | Shape::Other => return None,
+            Shape::Object(_) | Shape::Elements(_) | Shape::List | Shape::Other => return None,
         })
     }
 }
@@ -195,12 +196,13 @@ impl Walker<'_> {
         }
         let known: Vec<&str> = FIELDS
             .iter()
+            .chain(&LISTS)
             .map(|(name, _)| *name)
             .chain(["params"])
             .chain(self.scope.load.then_some(LOAD.0))
             .collect();
         match name {
-            "nodes" => Ok(Shape::Nodes),
+            _ if is_list(name) => Ok(Shape::Elements(name.to_owned())),
             _ if known.contains(&name) => Ok(Shape::Object(name.to_owned())),
             _ => Err(Fault::unknown("variable", name, &known)),
         }
@@ -210,13 +212,13 @@ impl Walker<'_> {
         let variable = match of {
             Shape::Object(variable) => variable,
             Shape::Other => return Ok(Shape::Other),
-            Shape::Nodes => {
-                let what = format!("nodes is a list: write nodes.exists(n, n.{field} == …)");
+            Shape::Elements(list) => {
+                let what = format!("{list} is a list: write {list}.exists(n, n.{field} == …)");
                 return Err(Fault::new(what).at(field));
             }
             _ => return Err(Fault::unknown("field", field, &[])),
         };
-        let known = FIELDS.iter().chain([&LOAD]).find(|(name, _)| *name == variable);
+        let known = FIELDS.iter().chain(&LISTS).chain([&LOAD]).find(|(name, _)| *name == variable);
         let (what, known) = match known {
             Some((name, fields)) => (format!("{name} field"), *fields),
             None => ("parameter".to_owned(), self.scope.params),
@@ -237,7 +239,7 @@ impl Walker<'_> {
         let shapes = operands.map(|e| self.walk(e, depth)).collect::<Result<Vec<_>, _>>()?;
         use operators::{EQUALS, GREATER, GREATER_EQUALS, INDEX, LESS, LESS_EQUALS, NOT_EQUALS};
         match (name, shapes.as_slice()) {
-            (INDEX, [Shape::Nodes, _]) => return Ok(Shape::Object("nodes".into())),
+            (INDEX, [Shape::Elements(list), _]) => return Ok(Shape::Object(list.clone())),
             (INDEX, [object @ Shape::Object(_), Shape::Text(field)]) => {
                 return self.field(object.clone(), field);
             }
@@ -257,7 +259,7 @@ impl Walker<'_> {
         Ok(Shape::Other)
     }
 
-    /// Loops run only over nodes and list literals, which bounds the cost of an evaluation.
+    /// Loops run only over list variables and list literals, which bounds the cost of an evaluation.
     fn comprehension(&mut self, each: &ComprehensionExpr, depth: u16) -> Result<Shape, Fault> {
         let before = self.loops_seen;
         let range = self.walk(&each.iter_range, depth)?;
@@ -266,12 +268,12 @@ impl Walker<'_> {
             return Err(Fault::new("a list literal that is looped over must not contain a loop"));
         }
         self.loops_seen += 1;
-        let element = match range {
-            Shape::Nodes => Shape::Object("nodes".into()),
+        let element = match &range {
+            Shape::Elements(list) => Shape::Object(list.clone()),
             Shape::List => Shape::Other,
             _ => {
-                let what = "exists, all, filter and map work only on nodes, on nodes.filter(…) and \
-                            on list literals";
+                let what = "exists, all, filter and map work only on nodes, routes and probes, on their \
+                            filter(…) and on list literals";
                 return Err(Fault::new(what));
             }
         };
@@ -288,7 +290,7 @@ impl Walker<'_> {
         }
         self.locals.truncate(self.locals.len() - 2);
         self.loops -= 1;
-        Ok(if range == Shape::Nodes && is_filter(each) { Shape::Nodes } else { Shape::Other })
+        Ok(if range != Shape::List && is_filter(each) { range } else { Shape::Other })
     }
 }
 

@@ -67,6 +67,13 @@ impl Run {
         match outcome {
             Outcome::Verified => self.succeed(who, &result, facts),
             Outcome::Aborted | Outcome::RolledBack => self.fail(who, &result, facts),
+            Outcome::NotRouted => {
+                self.end_step(Progress::Failed, who, &result, facts);
+                self.pause(format!(
+                    "Plan {plan} changed the primary, but a route does not lead to it. Fix the route \
+                     (`quorate status` has the cause), and then skip this step. Do not retry it."
+                ));
+            }
             Outcome::Unproved | Outcome::Unknown => {
                 self.end_step(Progress::Failed, who, &result, facts);
                 self.pause(format!(

@@ -37,6 +37,8 @@ pub struct Facts<'a> {
     pub sends_messages: bool,
     /// How many other clusters have their primaries in a region where this one's nodes have failed.
     pub others_in_failed_region: usize,
+    /// The state of each probe.
+    pub probes: &'a [crate::model::probe::ProbeStatus],
 }
 
 impl Facts<'_> {
@@ -159,7 +161,8 @@ impl Run {
         let plan = self.attempt.plan.as_ref().map(|bound| &bound.digest);
         Evaluator::new(
             Variables::of(facts.view, &self.params, plan)
-                .with_others(facts.others_in_failed_region),
+                .with_others(facts.others_in_failed_region)
+                .with_probes(facts.probes),
         )
     }
 

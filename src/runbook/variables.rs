@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::model::loss::LossAccount;
 use crate::model::outlook::{IfDied, Then};
+use crate::model::probe::ProbeStatus;
 use crate::model::topology::Strategy;
 use crate::model::view::{ClusterState, ClusterView, NodeView, StepState, Verdict};
 use crate::model::words::CheckName;
@@ -67,6 +68,17 @@ pub const FIELDS: [(&str, &[&str]); 6] = [
     ),
 ];
 
+/// The lists besides `nodes`, each with the fields of its elements.
+pub(super) const LISTS: [(&str, &[&str]); 2] = [
+    ("routes", &["name", "kind", "node", "state", "why"]),
+    ("probes", &["name", "kind", "region", "state", "value", "latency_ms", "why"]),
+];
+
+/// Whether a variable is a list.
+pub(super) fn is_list(variable: &str) -> bool {
+    variable == "nodes" || LISTS.iter().any(|(name, _)| *name == variable)
+}
+
 /// What a drill's write load counted.
 pub(super) const LOAD: (&str, &[&str]) = ("load", &["acknowledged", "lost", "overlaps"]);
 
@@ -95,7 +107,11 @@ pub(super) fn enumeration(variable: &str, field: &str) -> &'static [&'static str
         ("nodes", "verdict") => &["unknown", "healthy", "degraded", "suspect", "failed"],
         (_, "loss") => &["none", "at_most", "unknown"],
         ("last_move", "kind") => &["switchover", "failover", "failback", "resume"],
-        ("last_move", "outcome") => &["verified", "unproved", "aborted", "rolled_back", "unknown"],
+        ("last_move", "outcome") => {
+            &["verified", "unproved", "aborted", "rolled_back", "unknown", "not_routed"]
+        }
+        ("routes", "state") => &["routed", "paused", "updating", "failed", "unknown"],
+        ("probes", "state") => &["healthy", "degraded", "failed", "unknown"],
         _ => &[],
     }
 }
@@ -154,10 +170,29 @@ impl Variables {
                 "outage_max_ms": s.outage_max.as_millis(),
             })),
             "last_move": last_move(view),
+            "routes": view.routes,
             "params": params,
         });
         remove_nulls(&mut all);
-        Self(all)
+        Self(all).with_probes(&view.probes)
+    }
+
+    /// Replaces the probes, which the engine's own view does not have.
+    pub(super) fn with_probes(mut self, probes: &[ProbeStatus]) -> Self {
+        let probe = |probe: &ProbeStatus| {
+            json!({
+                "name": probe.name,
+                "kind": probe.kind,
+                "region": probe.region,
+                "state": probe.state,
+                "value": probe.value,
+                "latency_ms": probe.latency.map(Span::as_millis),
+                "why": probe.why,
+            })
+        };
+        self.0["probes"] = probes.iter().map(probe).collect();
+        remove_nulls(&mut self.0["probes"]);
+        self
     }
 
     /// Adds what the plane knows about its other clusters.
@@ -174,7 +209,7 @@ impl Variables {
         self
     }
 
-    /// The value of `variable.field` as text. For `nodes` it lists every node's value.
+    /// The value of `variable.field` as text. For a list it has every element's value.
     pub(super) fn describe(&self, variable: &str, field: &str) -> String {
         let of = |object: &Value| match &object[field] {
             Value::Null => "unknown".to_owned(),
@@ -183,8 +218,13 @@ impl Variables {
         };
         match &self.0[variable] {
             Value::Array(nodes) => {
-                let each =
-                    |n: &Value| format!("{} {}", n["id"].as_str().unwrap_or_default(), of(n));
+                let each = |n: &Value| {
+                    format!(
+                        "{} {}",
+                        n["id"].as_str().or(n["name"].as_str()).unwrap_or_default(),
+                        of(n)
+                    )
+                };
                 nodes.iter().map(each).collect::<Vec<_>>().join(", ")
             }
             object => of(object),

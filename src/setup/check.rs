@@ -18,7 +18,7 @@ use crate::wire::tls::Credentials;
 
 /// The kinds of file, each with a top-level key that identifies it when the name does not. The first
 /// match counts.
-const KINDS: [(&str, &str); 9] = [
+const KINDS: [(&str, &str); 10] = [
     ("agent", "node_id"),
     ("plane", "listen"),
     ("identity", "plane"),
@@ -28,6 +28,7 @@ const KINDS: [(&str, &str); 9] = [
     ("allowlist", "allowed_nodes"),
     ("rbac", "rbac"),
     ("notifications", "channels"),
+    ("probes", "probes"),
 ];
 /// How far below a directory to search, which is enough for the output of `quorate init`.
 const DEPTH_MAX: usize = 2;
@@ -68,7 +69,7 @@ fn kind_of(path: &Path) -> Result<&'static str, Problem> {
     let keys: BTreeMap<String, IgnoredAny> = config::parse(path, &text)?;
     let found = KINDS.iter().find(|(_, key)| keys.contains_key(*key));
     found.map(|(kind, _)| *kind).ok_or_else(|| {
-        let what = "is not an agent, plane, identity, cluster, policy, allowlist, rbac or \
+        let what = "is not an agent, plane, identity, cluster, policy, allowlist, rbac, probes or \
                     notifications file; runbooks and drills have their own check commands";
         Problem::file(path, what)
     })
@@ -119,6 +120,7 @@ pub fn check(path: &Path) -> Result<&'static str, Problem> {
             let rbac = Some(path.with_file_name("rbac.yaml")).filter(|rbac| rbac.exists());
             Allowlist::read_with_rbac(path, rbac.as_deref())?;
         }
+        "probes" => drop(config::probes::read(path, None)?),
         "notifications" => drop(Notifications::read(path)?),
         _ => drop(Rbac::read(path)?),
     }

@@ -81,6 +81,8 @@ fn scenarios_end_as_their_files_say() {
     let rules = crate::engine::rules::RULES
         .iter()
         .map(|(n, _)| *n)
+        // The simulator has no routes.
+        .filter(|n| *n != crate::engine::rules::NOT_ROUTED)
         .filter(|n| *n < 600 || *n == crate::engine::rules::RESTORED);
     let never: Vec<u16> = rules.filter(|n| !fired.contains(n)).collect();
     assert!(only.is_some() || never.is_empty(), "no scenario shows the rules {never:?}");

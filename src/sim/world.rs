@@ -326,7 +326,7 @@ impl World {
         } else {
             cluster.engine
         };
-        let cluster = &Cluster { engine, supervisor: None, ..cluster.clone() };
+        let cluster = &Cluster { engine, supervisor: None, routes: vec![], ..cluster.clone() };
         let mut random = Random::new(seed);
         let hosts: Vec<Host> = cluster
             .nodes

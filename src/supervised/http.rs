@@ -11,6 +11,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use crate::model::supervised::Supervisor;
+use crate::wire::outbound::cause;
 
 /// The limit for a request of a poll.
 const POLL_MAX: Duration = Duration::from_millis(1_500);
@@ -54,13 +55,6 @@ fn tls(supervisor: &Supervisor) -> Result<ClientConfig, Box<dyn std::error::Erro
             builder.with_client_auth_cert(certificates(cert)?, private)?
         }
     })
-}
-
-/// The innermost cause, which is the one that a user can act on.
-fn cause(error: &reqwest::Error) -> String {
-    let causes =
-        std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-    causes.last().map_or(String::new(), ToString::to_string)
 }
 
 /// Why a request has no reply.

@@ -29,6 +29,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
         first.servers.iter().map(|s| Node::undeclared(s.node.clone(), &s.address)).collect();
     nodes.sort_by(|a, b| a.node_id.cmp(&b.node_id));
     Cluster {
+        routes: vec![],
         cluster_id: ClusterId::new(name),
         name: name.to_owned(),
         environment: "ATTACHED".into(),

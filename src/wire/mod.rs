@@ -19,6 +19,7 @@ pub mod leader;
 pub mod message;
 pub mod metrics;
 pub mod node_changes;
+pub mod outbound;
 pub mod redis;
 pub mod refusals;
 pub mod resolver;

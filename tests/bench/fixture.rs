@@ -58,6 +58,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         closed: false,
     };
     NodeReport {
+        routes: Default::default(),
         member: member(node),
         process: 1,
         sequence,

@@ -8,7 +8,7 @@ mod schemas;
 use std::fmt::Write as _;
 
 /// Each file, the module that reads it, and what it is for.
-const FILES: [(&str, &str, &str); 8] = [
+const FILES: [(&str, &str, &str); 9] = [
     ("cluster.yaml", "cluster", "The nodes of one cluster. It must be the same on every host."),
     ("policy.yaml", "policy", "When and where to fail over. Planes and agents read it."),
     ("agent.yaml", "agent", "One node's agent and its database."),
@@ -20,11 +20,13 @@ const FILES: [(&str, &str, &str); 8] = [
         "notifications",
         "The plane's [channels](notifications.md). A key that ends in `_from` takes a [secret](notifications.md#secrets).",
     ),
+    ("probes.yaml", "probes", "The plane's [probes](applications.md#probes)."),
     ("identity.yaml", "identity", "An operator's connection and credentials."),
 ];
 
 /// The modules with sections that other modules' files use.
-const SHARED: [&str; 8] = [
+const SHARED: [&str; 9] = [
+    "config/routes",
     "model/supervised",
     "config/redis",
     "config/secret",

@@ -111,6 +111,9 @@ impl Machine {
                 turn.effects.push(Effect::Report);
                 Ok(())
             }
+            // The runtime passes these on to the routes.
+            Order::Pause { plan, .. } => authority.and_then(|()| self.fits(&plan)),
+            Order::Unpause { .. } => Ok(()),
             Order::Disarm { plan } => {
                 let waits = self
                     .attempt

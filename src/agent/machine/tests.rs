@@ -474,6 +474,8 @@ fn every_command_is_answered_in_every_state() {
             Order::Demote { plan: plan(), approvals: vec![] },
             Order::Shift { plan: plan(), approvals: vec![] },
             Order::Disarm { plan: plan().digest() },
+            Order::Pause { plan: plan(), approvals: vec![] },
+            Order::Unpause { plan: plan().digest() },
             Order::Prove,
             Order::Checkpoint,
             Order::Restart,
@@ -489,6 +491,8 @@ fn every_command_is_answered_in_every_state() {
             | Order::Demote { .. }
             | Order::Shift { .. }
             | Order::Disarm { .. }
+            | Order::Pause { .. }
+            | Order::Unpause { .. }
             | Order::Prove
             | Order::Checkpoint
             | Order::Restart

@@ -49,7 +49,11 @@ impl Agent {
                     Order::Arm { plan, .. } => Some(plan.accept_unknown_loss),
                     _ => None,
                 };
+                let pause = self.routing.request(&command.order);
                 let (turn, outcome) = self.machine.order(now, command.order, authority);
+                if let Some(request) = pause.filter(|_| outcome.is_ok()) {
+                    self.routing.obey(request);
+                }
                 self.publish_acceptance(accepts.filter(|_| outcome.is_ok()));
                 if self.perform(turn) {
                     let _ = answer.send(CommandReply { id: command.id, outcome });
@@ -192,6 +196,7 @@ impl Agent {
             data: self.machine.data().clone(),
             mark: self.record.saved().data.high,
             data_fault: self.machine.data_fault(),
+            routes: self.routing.reports.borrow().clone(),
         };
         self.shown.send_modify(|s| s.report = Some(report));
     }

@@ -30,6 +30,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub(super) use self::start::on_own_thread;
 use self::start::{
     adopt, kill_unguarded, kill_unrecorded, own_redis, own_server, setup, start_adapter,
 };
@@ -39,6 +40,7 @@ use super::fencing::managed_server::ManagedServer;
 use super::fencing::self_fence::Fence;
 use super::http::{self, RouterFacts};
 use super::machine::{Effect, Found, Goal, LeaseState, Machine, Output, Setup};
+use super::routing::Routing;
 use crate::config::AgentConfig;
 use crate::model::command::{Command, CommandReply};
 use crate::model::observation::{Checkpoint, NodeReport, ResourceFacts};
@@ -128,6 +130,7 @@ struct Agent {
     shown: watch::Sender<Shown>,
     /// The state for HTTP health checks.
     routers: watch::Sender<RouterFacts>,
+    routing: Routing,
     /// Why there is no guard; empty when there is.
     unguarded: String,
     /// A server that is not adopted yet.
@@ -234,6 +237,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     if let Some(plane) = &config.plane {
         attach::start(plane, &reloader, &credentials, requests_in, shown_out, leaderless)?;
     }
+    let routing = Routing::start(&config, &routers)
+        .map_err(|e| other("cannot start the agent's threads", e))?;
     let beats = HeartbeatSchedule::of(&config);
     let mut agent = Agent {
         config,
@@ -259,6 +264,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         asked: String::new(),
         shown,
         routers,
+        routing,
         unguarded: String::new(),
         beside,
         broken: None,
@@ -375,6 +381,7 @@ async fn serve(
                 Some(seen) => agent.seen(seen),
                 None => return Err(StartError::Other(ADAPTER_STOPPED.into())),
             },
+            Ok(()) = agent.routing.reports.changed() => agent.report_due = true,
             Some(answered) = answers.recv() => agent.answered(answered),
             () = timer.until(wakeup.map_or(beat, |wakeup| wakeup.min(beat))) => {
                 if wakeup.is_some_and(|wakeup| os::now() >= wakeup) {

@@ -150,8 +150,8 @@ pub(super) async fn own_redis(
     adapter::redis::Setup::new(config, redis, ours).map_err(StartError::Other)
 }
 
-/// Runs an adapter on a thread of its own, so that a hung disk cannot stall the agent's loop.
-fn on_own_thread<F: Future<Output = ()>>(
+/// Runs an adapter or the routes on a thread of its own, so that a hung disk cannot stall the agent's loop.
+pub(in crate::agent) fn on_own_thread<F: Future<Output = ()>>(
     name: &str,
     run: impl FnOnce() -> F + Send + 'static,
 ) -> std::io::Result<()> {

@@ -53,6 +53,7 @@ pub(super) fn with_runbook(steps_done: Option<usize>) -> ClusterView {
         wall: view.made,
         sends_messages: false,
         others_in_failed_region: 0,
+        probes: &[],
     };
     let mut runs = Runs::default();
     if let Some(steps) = steps_done {

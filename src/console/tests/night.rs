@@ -138,6 +138,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         Role::Witness => ResourceState::None,
     };
     NodeReport {
+        routes: Default::default(),
         member: Member::new(name, "9c41"),
         process: 1,
         sequence: 7,
@@ -374,6 +375,8 @@ pub(super) fn pay_ledger() -> ClusterView {
         runbooks: Default::default(),
         witnessed: Default::default(),
         channels: vec![],
+        routes: vec![],
+        probes: vec![],
         planes: vec![],
         failover_unavailable: None,
         evacuation: None,

@@ -79,6 +79,9 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
                 .least(least),
         );
     }
+    if !(yours || asked) || model.size.1 >= TALL {
+        panels.extend(super::applications::panel(model, view, width));
+    }
     if view.supervisor.is_none() && (!(yours || asked) || model.size.1 >= TALL) {
         panels.push(detail(model, view, width));
         panels.extend(chart::lag(model, view, model.chosen("nodes"), width));

@@ -8,6 +8,7 @@
 //! Everything essential fits in 80×24. A wider terminal adds columns and side panels, but never
 //! rearranges the screen.
 
+mod applications;
 mod approvals;
 mod audit;
 mod auditor;

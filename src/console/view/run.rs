@@ -57,6 +57,7 @@ pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let (mark, ink, word) = match outcome {
         Outcome::Verified => (Mark::Holds, Ink::Good, "VERIFIED"),
         Outcome::Unproved => (Mark::Degraded, Ink::Warn, "UNPROVED"),
+        Outcome::NotRouted => (Mark::Critical, Ink::Bad, "UNROUTED"),
         Outcome::Aborted => (Mark::Critical, Ink::Bad, "ABORTED"),
         Outcome::RolledBack => (Mark::Degraded, Ink::Warn, "REVERTED"),
         Outcome::Unknown => (Mark::Unknown, Ink::Unknown, "UNKNOWN"),
@@ -71,6 +72,9 @@ pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
         ),
         Outcome::Unproved => {
             Said::text("the primary changed, but verification is incomplete: see below")
+        }
+        Outcome::NotRouted => {
+            Said::text(format!("promoted, not routed: clients may not reach {}", run.body.to.node))
         }
         Outcome::Aborted if run.why.is_empty() => Said::text("the primary did not change"),
         Outcome::Aborted => {
@@ -164,8 +168,10 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     .before(rows.len() + 1);
     let mut panels = vec![steps];
     // A run that did not succeed needs an operator.
-    let ended_badly =
-        matches!(run.outcome, Some(Outcome::Aborted | Outcome::Unproved | Outcome::Unknown));
+    let ended_badly = matches!(
+        run.outcome,
+        Some(Outcome::Aborted | Outcome::Unproved | Outcome::Unknown | Outcome::NotRouted)
+    );
     let ways = if ended_badly && recovery_options::anything(view) {
         recovery_options::ways(view, &model.door().plane)
     } else {

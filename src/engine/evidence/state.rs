@@ -49,6 +49,7 @@ impl Engine {
             self.consider(making);
         }
         self.disarm(making);
+        self.unpause(making);
     }
 
     /// Writes each unexpected change that an agent found to the audit log, once.

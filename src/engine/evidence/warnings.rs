@@ -29,6 +29,7 @@ impl Engine {
             },
         ));
         all.extend(self.redis_warnings(primary));
+        all.extend(self.route_warning(primary));
         let mut servers = self.said().filter_map(|report| report.resource.serving.as_ref());
         all.extend(servers.find(|server| !server.missing_database.is_empty()).map(|server| {
             format!(

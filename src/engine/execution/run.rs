@@ -176,6 +176,9 @@ impl Engine {
                 StepStatus::Running(found) if waited > step.budget => {
                     (step.state, step.took, step.found) =
                         (StepState::Failed, Some(age), found.to_string());
+                    if kind == StepKind::Route {
+                        return self.conclude(making, run);
+                    }
                     let why = format!(
                         "{} {} took longer than {}: {found}",
                         kind.word(),
@@ -245,6 +248,10 @@ impl Engine {
         let pause = Span(RESEND.0 << run.attempts.saturating_sub(PROMPT_ATTEMPTS).min(3));
         if run.sent.0 > 0 && self.now.since(run.sent) < pause {
             return;
+        }
+        if kind == StepKind::Pause {
+            (run.attempts, run.sent) = (run.attempts + 1, self.now);
+            return self.send_pause(making, run);
         }
         if !run.plan.shares.is_empty() {
             run.attempts += 1;
@@ -413,18 +420,23 @@ impl Engine {
         let all = all
             && (run.plan.kind != PlanKind::Failback
                 || confidence >= self.policy.constraints.failback.verified_at_least);
-        let (rule, outcome) = if all {
-            (rules::VERIFIED, Outcome::Verified)
-        } else {
-            (rules::UNPROVED, Outcome::Unproved)
+        let unrouted =
+            run.steps.iter().find(|s| s.kind == StepKind::Route && s.state == StepState::Failed);
+        let (rule, outcome) = match (all, unrouted) {
+            (true, None) => (rules::VERIFIED, Outcome::Verified),
+            (true, Some(_)) => (rules::NOT_ROUTED, Outcome::NotRouted),
+            (false, _) => (rules::UNPROVED, Outcome::Unproved),
         };
+        let unrouted = unrouted.map_or(String::new(), |step| format!("; route ✗: {}", step.found));
         let why = parts
             .iter()
             .map(|(n, held, f)| format!("{n} {}: {f}", if *held { "✓" } else { "✗" }))
             .collect::<Vec<_>>()
             .join("; ");
-        let why =
-            format!("confidence {confidence} ({}): {why}", crate::model::view::band(confidence));
+        let why = format!(
+            "confidence {confidence} ({}): {why}{unrouted}",
+            crate::model::view::band(confidence)
+        );
         self.attempts.record_outage(took);
         self.finish_run(making, run, rule, outcome, why, Some(took), loss, parts);
     }
@@ -495,10 +507,7 @@ impl Engine {
             run.steps.iter().any(|s| s.kind == StepKind::Fence && s.state == StepState::Done)
                 || self.share_run_began(&run);
         self.note_drained(&run, outcome);
-        if outcome == Outcome::Verified
-            || outcome == Outcome::Unproved
-            || (began && run.plan.kind.is_planned())
-        {
+        if outcome.is_promoted() || (began && run.plan.kind.is_planned()) {
             let by_itself = run.approvals.is_empty();
             let from = run.plan.demoted().cloned();
             crate::engine::remember(
@@ -510,16 +519,18 @@ impl Engine {
         // idle.
         let unwell = run.plan.is_by_policy() && run.plan.kind == PlanKind::Switchover;
         let from = run.plan.demoted().filter(|_| unwell && run.plan.shares.is_empty());
-        if let Some(from) = from.filter(|_| outcome == Outcome::Verified) {
+        if let Some(from) =
+            from.filter(|_| matches!(outcome, Outcome::Verified | Outcome::NotRouted))
+        {
             let fallen = crate::engine::Fallen { at: self.wall, node: from.clone() };
             crate::engine::remember(&mut self.durable.fallen, fallen);
         }
         if outcome == Outcome::Aborted {
             self.note_refusal(&run);
         }
-        // A run that ended during the primary's checkpoint is not the candidate's fault.
-        let asked =
-            run.steps.iter().all(|s| s.kind != StepKind::Checkpoint || s.state == StepState::Done);
+        // A run that ended during the primary's checkpoint or a pause is not the candidate's fault.
+        let due = run.steps.iter().find(|s| s.state != StepState::Done).map(|s| s.kind);
+        let asked = !matches!(due, Some(StepKind::Checkpoint | StepKind::Pause));
         let failed = asked && rule != rules::DISMISSED;
         if failed && matches!(outcome, Outcome::Aborted | Outcome::Unknown) {
             crate::engine::remember(
@@ -552,7 +563,7 @@ impl Engine {
         self.triggers.retry_at = self.now + RETRY_AFTER;
         self.set_phase(match outcome {
             Outcome::Verified => Phase::Stabilising,
-            Outcome::Unproved | Outcome::Unknown => Phase::NeedsPerson,
+            Outcome::Unproved | Outcome::Unknown | Outcome::NotRouted => Phase::NeedsPerson,
             Outcome::Aborted => Phase::Aborted,
             Outcome::RolledBack => Phase::RolledBack,
         });
@@ -569,9 +580,9 @@ fn phase_of(kind: StepKind) -> Phase {
     match kind {
         StepKind::Checkpoint => Phase::Deciding,
         StepKind::Arm | StepKind::Claim => Phase::Claiming,
-        StepKind::Fence => Phase::Fencing,
+        StepKind::Pause | StepKind::Fence => Phase::Fencing,
         StepKind::Promote | StepKind::Redis => Phase::Promoting,
         StepKind::Shift | StepKind::Drain | StepKind::Keep | StepKind::Follow => Phase::Routing,
-        StepKind::Verify => Phase::Verifying,
+        StepKind::Verify | StepKind::Route => Phase::Verifying,
     }
 }

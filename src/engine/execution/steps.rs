@@ -107,6 +107,8 @@ impl Engine {
                 }),
                 None => StepStatus::Running(Progress::WaitsForWord),
             },
+            StepKind::Pause => self.pause_step(run),
+            StepKind::Route => self.route_step(run),
             StepKind::Redis => self.redis_step(run),
             StepKind::Follow if !self.database().durable_writes => {
                 StepStatus::Done(Progress::Doing { said: "writes wait for no replica".into() })

@@ -33,11 +33,18 @@ impl Engine {
         let timeline = u64::from(report.resource.position.timeline);
         let won = self.armed(run).and_then(|a| a.epoch);
         let its_line = won.is_some_and(|epoch| epoch.0 == timeline);
+        // The routes have their own time limits.
+        let routing = run
+            .steps
+            .iter()
+            .find(|s| s.kind == StepKind::Route)
+            .and_then(|s| s.took)
+            .unwrap_or_default();
         let mut parts = vec![
             Proof::Won { epoch: won.unwrap_or_default(), timeline }.part(its_line),
             self.quorum_part(report),
             Proof::Age { age }.part(age < RECENT),
-            self.in_time(self.now.since(run.since)),
+            self.in_time(Span(self.now.since(run.since).0.saturating_sub(routing.0))),
             match self.armed(run).and_then(|a| a.loss.as_ref()) {
                 Some(loss) => Proof::Lost { loss: loss.clone() }
                     .part(loss.within(run.plan.max_loss_bytes) || self.policy_accepts(loss)),

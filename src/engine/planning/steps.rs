@@ -132,6 +132,7 @@ impl Engine {
             steps.retain(|s| s.kind != StepKind::Checkpoint);
             steps.iter_mut().for_each(|step| self.reword_for_memory(step, kind, from, to));
         }
+        self.add_route_steps(kind, to, &mut steps);
         steps
     }
 

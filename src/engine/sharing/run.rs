@@ -130,6 +130,8 @@ impl Engine {
             | StepKind::Fence
             | StepKind::Claim
             | StepKind::Redis
+            | StepKind::Pause
+            | StepKind::Route
             | StepKind::Follow => StepStatus::Done(Progress::NotNeeded),
         }
     }
@@ -262,7 +264,7 @@ impl Engine {
     /// Remembers the nodes that an operator switched over from, so that the policy does not return
     /// to them before a failback.
     pub(in crate::engine) fn note_drained(&mut self, run: &Run, outcome: Outcome) {
-        let held = matches!(outcome, Outcome::Verified | Outcome::Unproved);
+        let held = outcome.is_promoted();
         match run.plan.kind {
             PlanKind::Switchover if held && !run.approvals.is_empty() => {
                 if run.plan.shares.is_empty() {

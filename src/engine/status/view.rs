@@ -60,6 +60,8 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         runbooks: Default::default(),
         witnessed: Default::default(),
         channels: vec![],
+        routes: vec![],
+        probes: vec![],
         planes: vec![],
         failover_unavailable: None,
         evacuation: None,
@@ -99,6 +101,7 @@ impl Engine {
         view.nodes = self.cluster.nodes.iter().map(|n| self.draw_node(n)).collect();
         view.plan = self.durable.pending.as_ref().map(|p| p.plan.clone());
         view.run = self.draw_run();
+        view.routes = self.routes(view.primary.as_ref());
         view.phase = self.draw_phase();
         view.automation_off = self.automation_off().cloned();
         match self.supervisor() {

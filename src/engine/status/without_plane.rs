@@ -162,6 +162,8 @@ pub fn from_agents(
         runbooks: Default::default(),
         witnessed: Default::default(),
         channels: vec![],
+        routes: vec![],
+        probes: vec![],
         planes: vec![],
         failover_unavailable: None,
         evacuation: None,

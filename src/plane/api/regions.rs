@@ -47,7 +47,7 @@ pub(super) struct Stages {
     database_promotion: Option<f64>,
     /// The promotion of Redis after PostgreSQL's, or the whole change of a cluster with Redis alone.
     redis_failover: Option<f64>,
-    /// Pointing the standbys at the new primary.
+    /// Pointing the standbys and the routes at the new primary.
     routing_update: Option<f64>,
     validation: Option<f64>,
 }
@@ -167,11 +167,11 @@ fn result(ended: &Ended, engine: DatabaseKind) -> FailoverReply {
         total_failover_time: total,
         tier0_compliant: success && total.is_some_and(|total| total < TIER_0_MAX),
         steps: Stages {
-            health_check: seconds(&|kind| matches!(kind, Checkpoint | Arm)),
+            health_check: seconds(&|kind| matches!(kind, Checkpoint | Arm | Pause)),
             database_promotion: change.filter(|_| engine != DatabaseKind::Redis),
             redis_failover: seconds(&|kind| kind == Redis)
                 .or(change.filter(|_| engine == DatabaseKind::Redis)),
-            routing_update: seconds(&|kind| matches!(kind, Follow | Shift | Drain | Keep)),
+            routing_update: seconds(&|kind| matches!(kind, Follow | Shift | Drain | Keep | Route)),
             validation: seconds(&|kind| kind == Verify),
         },
         data_loss: ended.record.record.data.get("losses").cloned(),

@@ -11,7 +11,8 @@ use crate::wire::metrics::{Metrics, millis, seconds};
 /// The upper bounds of the histograms' buckets, in milliseconds.
 const BOUNDS_MS: [u64; 11] = [25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000, 120_000];
 /// The `reason` label of each unsuccessful outcome.
-const FAILURES: [(Outcome, &str); 4] = [
+const FAILURES: [(Outcome, &str); 5] = [
+    (Outcome::NotRouted, "not_routed"),
     (Outcome::Unproved, "unverified"),
     (Outcome::Aborted, "aborted"),
     (Outcome::RolledBack, "rolled_back"),
@@ -104,9 +105,7 @@ impl Counters {
         if let Some(took) = verification.and_then(|step| step.took) {
             self.validation.add(took);
         }
-        if run.body.kind == PlanKind::Failover
-            && matches!(outcome, Outcome::Verified | Outcome::Unproved)
-        {
+        if run.body.kind == PlanKind::Failover && outcome.is_promoted() {
             self.outages.add(run.rto.unwrap_or(run.age));
         }
     }

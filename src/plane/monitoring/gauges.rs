@@ -2,12 +2,15 @@
 
 use std::fmt::Display;
 
+use crate::model::probe::{ProbeState, ProbeStatus};
+use crate::model::route::RouteState;
 use crate::model::view::{ClusterState, ClusterView, NodeView, Owner, Verdict};
 use crate::wire::metrics::{Metrics, millis, seconds};
 
 pub(super) fn write(view: &ClusterView, page: &mut Metrics) {
     cluster(view, page);
     nodes(view, page);
+    applications(view, page);
     if !view.channels.is_empty() {
         let help = "1 if the channel's last delivery failed.";
         page.family("quorate_notification_channel_failing", "gauge", help);
@@ -50,6 +53,41 @@ fn cluster(view: &ClusterView, page: &mut Metrics) {
     ] {
         page.flag(name, help, &[], value);
     }
+}
+
+fn applications(view: &ClusterView, page: &mut Metrics) {
+    if !view.routes.is_empty() {
+        page.family(
+            "quorate_route_up",
+            "gauge",
+            "1 if a write through the route reached the primary.",
+        );
+    }
+    for route in &view.routes {
+        let node = route.node.as_ref().map_or("", |node| node.as_str());
+        page.sample(
+            &[("route", &route.name), ("node", node)],
+            u8::from(route.state == RouteState::Routed),
+        );
+    }
+    let mut per_probe = |name, help, value: fn(&ProbeStatus) -> Option<f64>| {
+        if !view.probes.is_empty() {
+            page.family(name, "gauge", help);
+        }
+        for (probe, value) in view.probes.iter().filter_map(|probe| Some((probe, value(probe)?))) {
+            page.sample(
+                &[("probe", &probe.name), ("region", probe.region.as_deref().unwrap_or_default())],
+                value,
+            );
+        }
+    };
+    per_probe("quorate_probe_healthy", "1 if the probe is healthy.", |probe| {
+        Some(f64::from(probe.state == ProbeState::Healthy))
+    });
+    per_probe("quorate_probe_value", "The value of the probe's last check.", |probe| probe.value);
+    per_probe("quorate_probe_duration_seconds", "How long the probe's last check took.", |probe| {
+        probe.latency.map(seconds)
+    });
 }
 
 fn per_node<T: Display>(

@@ -5,6 +5,7 @@ mod fleet;
 mod host_checks;
 mod incidents;
 mod notifications;
+mod probes;
 mod regions;
 mod reload;
 mod supervision;
@@ -40,6 +41,7 @@ use crate::model::text::visible;
 use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
 use crate::model::{NodeId, NotDone, Span, Timestamp};
 use crate::os;
+use crate::probe::Prober;
 use crate::store::{Batch, Sqlite, Store as _, StoreError};
 use crate::wire::feed::Feed;
 use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
@@ -131,6 +133,7 @@ struct Plane {
     running: watch::Sender<Arc<Running>>,
     reloader: Reloader,
     notifications: Notifications,
+    prober: Prober,
     controller: Controller,
     /// For display only; no decision depends on it.
     day: LagHistory,
@@ -209,6 +212,7 @@ pub(super) async fn serve(
         running,
         notifications: Notifications::start(&config, store.local(), audit_log.count())?,
         reloader: Reloader::start(current.clone(), credentials.clone(), requests_in.clone()),
+        prober: Prober::default(),
         controller,
         last: now,
         agents: BTreeMap::new(),
@@ -234,6 +238,7 @@ pub(super) async fn serve(
     tokio::spawn(host_checks::watch_certificates(credentials.clone(), requests_in.clone()));
     let state_dir = plane.config.state_dir.clone();
     tokio::spawn(host_checks::watch_disk_space(state_dir, current.clone(), requests_in.clone()));
+    plane.tend_probes();
     plane.resume_notifications()?;
     plane.resume_transfers()?;
     plane.settle(first);
@@ -360,6 +365,7 @@ impl Plane {
     /// The periodic work. Its parts share one view, which is costly to build.
     fn tick(&mut self, clusters: &Clusters) {
         self.observe();
+        self.tend_probes();
         self.tend_notifications();
         self.coordinate();
         self.tend_evacuation(clusters);
@@ -467,6 +473,7 @@ impl Plane {
                         begin(&self.config, &self.running().setup, self.store.local(), now)
                 {
                     self.controller = controller;
+                    self.tend_probes();
                     self.fleet.iter_mut().for_each(|member| member.told = None);
                 }
                 self.publish();

@@ -9,7 +9,7 @@ use super::reload::document;
 use super::{Caller, Plane, StartError};
 use crate::config::PlaneConfig;
 use crate::engine::rules;
-use crate::model::notification::{ChannelStatus, Condition};
+use crate::model::notification::{ChannelStatus, Condition, EventKind};
 use crate::model::{Digest, NotDone, Span, Timestamp, WallTime, residency};
 use crate::notify::alerts::{self, Alerts};
 use crate::notify::{Notifier, Origin, Progress};
@@ -99,6 +99,9 @@ impl Plane {
         let mut conditions = self.controller.engine().conditions();
         conditions.extend(alerts::audit_log(&self.audit_log.verdict()));
         conditions.extend(self.error_budget());
+        conditions.extend(
+            self.probe_conditions(self.notifications.alerts.subjects(EventKind::ProbeFailing)),
+        );
         let engine = self.controller.engine();
         conditions.push(alerts::residency(&residency::violations(
             engine.cluster(),

@@ -715,6 +715,7 @@ impl World {
             found: agent.found.clone(),
         };
         NodeReport {
+            routes: Default::default(),
             resolver: String::new(),
             member: here.record.me.clone(),
             process: agent.born,

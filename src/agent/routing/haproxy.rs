@@ -1,0 +1,89 @@
+//! HAProxy's runtime socket. Only the primary's server is ready; the other nodes' are in maintenance.
+//!
+//! The epoch is kept in a process variable. HAProxy cannot compare and set it in one step, so one agent
+//! should own each HAProxy.
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+
+use super::Target;
+use crate::model::route::Backend;
+
+const REPLY_BYTES_MAX: u64 = 1 << 20;
+/// The bit of `srv_admin_state` that `set server … state maint` sets.
+const FORCED_MAINTENANCE: u32 = 1;
+
+async fn send(backend: &Backend, commands: &str) -> Result<String, String> {
+    let exchange = async {
+        let (mut socket, mut reply) = (UnixStream::connect(&backend.socket).await?, String::new());
+        // HAProxy 2.6 has `set var` only in this mode.
+        socket.write_all(format!("experimental-mode on; {commands}\n").as_bytes()).await?;
+        socket.take(REPLY_BYTES_MAX).read_to_string(&mut reply).await?;
+        Ok(reply)
+    };
+    exchange.await.map_err(|error: std::io::Error| {
+        format!("cannot use {}: {error}", backend.socket.display())
+    })
+}
+
+/// The commands that would leave only `primary` enabled, given the output of `show servers state`. The
+/// others go first, so that two servers are never ready at once.
+fn changes(
+    backend: &str,
+    state: &str,
+    nodes: &[&str],
+    primary: &str,
+) -> Result<Vec<String>, String> {
+    let server = |line: &str| {
+        let columns: Vec<&str> = line.split(' ').collect();
+        let flags: u32 = columns.get(6)?.parse().ok()?;
+        Some((*nodes.iter().find(|node| **node == columns[3])?, flags & FORCED_MAINTENANCE == 0))
+    };
+    let servers: Vec<(&str, bool)> = state.lines().filter_map(server).collect();
+    let Some((_, is_ready)) = servers.iter().find(|(name, _)| *name == primary) else {
+        return Err(format!("HAProxy has no server {backend}/{primary}"));
+    };
+    let others = servers.iter().filter(|(name, is_ready)| *name != primary && *is_ready);
+    let disable = |(name, _): &(&str, bool)| {
+        format!(
+            "set server {backend}/{name} state maint; shutdown sessions server {backend}/{name}"
+        )
+    };
+    let enable = (!is_ready).then(|| format!("set server {backend}/{primary} state ready"));
+    Ok(others.map(disable).chain(enable).collect())
+}
+
+/// Leaves only the target's server enabled among those named after `nodes`, and returns whether any
+/// had to change.
+///
+/// # Errors
+/// If HAProxy has a newer epoch, or does not show the change afterwards.
+pub async fn update(backend: &Backend, nodes: &[&str], target: &Target) -> Result<bool, String> {
+    let name = &backend.name;
+    let variable = format!("proc.quorate_{}", name.replace('-', "_"));
+    let read = async || {
+        let state =
+            send(backend, &format!("get var {variable}; show servers state {name}")).await?;
+        let epoch = state
+            .split_once("value=<")
+            .and_then(|(_, rest)| rest.split('>').next()?.parse::<u64>().ok());
+        target.must_not_be_older(epoch, "restart HAProxy")?;
+        let set = (epoch != Some(target.epoch.0))
+            .then(|| format!("set var {variable} int({})", target.epoch));
+        Ok::<Vec<_>, String>(
+            set.into_iter().chain(changes(name, &state, nodes, target.node.as_str())?).collect(),
+        )
+    };
+    let commands = read().await?;
+    if commands.is_empty() {
+        return Ok(false);
+    }
+    let reply = send(backend, &commands.join("; ")).await?;
+    match read().await?.is_empty() {
+        true => Ok(true),
+        false => Err(format!(
+            "HAProxy did not apply the change ({}). Hint: the socket needs `level admin`",
+            reply.trim().lines().next().unwrap_or("no reply")
+        )),
+    }
+}

@@ -1,0 +1,113 @@
+//! Keeps this node's routes pointing at the primary.
+//!
+//! Each route has a `worker`. It acts on the epoch and primary that this node's voter currently grants
+//! the lease to, so it needs no control plane, and a node that has lost touch changes nothing. It
+//! updates the route, reads it back, sends a test write through it, and reports the result. All
+//! workers share a thread of their own, so a route that hangs cannot delay the lease.
+//!
+//! `pgbouncer`, `haproxy`, `dns` and `virtual_ip` make the updates. `pause_guard` is the process that
+//! resumes a paused PgBouncer if the agent cannot.
+
+pub mod dns;
+pub mod haproxy;
+pub mod pause_guard;
+pub mod pgbouncer;
+mod program;
+mod test_write;
+pub mod virtual_ip;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::http::RouterFacts;
+use crate::config::AgentConfig;
+use crate::model::command::Order;
+use crate::model::route::RouteReport;
+use crate::model::{Digest, Epoch, NodeId};
+
+/// Where a route should lead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// The epoch in which `node` is the primary.
+    pub epoch: Epoch,
+    /// The primary.
+    pub node: NodeId,
+    /// Its host name or address, without brackets.
+    pub host: String,
+    /// The port of its database.
+    pub port: u16,
+}
+
+impl Target {
+    /// Fails if the route was last updated in a newer epoch. `hint` says how to reset it.
+    fn must_not_be_older(&self, stored: Option<u64>, hint: &str) -> Result<(), String> {
+        match stored.filter(|stored| *stored > self.epoch.0) {
+            Some(stored) => Err(format!(
+                "the route has epoch {stored}, which is newer than {}. Hint: if the cluster was bootstrapped again, {hint}",
+                self.epoch
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The plan for which the poolers are to be paused, and the epoch that it was made in.
+type PauseRequest = Option<(Digest, Epoch)>;
+type Reports = BTreeMap<String, RouteReport>;
+
+/// The main loop's handle on the workers.
+pub(super) struct Routing {
+    pause: watch::Sender<PauseRequest>,
+    pub(super) reports: watch::Receiver<Reports>,
+}
+
+impl Routing {
+    pub(super) fn start(
+        config: &AgentConfig,
+        facts: &watch::Sender<RouterFacts>,
+    ) -> std::io::Result<Self> {
+        let (pause, (reported, reports)) =
+            (watch::Sender::new(None), watch::channel(Reports::new()));
+        let (cluster, me) = (Arc::new(config.cluster.clone()), &config.node.node_id);
+        let own = config.cluster.routes.iter().filter(|route| route.updaters(me).contains(me));
+        let worker = |route: &crate::model::route::Route| {
+            let inputs = (facts.subscribe(), pause.subscribe());
+            worker::Worker::new(
+                Arc::clone(&cluster),
+                me.clone(),
+                route.clone(),
+                inputs,
+                reported.clone(),
+            )
+        };
+        let workers: Vec<_> = own.map(worker).collect();
+        if !workers.is_empty() {
+            super::runtime::on_own_thread("routes", || async {
+                futures_util::future::join_all(workers.into_iter().map(worker::Worker::run)).await;
+            })?;
+        }
+        Ok(Self { pause, reports })
+    }
+
+    /// What an order asks of the poolers, to be passed to [`Routing::obey`] once it is accepted.
+    pub(super) fn request(&self, order: &Order) -> Option<PauseRequest> {
+        match order {
+            Order::Pause { plan, .. } => Some(Some((plan.digest(), plan.epoch))),
+            Order::Unpause { plan } => self
+                .pause
+                .borrow()
+                .as_ref()
+                .is_some_and(|(paused, _)| paused == plan)
+                .then_some(None),
+            _ => None,
+        }
+    }
+
+    pub(super) fn obey(&self, request: PauseRequest) {
+        self.pause
+            .send_if_modified(|current| std::mem::replace(current, request.clone()) != request);
+    }
+}

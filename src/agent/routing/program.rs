@@ -1,0 +1,77 @@
+//! Runs the programs that routes use, without a shell.
+
+use std::process::Stdio;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::model::text::visible;
+
+/// How much of each output is kept.
+const OUTPUT_BYTES_MAX: u64 = 16 << 10;
+const MESSAGE_CHARS_MAX: usize = 300;
+
+/// Kills a process group unless it is emptied first.
+struct Group(Option<Pid>);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let _ = self.0.map(|group| kill_process_group(group, Signal::KILL));
+    }
+}
+
+async fn read(stream: Option<impl AsyncRead + Unpin>) -> String {
+    let mut bytes = vec![];
+    if let Some(mut stream) = stream {
+        let _ = (&mut stream).take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await;
+        let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Returns the standard output. Dropping the future kills the program and its children, so that a late
+/// one cannot undo a newer update.
+pub(super) async fn run(
+    words: &[impl AsRef<str>],
+    variables: &[(&str, String)],
+    input: &str,
+) -> Result<String, String> {
+    let (program, arguments) = words.split_first().ok_or("the command is empty")?;
+    let program = program.as_ref();
+    let mut command = tokio::process::Command::new(program);
+    command
+        .args(arguments.iter().map(AsRef::as_ref))
+        .envs(variables.iter().cloned())
+        .process_group(0);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
+    let mut group = Group(child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?)));
+    if let Some(mut stdin) = child.stdin.take() {
+        // A program that does not read its input is judged by its exit status.
+        let _ = stdin.write_all(input.as_bytes()).await;
+    }
+    let (output, errors) = tokio::join!(read(child.stdout.take()), read(child.stderr.take()));
+    let status =
+        child.wait().await.map_err(|error| format!("cannot wait for {program}: {error}"))?;
+    group.0 = None;
+    if status.success() {
+        return Ok(output);
+    }
+    let last =
+        errors.lines().rev().chain(output.lines().rev()).find(|line| !line.trim().is_empty());
+    let last: String = last.unwrap_or("no output").chars().take(MESSAGE_CHARS_MAX).collect();
+    Err(format!("{program} failed ({status}): {}", visible(&last)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn values_are_not_interpreted_and_a_failure_has_the_last_line() {
+        let value = [("VALUE", "$(exit 1); x".to_owned())];
+        assert_eq!(run(&["printenv", "VALUE"], &value, "").await.unwrap(), "$(exit 1); x\n");
+        let failed = run(&["sh", "-c", "echo a >&2; cat >&2; exit 3"], &[], "no zone\n\n").await;
+        assert_eq!(failed.unwrap_err(), "sh failed (exit status: 3): no zone");
+    }
+}

@@ -1,0 +1,36 @@
+//! A real write through a route, as a client would send it.
+
+use crate::model::DatabaseKind;
+use crate::model::route::{Route, Written};
+use crate::wire::outbound::{self, Postgres};
+use crate::wire::redis::{self, ClientTls};
+
+/// Commits a WAL record, which needs no table, and identifies the server. It does not wait for standbys,
+/// whose absence is not the route's fault. Every name is qualified, because the database's owner controls
+/// `search_path`.
+const WRITE: &str = "SELECT pg_catalog.set_config('synchronous_commit', 'local', true), \
+    pg_catalog.pg_walfile_name(pg_catalog.pg_logical_emit_message(true, 'quorate'::pg_catalog.text, 'route'::pg_catalog.text)), \
+    (pg_catalog.pg_control_system()).system_identifier";
+
+pub(super) async fn run(route: &Route, engine: DatabaseKind) -> Result<Written, String> {
+    let client = &route.client;
+    if engine == DatabaseKind::Redis {
+        let tls = client.ca.clone().map(|ca| ClientTls { ca: Some(ca), identity: None });
+        let login =
+            redis::Login { user: client.user.clone(), password: outbound::password(client)?, tls };
+        let mut server =
+            redis::Connection::tcp(&format!("{}:{}", client.host, client.port), &login).await?;
+        server
+            .call::<()>(&["SET", &format!("quorate:route:{}", route.name), "1", "EX", "60"])
+            .await?;
+        return Ok(Written::default());
+    }
+    let rows = Postgres::connect(client).await?.rows(WRITE).await?;
+    let column = |index: usize| rows.first()?.try_get(index).ok()?;
+    let timeline = column(1).and_then(|file| u32::from_str_radix(file.get(..8)?, 16).ok());
+    let system = column(2).and_then(|id| id.parse::<i64>().ok()).map(i64::cast_unsigned);
+    timeline
+        .and(system)
+        .map(|_| Written { system, timeline })
+        .ok_or_else(|| "unexpected reply".into())
+}

@@ -1,0 +1,76 @@
+//! An IPv4 address on the primary's host, through `ip` and `arping`.
+//!
+//! The address has a lifetime of about one lease, and only the lease holder's agent extends it. If that
+//! agent dies or hangs, the kernel removes the address.
+
+use std::time::Duration;
+
+use super::program;
+use crate::model::Span;
+use crate::model::route::VirtualIp;
+
+/// How often the lifetime is extended.
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+async fn privileged(ip: &VirtualIp, words: &[&str]) -> Result<String, String> {
+    let words: Vec<&str> =
+        ip.run_with.iter().map(String::as_str).chain(words.iter().copied()).collect();
+    program::run(&words, &[], "").await
+}
+
+/// Whether the interface has the address.
+///
+/// # Errors
+/// If `ip` fails, for example because there is no such interface.
+pub async fn is_present(ip: &VirtualIp) -> Result<bool, String> {
+    let words =
+        ["ip", "-o", "address", "show", "dev", &ip.interface, "to", &format!("{}/32", ip.address)];
+    Ok(!privileged(ip, &words).await?.trim().is_empty())
+}
+
+/// Adds the address or extends its lifetime, and returns whether it was missing.
+///
+/// # Errors
+/// If a program fails, or the address is not there afterwards.
+pub async fn add(ip: &VirtualIp, lease: Span) -> Result<bool, String> {
+    let (was_missing, address) = (!is_present(ip).await?, ip.address.to_string());
+    let (prefix, seconds) =
+        (format!("{address}/32"), (lease.as_millis().div_ceil(1_000) + 2).to_string());
+    let lifetime = ["valid_lft", &seconds, "preferred_lft", &seconds];
+    privileged(
+        ip,
+        &[&["ip", "address", "replace", &prefix, "dev", &ip.interface][..], &lifetime].concat(),
+    )
+    .await?;
+    if was_missing && !is_present(ip).await? {
+        return Err(format!("{} does not have {address} after it was added", ip.interface));
+    }
+    // Every time, because a neighbour may have missed the last one.
+    privileged(ip, &["arping", "-q", "-U", "-c", "1", "-I", &ip.interface, &address]).await?;
+    Ok(was_missing)
+}
+
+/// Extends the lifetime until that fails, and returns why.
+pub(super) async fn keep(ip: &VirtualIp, lease: Span) -> String {
+    loop {
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+        if let Err(why) = add(ip, lease).await {
+            return why;
+        }
+    }
+}
+
+/// Removes the address, if the interface has it.
+///
+/// # Errors
+/// If `ip` fails.
+pub async fn remove(ip: &VirtualIp) -> Result<(), String> {
+    if is_present(ip).await? {
+        privileged(
+            ip,
+            &["ip", "address", "delete", &format!("{}/32", ip.address), "dev", &ip.interface],
+        )
+        .await?;
+    }
+    Ok(())
+}

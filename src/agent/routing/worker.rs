@@ -1,0 +1,251 @@
+//! The loop of one route: it follows the primary, repairs the route, and pauses a pooler on request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::{
+    PauseRequest, Reports, Target, dns, haproxy, pgbouncer, program, test_write, virtual_ip,
+};
+use crate::agent::http::RouterFacts;
+use crate::model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
+use crate::model::topology::Cluster;
+use crate::model::{DatabaseKind, Digest, Epoch, NodeId, Span};
+use crate::os;
+
+/// The delay after a failed attempt doubles from the first of these to the second.
+const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+/// A route that works is tested with a write this often.
+const TEST_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Worker {
+    cluster: Arc<Cluster>,
+    me: NodeId,
+    route: Route,
+    facts: watch::Receiver<RouterFacts>,
+    pause: watch::Receiver<PauseRequest>,
+    reports: watch::Sender<Reports>,
+    report: RouteReport,
+    /// The last target that the route was updated to, and when a test write last went through it.
+    updated: Option<(Target, Option<Instant>)>,
+}
+
+impl Worker {
+    pub(super) fn new(
+        cluster: Arc<Cluster>,
+        me: NodeId,
+        route: Route,
+        (facts, pause): (watch::Receiver<RouterFacts>, watch::Receiver<PauseRequest>),
+        reports: watch::Sender<Reports>,
+    ) -> Self {
+        Self {
+            cluster,
+            me,
+            route,
+            facts,
+            pause,
+            reports,
+            report: RouteReport::default(),
+            updated: None,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut retry = RETRY.0;
+        loop {
+            let (target, requested) = (self.target(), self.pause.borrow_and_update().clone());
+            let is_new = |(plan, _): &(Digest, Epoch)| {
+                self.report.pause.as_ref().is_none_or(|(last, _)| last != plan)
+            };
+            if let Some((request, pooler)) =
+                requested.filter(is_new).zip(self.route.pooler().cloned())
+            {
+                self.hold(&pooler, request).await;
+                continue;
+            }
+            // A new target or a pause cancels an attempt.
+            let mut watchers = (self.facts.clone(), self.pause.clone());
+            let (cluster, me, route) =
+                (Arc::clone(&self.cluster), self.me.clone(), self.route.clone());
+            let moved =
+                watchers.0.wait_for(|facts| target_of(&cluster, &me, &route, facts) != target);
+            let work = async {
+                let began = Instant::now();
+                let next = if self.follow(target.as_ref()).await {
+                    retry = RETRY.0;
+                    began + self.recheck_interval()
+                } else {
+                    retry = (retry * 2).min(RETRY.1);
+                    Instant::now() + retry
+                };
+                sleep_until(next).await;
+            };
+            tokio::select! {
+                () = work => {}
+                is_running = async { moved.await.is_ok() } => match is_running {
+                    true => retry = RETRY.0,
+                    false => return,
+                },
+                Ok(()) = watchers.1.changed(), if route.pooler().is_some() => {}
+            }
+        }
+    }
+
+    fn target(&self) -> Option<Target> {
+        target_of(&self.cluster, &self.me, &self.route, &self.facts.borrow())
+    }
+
+    /// How often a route that works is read back, because a restart of its program may have reset it.
+    fn recheck_interval(&self) -> Duration {
+        match self.route.method {
+            Method::VirtualIp(_) if self.updated.is_some() => virtual_ip::REFRESH_INTERVAL,
+            Method::Pgbouncer(_) | Method::Haproxy(_) => Duration::from_secs(5),
+            _ => Duration::from_secs(30),
+        }
+    }
+
+    fn publish(&self) {
+        self.reports.send_if_modified(|all| {
+            all.insert(self.route.name.clone(), self.report.clone()).as_ref() != Some(&self.report)
+        });
+    }
+
+    /// One attempt; `false` if it failed.
+    async fn follow(&mut self, target: Option<&Target>) -> bool {
+        let limit = self.route.timeout;
+        let Some(target) = target else {
+            self.updated = None;
+            let Method::VirtualIp(address) = &self.route.method else { return true };
+            return limited(limit, virtual_ip::remove(address)).await.is_ok();
+        };
+        if (self.report.epoch, self.report.to.as_ref()) != (target.epoch, Some(&target.node)) {
+            (self.report.epoch, self.report.to, self.report.result) =
+                (target.epoch, Some(target.node.clone()), None);
+            self.publish();
+        }
+        let result = limited(limit, self.update_and_test(target)).await;
+        if let Some(result) =
+            result.transpose().filter(|result| Some(result) != self.report.result.as_ref())
+        {
+            match &result {
+                Ok(_) => {
+                    tracing::info!(route = self.route.name, "the route leads to {}", target.node)
+                }
+                Err(why) => tracing::warn!(
+                    route = self.route.name,
+                    "cannot route to {}: {why}",
+                    target.node
+                ),
+            }
+            self.report.result = Some(result);
+            self.publish();
+        }
+        matches!(self.report.result, Some(Ok(_)))
+    }
+
+    /// `None` if nothing had to change, and no test was due.
+    async fn update_and_test(&mut self, target: &Target) -> Result<Option<Written>, String> {
+        let known =
+            self.updated.as_ref().filter(|(last, _)| last == target).map(|(_, tested)| *tested);
+        let changed = match &self.route.method {
+            Method::Pgbouncer(pooler) => pgbouncer::update(pooler, target).await?,
+            Method::Haproxy(backend) => {
+                let nodes: Vec<&str> =
+                    self.cluster.nodes.iter().map(|node| node.node_id.as_str()).collect();
+                haproxy::update(backend, &nodes, target).await?
+            }
+            Method::Dns(name) => dns::update(name, target).await?,
+            Method::VirtualIp(address) => virtual_ip::add(address, self.cluster.lease).await?,
+            Method::Command(_) if known.is_some() => false,
+            Method::Command(command) => self.run_command(command, target).await.map(|()| true)?,
+        };
+        let works = !changed && matches!(self.report.result, Some(Ok(_)));
+        if works && known.flatten().is_some_and(|tested| tested.elapsed() < TEST_INTERVAL) {
+            return Ok(None);
+        }
+        self.updated = Some((target.clone(), None));
+        let write = test_write::run(&self.route, self.cluster.engine);
+        let written = match &self.route.method {
+            // The address must not expire during a slow write.
+            Method::VirtualIp(address) => tokio::select! {
+                written = write => written,
+                why = virtual_ip::keep(address, self.cluster.lease) => return Err(why),
+            },
+            _ => write.await,
+        };
+        let written = written.map_err(|why| format!("the test write failed: {why}"))?;
+        self.updated = Some((target.clone(), Some(Instant::now())));
+        Ok(Some(written))
+    }
+
+    async fn run_command(&self, command: &[String], target: &Target) -> Result<(), String> {
+        let variables = [
+            ("QUORATE_CLUSTER", self.cluster.cluster_id.to_string()),
+            ("QUORATE_ROUTE", self.route.name.clone()),
+            ("QUORATE_EPOCH", target.epoch.to_string()),
+            ("QUORATE_PRIMARY", target.node.to_string()),
+            ("QUORATE_HOST", target.host.clone()),
+            ("QUORATE_PORT", target.port.to_string()),
+        ];
+        program::run(command, &variables, "").await.map(drop)
+    }
+
+    /// Pauses the pooler until the next epoch has a primary, the plan ends, or the limit is reached.
+    async fn hold(&mut self, pooler: &Pooler, (plan, epoch): (Digest, Epoch)) {
+        let show = |worker: &mut Self, state| {
+            worker.report.pause = Some((plan.clone(), state));
+            worker.publish();
+        };
+        show(self, Pause::Draining);
+        let why = match pgbouncer::pause(pooler).await {
+            Err(why) => why,
+            Ok(paused) => {
+                show(self, Pause::Paused);
+                let Self { cluster, me, route, facts, pause, .. } = self;
+                let is_newer = |facts: &RouterFacts| {
+                    target_of(cluster, me, route, facts).is_some_and(|to| to.epoch > epoch)
+                };
+                let why = tokio::select! {
+                    _ = facts.wait_for(is_newer) => "the new epoch has a primary".to_owned(),
+                    _ = pause.wait_for(|asked| asked.as_ref().is_none_or(|(asked, _)| *asked != plan)) => "the plan has ended".to_owned(),
+                    () = tokio::time::sleep(pooler.pause_limit.std()) => format!("it was paused for {} (pause_limit_s)", pooler.pause_limit),
+                };
+                if let Some(target) = self.target().filter(|target| target.epoch > epoch) {
+                    // A failure is reported by the attempt that follows.
+                    let _ = limited(self.route.timeout, pgbouncer::update(pooler, &target)).await;
+                }
+                paused.resume().await;
+                why
+            }
+        };
+        tracing::info!(route = self.route.name, "PgBouncer is no longer paused: {why}");
+        show(self, Pause::Ended(why));
+    }
+}
+
+async fn limited<T>(
+    limit: Span,
+    work: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    timeout(limit.std(), work).await.unwrap_or_else(|_| Err(format!("no result within {limit}")))
+}
+
+/// Where this agent should point the route; `None` if it should leave it alone.
+fn target_of(cluster: &Cluster, me: &NodeId, route: &Route, facts: &RouterFacts) -> Option<Target> {
+    let now = os::now();
+    let node = if route.nodes.is_empty() {
+        facts.held_until.filter(|until| now < *until && facts.writable).map(|_| me)?
+    } else {
+        facts.primary.as_ref().filter(|(_, until)| now < *until).map(|(node, _)| node)?
+    };
+    let declared = cluster.node(node)?;
+    let redis = declared.redis_port.filter(|_| cluster.engine == DatabaseKind::Redis);
+    Some(Target {
+        epoch: facts.epoch,
+        node: node.clone(),
+        host: declared.hostname.trim_matches(['[', ']']).to_owned(),
+        port: redis.unwrap_or(declared.postgres_port),
+    })
+}

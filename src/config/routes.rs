@@ -1,0 +1,359 @@
+//! The `routes` section of `cluster.yaml`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use serde_saphyr::Spanned;
+
+use super::number::{Millis, Seconds};
+use super::{Problem, beside, names};
+use crate::model::route::{Backend, DnsName, Login, Method, Pooler, Route, VirtualIp};
+use crate::model::topology::Cluster;
+use crate::model::{DatabaseKind, NodeId, Span};
+
+const ROUTES_MAX: usize = 16;
+/// The most agents of one route. A switchover waits for each of them.
+const UPDATERS_MAX: usize = 16;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RouteEntry {
+    /// A unique name. Required.
+    name: Spanned<String>,
+    /// The nodes whose hosts run this PgBouncer or HAProxy; at most 16. Required for those two. Other
+    /// routes are updated by the primary's agent.
+    #[serde(default)]
+    nodes: Vec<Spanned<String>>,
+    /// How a client connects through the route, for the test write. Required.
+    client: LoginEntry,
+    /// The limit for an update and its test write, in seconds, from 1 to 3600. Default: 10, plus `ttl_s`
+    /// for `dns`.
+    timeout_s: Option<Spanned<Seconds>>,
+    /// Points PgBouncer's databases at the primary, and pauses them during a switchover.
+    pgbouncer: Option<PoolerEntry>,
+    /// Enables only the primary's server in an HAProxy backend.
+    haproxy: Option<BackendEntry>,
+    /// Updates an address record (RFC 2136).
+    dns: Option<DnsEntry>,
+    /// Keeps an IPv4 address on the primary's host.
+    virtual_ip: Option<VirtualIpEntry>,
+    /// A program and its arguments, which is run for each new epoch. No shell is involved.
+    command: Option<Spanned<Vec<String>>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LoginEntry {
+    /// `host:port`. Required.
+    address: Spanned<String>,
+    /// The user. Default: `postgres`, or `default` for Redis.
+    user: Option<String>,
+    /// The database. Default: `postgres`; for a `pgbouncer` route, the first of its databases.
+    database: Option<String>,
+    /// A file with the password. Default: no password.
+    password_file: Option<PathBuf>,
+    /// The CA certificates (PEM) that the server's certificate is verified with. Default: no TLS.
+    ca: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PoolerEntry {
+    /// The file that the agent writes. Include it in the `[databases]` section. Required.
+    file: PathBuf,
+    /// Each database's name in PgBouncer, and its settings besides `host` and `port`, such as
+    /// `dbname=shop pool_size=20`. Required.
+    databases: Spanned<BTreeMap<String, String>>,
+    /// One of PgBouncer's `admin_users`, who connects to the client's address. Default: the client's user.
+    admin_user: Option<String>,
+    /// A file with that user's password. Default: the client's, unless there is `admin_user`.
+    admin_password_file: Option<PathBuf>,
+    /// How long a switchover waits for open transactions before it is aborted, in milliseconds, from 1 to
+    /// 20000. Default: 2000.
+    pause_budget_ms: Option<Spanned<Millis>>,
+    /// How long PgBouncer may stay paused after that, in seconds, from 1 to 3600. Default: 15.
+    pause_limit_s: Option<Spanned<Seconds>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BackendEntry {
+    /// The path of a `stats socket` with `level admin`. Required.
+    socket: PathBuf,
+    /// The backend, whose servers must be named after the nodes. Required.
+    backend: Spanned<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DnsEntry {
+    /// The zone's primary server, as `host:port`. Required.
+    server: Spanned<String>,
+    /// The name that clients connect to. Required.
+    name: Spanned<String>,
+    /// The TSIG key, as `tsig-keygen` writes it. Required.
+    key_file: PathBuf,
+    /// The time to live of the records, in seconds. Default: 5.
+    ttl_s: Option<Seconds>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct VirtualIpEntry {
+    /// The IPv4 address, without a prefix length. Required.
+    address: Spanned<String>,
+    /// The network interface, which has this name on every node. Required.
+    interface: Spanned<String>,
+    /// A command to put in front of `ip` and `arping`, such as `[sudo, -n]`. Default: none.
+    #[serde(default)]
+    run_with: Vec<String>,
+}
+
+impl LoginEntry {
+    pub(super) fn check(&self, path: &Path) -> Result<Login, Problem> {
+        let (host, port) = names::host_and_port(path, &self.address, "address")?;
+        let [password_file, ca] = [&self.password_file, &self.ca]
+            .map(|file| file.as_ref().map(|file| beside(path, file)));
+        Ok(Login {
+            host,
+            port,
+            user: self.user.clone(),
+            database: self.database.clone(),
+            password_file,
+            ca,
+        })
+    }
+}
+
+/// A duration from 1 to `most` of its key's unit.
+pub(super) fn within<const MAX: u64, const UNIT: u8>(
+    path: &Path,
+    (key, value): (&str, &Option<Spanned<super::number::Whole<MAX, UNIT>>>),
+    (usual, most): (u64, u64),
+) -> Result<u64, Problem> {
+    match value {
+        Some(given) if !(1..=most).contains(&given.value.0) => {
+            Err(Problem::at(path, given, format!("{key} {} is outside 1 to {most}", given.value.0)))
+        }
+        given => Ok(given.as_ref().map_or(usual, |given| given.value.0)),
+    }
+}
+
+/// Checks the routes of `cluster`, and makes their paths relative to `path`.
+pub(super) fn check(
+    path: &Path,
+    entries: &[RouteEntry],
+    cluster: &Cluster,
+) -> Result<Vec<Route>, Problem> {
+    let mut routes: Vec<Route> = vec![];
+    for entry in entries {
+        names::id(path, &entry.name, "name")?;
+        let name = &entry.name.value;
+        let what = if routes.iter().any(|other| other.name == *name) {
+            format!("route {name:?} is listed twice")
+        } else if routes.len() == ROUTES_MAX {
+            format!("the limit is {ROUTES_MAX} routes")
+        } else if cluster.supervisor.is_some() || cluster.pattern.has_several_writers() {
+            "routes need agents and a single primary".into()
+        } else {
+            routes.push(route(path, entry, cluster)?);
+            continue;
+        };
+        return Err(Problem::at(path, &entry.name, what));
+    }
+    Ok(routes)
+}
+
+fn route(path: &Path, entry: &RouteEntry, cluster: &Cluster) -> Result<Route, Problem> {
+    let refused = |what: &str| Err(Problem::at(path, &entry.name, what));
+    let mut client = entry.client.check(path)?;
+    let method =
+        match (&entry.pgbouncer, &entry.haproxy, &entry.dns, &entry.virtual_ip, &entry.command) {
+            (Some(_), None, None, None, None) if cluster.engine == DatabaseKind::Redis => {
+                return refused("PgBouncer cannot route to Redis");
+            }
+            (Some(entry), None, None, None, None) => {
+                client.database = client.database.or(entry.databases.value.keys().next().cloned());
+                Method::Pgbouncer(pooler(path, entry, &client)?)
+            }
+            (None, Some(entry), None, None, None) => {
+                names::id(path, &entry.backend, "backend")?;
+                Method::Haproxy(Backend {
+                    socket: beside(path, &entry.socket),
+                    name: entry.backend.value.clone(),
+                })
+            }
+            (None, None, Some(entry), None, None) => Method::Dns(dns(path, entry)?),
+            (None, None, None, Some(entry), None) => {
+                names::id(path, &entry.interface, "interface")?;
+                let invalid = |_| {
+                    Problem::at(
+                        path,
+                        &entry.address,
+                        "expected an IPv4 address without a prefix length",
+                    )
+                };
+                Method::VirtualIp(VirtualIp {
+                    address: entry.address.value.parse().map_err(invalid)?,
+                    interface: entry.interface.value.clone(),
+                    run_with: entry.run_with.clone(),
+                })
+            }
+            (None, None, None, None, Some(command)) => match command.value.split_first() {
+                Some((program, arguments)) => {
+                    Method::Command([&[super::secret::program(path, program)], arguments].concat())
+                }
+                None => return Err(Problem::at(path, command, "command is empty")),
+            },
+            _ => {
+                return refused(
+                    "a route needs exactly one of pgbouncer, haproxy, dns, virtual_ip and command",
+                );
+            }
+        };
+    let mut nodes: Vec<NodeId> = vec![];
+    for node in &entry.nodes {
+        let id = NodeId::new(&node.value);
+        if cluster.node(&id).is_none() {
+            let known = cluster.nodes.iter().map(|known| known.node_id.as_str());
+            let what = format!("{:?} is not one of the cluster's nodes", node.value);
+            return Err(Problem::at(path, node, what).nearest(&node.value, known));
+        }
+        nodes.extend((!nodes.contains(&id)).then_some(id));
+    }
+    match (matches!(method, Method::Pgbouncer(_) | Method::Haproxy(_)), nodes.len()) {
+        (true, 0) => {
+            return refused("nodes is missing: list the nodes whose hosts run the pooler or proxy");
+        }
+        (false, 1..) => {
+            return refused("remove nodes: the primary's agent updates this kind of route");
+        }
+        (_, count) if count > UPDATERS_MAX => return refused("nodes may list at most 16 nodes"),
+        _ => {}
+    }
+    let ttl = if let Method::Dns(name) = &method { name.ttl_s } else { 0 };
+    let timeout = Span::secs(within(path, ("timeout_s", &entry.timeout_s), (10 + ttl, 3_600))?);
+    Ok(Route { name: entry.name.value.clone(), nodes, method, client, timeout })
+}
+
+fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Problem> {
+    let refused = |what: String| Err(Problem::at(path, &entry.databases, what));
+    if entry.databases.value.is_empty() {
+        return refused("databases is empty".into());
+    }
+    for (name, settings) in &entry.databases.value {
+        names::id(
+            path,
+            &Spanned::new(name.clone(), entry.databases.referenced, entry.databases.defined),
+            "database",
+        )?;
+        let sets_address = settings.split([' ', '=']).any(|word| ["host", "port"].contains(&word));
+        if name == "pgbouncer" {
+            return refused("the database pgbouncer is the admin console".into());
+        } else if sets_address || settings.contains(char::is_control) {
+            return refused(format!(
+                "the settings of {name} must be one line, without host and port"
+            ));
+        }
+    }
+    let own_password = entry.admin_password_file.as_ref().map(|file| beside(path, file));
+    let admin = Login {
+        user: entry.admin_user.clone().or(client.user.clone()),
+        password_file: own_password
+            .or(client.password_file.clone().filter(|_| entry.admin_user.is_none())),
+        database: Some("pgbouncer".into()),
+        ..client.clone()
+    };
+    Ok(Pooler {
+        admin,
+        file: beside(path, &entry.file),
+        databases: entry.databases.value.clone(),
+        pause_budget: Span::millis(within(
+            path,
+            ("pause_budget_ms", &entry.pause_budget_ms),
+            (2_000, 20_000),
+        )?),
+        pause_limit: Span::secs(within(
+            path,
+            ("pause_limit_s", &entry.pause_limit_s),
+            (15, 3_600),
+        )?),
+    })
+}
+
+fn dns(path: &Path, entry: &DnsEntry) -> Result<DnsName, Problem> {
+    let name = entry.name.value.trim_end_matches('.');
+    if name.parse::<IpAddr>().is_ok() || !name.contains('.') || !names::is_host(name) {
+        return Err(Problem::at(
+            path,
+            &entry.name,
+            "expected a fully qualified name, such as db.example.com",
+        ));
+    }
+    Ok(DnsName {
+        server: names::host_and_port(path, &entry.server, "server")?,
+        name: name.to_owned(),
+        key_file: beside(path, &entry.key_file),
+        ttl_s: entry.ttl_s.map_or(5, |ttl| ttl.0),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(route: &str) -> Result<Route, String> {
+        let text = format!(
+            "cluster_id: c\nname: C\nregions: [r]\nnodes: [{{node_id: db1, hostname: h, role: primary, region: r}}]\n\
+             routes:\n  - {{name: a, client: {{address: 'h:6432', password_file: p}}, {route}}}\n"
+        );
+        let cluster = crate::config::cluster::parse("/etc/cluster.yaml".as_ref(), &text);
+        cluster.map(|mut cluster| cluster.routes.remove(0)).map_err(|problem| problem.to_string())
+    }
+
+    #[test]
+    fn a_pooler_takes_its_defaults_from_the_client() {
+        let route = parse("nodes: [db1], pgbouncer: {file: q.ini, databases: {shop: pool_size=5}}")
+            .unwrap();
+        let pooler = route.pooler().unwrap();
+        assert_eq!(route.client.database.as_deref(), Some("shop"));
+        assert_eq!(
+            (pooler.admin.port, pooler.admin.password_file.as_deref()),
+            (6432, Some("/etc/p".as_ref()))
+        );
+        assert_eq!(
+            (pooler.file.to_str(), pooler.pause_budget),
+            (Some("/etc/q.ini"), Span::secs(2))
+        );
+    }
+
+    #[test]
+    fn a_misconfigured_route_is_refused_with_its_line() {
+        for (route, cause) in [
+            ("nodes: [db1]", "exactly one of"),
+            ("command: []", "command is empty"),
+            ("command: [x], nodes: [db1]", "remove nodes"),
+            ("command: [x], timeout_s: 0", "outside 1 to 3600"),
+            ("haproxy: {socket: s, backend: b}", "nodes is missing"),
+            ("haproxy: {socket: s, backend: 'b; shutdown'}, nodes: [db1]", "letters, digits"),
+            ("haproxy: {socket: s, backend: b}, nodes: [db2]", "db1"),
+            (
+                "nodes: [db1], pgbouncer: {file: f, databases: {a: 'host = x'}}",
+                "without host and port",
+            ),
+            ("nodes: [db1], pgbouncer: {file: f, databases: {a: \"x\\n[users]\"}}", "one line"),
+            ("nodes: [db1], pgbouncer: {file: f, databases: {'*': ''}}", "letters, digits"),
+            ("dns: {server: 'h:53', name: \"a.b\\nsend\", key_file: k}", "fully qualified"),
+            ("dns: {server: h, name: a.b, key_file: k}", "host:port"),
+            ("virtual_ip: {address: 10.0.0.9/24, interface: eth0}", "prefix length"),
+        ] {
+            let error = parse(route).unwrap_err();
+            assert!(
+                error.starts_with("/etc/cluster.yaml:6:") && error.contains(cause),
+                "{route}: {error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The Cluster screen's panel of routes and probes.
+
+use super::super::model::Model;
+use super::page::Panel;
+use super::parts;
+use crate::model::view::ClusterView;
+use crate::presentation::applications::{self, Row};
+use crate::presentation::{Ink, Said};
+
+const LABEL_WIDTH_MAX: usize = 30;
+
+/// `None` if the cluster has neither.
+pub(super) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'a>> {
+    let (rows, label) =
+        (applications::rows(view), |row: &Row| format!("{} {}", row.what, row.name));
+    let indent = (rows.iter().map(|row| label(row).len()).max()? + 3).min(LABEL_WIDTH_MAX);
+    let line = |row: &Row| {
+        let text = Said::new().say(row.ink, format!("{} ", row.state)).say(Ink::Text, &row.details);
+        parts::labelled(model, &label(row), Ink::Text, &text, indent, width)
+    };
+    let good = rows.iter().filter(|row| row.ink == Ink::Good).count();
+    let panel =
+        Panel::lines("applications", "ROUTES AND PROBES", rows.iter().flat_map(line).collect());
+    Some(
+        panel
+            .fact(Ink::Muted, format!("{good} of {} in order", rows.len()))
+            .least(rows.len().min(2)),
+    )
+}

@@ -1,0 +1,335 @@
+//! The steps that take clients along: pausing the poolers, and waiting for the routes. The agents make the
+//! updates on their own; the engine only compares their reports with the primary.
+
+use super::run::step_id;
+use super::steps::StepStatus;
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::{Engine, Run, rules};
+use crate::model::command::{Command, Order};
+use crate::model::plan::{PlanKind, Step, StepKind};
+use crate::model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
+use crate::model::view::Verdict;
+use crate::model::words::{Progress, joined};
+use crate::model::{NodeId, Span};
+
+/// The time for commands and reports, on top of a route's own limits.
+const MARGIN: Span = Span::secs(3);
+/// An older report says nothing about a route.
+const REPORT_AGE_MAX: Span = Span::secs(10);
+
+fn differs<T: PartialEq>(a: Option<T>, b: Option<T>) -> bool {
+    a.zip(b).is_some_and(|(a, b)| a != b)
+}
+
+impl Engine {
+    /// Adds the steps of the cluster's routes to a plan's.
+    pub(crate) fn add_route_steps(&self, kind: PlanKind, to: &NodeId, steps: &mut Vec<Step>) {
+        let routes = &self.cluster.routes;
+        let poolers =
+            || routes.iter().filter(|route| route.pooler().is_some() && kind.is_planned());
+        if let Some(budget) = poolers().filter_map(|route| Some(route.pooler()?.pause_budget)).max()
+        {
+            steps.push(Step {
+                kind: StepKind::Pause,
+                node: to.clone(),
+                action: format!(
+                    "pause PgBouncer ({}); clients wait without errors",
+                    joined(poolers().map(|route| &route.name), ", ")
+                ),
+                precondition: "the candidate is prepared".into(),
+                verification: format!("every transaction has ended within {budget}"),
+                compensation: "resume PgBouncer, and abort the switchover".into(),
+                budget: budget + MARGIN,
+            });
+        }
+        steps.extend(routes.iter().map(|route| route.timeout).max().map(|budget| Step {
+            kind: StepKind::Route,
+            node: to.clone(),
+            action: format!(
+                "route clients to {to} ({})",
+                joined(routes.iter().map(|route| &route.name), ", ")
+            ),
+            precondition: "the candidate is promoted".into(),
+            verification:
+                "each update is read back, and a write through it reaches the new primary".into(),
+            compensation: "none: the promotion stands, and the agents keep trying".into(),
+            budget: budget + MARGIN,
+        }));
+        steps.sort_by_key(|step| step.kind);
+    }
+
+    fn route_report(&self, route: &Route, node: &NodeId) -> Option<&RouteReport> {
+        self.report(node)?.routes.get(&route.name)
+    }
+
+    /// A node that has failed is not waited for, unless it is the route's only one.
+    fn awaited<'a>(&self, route: &'a Route, primary: &'a NodeId) -> Vec<&'a NodeId> {
+        let all = route.updaters(primary);
+        let is_gone = |node: &NodeId| {
+            self.nodes.get(node).is_none_or(|n| n.verdict == Verdict::Failed)
+                && !self.has_fresh_report(node)
+        };
+        let live: Vec<_> = all.iter().filter(|node| !is_gone(node)).collect();
+        if live.is_empty() { all.iter().collect() } else { live }
+    }
+
+    fn route_state(&self, route: &Route, node: &NodeId, primary: &NodeId) -> (RouteState, String) {
+        if self.nodes.get(node).and_then(|n| n.age(self.now)).is_none_or(|age| age > REPORT_AGE_MAX)
+        {
+            return (RouteState::Unknown, "its agent does not report".into());
+        }
+        let report = self.route_report(route, node);
+        if matches!(
+            report.and_then(|r| r.pause.as_ref()),
+            Some((_, Pause::Draining | Pause::Paused))
+        ) {
+            return (RouteState::Paused, String::new());
+        }
+        let current =
+            report.filter(|r| r.to.as_ref() == Some(primary) && r.epoch >= self.durable.epoch);
+        match (current.and_then(|report| report.result.as_ref()), self.report(primary)) {
+            (Some(Err(why)), _) => (RouteState::Failed, why.clone()),
+            (Some(Ok(written)), Some(expected)) => {
+                let timeline = Some(expected.resource.position.timeline);
+                match differs(written.system, expected.data.system)
+                    || differs(written.timeline, timeline)
+                {
+                    true => (
+                        RouteState::Failed,
+                        format!("the test write reached a server other than {primary}"),
+                    ),
+                    false => (RouteState::Routed, String::new()),
+                }
+            }
+            _ => (RouteState::Updating, String::new()),
+        }
+    }
+
+    fn route_status(
+        &self,
+        route: &Route,
+        node: Option<&NodeId>,
+        primary: Option<&NodeId>,
+    ) -> RouteStatus {
+        let (state, why) = match node.zip(primary) {
+            Some((node, primary)) => self.route_state(route, node, primary),
+            None => (RouteState::Unknown, "there is no primary".into()),
+        };
+        RouteStatus {
+            name: route.name.clone(),
+            kind: route.kind().into(),
+            node: node.cloned(),
+            state,
+            why,
+        }
+    }
+
+    /// Every route, once for each agent that updates it.
+    pub(crate) fn routes(&self, primary: Option<&NodeId>) -> Vec<RouteStatus> {
+        let mut all = vec![];
+        for route in &self.cluster.routes {
+            all.extend(
+                route.nodes.iter().map(|node| self.route_status(route, Some(node), primary)),
+            );
+            all.extend(route.nodes.is_empty().then(|| self.route_status(route, primary, primary)));
+        }
+        all
+    }
+
+    /// The first route that has failed. During a run, the first attempts may fail without harm.
+    pub(crate) fn route_warning(&self, primary: &NodeId) -> Option<String> {
+        let failed =
+            self.routes(Some(primary)).into_iter().find(|route| route.state == RouteState::Failed);
+        let is_overdue = |run: &Run| self.now.since(run.step_since) > MARGIN;
+        failed
+            .filter(|_| self.durable.run.as_ref().is_none_or(is_overdue))
+            .map(|route| format!("route {route}"))
+    }
+
+    pub(super) fn route_step(&self, run: &Run) -> StepStatus {
+        let to = &run.plan.to.node;
+        let each = self.cluster.routes.iter().flat_map(|route| {
+            self.awaited(route, to)
+                .into_iter()
+                .map(move |node| self.route_status(route, Some(node), Some(to)))
+        });
+        let open: Vec<_> = each.filter(|route| route.state != RouteState::Routed).collect();
+        match open.is_empty() {
+            true => StepStatus::Done(Progress::Doing {
+                said: format!("a write through each route reached {to}"),
+            }),
+            false => StepStatus::Running(Progress::Doing { said: joined(&open, "; ") }),
+        }
+    }
+
+    /// The poolers that are not paused for this run, each with its agent's last report on that.
+    fn unpaused<'a>(&'a self, run: &'a Run) -> Vec<(&'a Route, &'a NodeId, Option<&'a Pause>)> {
+        let poolers = self.cluster.routes.iter().filter(|route| route.pooler().is_some());
+        let each = poolers.flat_map(|route| {
+            self.awaited(route, &run.plan.to.node).into_iter().map(move |node| {
+                let pause = self.route_report(route, node).and_then(|report| report.pause.as_ref());
+                (route, node, pause.filter(|(plan, _)| *plan == run.digest).map(|(_, pause)| pause))
+            })
+        });
+        each.filter(|(.., pause)| *pause != Some(&Pause::Paused)).collect()
+    }
+
+    pub(super) fn pause_step(&self, run: &Run) -> StepStatus {
+        let (open, say) = (self.unpaused(run), |said: String| Progress::Doing { said });
+        let is_late = run
+            .steps
+            .iter()
+            .any(|s| s.kind == StepKind::Pause && self.now.since(run.step_since) > s.budget);
+        let failure = open.iter().find_map(|(route, node, pause)| match pause {
+            Some(Pause::Ended(why)) => {
+                Some(format!("cannot pause {} on {node}: {why}", route.name))
+            }
+            _ => is_late.then(|| format!("cannot pause {}: {node} did not answer", route.name)),
+        });
+        match failure {
+            // An unhealthy primary is replaced even if that interrupts clients.
+            Some(why) if run.plan.is_by_policy() && run.plan.kind == PlanKind::Switchover => {
+                StepStatus::Done(say(why))
+            }
+            Some(why) => StepStatus::Failed(say(why)),
+            None if open.is_empty() => {
+                StepStatus::Done(say("no transaction is open; clients wait".into()))
+            }
+            None => StepStatus::Running(say("waiting for open transactions".into())),
+        }
+    }
+
+    /// Tells each agent that has not begun to pause its poolers.
+    pub(super) fn send_pause(&self, making: &mut DecisionBuilder, run: &Run) {
+        let waiting = self.unpaused(run).into_iter().filter(|(.., pause)| pause.is_none());
+        let nodes: std::collections::BTreeSet<&NodeId> = waiting.map(|(_, node, _)| node).collect();
+        let id = format!("{}/{}", step_id(run, StepKind::Pause), run.attempts);
+        if run.attempts == 1 {
+            let text = format!("{}: told to pause PgBouncer (command {id})", joined(&nodes, ", "));
+            self.note(
+                making,
+                rules::COMMANDED,
+                "plane",
+                "command",
+                text,
+                serde_json::json!({"plan": run.digest.as_str()}),
+            );
+        }
+        let order =
+            Order::Pause { plan: Box::new(run.plan.clone()), approvals: run.approvals.clone() };
+        for node in nodes {
+            making.repeat(node.clone(), Command { id: id.clone(), order: order.clone() });
+        }
+    }
+
+    /// Resumes the poolers that are still paused for a plan that has ended. It waits while there is no
+    /// primary, because clients would only get errors; the agents have their own limit.
+    pub(crate) fn unpause(&self, making: &mut DecisionBuilder) {
+        if self.cluster.routes.is_empty() || self.durable.run.is_some() || self.primary().is_none()
+        {
+            return;
+        }
+        let Some(ended) =
+            self.durable.last_run.as_ref().filter(|run| run.body.epoch == self.durable.epoch)
+        else {
+            return;
+        };
+        let is_paused = |route: &RouteReport| matches!(&route.pause, Some((plan, Pause::Draining | Pause::Paused)) if *plan == ended.plan);
+        for report in self.said().filter(|report| report.routes.values().any(is_paused)) {
+            let id = format!(
+                "{}/{}/unpause/{}",
+                self.cluster.cluster_id,
+                self.durable.epoch,
+                ended.plan.short()
+            );
+            making.repeat(
+                report.member.node.clone(),
+                Command { id, order: Order::Unpause { plan: ended.plan.clone() } },
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{World, armed, report};
+    use crate::model::Epoch;
+    use crate::model::observation::{ArmedStage, Checkpoint};
+    use crate::model::route::Written;
+    use crate::model::topology::Strategy;
+    use crate::model::view::{ClusterState, Outcome};
+
+    /// A steady cluster with a PgBouncer on n3.
+    fn world() -> World {
+        let text = "cluster_id: c\nname: C\nregions: [r]\nnodes: [{node_id: n3, hostname: h, role: primary, region: r}]\n\
+                    routes: [{name: pool, nodes: [n3], client: {address: 'h:1'}, pgbouncer: {file: f, databases: {a: ''}}}]";
+        let mut world = World::calm(Strategy::Automatic);
+        world.engine.cluster.routes =
+            crate::config::cluster::parse("c".as_ref(), text).unwrap().routes;
+        world
+    }
+
+    fn hear_route(world: &mut World, route: RouteReport) {
+        let mut heard = report("n3");
+        heard.routes.insert("pool".into(), route);
+        world.hear(heard);
+        world.input(crate::engine::Input::Wakeup);
+    }
+
+    #[test]
+    fn a_route_works_only_if_its_write_reached_the_current_primary() {
+        let state = |epoch, timeline| {
+            let (mut world, written) =
+                (world(), Written { system: None, timeline: Some(timeline) });
+            hear_route(
+                &mut world,
+                RouteReport {
+                    epoch: Epoch(epoch),
+                    to: Some("n1".into()),
+                    result: Some(Ok(written)),
+                    pause: None,
+                },
+            );
+            (world.engine.view().routes[0].state, world.engine.view().state)
+        };
+        assert_eq!(state(2, 2), (RouteState::Routed, ClusterState::Healthy));
+        assert_eq!(state(1, 2), (RouteState::Updating, ClusterState::Healthy));
+        assert_eq!(state(2, 1), (RouteState::Failed, ClusterState::Degraded));
+    }
+
+    #[test]
+    fn the_primary_is_stopped_only_after_the_pause_and_a_late_pause_is_undone() {
+        for pause in [Pause::Paused, Pause::Draining] {
+            let mut world = world();
+            world.begin_planned();
+            let run = world.engine.snapshot().run.clone().unwrap();
+            let (mut primary, asked) = (report("n1"), step_id(&run, StepKind::Checkpoint));
+            primary.resource.checkpoint =
+                Some(Checkpoint { asked, took: Some(Span::ZERO), failed: String::new() });
+            let candidate = armed(report("n2"), &world, ArmedStage::Waiting);
+            [primary.clone(), candidate.clone()].into_iter().for_each(|heard| world.hear(heard));
+            assert_eq!(world.orders(), ["checkpoint", "arm", "pause"]);
+            for _ in 0..60 {
+                [primary.clone(), candidate.clone()]
+                    .into_iter()
+                    .for_each(|heard| world.hear(heard));
+                hear_route(
+                    &mut world,
+                    RouteReport {
+                        pause: Some((run.digest.clone(), pause.clone())),
+                        ..Default::default()
+                    },
+                );
+                world.pass(100);
+            }
+            let (is_paused, sent) =
+                (pause == Pause::Paused, |order| world.orders().contains(&order));
+            assert_eq!((sent("demote"), sent("unpause")), (is_paused, !is_paused));
+            assert_eq!(
+                world.engine.view().run.as_ref().unwrap().outcome,
+                (!is_paused).then_some(Outcome::Aborted)
+            );
+        }
+    }
+}

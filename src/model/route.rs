@@ -1,0 +1,215 @@
+//! Routes: the poolers, proxies, names and addresses that lead clients to the primary.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Digest, Epoch, NodeId, Span};
+
+/// One way for clients to reach the primary, as declared in `cluster.yaml`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    /// Unique in its cluster.
+    pub name: String,
+    /// The nodes whose agents update it; empty if the primary's agent does.
+    pub nodes: Vec<NodeId>,
+    /// What is updated.
+    pub method: Method,
+    /// How the test write connects through the route.
+    pub client: Login,
+    /// The limit for an update and its test write.
+    pub timeout: Span,
+}
+
+/// The address of a database server, and how to log in to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Login {
+    /// A host name or an IP address, without brackets.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+    /// `None` for `postgres`, or for Redis's `default`.
+    pub user: Option<String>,
+    /// `None` for `postgres`.
+    pub database: Option<String>,
+    /// `None` if the server asks for no password.
+    pub password_file: Option<PathBuf>,
+    /// The CA certificates to trust; `None` for no TLS.
+    pub ca: Option<PathBuf>,
+}
+
+/// What a route updates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Method {
+    /// The databases of a PgBouncer on the agent's host.
+    Pgbouncer(Pooler),
+    /// The servers of an HAProxy backend.
+    Haproxy(Backend),
+    /// An address record.
+    Dns(DnsName),
+    /// An address on the primary's host.
+    VirtualIp(VirtualIp),
+    /// A program and its arguments.
+    Command(Vec<String>),
+}
+
+/// A PgBouncer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pooler {
+    /// Its admin console.
+    pub admin: Login,
+    /// The file that the agent writes, and that `pgbouncer.ini` includes.
+    pub file: PathBuf,
+    /// Each database's name, and its settings besides `host` and `port`.
+    pub databases: BTreeMap<String, String>,
+    /// How long a switchover waits for open transactions.
+    pub pause_budget: Span,
+    /// How long it may stay paused after that.
+    pub pause_limit: Span,
+}
+
+/// An HAProxy backend whose servers are named after the nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backend {
+    /// The path of the runtime socket.
+    pub socket: PathBuf,
+    /// The backend's name.
+    pub name: String,
+}
+
+/// A name in a zone that accepts dynamic updates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DnsName {
+    /// The host and port of the zone's primary server.
+    pub server: (String, u16),
+    /// The name that clients connect to.
+    pub name: String,
+    /// The TSIG key.
+    pub key_file: PathBuf,
+    /// The time to live of the records, in seconds.
+    pub ttl_s: u64,
+}
+
+/// An address that moves with the primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VirtualIp {
+    /// The address.
+    pub address: Ipv4Addr,
+    /// The network interface that gets it.
+    pub interface: String,
+    /// A command that is put in front of `ip` and `arping`, such as `sudo`; may be empty.
+    pub run_with: Vec<String>,
+}
+
+impl Route {
+    /// Its kind, as in `cluster.yaml`.
+    pub fn kind(&self) -> &'static str {
+        match self.method {
+            Method::Pgbouncer(_) => "pgbouncer",
+            Method::Haproxy(_) => "haproxy",
+            Method::Dns(_) => "dns",
+            Method::VirtualIp(_) => "virtual_ip",
+            Method::Command(_) => "command",
+        }
+    }
+
+    /// Its PgBouncer, if it is one.
+    pub fn pooler(&self) -> Option<&Pooler> {
+        let Method::Pgbouncer(pooler) = &self.method else { return None };
+        Some(pooler)
+    }
+
+    /// The nodes that update it while `primary` is the primary.
+    pub fn updaters<'a>(&'a self, primary: &'a NodeId) -> &'a [NodeId] {
+        if self.nodes.is_empty() { std::slice::from_ref(primary) } else { &self.nodes }
+    }
+}
+
+/// What an agent reports about one of its routes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteReport {
+    /// The epoch of the last update that it began.
+    pub epoch: Epoch,
+    /// That epoch's primary; `None` before the first update.
+    pub to: Option<NodeId>,
+    /// The result of the update; `None` until the first attempt has ended.
+    pub result: Option<Result<Written, String>>,
+    /// The last pause of its pooler, and the plan that asked for it.
+    pub pause: Option<(Digest, Pause)>,
+}
+
+/// The server that acknowledged a test write. Both fields are `None` for Redis.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Written {
+    /// Its system identifier.
+    pub system: Option<u64>,
+    /// Its timeline.
+    pub timeline: Option<u32>,
+}
+
+/// The state of a pooler's pause.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Pause {
+    /// Open transactions are being waited for.
+    Draining,
+    /// No transaction is open, and new ones wait.
+    Paused,
+    /// The pooler is no longer paused, for this reason.
+    Ended(String),
+}
+
+/// Whether a route leads to the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RouteState {
+    /// The update was read back, and a test write through it reached the primary.
+    Routed,
+    /// Clients wait in the pooler.
+    Paused,
+    /// The agent has no result for the current primary yet.
+    Updating,
+    /// The update or the test write failed.
+    Failed,
+    /// There is no primary, or the agent does not report.
+    Unknown,
+}
+
+impl RouteState {
+    /// The word for screens.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Routed => "routed",
+            Self::Paused => "paused",
+            Self::Updating => "updating",
+            Self::Failed => "failed",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// A route as one agent maintains it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteStatus {
+    /// The route's name.
+    pub name: String,
+    /// Its kind, as in `cluster.yaml`.
+    pub kind: String,
+    /// The agent's node; `None` if that is the primary's, and there is none.
+    pub node: Option<NodeId>,
+    /// Whether it leads to the primary.
+    pub state: RouteState,
+    /// Why it has failed or is unknown; otherwise empty.
+    pub why: String,
+}
+
+impl std::fmt::Display for RouteStatus {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let on = self.node.as_ref().map_or(String::new(), |node| format!(" on {node}"));
+        let separator = if self.why.is_empty() { "" } else { ": " };
+        write!(f, "{}{on} {}{separator}{}", self.name, self.state.word(), self.why)
+    }
+}

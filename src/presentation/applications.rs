@@ -1,0 +1,70 @@
+//! Routes and probes, as text.
+
+use super::{Ink, number};
+use crate::model::probe::{ProbeState, ProbeStatus};
+use crate::model::route::{RouteState, RouteStatus};
+use crate::model::view::ClusterView;
+use crate::model::words::joined;
+
+/// One route or probe on a screen.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Row {
+    /// `route` or `probe`.
+    pub what: &'static str,
+    /// Its name.
+    pub name: String,
+    /// Its state.
+    pub state: &'static str,
+    /// The colour of the state.
+    pub ink: Ink,
+    /// Its kind, its place, and what is wrong with it.
+    pub details: String,
+}
+
+fn details(parts: impl IntoIterator<Item = Option<String>>) -> String {
+    joined(parts.into_iter().flatten().filter(|part| !part.is_empty()), " · ")
+}
+
+/// The agents that report the same about one route.
+fn route(same: &[RouteStatus]) -> Option<Row> {
+    let first = same.first()?;
+    let ink = match first.state {
+        RouteState::Routed => Ink::Good,
+        RouteState::Paused | RouteState::Updating => Ink::Warn,
+        RouteState::Failed => Ink::Bad,
+        RouteState::Unknown => Ink::Unknown,
+    };
+    let nodes = joined(same.iter().filter_map(|route| route.node.as_ref()), ", ");
+    let details = details([first.why.clone(), first.kind.clone(), nodes].map(Some));
+    Some(Row { what: "route", name: first.name.clone(), state: first.state.word(), ink, details })
+}
+
+fn probe(probe: &ProbeStatus) -> Row {
+    let ink = match probe.state {
+        ProbeState::Healthy => Ink::Good,
+        ProbeState::Degraded => Ink::Warn,
+        ProbeState::Failed => Ink::Bad,
+        ProbeState::Unknown => Ink::Unknown,
+    };
+    let value = probe
+        .value
+        .filter(|_| probe.why.is_empty())
+        .map(|value| format!("value {}", (value * 1e4).round() / 1e4));
+    let details = details([
+        Some(probe.why.clone()),
+        value,
+        Some(probe.kind.clone()),
+        probe.region.clone(),
+        probe.latency.map(number::span),
+    ]);
+    Row { what: "probe", name: probe.name.clone(), state: probe.state.word(), ink, details }
+}
+
+/// The cluster's routes and probes, with those that need attention first.
+pub fn rows(view: &ClusterView) -> Vec<Row> {
+    let routes =
+        view.routes.chunk_by(|a, b| (&a.name, a.state, &a.why) == (&b.name, b.state, &b.why));
+    let mut all: Vec<Row> = routes.filter_map(route).chain(view.probes.iter().map(probe)).collect();
+    all.sort_by_key(|row| row.ink == Ink::Good);
+    all
+}

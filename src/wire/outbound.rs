@@ -1,0 +1,154 @@
+//! Connections to servers that are not part of quorate: client TLS, and PostgreSQL with a login.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use secrecy::{ExposeSecret as _, SecretString};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+
+use super::credentials::certificates;
+use crate::model::route::Login;
+
+/// The message with which a PostgreSQL client asks for TLS.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+/// How long a connection has to end in order. One that still waits for a reply is closed then.
+const CLOSE_MAX: std::time::Duration = std::time::Duration::from_millis(100);
+
+/// The innermost cause of an error, which is the informative one.
+pub fn cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), cause)
+}
+
+/// Client TLS that trusts `ca`, or else the system's authorities. Without `encrypted` it trusts
+/// nothing, so that a host with no CA certificates works.
+///
+/// # Errors
+/// If the certificates cannot be read.
+pub fn tls(ca: Option<&Path>, encrypted: bool) -> Result<ClientConfig, String> {
+    use rustls_platform_verifier::BuilderVerifierExt as _;
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(|e| cause(&e))?;
+    let mut roots = RootCertStore::empty();
+    match ca {
+        Some(path) => {
+            _ = roots.add_parsable_certificates(certificates(path).map_err(|e| cause(&e))?)
+        }
+        None if encrypted => {
+            return Ok(builder
+                .with_platform_verifier()
+                .map_err(|e| cause(&e))?
+                .with_no_client_auth());
+        }
+        None => {}
+    }
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// Reads a login's password file. May wait for the disk.
+///
+/// # Errors
+/// If it is unreadable or empty.
+pub fn password(login: &Login) -> Result<Option<SecretString>, String> {
+    let read = |path: &Path| {
+        let text = crate::config::read_text(path).map_err(|problem| problem.to_string())?;
+        match text.trim_end_matches(['\r', '\n']) {
+            "" => Err(format!("{} is empty", path.display())),
+            password => Ok(password.into()),
+        }
+    };
+    login.password_file.as_deref().map(read).transpose()
+}
+
+/// A connection to PostgreSQL or PgBouncer. It has no time limits; dropping it closes it.
+pub struct Postgres {
+    client: tokio_postgres::Client,
+    /// Dropped with the client, which tells the connection to end.
+    _alive: oneshot::Sender<()>,
+}
+
+impl Postgres {
+    /// Connects and logs in.
+    ///
+    /// # Errors
+    /// The cause, with the server's address.
+    pub async fn connect(login: &Login) -> Result<Self, String> {
+        let Login { host, port, .. } = login;
+        Self::open(login).await.map_err(|why| format!("cannot connect to {host}:{port}: {why}"))
+    }
+
+    async fn open(login: &Login) -> Result<Self, String> {
+        let mut config = tokio_postgres::Config::new();
+        config.user(login.user.as_deref().unwrap_or("postgres")).application_name("quorate");
+        config.dbname(login.database.as_deref().unwrap_or("postgres"));
+        if let Some(password) = password(login)? {
+            config.password(password.expose_secret());
+        }
+        let mut tcp =
+            TcpStream::connect((login.host.as_str(), login.port)).await.map_err(|e| cause(&e))?;
+        tcp.set_nodelay(true).map_err(|e| cause(&e))?;
+        let Some(ca) = &login.ca else { return Self::log_in(&config, tcp).await };
+        tcp.write_all(&SSL_REQUEST).await.map_err(|e| cause(&e))?;
+        if tcp.read_u8().await.map_err(|e| cause(&e))? != b'S' {
+            return Err("the server does not offer TLS".into());
+        }
+        let name = ServerName::try_from(login.host.clone()).map_err(|e| cause(&e))?;
+        let connector = TlsConnector::from(Arc::new(tls(Some(ca), true)?));
+        Self::log_in(&config, connector.connect(name, tcp).await.map_err(|e| cause(&e))?).await
+    }
+
+    async fn log_in(
+        config: &tokio_postgres::Config,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> Result<Self, String> {
+        let (client, connection) =
+            config.connect_raw(stream, NoTls).await.map_err(|e| cause(&e))?;
+        let (_alive, dropped) = oneshot::channel();
+        tokio::spawn(async move {
+            let overdue = async {
+                let _ = dropped.await;
+                tokio::time::sleep(CLOSE_MAX).await;
+            };
+            tokio::select! {
+                _ = connection => {}
+                () = overdue => {}
+            }
+        });
+        Ok(Self { client, _alive })
+    }
+
+    /// Runs statements with the simple query protocol, which every pooler supports.
+    ///
+    /// # Errors
+    /// The server's message, or why the connection failed.
+    pub async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, String> {
+        let messages = self.client.simple_query(sql).await.map_err(|e| cause(&e))?;
+        let row =
+            |message| if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None };
+        Ok(messages.into_iter().filter_map(row).collect())
+    }
+
+    /// The first column of a query's first row; `None` if there is no row, or it is null. Further
+    /// rows are not kept.
+    ///
+    /// # Errors
+    /// As for [`Postgres::rows`].
+    pub async fn first_value(self, sql: &str) -> Result<Option<String>, String> {
+        use tokio_stream::StreamExt as _;
+        let messages = self.client.simple_query_raw(sql).await.map_err(|e| cause(&e))?;
+        let (mut messages, mut first) = (std::pin::pin!(messages), None);
+        // The commit, which may still fail, comes after the rows.
+        while let Some(message) = messages.next().await {
+            if let SimpleQueryMessage::Row(row) = message.map_err(|e| cause(&e))? {
+                first.get_or_insert_with(|| row.try_get(0).ok().flatten().map(str::to_owned));
+            }
+        }
+        Ok(first.flatten())
+    }
+}

@@ -54,7 +54,7 @@ impl Python {
 
 impl Cluster {
     /// A lab whose files are edited before its agents start.
-    fn prepared(options: Options, prepare: impl Fn(&Path)) -> Self {
+    pub(crate) fn prepared(options: Options, prepare: impl Fn(&Path)) -> Self {
         let mut cluster = Self::start(Options { agents: false, plane: false, ..options });
         prepare(cluster.lab().dir());
         NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());

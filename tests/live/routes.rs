@@ -1,0 +1,307 @@
+//! Routes with real PgBouncer, HAProxy and BIND, and a virtual IP in a network namespace.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use quorate::agent::routing::{Target, dns, haproxy, pgbouncer, virtual_ip};
+use quorate::lab::{Options, What};
+use quorate::model::route::{Login, Method, Route, RouteState, VirtualIp};
+use quorate::model::view::{ClusterState, ClusterView, Outcome};
+use quorate::model::{Epoch, Span};
+use quorate::wire::outbound::Postgres;
+
+use crate::fencing::{comes_true, edit};
+use crate::redis::Killed;
+use crate::{Cluster, NODES, free_port, quick};
+
+fn are_routed(view: &ClusterView) -> bool {
+    !view.routes.is_empty() && view.routes.iter().all(|route| route.state == RouteState::Routed)
+}
+
+fn switchover<'a>(primary: &'a str, output: &'a str) -> [&'a str; 7] {
+    ["switchover", "--confirm", primary, "--reason", "test", "--output", output]
+}
+
+impl Cluster {
+    fn routes(&mut self) -> Vec<Route> {
+        quorate::config::cluster::read(&self.lab().dir().join("cluster.yaml")).unwrap().routes
+    }
+
+    /// One value through a route, on a new connection.
+    fn ask_through(&self, client: &Login, sql: &str) -> Result<Option<String>, String> {
+        let query = async { Postgres::connect(client).await?.first_value(sql).await };
+        let limited =
+            async { tokio::time::timeout(std::time::Duration::from_secs(15), query).await };
+        self.runtime.block_on(limited).map_err(|_| "no answer")?
+    }
+
+    /// Waits until every route works, and checks that `client` reaches the primary.
+    fn routed(&mut self, client: &Login) -> ClusterView {
+        let view = self.until("working routes", 90, |view| {
+            are_routed(view) && quorate::lab::measure::is_calm(view)
+        });
+        let port = self.lab().postgres_ports()[view.primary.as_ref().unwrap().as_str()];
+        assert_eq!(self.ask_through(client, "SHOW port"), Ok(Some(port.to_string())));
+        view
+    }
+}
+
+/// An update for the first epoch, as an agent that woke up late would send it.
+fn outdated() -> Target {
+    Target { epoch: Epoch(1), node: "node-1".into(), host: "127.0.0.9".into(), port: 1 }
+}
+
+#[test]
+fn a_switchover_through_pgbouncer_fails_no_transaction_and_never_stays_paused() {
+    let mut cluster = Cluster::prepared(Options { pgbouncer: true, ..quick() }, |lab| {
+        edit(
+            &lab.join("cluster.yaml"),
+            "    pgbouncer:\n",
+            "    timeout_s: 5\n    pgbouncer:\n      pause_budget_ms: 5s\n      pause_limit_s: 10m\n",
+        );
+    });
+    let route = cluster.routes().remove(0);
+    let (client, port) = (&route.client, route.client.port.to_string());
+    cluster.routed(client);
+    cluster.ask_through(client, "CREATE TABLE t (n int)").unwrap();
+    let script = cluster.folder.path().join("script.sql");
+    std::fs::write(&script, "BEGIN;\nINSERT INTO t VALUES (1);\nINSERT INTO t VALUES (2);\nEND;\n")
+        .unwrap();
+    let mut pgbench = Command::new("pgbench");
+    pgbench.args([
+        "-n",
+        "-c",
+        "4",
+        "-R",
+        "100",
+        "-T",
+        "600",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        &port,
+        "-U",
+        "postgres",
+        "-f",
+    ]);
+    let errors = cluster.folder.path().join("pgbench.log");
+    pgbench
+        .arg(script)
+        .arg("postgres")
+        .stdout(Stdio::null())
+        .stderr(std::fs::File::create(&errors).unwrap());
+    let mut pgbench = Killed(pgbench.spawn().unwrap());
+    let goes_on = |cluster: &Cluster| {
+        let count = || {
+            cluster
+                .ask_through(client, "SELECT count(*) FROM t")
+                .unwrap()
+                .unwrap()
+                .parse::<u64>()
+                .unwrap()
+        };
+        let before = count();
+        comes_true("pgbench commits", 30, || count() > before + 20);
+    };
+    goes_on(&cluster);
+    let run = cluster.switch_over(&[]).run.unwrap();
+    assert_eq!(run.outcome, Some(Outcome::Verified), "{run:?}");
+    let before = cluster.routed(client);
+    goes_on(&cluster);
+    let refused = cluster.runtime.block_on(pgbouncer::update(route.pooler().unwrap(), &outdated()));
+    assert!(refused.unwrap_err().contains("newer than 1"));
+
+    // A transaction that outlasts the budget aborts the switchover, and commits afterwards.
+    let primary = before.primary.unwrap();
+    let long = cluster.runtime.block_on(Postgres::connect(client)).unwrap();
+    cluster.runtime.block_on(long.rows("BEGIN; INSERT INTO t VALUES (3)")).unwrap();
+    let (_, printed, _) = cluster.quorate(&switchover(primary.as_str(), "table"));
+    assert!(
+        printed.contains("still open after 5") && printed.contains("nothing was changed"),
+        "{printed}"
+    );
+    assert_eq!(cluster.routed(client).epoch, before.epoch);
+    goes_on(&cluster);
+    assert_eq!(
+        (pgbench.0.try_wait().unwrap(), std::fs::read_to_string(errors).unwrap()),
+        (None, String::new())
+    );
+    drop(pgbench);
+
+    // The plane and every agent die during a pause.
+    let mut waiting = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    waiting
+        .args(switchover(primary.as_str(), "json"))
+        .env("QUORATE_IDENTITY", cluster.lab().identity("operator"));
+    let waiting = Killed(waiting.stdout(Stdio::null()).spawn().unwrap());
+    let admin =
+        cluster.runtime.block_on(Postgres::connect(&route.pooler().unwrap().admin)).unwrap();
+    let is_paused = |cluster: &Cluster| {
+        let rows = cluster.runtime.block_on(admin.rows("SHOW DATABASES")).unwrap();
+        rows.iter().any(|row| row.get("paused") == Some("1"))
+    };
+    comes_true("the pause", 60, || is_paused(&cluster));
+    cluster.lab().kill_plane().unwrap();
+    NODES.iter().for_each(|node| _ = cluster.lab().kill(node, What::Agent).unwrap());
+    comes_true("the guard resumes PgBouncer", 20, || !is_paused(&cluster));
+    drop((waiting, long));
+    NODES.iter().for_each(|node| cluster.lab().heal(node).unwrap());
+    cluster.lab().start_plane().unwrap();
+
+    // A failover without the pooler stands, and the route follows once that is back.
+    let primary = cluster.routed(client).primary.unwrap();
+    cluster.lab().kill_pgbouncer().unwrap();
+    cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();
+    let stranded = cluster.until("promoted, not routed", 90, |view| {
+        view.run.as_ref().is_some_and(|run| run.outcome == Some(Outcome::NotRouted))
+            && view.runbooks.suggested().any(|runbook| runbook.id == "routing-failed")
+    });
+    assert!(
+        stranded.state == ClusterState::Degraded
+            && stranded.primary.is_some_and(|new| new != primary)
+    );
+    cluster.runs(&["runbook", "start", "routing-failed"]);
+    let task =
+        cluster.run_awaits("cause", quorate::model::runbook::Awaits::Done).current.unwrap().text;
+    assert!(task.contains("pooler (cannot connect"), "{task}");
+    cluster.lab().start_pgbouncer().unwrap();
+    cluster.routed(client);
+}
+
+fn start_haproxy(cluster: &mut Cluster, directory: &Path, port: u16) -> Killed {
+    let mut text = format!(
+        "global\n  stats socket {}/admin.sock mode 666 level admin\ndefaults\n  mode tcp\n  timeout connect 1s\n  \
+         timeout client 1m\n  timeout server 1m\nlisten the-db\n  bind 127.0.0.1:{port}\n",
+        directory.display()
+    );
+    for (node, port) in cluster.lab().postgres_ports() {
+        text += &format!("  server {node} 127.0.0.1:{port} disabled\n");
+    }
+    std::fs::write(directory.join("haproxy.cfg"), text).unwrap();
+    Killed(
+        Command::new("/usr/sbin/haproxy")
+            .args(["-db", "-q", "-f", "haproxy.cfg"])
+            .current_dir(directory)
+            .spawn()
+            .unwrap(),
+    )
+}
+
+fn start_bind(directory: &Path, port: u16) -> Killed {
+    let key = Command::new("/usr/sbin/tsig-keygen").arg("quorate").output().unwrap().stdout;
+    let configuration = format!(
+        "options {{ directory {directory:?}; listen-on port {port} {{ 127.0.0.1; }}; listen-on-v6 {{ none; }}; \
+         recursion no; notify no; dnssec-validation no; pid-file none; session-keyfile none; }};\ncontrols {{ }};\ninclude \"tsig.key\";\n\
+         zone \"example.test\" {{ type primary; file \"zone\"; update-policy {{ grant quorate name db.example.test A AAAA TXT; }}; }};\n"
+    );
+    let zone = "$TTL 5\n@ SOA ns root 1 60 60 60 5\n@ NS ns\nns A 127.0.0.1\ndb TXT \"an operator's note\"\n";
+    for (name, text) in [
+        ("tsig.key", &key[..]),
+        ("named.conf", configuration.as_bytes()),
+        ("zone", zone.as_bytes()),
+    ] {
+        std::fs::write(directory.join(name), text).unwrap();
+    }
+    let mut named = Command::new("/usr/sbin/named");
+    named.args(["-g", "-n", "1", "-c"]).arg(directory.join("named.conf")).current_dir(directory);
+    Killed(
+        named.stderr(std::fs::File::create(directory.join("named.log")).unwrap()).spawn().unwrap(),
+    )
+}
+
+#[test]
+fn haproxy_dns_and_a_command_follow_a_failover_and_refuse_an_older_epoch() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let (shared, port, dns_port) =
+        (tempfile::tempdir_in("/tmp").unwrap(), free_port(), free_port());
+    std::fs::set_permissions(shared.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
+    let (directory, at) = (shared.path(), shared.path().display());
+    // All nodes of a lab share one address, so every test write goes through HAProxy.
+    let client = format!("client: {{address: '127.0.0.1:{port}'}}");
+    let routes = format!(
+        "routes:\n  - {{name: proxy, {client}, nodes: [node-3], haproxy: {{socket: {at}/admin.sock, backend: the-db}}}}\n  \
+         - {{name: name, {client}, dns: {{server: '127.0.0.1:{dns_port}', name: db.example.test, key_file: {at}/tsig.key}}}}\n  \
+         - {{name: cloud, {client}, command: [sh, -c, 'echo $QUORATE_EPOCH $QUORATE_PRIMARY > $0', {at}/told]}}\nnodes:\n"
+    );
+    let mut cluster =
+        Cluster::prepared(quick(), |lab| edit(&lab.join("cluster.yaml"), "nodes:\n", &routes));
+    let (proxy, _bind) =
+        (start_haproxy(&mut cluster, directory, port), start_bind(directory, dns_port));
+    let routes = cluster.routes();
+    let (Method::Haproxy(backend), Method::Dns(name)) = (&routes[0].method, &routes[1].method)
+    else {
+        panic!()
+    };
+    let before = cluster.routed(&routes[0].client);
+    cluster.lab().kill(before.primary.as_ref().unwrap().as_str(), What::Postgres).unwrap();
+    let ended = cluster.until("the failover", 60, |view| {
+        view.run.as_ref().is_some_and(|run| run.outcome.is_some())
+    });
+    assert_eq!(ended.run.as_ref().unwrap().outcome, Some(Outcome::Verified), "{:?}", ended.run);
+    let after = cluster.routed(&routes[0].client);
+    let told = std::fs::read_to_string(directory.join("told")).unwrap();
+    assert_eq!(told, format!("{} {}\n", after.epoch, after.primary.unwrap()));
+
+    // The server refuses an update that was prepared in the old epoch, and the agent does not try one.
+    let note = "\"an operator's note\"".to_owned();
+    let late = dns::script(
+        name,
+        &[note.clone(), format!("\"quorate-epoch={}\"", before.epoch)],
+        1,
+        [127, 0, 0, 9].into(),
+    );
+    assert!(cluster.runtime.block_on(dns::send(name, &late)).unwrap_err().contains("NXRRSET"));
+    assert!(
+        cluster
+            .runtime
+            .block_on(dns::update(name, &outdated()))
+            .unwrap_err()
+            .contains("newer than 1")
+    );
+    assert!(
+        cluster
+            .runtime
+            .block_on(haproxy::update(backend, &NODES, &outdated()))
+            .unwrap_err()
+            .contains("newer than 1")
+    );
+    let dig = ["+short", "@127.0.0.1", "-p", &dns_port.to_string(), "db.example.test", "ANY"];
+    let records =
+        String::from_utf8(Command::new("dig").args(dig).output().unwrap().stdout).unwrap();
+    let mut records: Vec<&str> = records.lines().collect();
+    records.sort_unstable();
+    assert_eq!(records, [&note, &format!("\"quorate-epoch={}\"", after.epoch), "127.0.0.1"]);
+
+    // A restarted HAProxy has forgotten the primary.
+    drop(proxy);
+    let _proxy = start_haproxy(&mut cluster, directory, port);
+    comes_true("the route is repaired", 30, || {
+        cluster.ask_through(&routes[0].client, "SHOW transaction_read_only")
+            == Ok(Some("off".into()))
+    });
+}
+
+#[test]
+fn a_virtual_ip_is_added_and_removed_and_expires_without_its_agent() {
+    let users: &[&str] = if rustix::process::geteuid().is_root() { &[] } else { &["-r"] };
+    let script = "ip link add db type veth peer name peer && ip link set db up && ip link set peer up && echo up && exec sleep 600";
+    let mut holder = Command::new("unshare");
+    let mut holder = Killed(
+        holder.args(users).args(["-n", "sh", "-c", script]).stdout(Stdio::piped()).spawn().unwrap(),
+    );
+    std::io::Read::read_exact(holder.0.stdout.as_mut().unwrap(), &mut [0; 3]).unwrap();
+    let mut run_with =
+        ["nsenter", "-n", "-t", &holder.0.id().to_string()].map(String::from).to_vec();
+    run_with.extend(users.iter().flat_map(|_| ["-U".into(), "--preserve-credentials".into()]));
+    let (ip, runtime) = (
+        VirtualIp { address: [192, 0, 2, 7].into(), interface: "db".into(), run_with },
+        tokio::runtime::Runtime::new().unwrap(),
+    );
+    let add = |lease| runtime.block_on(virtual_ip::add(&ip, Span::secs(lease))).unwrap();
+    let is_present = || runtime.block_on(virtual_ip::is_present(&ip)).unwrap();
+    assert_eq!([add(60), add(60), is_present()], [true, false, true]);
+    runtime.block_on(virtual_ip::remove(&ip)).unwrap();
+    assert!(!is_present());
+    assert!(add(3));
+    comes_true("the kernel removes the address", 30, || !is_present());
+}

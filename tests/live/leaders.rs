@@ -26,7 +26,15 @@ impl Cluster {
     fn redundant(&self) -> String {
         let is_ready = |plane: &PlaneStatus| plane.can_take_over() && plane.behind == 0;
         let view = self.until("a standby plane", 90, |view| view.planes.iter().any(is_ready));
-        leader(&view).unwrap().to_owned()
+        let name = leader(&view).unwrap().to_owned();
+        let home = self.lab.as_ref().unwrap().dir().join(name.trim_end_matches("-1"));
+        let files = quorate::config::plane::PlaneFiles::read(&home.join("plane.yaml")).unwrap();
+        let address = files.http.monitoring.unwrap();
+        comes_true("the metric of the planes", 30, || {
+            crate::metrics::get(&address, "/metrics")
+                .is_some_and(|(_, page)| page.contains("\nquorate_plane_ready{"))
+        });
+        name
     }
 
     fn led_by_another(&self, former: &str) -> ClusterView {

@@ -11,7 +11,7 @@ use crate::fencing::comes_true;
 use crate::{Cluster, NODES, free_port, quick};
 
 /// The status and body of a GET request; `None` if nothing answers.
-fn get(address: &str, path: &str) -> Option<(u16, String)> {
+pub(crate) fn get(address: &str, path: &str) -> Option<(u16, String)> {
     let (mut stream, mut reply) = (std::net::TcpStream::connect(address).ok()?, String::new());
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
     stream.read_to_string(&mut reply).ok()?;
@@ -97,7 +97,8 @@ fn prometheus_scrapes_a_lab_and_a_failover_fires_its_alert() {
     let rules = std::fs::read_to_string(rules).unwrap();
     let expressions = rules.lines().filter_map(|line| line.trim().strip_prefix("expr:"));
     let words = expressions.flat_map(|e| e.split(|c: char| c != '_' && !c.is_alphabetic()));
-    for metric in words.filter(|word| word.contains('_')) {
+    // A single plane does not have this one; `leaders` checks it.
+    for metric in words.filter(|word| word.contains('_') && *word != "quorate_plane_ready") {
         comes_true(metric, 60, || !prometheus.query(metric).is_empty());
     }
     for target in &targets {

@@ -194,7 +194,7 @@ async fn haproxy() {
         .map(|(node, port)| format!("  server {node} 127.0.0.1:{port} disabled\n"))
         .collect();
     let text = format!(
-        "global\n  stats socket {}/admin.sock mode 666 level admin\nlisten db\n  mode tcp\n  bind 127.0.0.1:{port}\n",
+        "global\n  stats socket {}/admin.sock mode 666 level admin\nlisten db\n  mode tcp\n  retries 0\n  bind 127.0.0.1:{port}\n",
         at.display()
     );
     std::fs::write(at.join("haproxy.cfg"), text + &servers.concat()).unwrap();

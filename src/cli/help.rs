@@ -7,7 +7,10 @@ use clap::CommandFactory as _;
 /// The visible commands, in the order of the help and of the reference.
 pub(super) const GROUPS: [(&str, &[&str]); 9] = [
     ("Inspect", &["console", "attach", "status", "regions", "why", "verify"]),
-    ("Change the primary", &["switchover", "plan", "execute", "dismiss", "evacuate"]),
+    (
+        "Change the primary or the traffic",
+        &["switchover", "plan", "execute", "dismiss", "evacuate", "rollout"],
+    ),
     (
         "Runbooks and approvals",
         &["runbook", "approvals", "approve", "reject", "sign", "close-review"],

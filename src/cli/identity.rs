@@ -128,6 +128,13 @@ impl IdentityArguments {
         Ok(client.call(&request).await?)
     }
 
+    pub(super) async fn view(client: &Client) -> Result<crate::model::view::ClusterView> {
+        match Self::call(client, CallRequest::View).await? {
+            CallReply::View(view) => Ok(*view),
+            other => Err(eyre!("unexpected answer: {other:?}")),
+        }
+    }
+
     /// Sends a change once. A refusal or a lost reply is reported here, and becomes the outcome.
     pub(super) async fn change(
         client: &Client,

@@ -45,6 +45,7 @@ mod reload;
 mod replay;
 mod report;
 mod rolling;
+mod rollout;
 mod runbook;
 mod sign;
 mod simulate;
@@ -150,6 +151,8 @@ enum Command {
     /// is a switchover if the primary is running, and a failover if it has failed.
     #[command(visible_alias = "failover")]
     Switchover(plan::SwitchoverArguments),
+    /// Move a service's traffic to a new version in stages.
+    Rollout(rollout::Arguments),
     /// List, check, start and follow runbooks.
     Runbook(runbook::Arguments),
     /// Show the plan awaiting approval and open break-glass reviews.
@@ -336,6 +339,7 @@ pub fn main() -> ExitCode {
         Some(Command::Execute(arguments)) => plan::execute(&arguments),
         Some(Command::Dismiss(arguments)) => plan::dismiss(&arguments),
         Some(Command::Switchover(arguments)) => plan::switchover(&arguments),
+        Some(Command::Rollout(arguments)) => rollout::run(&arguments),
         Some(Command::Runbook(arguments)) => runbook::run(arguments),
         Some(Command::Approvals(arguments)) => approvals::list(&arguments),
         Some(Command::Approve(arguments)) => approvals::decide(&arguments, Verdict::Approve),

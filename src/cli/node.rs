@@ -16,10 +16,8 @@ use crate::config::Identity;
 use crate::engine::PersonOrder;
 use crate::model::command::{HistoryOrder, OverrideOrder};
 use crate::model::plan::Approval;
-use crate::model::view::ClusterView;
 use crate::model::{Digest, NodeId, VoterSet, WallTime};
 use crate::os;
-use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::node_changes::{Changed, GOOD_FOR_MS, NodeChange, Signer, member};
 
@@ -45,7 +43,7 @@ enum What {
     ///
     /// A drained node still votes and streams, but is promoted only in a failover with no other
     /// candidate. Refused for the primary, or if the other nodes could not form a quorum and
-    /// acknowledge commits.
+    /// acknowledge commits. A service's node hands its share to the others.
     Drain(Change),
     /// Return a drained node to normal service.
     Undrain(Change),
@@ -239,13 +237,6 @@ fn approve(identity: &Identity, digest: Digest, reason: &str) -> Result<Approval
     approval_key(identity)?.approve(digest, &identity.name, reason, expires).map_err(|e| eyre!(e))
 }
 
-async fn view(client: &Client) -> Result<ClusterView> {
-    match IdentityArguments::call(client, CallRequest::View).await? {
-        CallReply::View(view) => Ok(*view),
-        other => Err(eyre!("unexpected answer: {other:?}")),
-    }
-}
-
 fn override_voters(o: &Override) -> Result<Outcome> {
     let identity = o.person.identity()?;
     let client = || IdentityArguments::client(&identity);
@@ -256,7 +247,8 @@ fn override_voters(o: &Override) -> Result<Outcome> {
             signed
         }
         None => {
-            let now = super::runtime()?.block_on(async { view(&client()?).await })?;
+            let now =
+                super::runtime()?.block_on(async { IdentityArguments::view(&client()?).await })?;
             // Without a lease holder, use the newest voter set that a reachable voter reports. Each
             // voter checks the version again.
             let heard = now
@@ -313,8 +305,9 @@ fn take_history(h: &History) -> Result<Outcome> {
     let mut signed = match (&h.with, &h.node) {
         (Some(path), _) => Signed::<HistoryOrder>::read(path)?,
         (None, Some(node)) => {
-            let now = super::runtime()?
-                .block_on(async { view(&IdentityArguments::client(&identity)?).await })?;
+            let now = super::runtime()?.block_on(async {
+                IdentityArguments::view(&IdentityArguments::client(&identity)?).await
+            })?;
             let member = member(&now, &NodeId::from(node.as_str())).map_err(|e| eyre!(e))?;
             let found = now.nodes.iter().find(|n| n.node == member.node);
             let data = found.and_then(|n| n.report.as_ref()).map(|r| &r.data);

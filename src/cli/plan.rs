@@ -87,6 +87,7 @@ impl ProposalArguments {
             free_replay: self.free_replay,
             failback: self.failback,
             resume: self.resume,
+            ..Proposal::default()
         }
     }
 }
@@ -234,20 +235,30 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
     })?;
     match reply {
         Ok((plan, digest)) => {
-            let written = PlanFile { digest, plan, drawn: None };
-            if present(&written, arguments.output.as_ref())? == Format::Table {
-                let demoted = written.plan.demoted().map_or("", |n| n.as_str());
-                say!("");
-                missing.iter().for_each(|missing| say!("{missing}"));
-                say!(
-                    "to execute it: quorate execute {} --confirm {demoted}",
-                    written.digest.short()
-                );
-            }
+            present_pending(
+                &PlanFile { digest, plan, drawn: None },
+                arguments.output.as_ref(),
+                missing.as_deref(),
+            )?;
             Ok(Outcome::Done)
         }
         Err(refused) => Ok(refused),
     }
+}
+
+/// Prints or saves a pending plan, with what to do next.
+fn present_pending(
+    written: &PlanFile,
+    output: Option<&Output>,
+    missing: Option<&str>,
+) -> Result<()> {
+    if present(written, output)? == Format::Table {
+        let demoted = written.plan.demoted().map_or("", |n| n.as_str());
+        say!("");
+        missing.iter().for_each(|missing| say!("{missing}"));
+        say!("to execute it: quorate execute {} --confirm {demoted}", written.digest.short());
+    }
+    Ok(())
 }
 
 /// A plan as printed or saved by `plan --output`.
@@ -453,6 +464,64 @@ pub(super) fn switchover(arguments: &SwitchoverArguments) -> Result<Outcome> {
     })
 }
 
+/// The options of a command that makes a plan and executes it.
+#[derive(Debug, Args)]
+pub(super) struct Submission {
+    #[command(flatten)]
+    person: IdentityArguments,
+    /// Confirm with the node name that the plan asks for; prompted for on a terminal.
+    ///
+    /// Otherwise, or if approvals are missing, the plan stays pending for `quorate execute`.
+    #[arg(long)]
+    confirm: Option<String>,
+    /// Reason to record in the audit log.
+    #[arg(long, default_value = "requested on the command line")]
+    reason: String,
+    /// Output format; default: `table` on a terminal, otherwise `json`.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+}
+
+/// Makes and prints a plan, and executes it if it is confirmed and approved.
+pub(super) fn submit(arguments: &Submission, proposal: Proposal) -> Result<Outcome> {
+    let Submission { person, confirm, reason, output } = arguments;
+    let identity = person.identity()?;
+    super::runtime()?.block_on(async {
+        let client = IdentityArguments::client(&identity)?;
+        let (plan, digest) =
+            match propose(&client, Proposal { reason: reason.clone(), ..proposal }).await? {
+                Ok(made) => made,
+                Err(refused) => return Ok(refused),
+            };
+        let missing = missing_approvals(&client, &digest, &identity.name).await;
+        if missing.is_some() || confirm.is_none() && !std::io::stdin().is_terminal() {
+            present_pending(
+                &PlanFile { digest, plan, drawn: None },
+                output.map(Output::Shown).as_ref(),
+                missing.as_deref(),
+            )?;
+            return Ok(match missing.filter(|_| confirm.is_some()) {
+                Some(why) => refused(&NotDone::new("approval", why)),
+                None => Outcome::Done,
+            });
+        }
+        if Format::or_default(*output) == Format::Table {
+            show(&plan, &digest);
+            say!("");
+        }
+        let confirmation = Confirmation {
+            demoted: confirm.clone(),
+            reason: Some(reason.clone()),
+            break_glass: false,
+        };
+        let ended = confirm_and_run(&client, &identity, &plan, confirmation, *output).await;
+        if matches!(ended, Ok(Outcome::Refused) | Err(_)) {
+            withdraw(&client, digest).await;
+        }
+        ended
+    })
+}
+
 /// A switchover request.
 #[derive(Debug, Default)]
 pub(super) struct Move {
@@ -527,7 +596,7 @@ async fn withdraw(client: &Client, plan: Digest) {
     if view.plan.is_none_or(|pending| pending.digest() != plan) {
         return;
     }
-    let order = PersonOrder::Dismiss { plan, reason: "the switchover was not started".into() };
+    let order = PersonOrder::Dismiss { plan, reason: "it was not executed".into() };
     if let Ok(CallReply::Accepted { plan }) = client.call(&CallRequest::Order(order)).await {
         eprintln!("quorate: plan {} was withdrawn; nothing was changed", plan.short());
     }
@@ -636,6 +705,9 @@ fn prompt(question: &str) -> Result<String> {
 
 fn ask(plan: &Plan) -> Result<String> {
     let demoted = plan.demoted().map_or("", |n| n.as_str());
+    if plan.directed {
+        return prompt(&format!("to confirm, type {demoted}"));
+    }
     let typed = prompt("to confirm, type the name of the node to be demoted")?;
     if typed != demoted {
         return Err(eyre!("{typed:?} is not the node to be demoted; nothing was done"));
@@ -726,6 +798,10 @@ fn print_result(run: &RunView, epoch: Epoch, primary: Option<&NodeId>) {
         && !run.steps.iter().any(fenced)
     {
         say!("{outcome}: nothing was changed");
+    } else if let Some(schedule) = &run.body.rollout {
+        say!(
+            "{outcome}: first stage of the {schedule}; follow it with `quorate rollout status --wait`"
+        );
     } else {
         say!("{outcome}: downtime {rto}{times}; data loss: {rpo}");
     }
@@ -734,10 +810,9 @@ fn print_result(run: &RunView, epoch: Epoch, primary: Option<&NodeId>) {
 /// Prints the whole plan.
 fn show(plan: &Plan, digest: &Digest) {
     say!(
-        "plan {}  {} {}  epoch {}  requested by {}",
+        "plan {}  {}  epoch {}  requested by {}",
         digest.short(),
-        plan.kind.word(),
-        plan.nodes("→"),
+        plan.title(),
         plan.epoch,
         plan.requested_by
     );

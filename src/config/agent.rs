@@ -25,6 +25,8 @@ pub enum ResourceKind {
     /// One of each.
     #[serde(rename = "postgres+redis")]
     PostgresRedis,
+    /// A service that the agent only watches.
+    Service,
     /// A simulated database, for trying quorate without PostgreSQL.
     Sim,
     /// No database: the node is a witness.
@@ -43,6 +45,7 @@ impl ResourceKind {
             Self::Postgres | Self::Sim => Some(DatabaseKind::Postgres),
             Self::Redis => Some(DatabaseKind::Redis),
             Self::PostgresRedis => Some(DatabaseKind::PostgresRedis),
+            Self::Service => Some(DatabaseKind::Service),
             Self::None => None,
         }
     }
@@ -77,10 +80,10 @@ struct File {
     plane: Option<Planes>,
     /// The agent's TLS files. The certificate must be issued for `node_id`. Required.
     tls: TlsFiles,
-    /// What the agent manages: the cluster's `engine` (`postgres`, `redis` or `postgres+redis`), `sim`
-    /// (a simulated database) or `none`. Use `none` for a witness, and only for a witness. Required.
+    /// What the agent manages: the cluster's `engine` (`postgres`, `redis`, `postgres+redis` or
+    /// `service`), `sim` (a simulated database) or `none`. Use `none` for a witness, and only for a witness. Required.
     resource: Spanned<ResourceKind>,
-    /// The local PostgreSQL server. Required unless `resource` is `redis` or `none`.
+    /// The local PostgreSQL server. Required unless `resource` is `redis`, `service` or `none`.
     #[serde(default)]
     postgres: Option<PostgresEntry>,
     /// The local [Redis](redis.md) server. Required if `resource` includes `redis`.
@@ -255,7 +258,7 @@ impl File {
     fn check_sections(&self, path: &Path, engine: DatabaseKind) -> Result<(), Problem> {
         let own = self.resource.value.engine();
         let (postgres, redis) = (
-            own.is_some_and(|own| own != DatabaseKind::Redis),
+            matches!(own, Some(DatabaseKind::Postgres | DatabaseKind::PostgresRedis)),
             own.is_some_and(DatabaseKind::has_redis),
         );
         let what = if own.is_some_and(|own| own != engine) {
@@ -266,7 +269,7 @@ impl File {
             "expected a redis: section with data_dir".into()
         } else if !redis && self.redis.is_some() {
             "the file has a redis: section, but this resource has no Redis".into()
-        } else if own == Some(DatabaseKind::Redis) && self.postgres.is_some() {
+        } else if own.is_some() && !postgres && self.postgres.is_some() {
             "the file has a postgres: section, but this resource has no PostgreSQL".into()
         } else if self.sentinel.is_some() && !engine.has_redis() {
             "the file has a sentinel: section, but the cluster has no Redis".into()

@@ -1,6 +1,6 @@
 //! `cluster.yaml`: nodes, regions, quorum and lease.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use serde_saphyr::Spanned;
@@ -8,6 +8,7 @@ use serde_saphyr::Spanned;
 use super::number::Millis;
 use super::routes::RouteEntry;
 use super::{Problem, names};
+use crate::model::service::Service;
 use crate::model::share::{ConflictPolicy, Pattern};
 use crate::model::supervised::{Supervisor, Tool};
 use crate::model::topology::{Cluster, DeclaredStatus, Node, Role};
@@ -20,8 +21,9 @@ struct File {
     cluster_id: Spanned<String>,
     /// The cluster's display name. Required.
     name: String,
-    /// The database that the nodes run: `postgres`, [`redis`](redis.md) or
-    /// [`postgres+redis`](redis.md#postgresql-and-redis-together). Default: `postgres`.
+    /// What the nodes run: `postgres`, [`redis`](redis.md),
+    /// [`postgres+redis`](redis.md#postgresql-and-redis-together) or a [`service`](traffic.md).
+    /// Default: `postgres`.
     #[serde(default)]
     engine: DatabaseKind,
     /// The tool that already runs the cluster, in place of agents: see [supervised
@@ -53,8 +55,8 @@ struct File {
     #[serde(default)]
     data_classes: Vec<String>,
     /// Which nodes accept writes: `active_passive` (one primary), `active_active` (every data node)
-    /// or `hybrid` (several primaries, plus standbys). Agents run only `active_passive`; the others
-    /// can be planned and simulated. Default: `active_passive`.
+    /// or `hybrid` (several primaries, plus standbys). Databases run only as
+    /// `active_passive`, and a `service` only as one of the others. Default: `active_passive`.
     #[serde(default = "active_passive")]
     pattern: Spanned<Pattern>,
     /// How conflicting writes are resolved with several writers. The only value is
@@ -65,6 +67,17 @@ struct File {
     /// `dns`, `virtual_ip` and `command`. Default: none.
     #[serde(default)]
     routes: Vec<RouteEntry>,
+    /// The health check of `engine: service`. Default: a TCP connection.
+    service: Option<ServiceEntry>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ServiceEntry {
+    /// The path of a GET request that must return a 2xx status, such as `/health`. Required.
+    health_path: Spanned<String>,
+    /// The CA certificates (PEM) that the service's certificate is verified with. Default: plain HTTP.
+    ca: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
@@ -113,6 +126,9 @@ struct NodeEntry {
     /// The TCP port of the node's Redis server, from 1 to 65535. Default: 6379.
     #[serde(default = "redis_port")]
     redis_port: u16,
+    /// The TCP port of the node's service, from 1 to 65535. Default: 80.
+    #[serde(default = "service_port")]
+    service_port: u16,
 }
 
 fn environment() -> String {
@@ -133,6 +149,9 @@ fn hundred_f() -> f64 {
 }
 fn agent_port() -> u16 {
     7420
+}
+fn service_port() -> u16 {
+    80
 }
 fn redis_port() -> u16 {
     6379
@@ -175,11 +194,12 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         return Err(Problem::at(path, &first_too_many.node_id, what));
     }
     check_shares(path, &file)?;
+    let service = service(path, &file)?;
     let mut primary: Option<&NodeEntry> = None;
     for (i, node) in nodes.iter().enumerate() {
         names::node_id(path, &node.node_id, nodes[..i].iter().map(|n| &n.node_id))?;
         names::hostname(path, &node.hostname)?;
-        if [node.agent_port, node.postgres_port, node.redis_port].contains(&0) {
+        if [node.agent_port, node.postgres_port, node.redis_port, node.service_port].contains(&0) {
             let what = format!("{} has port 0: expected 1 to 65535", node.node_id.value);
             return Err(Problem::at(path, &node.node_id, what));
         }
@@ -287,20 +307,49 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         engine,
         supervisor,
         routes: vec![],
+        service,
     };
     Ok(Cluster { routes: super::routes::check(path, &file.routes, &cluster)?, ..cluster })
 }
 
-/// Checks that agents can run this cluster, which requires a single writer. The other patterns can
-/// only be planned and simulated.
+fn service(path: &Path, file: &File) -> Result<Option<Service>, Problem> {
+    let is_service = file.engine == DatabaseKind::Service;
+    if is_service && (!file.pattern.value.has_several_writers() || file.supervisor.is_some()) {
+        let what = "a service needs pattern: active_active or hybrid, and no supervisor";
+        return Err(Problem::at(path, &file.cluster_id, what));
+    }
+    let Some(ServiceEntry { health_path, ca }) = &file.service else {
+        return Ok(is_service.then(Service::default));
+    };
+    if !is_service {
+        return Err(Problem::at(path, health_path, "the service section needs engine: service"));
+    }
+    if !health_path.value.starts_with('/')
+        || !health_path.value.chars().all(|c| c.is_ascii_graphic())
+    {
+        return Err(Problem::at(
+            path,
+            health_path,
+            "expected a path that starts with / and has no spaces",
+        ));
+    }
+    Ok(Some(Service {
+        health_path: Some(health_path.value.clone()),
+        ca: ca.as_ref().map(|ca| super::beside(path, ca)),
+    }))
+}
+
+/// Checks that agents can run this cluster: a database has a single writer.
 pub(super) fn check_single_writer(path: &Path, cluster: &Cluster) -> Result<(), Problem> {
-    if cluster.pattern.has_several_writers() {
+    if cluster.pattern.has_several_writers() && cluster.service.is_none() {
         let what = format!(
-            "cluster {} has pattern {}, but agents support only a single writer. It can be \
-             planned and simulated (`quorate plan` and `quorate simulate` with --cluster), but \
-             not run",
+            "cluster {} has pattern {}, but {} has a single writer: its replication cannot merge the \
+             writes of two primaries, so their data would diverge. The cluster can be planned and \
+             simulated with --cluster, but not run. Hint: use pattern: active_passive, or engine: \
+             service for servers behind HAProxy",
             cluster.cluster_id,
-            cluster.pattern.word()
+            cluster.pattern.word(),
+            cluster.engine.vocabulary().product
         );
         return Err(Problem::file(path, what));
     }
@@ -402,5 +451,6 @@ fn node(entry: NodeEntry, engine: DatabaseKind) -> Node {
         share: entry.share.map_or(0, |s| s.value),
         postgres_port: entry.postgres_port,
         redis_port: engine.has_redis().then_some(entry.redis_port),
+        service_port: (engine == DatabaseKind::Service).then_some(entry.service_port),
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct RouteEntry {
     timeout_s: Option<Spanned<Seconds>>,
     /// Points PgBouncer's databases at the primary, and pauses them during a switchover.
     pgbouncer: Option<PoolerEntry>,
-    /// Enables only the primary's server in an HAProxy backend.
+    /// Enables only the primary's server in an HAProxy backend, or sets the weights of a service.
     haproxy: Option<BackendEntry>,
     /// Updates an address record (RFC 2136).
     dns: Option<DnsEntry>,
@@ -155,8 +155,12 @@ pub(super) fn check(
             format!("route {name:?} is listed twice")
         } else if routes.len() == ROUTES_MAX {
             format!("the limit is {ROUTES_MAX} routes")
-        } else if cluster.supervisor.is_some() || cluster.pattern.has_several_writers() {
-            "routes need agents and a single primary".into()
+        } else if cluster.supervisor.is_some() {
+            "routes need agents, which a supervised cluster does not have".into()
+        } else if cluster.pattern.has_several_writers()
+            && (cluster.service.is_none() || entry.haproxy.is_none())
+        {
+            "traffic shares are routed only with engine: service and an haproxy route".into()
         } else {
             routes.push(route(path, entry, cluster)?);
             continue;

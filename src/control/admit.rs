@@ -92,6 +92,7 @@ impl Controller {
                 within_limit("the reason", &proposal.reason)?;
                 self.approvals.protect()?;
                 engine.would_propose(who, proposal)?;
+                proposal.rollout.iter().try_for_each(|schedule| self.admit_schedule(schedule))?;
                 // Drafting the plan again is needed only for this rare flag.
                 let kind = proposal.accept_unknown_loss.then(|| engine.would_plan(who, proposal));
                 kind.flatten().map_or(Ok(()), |kind| {
@@ -117,7 +118,13 @@ impl Controller {
                 engine.would_take_history(order).and_then(|()| engine.no_lease_runs())
             }
             PersonOrder::Drain { node, reason } => engine.would_drain(node, reason.is_some()),
+            PersonOrder::Restart { .. } if engine.cluster().service.is_some() => {
+                refused("service", "agents do not start or stop a service")
+            }
             PersonOrder::Restart { node, .. } => engine.would_drain(node, true),
+            PersonOrder::AbortRollout { reason } => {
+                within_limit("the reason", reason).and_then(|()| engine.would_abort_rollout())
+            }
             PersonOrder::Hold { lasts, .. } => engine.would_hold(*lasts),
             PersonOrder::Acknowledge { .. } | PersonOrder::Verify { .. } => Ok(()),
         }
@@ -159,7 +166,9 @@ impl Controller {
         self.runs.check_simulation(digest)?;
         // Approvals take time, and the window may have closed meanwhile.
         match self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) {
-            Some(_) if plan.kind.is_planned() => self.engine.check_window(),
+            Some(_) if plan.kind.is_planned() && !(plan.directed && plan.is_by_policy()) => {
+                self.engine.check_window()
+            }
             _ => Ok(()),
         }
     }
@@ -352,6 +361,7 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
             PersonOrder::Execute { .. } => &[TriggerManualFailover],
             PersonOrder::Voters { .. } => &[ManageCluster],
             PersonOrder::Override { .. } | PersonOrder::History { .. } => &[EmergencyOverride],
+            PersonOrder::AbortRollout { .. } => &[Operate, GeneratePlan],
             PersonOrder::Verify { .. }
             | PersonOrder::Acknowledge { .. }
             | PersonOrder::Hold { .. }

@@ -19,6 +19,7 @@ mod incidents;
 mod relay;
 mod requests;
 mod residency;
+mod rollouts;
 mod runbooks;
 
 pub use admit::Rejection;
@@ -375,7 +376,7 @@ impl Controller {
         self.engine.show_forecast(forecast);
     }
 
-    /// Sets the probes' states, for the view and for runbooks. No failover depends on them.
+    /// Sets the probes' states, for the view, runbooks and rollouts. No failover depends on them.
     pub fn show_probes(&mut self, probes: Vec<ProbeStatus>) {
         self.probes = probes;
     }

@@ -57,6 +57,8 @@ pub enum Input {
     Room(Room),
     /// News from the tool that runs a supervised cluster.
     Supervisor(crate::model::supervised::Event),
+    /// What the probes say about the running rollout.
+    Gates(crate::model::rollout::Gates),
     /// Only time has passed; lets the engine check its deadlines.
     Wakeup,
 }
@@ -74,6 +76,7 @@ impl Input {
             Input::Certificates(_) => "certificates",
             Input::Room(_) => "room",
             Input::Supervisor(_) => "supervisor",
+            Input::Gates(_) => "probes",
             Input::Wakeup => "time",
         }
     }
@@ -95,6 +98,7 @@ impl PersonOrder {
             PersonOrder::Drain { node, reason: Some(_) } => format!("a drain of {node}"),
             PersonOrder::Drain { node, reason: None } => format!("an undrain of {node}"),
             PersonOrder::Restart { node, .. } => format!("a restart of {node}'s server"),
+            PersonOrder::AbortRollout { .. } => "the abort of a rollout".into(),
             PersonOrder::Dismiss { plan, .. } => format!("the dismissal of plan {}", plan.short()),
         }
     }
@@ -164,6 +168,11 @@ pub enum PersonOrder {
     Restart {
         /// The standby to restart.
         node: NodeId,
+        /// The operator's reason.
+        reason: String,
+    },
+    /// Roll the running rollout back.
+    AbortRollout {
         /// The operator's reason.
         reason: String,
     },

@@ -44,6 +44,7 @@ pub use decision::{Decision, Durable, Effect, RuleId};
 pub use execution::verification::confidence;
 pub use input::{Input, PersonOrder};
 pub use requests::refused::{RefusedRequest, Strangers};
+pub use sharing::Traffic;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,6 +185,9 @@ pub struct Snapshot {
     /// Refused requests from unknown identities that are not in the audit log yet.
     #[serde(default)]
     pub strangers: Strangers,
+    /// The rollout, and the change of shares that is due.
+    #[serde(default, skip_serializing_if = "Traffic::is_empty")]
+    pub traffic: Traffic,
 }
 
 /// How many role changes and failures are kept for the cooldown, rate limit and crash-loop checks.
@@ -251,6 +255,7 @@ impl Engine {
             holder: None,
             found: BTreeMap::new(),
             strangers: Strangers::default(),
+            traffic: Traffic::default(),
             plans: 0,
             pending: None,
             run: None,
@@ -423,6 +428,10 @@ impl Engine {
             Input::Supervisor(event) => {
                 judge = true;
                 self.hear_supervisor(event);
+            }
+            Input::Gates(gates) => {
+                judge = true;
+                self.hear_gates(gates);
             }
             Input::Wakeup => judge = true,
         }

@@ -126,6 +126,9 @@ rules! {
     EVACUATION = 910, "The cluster joined an evacuation, or its part of one began, ended or was stopped.";
     REPLICATES_ACROSS = 911, "A standby replicates from another region. The record has each data class, and \
         the exception that allows it.";
+    ROLLOUT = 912, "A rollout began, advanced to its next stage, was promoted, or has been rolled back.";
+    ROLLOUT_FAILED = 913, "A rollout is being rolled back, because of a probe, a node, a plan or an operator.";
+    DIRECTED = 914, "A plan was started to change the traffic shares for a rollout or a drain.";
 }
 
 /// The description of a rule; `None` if the number is unknown.

@@ -21,6 +21,8 @@ pub enum DatabaseKind {
     /// PostgreSQL and Redis on each node, which change roles together.
     #[serde(rename = "postgres+redis")]
     PostgresRedis,
+    /// No database: a service that agents only watch, and whose nodes share the traffic.
+    Service,
 }
 
 /// The properties of a database that decisions depend on.
@@ -61,12 +63,13 @@ impl DatabaseKind {
             Self::Postgres => "postgres",
             Self::Redis => "redis",
             Self::PostgresRedis => "postgres+redis",
+            Self::Service => "service",
         }
     }
 
     /// Whether the nodes run Redis, alone or beside PostgreSQL.
     pub fn has_redis(self) -> bool {
-        self != Self::Postgres
+        matches!(self, Self::Redis | Self::PostgresRedis)
     }
 
     /// What it can do.
@@ -88,6 +91,12 @@ impl DatabaseKind {
                 standby: "standby",
                 timeline: "timeline",
                 offset: "LSN",
+            },
+            Self::Service => Vocabulary {
+                product: "the service",
+                standby: "reserve node",
+                timeline: "epoch",
+                offset: "offset",
             },
             Self::Redis => Vocabulary {
                 product: "Redis",

@@ -56,6 +56,8 @@ pub enum EventKind {
     ResidencyViolation,
     /// A probe is degraded, has failed or does not answer.
     ProbeFailing,
+    /// A rollout began, advanced, was promoted or is rolled back.
+    Rollout,
     /// An evacuation began, or the cluster's part of it ended.
     Evacuation,
     /// A user's request was refused.

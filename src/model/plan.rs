@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::loss::{FenceRung, LossAccount};
+use super::rollout::Schedule;
 use super::share::{Conflicts, ShareChange, Shares};
 use super::words::{CheckName, Finding, Moved, if_known};
 use super::{ClusterId, Digest, Epoch, Member, NodeId, Span, WallTime};
@@ -64,11 +65,17 @@ pub struct Proposal {
     /// Make the last primary the primary again.
     #[serde(default)]
     pub resume: bool,
+    /// Start this rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Schedule>,
 }
 
 impl Proposal {
     /// A description for the audit log.
     pub fn words(&self) -> String {
+        if let Some(schedule) = &self.rollout {
+            return format!("a {schedule}");
+        }
         let mut words = match (&self.to, self.resume, self.failback) {
             (_, true, _) => "a plan to resume the former primary".to_owned(),
             (_, _, true) => "a plan to fail back".to_owned(),
@@ -176,6 +183,12 @@ pub struct Plan {
     /// In a cluster that another tool runs, what must still hold when that tool is asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supervised: Option<super::supervised::Preconditions>,
+    /// Whether it changes the shares for a rollout or a drain, and not because of a node's health.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub directed: bool,
+    /// The rollout that it starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Schedule>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -213,6 +226,8 @@ impl Plan {
             conflicts: None,
             redis_loss: None,
             supervised: None,
+            directed: false,
+            rollout: None,
         }
     }
 }
@@ -222,6 +237,7 @@ impl Plan {
     pub fn fencing(&self) -> String {
         match self.supervised {
             Some(_) => "left to the tool that runs the cluster".into(),
+            None if !self.shares.is_empty() => "none".into(),
             None => format!("at least \"{}\"", self.least_fence.words()),
         }
     }
@@ -280,6 +296,13 @@ impl Plan {
         match self.kind {
             PlanKind::Resume => from.to_owned(),
             _ => format!("{from} {arrow} {}", self.to.node),
+        }
+    }
+    /// What it does, in a few words.
+    pub fn title(&self) -> String {
+        match &self.rollout {
+            Some(schedule) => schedule.to_string(),
+            None => format!("{} {}", self.kind.word(), self.nodes("→")),
         }
     }
     /// The node that is demoted. The operator types its name to confirm.

@@ -139,6 +139,9 @@ pub struct RouteReport {
     pub result: Option<Result<Written, String>>,
     /// The last pause of its pooler, and the plan that asked for it.
     pub pause: Option<(Digest, Pause)>,
+    /// For a service: the open sessions of each node that has no share, if it has any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sessions: BTreeMap<NodeId, u32>,
 }
 
 /// The server that acknowledged a test write. Both fields are `None` for Redis.

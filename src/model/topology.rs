@@ -72,6 +72,9 @@ pub struct Node {
     /// TCP port of its Redis; `None` if the cluster has no Redis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redis_port: Option<u16>,
+    /// The port of its service; `None` in a cluster of databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_port: Option<u16>,
 }
 
 impl Node {
@@ -90,12 +93,13 @@ impl Node {
             agent_address: String::new(),
             postgres_port: 5432,
             redis_port: None,
+            service_port: None,
         }
     }
 
     /// `host:port` of its database, or only the host for a witness.
     pub fn address(&self) -> String {
-        self.address_at(self.postgres_port)
+        self.address_at(self.service_port.unwrap_or(self.postgres_port))
     }
 
     /// The same for a cluster of this kind.
@@ -152,6 +156,9 @@ pub struct Cluster {
     /// How clients reach the primary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<super::route::Route>,
+    /// The health check of `engine: service`; `None` in a cluster of databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<super::service::Service>,
 }
 
 impl Cluster {

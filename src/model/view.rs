@@ -646,6 +646,9 @@ pub struct ClusterView {
     /// The state of each probe. Empty in an agent's view.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub probes: Vec<super::probe::ProbeStatus>,
+    /// The current or last rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<super::rollout::Rollout>,
 }
 
 impl ClusterView {

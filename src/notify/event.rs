@@ -194,6 +194,8 @@ impl Context {
             rules::EVACUATION if data["evacuation"]["standing"]["standing"] == "failed" => {
                 (Evacuation, Warning)
             }
+            rules::ROLLOUT => (Rollout, Info),
+            rules::ROLLOUT_FAILED => (Rollout, Warning),
             rules::EVACUATION => (Evacuation, Info),
             rules::REQUEST_REFUSED => (RequestRefused, Warning),
             rules::RECONFIGURED => (ConfigurationChanged, Info),

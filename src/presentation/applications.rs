@@ -1,15 +1,16 @@
-//! Routes and probes, as text.
+//! The rollout, routes and probes, as text.
 
 use super::{Ink, number};
 use crate::model::probe::{ProbeState, ProbeStatus};
+use crate::model::rollout::{Gates, Rollout, RolloutState};
 use crate::model::route::{RouteState, RouteStatus};
 use crate::model::view::ClusterView;
 use crate::model::words::joined;
 
-/// One route or probe on a screen.
+/// One of them on a screen.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
-    /// `route` or `probe`.
+    /// `rollout`, `route` or `probe`.
     pub what: &'static str,
     /// Its name.
     pub name: String,
@@ -60,11 +61,53 @@ fn probe(probe: &ProbeStatus) -> Row {
     Row { what: "probe", name: probe.name.clone(), state: probe.state.word(), ink, details }
 }
 
-/// The cluster's routes and probes, with those that need attention first.
+/// A rollout's progress.
+pub fn rollout(rollout: &Rollout) -> Row {
+    let (schedule, to) = (&rollout.schedule, joined(&rollout.schedule.to, ", "));
+    let (ink, details) = match rollout.state {
+        RolloutState::Running => {
+            let stage = schedule.stages.get(rollout.stage).map(|stage| {
+                let (held, lasts) =
+                    (number::since(rollout.held.min(stage.lasts)), number::since(stage.lasts));
+                format!(
+                    "stage {} of {}, held for {held} of {lasts}",
+                    rollout.stage + 1,
+                    schedule.stages.len()
+                )
+            });
+            let waiting = match &rollout.gates {
+                Gates::Holding => None,
+                Gates::Waiting(why) | Gates::Broken(why) => Some(format!("waiting: {why}")),
+            };
+            (Ink::Warn, details([Some(format!("{} % on {to}", rollout.percent())), stage, waiting]))
+        }
+        RolloutState::Promoted => {
+            (Ink::Good, format!("all traffic moved to {to}; update the shares in cluster.yaml"))
+        }
+        RolloutState::RollingBack | RolloutState::RolledBack => {
+            (Ink::Bad, format!("from {to}: {}", rollout.why))
+        }
+    };
+    Row {
+        what: "rollout",
+        name: schedule.kind.word().into(),
+        state: rollout.state.word(),
+        ink,
+        details,
+    }
+}
+
+/// The cluster's rollout, routes and probes, with those that need attention first.
 pub fn rows(view: &ClusterView) -> Vec<Row> {
     let routes =
         view.routes.chunk_by(|a, b| (&a.name, a.state, &a.why) == (&b.name, b.state, &b.why));
-    let mut all: Vec<Row> = routes.filter_map(route).chain(view.probes.iter().map(probe)).collect();
+    let mut all: Vec<Row> = view
+        .rollout
+        .iter()
+        .map(rollout)
+        .chain(routes.filter_map(route))
+        .chain(view.probes.iter().map(probe))
+        .collect();
     all.sort_by_key(|row| row.ink == Ink::Good);
     all
 }

@@ -20,7 +20,10 @@ pub fn card(
     now: WallTime,
 ) -> Vec<Row> {
     let digest = plan.digest();
-    let what = Said::text(format!("{} ", plan.kind.word())).say(Ink::Strong, plan.nodes("→"));
+    let what = match plan.directed {
+        true => Said::text(format!("{}; {}", plan.title(), plan.blast_radius.join("; "))),
+        false => Said::text(format!("{} ", plan.kind.word())).say(Ink::Strong, plan.nodes("→")),
+    };
     let requester = request.requested_by.as_deref().unwrap_or("the policy");
     let expected = plan.overall_loss();
     let mut loss = recovery_options::loss(&expected);

@@ -101,6 +101,7 @@ fn is_etcd(view: &ClusterView) -> bool {
 pub fn position_titles(view: &ClusterView) -> (&'static str, &'static str) {
     match view.engine {
         _ if is_etcd(view) => ("TERM", "INDEX"),
+        DatabaseKind::Service => ("", ""),
         DatabaseKind::Redis => ("EPOCH", "OFFSET"),
         DatabaseKind::Postgres | DatabaseKind::PostgresRedis => ("TL", "LSN"),
     }

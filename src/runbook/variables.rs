@@ -101,7 +101,7 @@ pub(super) fn enumeration(variable: &str, field: &str) -> &'static [&'static str
             "rolled_back",
             "needs_person",
         ],
-        ("cluster", "engine") => &["postgres", "redis", "postgres+redis"],
+        ("cluster", "engine") => &["postgres", "redis", "postgres+redis", "service"],
         ("cluster", "supervisor") => &["none", "patroni", "sentinel", "etcd"],
         ("nodes", "role") => &["primary", "secondary", "witness"],
         ("nodes", "verdict") => &["unknown", "healthy", "degraded", "suspect", "failed"],

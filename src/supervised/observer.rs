@@ -30,6 +30,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
     nodes.sort_by(|a, b| a.node_id.cmp(&b.node_id));
     Cluster {
         routes: vec![],
+        service: None,
         cluster_id: ClusterId::new(name),
         name: name.to_owned(),
         environment: "ATTACHED".into(),

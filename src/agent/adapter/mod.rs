@@ -1,5 +1,5 @@
-//! Database adapters: `postgres`, `redis`, `combined` (both), `sim` (a simulated database) and `none`
-//! (a witness).
+//! Database adapters: `postgres`, `redis`, `combined` (both), `sim` (a simulated database), `service`
+//! (health checks only) and `none` (a witness).
 //!
 //! An adapter is a task that drives the local database towards a `Goal` and reports what it
 //! observes. A goal is a desired state, not an event: only the latest one counts.
@@ -15,6 +15,7 @@ mod idle;
 pub mod none;
 pub mod postgres;
 pub mod redis;
+pub mod service;
 pub mod sim;
 
 pub use idle::Rest;
@@ -30,7 +31,7 @@ use crate::model::topology::Unsynchronised;
 use crate::model::{DataMark, Lsn, NodeId, Position, Timestamp};
 use combined::Acceptance;
 
-/// The error for a `Goal::Sharing`, which no adapter supports.
+/// The error for a `Goal::Sharing`, which no database supports.
 pub(crate) const ONE_WRITER: &str =
     "this database has a single writer and cannot share traffic with other nodes";
 

@@ -47,6 +47,8 @@ pub struct RouterFacts {
     /// The last promoted primary that this node's voter knows, and until when it grants that node the
     /// lease.
     pub primary: Option<(NodeId, Timestamp)>,
+    /// The traffic shares in force; `None` with a single primary.
+    pub shares: Option<crate::model::share::Shares>,
 }
 
 impl RouterFacts {
@@ -100,6 +102,9 @@ impl RouterFacts {
             let left = if grants { machine.voter().lease_left(now) } else { Span::ZERO };
             (last.holder.node.clone(), now + left)
         });
+        if self.shares.as_ref() != machine.shares() {
+            self.shares = machine.shares().cloned();
+        }
         self.received = found.position;
         self.replayed = Position { lsn: found.replayed, ..found.position };
     }

@@ -73,7 +73,11 @@ pub async fn update(dns: &DnsName, target: &Target) -> Result<bool, String> {
             .iter()
             .filter_map(|text| text.trim_matches('"').strip_prefix(EPOCH)?.parse().ok())
             .max();
-        target.must_not_be_older(epoch, &format!("delete the TXT record of {}", dns.name))?;
+        super::must_not_be_older(
+            target.epoch,
+            epoch,
+            &format!("delete the TXT record of {}", dns.name),
+        )?;
         Ok::<_, String>((epoch == Some(target.epoch.0) && addresses == [address], texts))
     };
     let (false, texts) = check().await? else { return Ok(false) };

@@ -1,17 +1,23 @@
 //! HAProxy's runtime socket. Only the primary's server is ready; the other nodes' are in maintenance.
+//! For a service, each server's weight is its node's share.
 //!
 //! The epoch is kept in a process variable. HAProxy cannot compare and set it in one step, so one agent
 //! should own each HAProxy.
+
+use std::collections::BTreeMap;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use super::Target;
 use crate::model::route::Backend;
+use crate::model::share::Shares;
+use crate::model::{Epoch, NodeId};
 
 const REPLY_BYTES_MAX: u64 = 1 << 20;
 /// The bit of `srv_admin_state` that `set server … state maint` sets.
 const FORCED_MAINTENANCE: u32 = 1;
+const WEIGHT_MAX: u64 = 256;
 
 async fn send(backend: &Backend, commands: &str) -> Result<String, String> {
     let exchange = async {
@@ -59,20 +65,67 @@ fn changes(
 /// # Errors
 /// If HAProxy has a newer epoch, or does not show the change afterwards.
 pub async fn update(backend: &Backend, nodes: &[&str], target: &Target) -> Result<bool, String> {
+    apply(backend, target.epoch, |state| changes(&backend.name, state, nodes, target.node.as_str()))
+        .await
+}
+
+/// The commands that would make the weights proportional to the shares.
+fn weight_changes(backend: &str, state: &str, shares: &Shares) -> Result<Vec<String>, String> {
+    let largest = shares.of.values().copied().fold(WEIGHT_MAX, u64::max);
+    let mut commands = vec![];
+    for (node, units) in &shares.of {
+        let mut servers = state.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+        let server = servers
+            .find(|columns| columns.len() > 7 && columns[0] != "#" && columns[3] == node.as_str());
+        let server = server.ok_or_else(|| format!("HAProxy has no server {backend}/{node}"))?;
+        let weight = (units * WEIGHT_MAX).div_ceil(largest);
+        if server[7] != weight.to_string() {
+            commands.push((weight == 0, format!("set server {backend}/{node} weight {weight}")));
+        }
+    }
+    // Zeros go last, so that some server always has a weight.
+    commands.sort();
+    Ok(commands.into_iter().map(|(_, command)| command).collect())
+}
+
+/// Sets each server's weight from its node's share. Returns whether any had to change, and the open
+/// sessions of the nodes without a share.
+///
+/// # Errors
+/// As [`update`].
+pub async fn set_weights(
+    backend: &Backend,
+    shares: &Shares,
+) -> Result<(bool, BTreeMap<NodeId, u32>), String> {
+    let changed =
+        apply(backend, shares.epoch, |state| weight_changes(&backend.name, state, shares)).await?;
+    // The columns are pxname, svname, qcur, qmax and scur.
+    let sessions = |line: &str| {
+        let mut columns = line.strip_prefix(&backend.name)?.strip_prefix(',')?.split(',');
+        let (node, count) = (NodeId::new(columns.next()?), columns.nth(2)?.parse().ok()?);
+        (count > 0 && shares.of.get(&node) == Some(&0)).then_some((node, count))
+    };
+    let statistics = send(backend, &format!("show stat {} 4 -1", backend.name)).await?;
+    Ok((changed, statistics.lines().filter_map(sessions).collect()))
+}
+
+/// Sends the commands that `changes` derives from `show servers state`, and reads the result back.
+async fn apply(
+    backend: &Backend,
+    epoch: Epoch,
+    changes: impl Fn(&str) -> Result<Vec<String>, String>,
+) -> Result<bool, String> {
     let name = &backend.name;
     let variable = format!("proc.quorate_{}", name.replace('-', "_"));
     let read = async || {
         let state =
             send(backend, &format!("get var {variable}; show servers state {name}")).await?;
-        let epoch = state
+        let stored = state
             .split_once("value=<")
             .and_then(|(_, rest)| rest.split('>').next()?.parse::<u64>().ok());
-        target.must_not_be_older(epoch, "restart HAProxy")?;
-        let set = (epoch != Some(target.epoch.0))
-            .then(|| format!("set var {variable} int({})", target.epoch));
-        Ok::<Vec<_>, String>(
-            set.into_iter().chain(changes(name, &state, nodes, target.node.as_str())?).collect(),
-        )
+        super::must_not_be_older(epoch, stored, "restart HAProxy")?;
+        let set = (stored != Some(epoch.0)).then(|| format!("set var {variable} int({epoch})"));
+        Ok::<Vec<_>, String>(set.into_iter().chain(changes(&state)?).collect())
     };
     let commands = read().await?;
     if commands.is_empty() {

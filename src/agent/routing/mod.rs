@@ -6,7 +6,7 @@
 //! workers share a thread of their own, so a route that hangs cannot delay the lease.
 //!
 //! `pgbouncer`, `haproxy`, `dns` and `virtual_ip` make the updates. `pause_guard` is the process that
-//! resumes a paused PgBouncer if the agent cannot.
+//! resumes a paused PgBouncer if the agent cannot. A service has no primary: `weights` runs its routes.
 
 pub mod dns;
 pub mod haproxy;
@@ -15,17 +15,19 @@ pub mod pgbouncer;
 mod program;
 mod test_write;
 pub mod virtual_ip;
+mod weights;
 mod worker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::http::RouterFacts;
 use crate::config::AgentConfig;
 use crate::model::command::Order;
-use crate::model::route::RouteReport;
+use crate::model::route::{Method, RouteReport};
 use crate::model::{Digest, Epoch, NodeId};
 
 /// Where a route should lead.
@@ -41,16 +43,13 @@ pub struct Target {
     pub port: u16,
 }
 
-impl Target {
-    /// Fails if the route was last updated in a newer epoch. `hint` says how to reset it.
-    fn must_not_be_older(&self, stored: Option<u64>, hint: &str) -> Result<(), String> {
-        match stored.filter(|stored| *stored > self.epoch.0) {
-            Some(stored) => Err(format!(
-                "the route has epoch {stored}, which is newer than {}. Hint: if the cluster was bootstrapped again, {hint}",
-                self.epoch
-            )),
-            None => Ok(()),
-        }
+/// Fails if the route was last updated in a newer epoch. `hint` says how to reset it.
+fn must_not_be_older(epoch: Epoch, stored: Option<u64>, hint: &str) -> Result<(), String> {
+    match stored.filter(|stored| *stored > epoch.0) {
+        Some(stored) => Err(format!(
+            "the route has epoch {stored}, which is newer than {epoch}. Hint: if the cluster was bootstrapped again, {hint}"
+        )),
+        None => Ok(()),
     }
 }
 
@@ -73,20 +72,28 @@ impl Routing {
             (watch::Sender::new(None), watch::channel(Reports::new()));
         let (cluster, me) = (Arc::new(config.cluster.clone()), &config.node.node_id);
         let own = config.cluster.routes.iter().filter(|route| route.updaters(me).contains(me));
-        let worker = |route: &crate::model::route::Route| {
-            let inputs = (facts.subscribe(), pause.subscribe());
-            worker::Worker::new(
-                Arc::clone(&cluster),
-                me.clone(),
-                route.clone(),
-                inputs,
-                reported.clone(),
-            )
-        };
-        let workers: Vec<_> = own.map(worker).collect();
+        let mut workers: Vec<BoxFuture<'static, ()>> = vec![];
+        for route in own.cloned() {
+            let (facts, reported) = (facts.subscribe(), reported.clone());
+            workers.push(match (cluster.service.clone(), route.method.clone()) {
+                (Some(service), Method::Haproxy(backend)) => {
+                    Box::pin(weights::run((route, backend, service), facts, reported))
+                }
+                _ => Box::pin(
+                    worker::Worker::new(
+                        Arc::clone(&cluster),
+                        me.clone(),
+                        route,
+                        (facts, pause.subscribe()),
+                        reported,
+                    )
+                    .run(),
+                ),
+            });
+        }
         if !workers.is_empty() {
             super::runtime::on_own_thread("routes", || async {
-                futures_util::future::join_all(workers.into_iter().map(worker::Worker::run)).await;
+                futures_util::future::join_all(workers).await;
             })?;
         }
         Ok(Self { pause, reports })

@@ -74,7 +74,7 @@ pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, String> {
         ));
     }
     let stored = old.lines().next().and_then(|line| line.strip_prefix(HEADER)?.parse().ok());
-    target.must_not_be_older(stored, &format!("empty {path}"))?;
+    super::must_not_be_older(target.epoch, stored, &format!("empty {path}"))?;
     let new = file(pooler, target);
     if new != old {
         os::write_durably(&pooler.file, &new)

@@ -225,7 +225,7 @@ impl Worker {
     }
 }
 
-async fn limited<T>(
+pub(super) async fn limited<T>(
     limit: Span,
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {

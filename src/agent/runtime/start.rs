@@ -194,6 +194,12 @@ pub(super) fn start_adapter(
             };
             on_own_thread("database", move || adapter::postgres::run(setup, port))?;
         }
+        (ResourceKind::Service, ..) => {
+            let service = config.cluster.service.clone().unwrap_or_default();
+            let address =
+                (config.node.hostname.clone(), config.node.service_port.unwrap_or_default());
+            on_own_thread("service", move || adapter::service::run(service, address, port))?;
+        }
         (ResourceKind::Sim, Some(postgres), _) => {
             tokio::spawn(adapter::sim::run(me, postgres.clone(), config.routes.clone(), port));
         }

@@ -377,6 +377,7 @@ pub(super) fn pay_ledger() -> ClusterView {
         channels: vec![],
         routes: vec![],
         probes: vec![],
+        rollout: None,
         planes: vec![],
         failover_unavailable: None,
         evacuation: None,
@@ -457,6 +458,8 @@ pub(super) fn failover() -> Plan {
         conflicts: None,
         redis_loss: None,
         supervised: None,
+        directed: false,
+        rollout: None,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The Cluster screen's panel of routes and probes.
+//! The Cluster screen's panel of what applications depend on.
 
 use super::super::model::Model;
 use super::page::Panel;
@@ -9,7 +9,7 @@ use crate::presentation::{Ink, Said};
 
 const LABEL_WIDTH_MAX: usize = 30;
 
-/// `None` if the cluster has neither.
+/// `None` if the cluster has none of it.
 pub(super) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'a>> {
     let (rows, label) =
         (applications::rows(view), |row: &Row| format!("{} {}", row.what, row.name));
@@ -19,8 +19,10 @@ pub(super) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Opti
         parts::labelled(model, &label(row), Ink::Text, &text, indent, width)
     };
     let good = rows.iter().filter(|row| row.ink == Ink::Good).count();
-    let panel =
-        Panel::lines("applications", "ROUTES AND PROBES", rows.iter().flat_map(line).collect());
+    let titles = [("rollout", "ROLLOUT"), ("route", "ROUTES"), ("probe", "PROBES")];
+    let titles = titles.iter().filter(|(what, _)| rows.iter().any(|row| row.what == *what));
+    let title = crate::model::words::joined(titles.map(|(_, title)| title), ", ");
+    let panel = Panel::lines("applications", title, rows.iter().flat_map(line).collect());
     Some(
         panel
             .fact(Ink::Muted, format!("{good} of {} in order", rows.len()))

@@ -80,7 +80,9 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         lines.extend(parts::labelled(model, " cluster", Ink::Muted, &name, 13, width));
     }
     let demoted = Said::new().say(Ink::Strong, confirm.demoted().as_str());
-    let moves = if plan.kind == PlanKind::Resume {
+    let moves = if !plan.shares.is_empty() {
+        demoted.say(Ink::Text, " hands traffic to ").say(Ink::Strong, plan.to.node.as_str())
+    } else if plan.kind == PlanKind::Resume {
         demoted.say(Ink::Text, " resumes as primary")
     } else {
         demoted
@@ -140,6 +142,12 @@ fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
                 .say(Ink::Strong, "resumes")
                 .say(Ink::Text, " as primary:"),
             " resume ",
+        ),
+        Field::Name if !confirm.plan.shares.is_empty() => (
+            Said::text("Type the name of the node that ")
+                .say(Ink::Strong, "loses traffic")
+                .say(Ink::Text, ":"),
+            " node ",
         ),
         Field::Name => (
             Said::text("Type the name of the node to ")

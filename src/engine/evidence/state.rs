@@ -42,6 +42,7 @@ impl Engine {
         self.record_unexpected_changes(making);
         self.record_unknown_identities(making);
         self.update_verdicts(making);
+        self.advance_rollout(making);
         self.update_cluster_state(making);
         if self.durable.run.is_some() {
             self.advance(making);

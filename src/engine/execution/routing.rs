@@ -42,17 +42,28 @@ impl Engine {
                 budget: budget + MARGIN,
             });
         }
+        let (action, precondition, verification) = match self.is_service() {
+            true => (
+                "set HAProxy's weights".into(),
+                "the shares are in effect",
+                "the weights are read back, and a request through HAProxy succeeds",
+            ),
+            false => (
+                format!("route clients to {to}"),
+                "the candidate is promoted",
+                "each update is read back, and a write through it reaches the new primary",
+            ),
+        };
         steps.extend(routes.iter().map(|route| route.timeout).max().map(|budget| Step {
             kind: StepKind::Route,
             node: to.clone(),
-            action: format!(
-                "route clients to {to} ({})",
-                joined(routes.iter().map(|route| &route.name), ", ")
-            ),
-            precondition: "the candidate is promoted".into(),
-            verification:
-                "each update is read back, and a write through it reaches the new primary".into(),
-            compensation: "none: the promotion stands, and the agents keep trying".into(),
+            action: format!("{action} ({})", joined(routes.iter().map(|route| &route.name), ", ")),
+            precondition: precondition.into(),
+            verification: verification.into(),
+            compensation: match self.is_service() {
+                true => "none: the agents keep trying".into(),
+                false => "none: the promotion stands, and the agents keep trying".into(),
+            },
             budget: budget + MARGIN,
         }));
         steps.sort_by_key(|step| step.kind);
@@ -73,7 +84,12 @@ impl Engine {
         if live.is_empty() { all.iter().collect() } else { live }
     }
 
-    fn route_state(&self, route: &Route, node: &NodeId, primary: &NodeId) -> (RouteState, String) {
+    fn route_state(
+        &self,
+        route: &Route,
+        node: &NodeId,
+        primary: Option<&NodeId>,
+    ) -> (RouteState, String) {
         if self.nodes.get(node).and_then(|n| n.age(self.now)).is_none_or(|age| age > REPORT_AGE_MAX)
         {
             return (RouteState::Unknown, "its agent does not report".into());
@@ -85,10 +101,13 @@ impl Engine {
         ) {
             return (RouteState::Paused, String::new());
         }
-        let current =
-            report.filter(|r| r.to.as_ref() == Some(primary) && r.epoch >= self.durable.epoch);
-        match (current.and_then(|report| report.result.as_ref()), self.report(primary)) {
+        let current = report.filter(|r| r.to.as_ref() == primary && r.epoch >= self.durable.epoch);
+        match (
+            current.and_then(|report| report.result.as_ref()),
+            primary.and_then(|primary| self.report(primary)),
+        ) {
             (Some(Err(why)), _) => (RouteState::Failed, why.clone()),
+            (Some(Ok(_)), _) if self.is_service() => (RouteState::Routed, String::new()),
             (Some(Ok(written)), Some(expected)) => {
                 let timeline = Some(expected.resource.position.timeline);
                 match differs(written.system, expected.data.system)
@@ -96,7 +115,10 @@ impl Engine {
                 {
                     true => (
                         RouteState::Failed,
-                        format!("the test write reached a server other than {primary}"),
+                        format!(
+                            "the test write reached a server other than {}",
+                            expected.member.node
+                        ),
                     ),
                     false => (RouteState::Routed, String::new()),
                 }
@@ -111,9 +133,10 @@ impl Engine {
         node: Option<&NodeId>,
         primary: Option<&NodeId>,
     ) -> RouteStatus {
-        let (state, why) = match node.zip(primary) {
-            Some((node, primary)) => self.route_state(route, node, primary),
-            None => (RouteState::Unknown, "there is no primary".into()),
+        let (state, why) = match (node, primary) {
+            (Some(node), _) if self.is_service() => self.route_state(route, node, None),
+            (Some(node), Some(_)) => self.route_state(route, node, primary),
+            _ => (RouteState::Unknown, "there is no primary".into()),
         };
         RouteStatus {
             name: route.name.clone(),
@@ -146,7 +169,7 @@ impl Engine {
             .map(|route| format!("route {route}"))
     }
 
-    pub(super) fn route_step(&self, run: &Run) -> StepStatus {
+    pub(crate) fn route_step(&self, run: &Run) -> StepStatus {
         let to = &run.plan.to.node;
         let each = self.cluster.routes.iter().flat_map(|route| {
             self.awaited(route, to)
@@ -155,6 +178,9 @@ impl Engine {
         });
         let open: Vec<_> = each.filter(|route| route.state != RouteState::Routed).collect();
         match open.is_empty() {
+            true if self.is_service() => {
+                StepStatus::Done(Progress::Doing { said: "HAProxy has the new weights".into() })
+            }
             true => StepStatus::Done(Progress::Doing {
                 said: format!("a write through each route reached {to}"),
             }),
@@ -288,7 +314,7 @@ mod tests {
                     epoch: Epoch(epoch),
                     to: Some("n1".into()),
                     result: Some(Ok(written)),
-                    pause: None,
+                    ..Default::default()
                 },
             );
             (world.engine.view().routes[0].state, world.engine.view().state)

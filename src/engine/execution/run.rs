@@ -70,6 +70,7 @@ impl Engine {
             ));
         }
         self.triggers.gathering_since = None;
+        self.begin_directed(making, &plan);
         self.durable.run = Some(Run {
             plan,
             digest,
@@ -507,7 +508,8 @@ impl Engine {
             run.steps.iter().any(|s| s.kind == StepKind::Fence && s.state == StepState::Done)
                 || self.share_run_began(&run);
         self.note_drained(&run, outcome);
-        if outcome.is_promoted() || (began && run.plan.kind.is_planned()) {
+        self.end_directed(making, &run, outcome);
+        if !run.plan.directed && (outcome.is_promoted() || (began && run.plan.kind.is_planned())) {
             let by_itself = run.approvals.is_empty();
             let from = run.plan.demoted().cloned();
             crate::engine::remember(
@@ -531,7 +533,7 @@ impl Engine {
         // A run that ended during the primary's checkpoint or a pause is not the candidate's fault.
         let due = run.steps.iter().find(|s| s.state != StepState::Done).map(|s| s.kind);
         let asked = !matches!(due, Some(StepKind::Checkpoint | StepKind::Pause));
-        let failed = asked && rule != rules::DISMISSED;
+        let failed = asked && rule != rules::DISMISSED && !run.plan.directed;
         if failed && matches!(outcome, Outcome::Aborted | Outcome::Unknown) {
             crate::engine::remember(
                 &mut self.attempts.given_up,

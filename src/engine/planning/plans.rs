@@ -17,13 +17,15 @@ pub(crate) struct PlanRequest<'a> {
     pub(crate) what: Proposal,
     /// Bring all agents to the same traffic shares, even if no share changes.
     pub(crate) settle: bool,
+    /// Give every node the share that a rollout or a drain calls for.
+    pub(crate) directed: bool,
     pub(crate) requested_by: &'a str,
 }
 
 impl<'a> PlanRequest<'a> {
     /// A request from an operator.
     pub(crate) fn of(requested_by: &'a str, what: Proposal) -> Self {
-        Self { what, settle: false, requested_by }
+        Self { directed: what.rollout.is_some(), what, settle: false, requested_by }
     }
 
     /// A request from the policy.
@@ -69,6 +71,11 @@ impl Engine {
     /// As [`Engine::make_plan`].
     pub(crate) fn draft(&self, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         let what = &wish.what;
+        if what.rollout.is_some() && !self.is_service() {
+            return Err(NoPlan::new(Refusal::Rollout {
+                why: "a rollout needs a cluster with engine: service".into(),
+            }));
+        }
         if let Some(tool) = self.supervisor() {
             return self.draft_supervised(wish, tool);
         }
@@ -151,6 +158,8 @@ impl Engine {
             shed: 0,
             conflicts: None,
             redis_loss,
+            directed: false,
+            rollout: None,
             supervised: None,
         }
         .in_words())
@@ -203,7 +212,11 @@ impl Engine {
     ) -> Result<Vec<Check>, NoPlan> {
         let by_policy =
             plan::is_policy(wish.requested_by) && self.policy.strategy != Strategy::Manual;
-        let constraints = self.constraints(from, kind, by_policy);
+        let mut constraints = self.constraints(from, kind, by_policy);
+        // Neither a hold nor a closed maintenance window may block a rollback.
+        if wish.directed && plan::is_policy(wish.requested_by) {
+            constraints.retain(|check| check.name == CheckName::Quorum);
+        }
         if let Some(first) = constraints.iter().find(|c| !c.passed) {
             let held = Refusal::HeldBack { check: first.clone() };
             return Err(NoPlan {
@@ -403,6 +416,10 @@ fn way_back(kind: PlanKind, from: &NodeId, to: &NodeId) -> String {
 /// A plan in one line.
 pub fn summary(plan: &Plan) -> String {
     let from = plan.from.as_ref().map_or("(none)", |m| m.node.as_str());
+    if plan.directed {
+        let what = plan.rollout.as_ref().map_or("traffic shift".into(), ToString::to_string);
+        return format!("{what}: {}", joined(&plan.shares, ", "));
+    }
     if !plan.shares.is_empty() {
         let shed =
             if plan.shed > 0 { format!(", {} units refused", plan.shed) } else { String::new() };

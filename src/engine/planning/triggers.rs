@@ -42,6 +42,10 @@ impl Engine {
     pub(crate) fn consider(&mut self, making: &mut DecisionBuilder) {
         let Some(primary) = self.subject() else { return };
         self.drop_outdated_plan(making);
+        self.consider_directed(making);
+        if self.durable.run.is_some() {
+            return;
+        }
         if self.shares_disagree()
             && self.durable.pending.is_none()
             && self.now >= self.triggers.planned_at
@@ -181,7 +185,7 @@ impl Engine {
     fn failback_due_to(&self, primary: &NodeId) -> Option<NodeId> {
         if self.shares_traffic() {
             let lacking = |n: &&crate::model::topology::Node| {
-                n.share > self.units(&n.node_id) && !self.durable.drained.contains(&n.node_id)
+                self.declared(n) > self.units(&n.node_id) && !self.is_left_out(n)
             };
             return self.cluster.data_nodes().find(lacking).map(|n| n.node_id.clone());
         }
@@ -496,7 +500,7 @@ impl Engine {
 
     /// Makes `plan` the pending plan. An earlier notice is dropped, unless it is recent enough to
     /// be about this replacement.
-    fn await_approval(&mut self, plan: Plan, digest: Digest) {
+    pub(crate) fn await_approval(&mut self, plan: Plan, digest: Digest) {
         let now = self.now;
         self.pending_plan.notice =
             self.pending_plan.notice.take().filter(|(_, at)| now.since(*at) < OUTDATED_AFTER);

@@ -45,6 +45,9 @@ impl Engine {
         if let Some(run) = &self.durable.run {
             return Err(Refusal::Runs { plan: run.digest.clone() }.into());
         }
+        if self.is_service() {
+            return self.would_drain_share(node);
+        }
         if self.shares_traffic() {
             return Err(Refusal::HasShare.into());
         }
@@ -111,6 +114,9 @@ impl Engine {
                 self.durable.draining.insert(node.clone(), drained);
             }
             None => _ = self.durable.draining.remove(&node),
+        }
+        if self.is_service() {
+            self.direct_shares(format!("{who} {what}"));
         }
         let primary = self.primary();
         let other = |c: &Candidate| c.eligible && !self.durable.draining.contains_key(&c.node);

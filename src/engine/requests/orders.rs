@@ -427,6 +427,9 @@ impl Engine {
                 );
                 self.triggers.retry_at = self.now;
             }
+            PersonOrder::AbortRollout { reason } => {
+                self.roll_back(making, who, &format!("aborted by {who}: {reason}"))
+            }
             PersonOrder::Hold { lasts, reason } => self.hold(making, who, lasts, &reason),
             PersonOrder::Restart { node, reason } => self.restart(making, who, node, &reason),
             PersonOrder::Drain { node, reason } => self.drain(making, who, node, reason),

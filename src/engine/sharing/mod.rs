@@ -4,11 +4,19 @@
 //! reads them from the reports and derives the cluster's state. When a node cannot carry its share,
 //! `distribute` computes a new `Distribution`, `plan` turns it into a plan, and `run` executes it.
 //!
+//! `service` adapts all this to servers behind HAProxy, the only such cluster that agents run. A `rollout`
+//! or a drain changes the shares that nodes should have, and `directed` makes the plans for that.
+//!
 //! There is no lease and no fencing here. Conflicting writes are resolved by the conflict policy.
 
+mod directed;
 mod distribute;
 mod plan;
+mod rollout;
 mod run;
+mod service;
+
+pub use directed::Traffic;
 
 use super::evidence::detector::Silence;
 use super::evidence::health;
@@ -189,7 +197,7 @@ impl Engine {
 
     /// Whether every node has its declared share.
     pub(super) fn is_as_declared(&self) -> bool {
-        self.cluster.data_nodes().all(|n| self.units(&n.node_id) == n.share)
+        self.cluster.data_nodes().all(|n| self.units(&n.node_id) == self.declared(n))
     }
 
     pub(super) fn conclude_sharing(&self) -> (ClusterState, StateReason) {
@@ -223,7 +231,10 @@ impl Engine {
         if list.is_empty() && !self.is_as_declared() {
             list.push(Amiss::NotAsDeclared { epoch: shares.epoch });
         }
-        if list.is_empty() {
+        if let Some(failed) = self.failed_routes() {
+            let all = std::iter::once(failed).chain(list.iter().map(Amiss::to_string));
+            (ClusterState::Degraded, StateReason::Words(crate::model::words::joined(all, "; ")))
+        } else if list.is_empty() {
             (ClusterState::Healthy, StateReason::WellShared { load: demand })
         } else {
             (ClusterState::Degraded, StateReason::Unwell { list })

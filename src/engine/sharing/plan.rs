@@ -7,6 +7,7 @@ use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::engine::{Engine, Verdict};
 use crate::model::loss::{FenceRung, LossAccount};
 use crate::model::plan::{Candidate, Plan, PlanKind, Step, StepKind};
+use crate::model::rollout::Schedule;
 use crate::model::share::{Conflicts, ShareChange};
 use crate::model::topology::{Node, Role};
 use crate::model::words::{Basis, Excluded, Refusal, joined};
@@ -16,9 +17,37 @@ impl Engine {
     /// The distribution of the load without `away` and without failed or drained nodes.
     pub(super) fn without(&self, away: &[NodeId]) -> Distribution {
         let table = self.candidates(away.first());
-        let gone =
-            |n: &Node| away.contains(&n.node_id) || self.durable.drained.contains(&n.node_id);
-        self.spread(&table, false, gone)
+        self.spread(
+            &table,
+            false,
+            |n| away.contains(&n.node_id) || self.is_left_out(n),
+            |n| self.declared(n),
+        )
+    }
+
+    /// Whether an operator has drained the node, or a rollout to it has failed.
+    pub(in crate::engine) fn is_left_out(&self, node: &Node) -> bool {
+        self.durable.drained.contains(&node.node_id)
+            || self.durable.draining.contains_key(&node.node_id)
+    }
+
+    /// The distribution for a rollout or a drain.
+    fn directed(
+        &self,
+        table: &[Candidate],
+        rollout: Option<&Schedule>,
+    ) -> Result<Distribution, NoPlan> {
+        let Some(schedule) = rollout else {
+            return Ok(self.spread(table, true, |n| self.is_left_out(n), |n| self.declared(n)));
+        };
+        let first =
+            self.first_stage(schedule).map_err(|why| NoPlan::new(Refusal::Rollout { why }))?;
+        if let Some(candidate) = table.iter().find(|c| schedule.to.contains(&c.node) && !c.eligible)
+        {
+            return Err(NoPlan::new(Refusal::NotEligible { candidate: candidate.clone() }));
+        }
+        let gone = |n: &Node| self.is_left_out(n) && !schedule.to.contains(&n.node_id);
+        Ok(self.spread(table, true, gone, |n| first[&n.node_id]))
     }
 
     /// Distributes the load. With `back`, a node without a share gets its declared one; otherwise
@@ -28,6 +57,7 @@ impl Engine {
         table: &[Candidate],
         back: bool,
         gone: impl Fn(&Node) -> bool,
+        declared: impl Fn(&Node) -> u64,
     ) -> Distribution {
         let eligible = |n: &Node| table.iter().any(|c| c.node == n.node_id && c.eligible);
         let carrier = |n: &Node| {
@@ -35,10 +65,10 @@ impl Engine {
             let most =
                 if eligible(n) { units_of(n) } else { self.units(&n.node_id).min(units_of(n)) };
             let capacity = if self.nodes[&n.node_id].verdict == Verdict::Failed { 0 } else { most };
-            Carrier { node: n.node_id.clone(), declared: n.share, capacity }
+            Carrier { node: n.node_id.clone(), declared: declared(n), capacity }
         };
         let there = |n: &&Node| !gone(n);
-        let serves = |n: &&Node| n.share > 0 && (back || self.units(&n.node_id) > 0);
+        let serves = |n: &&Node| declared(n) > 0 && (back || self.units(&n.node_id) > 0);
         let active: Vec<Carrier> =
             self.cluster.data_nodes().filter(serves).filter(there).map(carrier).collect();
         let in_order = table
@@ -46,7 +76,7 @@ impl Engine {
             .filter_map(|c| self.cluster.node(&c.node))
             .filter(|n| n.role != Role::Witness);
         let mut waiting: Vec<&Node> = in_order.filter(|n| !serves(n)).filter(there).collect();
-        waiting.sort_by_key(|n| n.share == 0);
+        waiting.sort_by_key(|n| declared(n) == 0);
         let reserve: Vec<Carrier> = waiting.into_iter().map(carrier).collect();
         distribute(self.demand(), &active, &reserve)
     }
@@ -67,14 +97,25 @@ impl Engine {
         if let Some(stranger) = what.away.iter().find(|n| !self.is_data(n)) {
             return Err(NoPlan::new(Refusal::CannotShare { node: stranger.clone() }));
         }
-        // The node with the largest share represents all of them in the plan.
-        let away = match what.away.iter().max_by_key(|n| self.units(n)) {
-            Some(away) => away.clone(),
-            None if what.failback => {
-                self.furthest_above_share().ok_or_else(|| NoPlan::new(Refusal::AsDeclared))?
-            }
-            None => subject,
+        let directed = match wish.directed {
+            true => Some(self.directed(&self.candidates(None), what.rollout.as_ref())?),
+            false => None,
         };
+        let loses = |to: &Distribution, n: &Node| {
+            self.units(&n.node_id).saturating_sub(to.of.get(&n.node_id).copied().unwrap_or(0))
+        };
+        let loser = directed.as_ref().and_then(|to| {
+            self.cluster.data_nodes().min_by_key(|n| std::cmp::Reverse(loses(to, n)))
+        });
+        // The node with the largest share represents all of them in the plan.
+        let away =
+            match loser.map(|n| &n.node_id).or(what.away.iter().max_by_key(|n| self.units(n))) {
+                Some(away) => away.clone(),
+                None if what.failback => {
+                    self.furthest_above_share().ok_or_else(|| NoPlan::new(Refusal::AsDeclared))?
+                }
+                None => subject,
+            };
         let mind = &self.nodes[&away];
         let kind = match mind.verdict {
             _ if what.failback => PlanKind::Failback,
@@ -87,13 +128,19 @@ impl Engine {
             .as_ref()
             .map_or_else(|| Member::new(away.clone(), "unknown"), |r| r.member.clone());
         let constraints = self.permitted(wish, &from, kind)?;
-        let table = self.candidates(if what.failback { None } else { Some(&away) });
-        let distribution = match &what.away[..] {
-            _ if what.failback => self.spread(&table, true, |_| false),
+        let table =
+            self.candidates(if what.failback || wish.directed { None } else { Some(&away) });
+        let distribution = directed.unwrap_or_else(|| match &what.away[..] {
+            _ if what.failback => self.spread(
+                &table,
+                true,
+                |n| self.declared(n) == 0 && self.is_service() && self.is_left_out(n),
+                |n| self.declared(n),
+            ),
             _ if wish.settle => self.without(&[]),
             [] => self.without(std::slice::from_ref(&away)),
             several => self.without(several),
-        };
+        });
         let before = self.shares();
         let change = |n: &Node| ShareChange {
             node: n.node_id.clone(),
@@ -126,7 +173,9 @@ impl Engine {
             .filter(|s| s.before == 0 && s.after > 0)
             .filter_map(|s| self.cluster.node(&s.node));
         let transfers = transfers.flat_map(|n| self.residency(n).1).collect();
-        Ok(Plan {
+        let mut plan = Plan {
+            directed: wish.directed,
+            rollout: what.rollout.clone(),
             redis_loss: None,
             supervised: None,
             number: self.durable.plans + 1,
@@ -154,13 +203,16 @@ impl Engine {
             transfers,
             shares,
             shed: distribution.shed,
+        };
+        if self.is_service() {
+            self.adapt_to_service(&mut plan);
         }
-        .in_words())
+        Ok(plan.in_words())
     }
 
     /// The node that is furthest above its declared share.
     fn furthest_above_share(&self) -> Option<NodeId> {
-        let beyond = |n: &&Node| self.units(&n.node_id).saturating_sub(n.share);
+        let beyond = |n: &&Node| self.units(&n.node_id).saturating_sub(self.declared(n));
         self.cluster
             .data_nodes()
             .filter(|n| beyond(n) > 0)

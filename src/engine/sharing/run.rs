@@ -13,7 +13,7 @@ use crate::model::observation::{NodeReport, WriteProof};
 use crate::model::plan::{Plan, PlanKind, StepKind};
 use crate::model::share::{ShareChange, Shares};
 use crate::model::view::Outcome;
-use crate::model::words::{Moved, Part, Progress, Proof};
+use crate::model::words::{Moved, Part, PartName, Progress, Proof};
 use crate::model::{NodeId, Span};
 
 impl Engine {
@@ -26,6 +26,10 @@ impl Engine {
     /// The outcome if another plan has set shares of the same or a newer epoch, which ends the run
     /// at any step.
     pub(in crate::engine) fn share_run_over(&self, run: &Run) -> Option<(u16, Outcome, String)> {
+        // The rollback must not wait for a stage's remaining steps.
+        if run.plan.directed && self.durable.traffic.due.is_some() && self.share_run_began(run) {
+            return Some((rules::OVERTAKEN, Outcome::Aborted, "newer shares are due".into()));
+        }
         let in_force = self.durable.shares.as_ref()?;
         let ours = in_force.epoch <= run.plan.epoch || in_force.plan.as_ref() == Some(&run.digest);
         (!ours).then(|| {
@@ -81,6 +85,10 @@ impl Engine {
                     StepStatus::Running(Progress::WaitsFor { nodes: late })
                 }
             }
+            StepKind::Drain if self.is_service() => {
+                self.service_drained(run, &after(&|s| s.before > 0 && s.after == 0))
+            }
+            StepKind::Route => self.route_step(run),
             StepKind::Drain => {
                 self.drained(&after(&|s| s.before > 0 && s.after == 0), &after(&|s| s.after > 0))
             }
@@ -131,7 +139,6 @@ impl Engine {
             | StepKind::Claim
             | StepKind::Redis
             | StepKind::Pause
-            | StepKind::Route
             | StepKind::Follow => StepStatus::Done(Progress::NotNeeded),
         }
     }
@@ -143,7 +150,12 @@ impl Engine {
         if serving.iter().any(|s| simulated(&s)) {
             return Proof::Simulated;
         }
-        Proof::WrittenOnEach { count: serving.len() }
+        let count = serving.len();
+        if self.is_service() {
+            Proof::Checked { count, of: count }
+        } else {
+            Proof::WrittenOnEach { count }
+        }
     }
 
     fn drained(&self, leaving: &[&ShareChange], serving: &[&ShareChange]) -> StepStatus {
@@ -266,6 +278,7 @@ impl Engine {
     pub(in crate::engine) fn note_drained(&mut self, run: &Run, outcome: Outcome) {
         let held = outcome.is_promoted();
         match run.plan.kind {
+            _ if run.plan.directed => {}
             PlanKind::Switchover if held && !run.approvals.is_empty() => {
                 if run.plan.shares.is_empty() {
                     self.durable.drained = run.plan.demoted().cloned().into_iter().collect();
@@ -273,7 +286,12 @@ impl Engine {
                 let left = run.plan.shares.iter().filter(|s| s.before > 0 && s.after == 0);
                 self.durable.drained.extend(left.map(|s| s.node.clone()));
             }
-            PlanKind::Failback if held => self.durable.drained.clear(),
+            // The nodes of a rollout that failed stay out.
+            PlanKind::Failback if held => {
+                let failed = self.rollout().filter(|rollout| rollout.percent() == 0);
+                self.durable.drained =
+                    failed.iter().flat_map(|rollout| rollout.schedule.to.clone()).collect();
+            }
             // After a failure, the primary is no longer the operator's choice.
             PlanKind::Failover | PlanKind::Resume if held && run.plan.shares.is_empty() => {
                 self.durable.drained.clear()
@@ -324,9 +342,14 @@ impl Engine {
         parts.extend([
             Proof::Carried { units: carried, of: demand }.part(carried >= demand),
             Proof::Shares { as_declared }.part(as_declared),
-            Proof::Settled { by: self.cluster.conflicts }.part(true),
-            Proof::WrittenOn { count: proved, of }.part(proved == of && of > 0),
         ]);
+        let written = if self.is_service() {
+            Proof::Checked { count: proved, of }
+        } else {
+            parts.push(Proof::Settled { by: self.cluster.conflicts }.part(true));
+            Proof::WrittenOn { count: proved, of }
+        };
+        parts.push(written.part(proved == of && of > 0));
         parts
     }
 
@@ -374,6 +397,7 @@ impl Engine {
                 units => Proof::Shed { units }.part(false),
             },
         ]);
+        parts.retain(|(name, ..)| *name != PartName::Conflicts || !self.is_service());
         parts
     }
 }

@@ -122,6 +122,8 @@ impl Engine {
             shed: 0,
             conflicts: None,
             redis_loss: None,
+            directed: false,
+            rollout: None,
         }
         .in_words())
     }

@@ -301,7 +301,7 @@ impl fmt::Display for StateReason {
             Self::NoPlane { holder: None, .. } => f.write_str(
                 "no known primary: no reachable agent holds the lease, and no plane is reachable",
             ),
-            Self::NobodyCarries => f.write_str("no node with a share accepts writes"),
+            Self::NobodyCarries => f.write_str("no node with a share is serving"),
             Self::Plane { trouble } => f.write_str(trouble),
             Self::Words(words) => f.write_str(words),
         }

@@ -35,7 +35,7 @@ worded! {
             (N::Consistency, format!("the primary holds epoch {epoch} and writes on timeline \
                                       {timeline}")),
         Accepting { count: usize, of: usize } =>
-            (N::Consistency, format!("{count} of {of} nodes with a share accept writes")),
+            (N::Consistency, format!("{count} of {of} nodes with a share are serving")),
 
         NoHolder => (N::Quorum, "no reachable node is primary".into()),
         Promised { count: usize, needed: usize } =>
@@ -79,6 +79,8 @@ worded! {
         ),
         WrittenOn { count: usize, of: usize } =>
             (N::Write, format!("{count} of {of} nodes passed a test write with these shares")),
+        Checked { count: usize, of: usize } =>
+            (N::Write, format!("{count} of {of} nodes with a share passed the health check")),
         WriteRefused { at: WallTime, said: String } =>
             (N::Write, format!("rejected at {}: {said}", at.rfc3339())),
         NotAsked => (N::Write, "no test write was requested".into()),

@@ -31,6 +31,7 @@ worded! {
             "{node} has no confirmed lease but has not been declared failed: wait until its \
              health is determined"
         )),
+        Rollout { why: String } => ("rollout", why.clone()),
         HeldBack { check: Check } => (PLAN, check.to_string()),
         NoTarget { node: NodeId } =>
             (PLAN, format!("{node} is not a node of this cluster that can be promoted")),

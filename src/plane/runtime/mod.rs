@@ -366,6 +366,9 @@ impl Plane {
     fn tick(&mut self, clusters: &Clusters) {
         self.observe();
         self.tend_probes();
+        if let Some(decision) = self.controller.observe_gates(self.now(), os::wall()) {
+            self.settle(decision);
+        }
         self.tend_notifications();
         self.coordinate();
         self.tend_evacuation(clusters);

@@ -1,0 +1,146 @@
+//! Changes of the shares that follow from an operator's earlier request: a rollout's next stage or its
+//! rollback, a drain, an undrain. Each is an ordinary plan of the policy, except that the limits on
+//! automatic failovers neither block nor count it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::planning::plans::{PlanRequest, summary};
+use crate::engine::{Engine, RETRY_PLANNED, Run, rules};
+use crate::model::plan::{self, Plan};
+use crate::model::rollout::{Declared, Rollout};
+use crate::model::topology::{Node, Strategy};
+use crate::model::view::{Outcome, Phase};
+use crate::model::words::Refusal;
+use crate::model::{NodeId, NotDone, Timestamp};
+
+/// What operators have asked of the traffic shares.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Traffic {
+    /// The current or last rollout. Its shares replace those of `cluster.yaml`.
+    pub(super) rollout: Option<Rollout>,
+    /// The shares in `cluster.yaml` when it began. Once they are edited, they count again.
+    pub(super) file: Declared,
+    /// Why the shares have to change; `None` if they need not, or the plan for that is running.
+    pub(super) due: Option<String>,
+    /// When the rollout's clocks were last advanced.
+    #[serde(default)]
+    pub(super) counted: Timestamp,
+}
+
+impl Traffic {
+    pub(in crate::engine) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Engine {
+    pub(super) fn shares_in_file(&self) -> Declared {
+        self.cluster.data_nodes().map(|node| (node.node_id.clone(), node.share)).collect()
+    }
+
+    /// The share that a node should have: that of the last rollout, or else that of `cluster.yaml`.
+    pub(in crate::engine) fn declared(&self, node: &Node) -> u64 {
+        self.rollout()
+            .map_or(node.share, |rollout| rollout.shares().get(&node.node_id).copied().unwrap_or(0))
+    }
+
+    /// Has the shares computed again. A pending plan of this kind is out of date.
+    pub(in crate::engine) fn direct_shares(&mut self, reason: String) {
+        if self.durable.pending.as_ref().is_some_and(|pending| pending.plan.directed) {
+            self.drop_pending("is no longer valid", &reason);
+        }
+        (self.durable.traffic.due, self.triggers.planned_at) = (Some(reason), self.now);
+    }
+
+    /// Checks that the others can take a node's share.
+    pub(in crate::engine) fn would_drain_share(&self, node: &NodeId) -> Result<(), NotDone> {
+        if self
+            .rollout()
+            .is_some_and(|rollout| rollout.is_open() && rollout.schedule.to.contains(node))
+        {
+            return Err(NotDone::new(
+                "rollout",
+                format!("{node} is part of the running rollout. Hint: abort that first"),
+            ));
+        }
+        match self.without(std::slice::from_ref(node)).shed {
+            0 => Ok(()),
+            units => Err(NotDone::new(
+                "capacity",
+                format!("without {node}, the other nodes lack the capacity for {units} load units"),
+            )),
+        }
+    }
+
+    /// Makes the plan that is due, and starts it unless the strategy is manual.
+    pub(in crate::engine) fn consider_directed(&mut self, making: &mut DecisionBuilder) {
+        let is_manual = self.policy.strategy == Strategy::Manual;
+        let waits =
+            self.now < self.triggers.planned_at || is_manual && self.durable.pending.is_some();
+        let Some(reason) = self.durable.traffic.due.clone().filter(|_| !waits) else { return };
+        self.triggers.planned_at = self.now + RETRY_PLANNED;
+        let requester = plan::by_policy(&self.policy.policy_id);
+        let request = PlanRequest { directed: true, ..PlanRequest::by_policy(&requester, &reason) };
+        match self.make_plan(&request) {
+            Ok(plan) => {
+                let (digest, data) = plan.sealed();
+                let text = format!("{reason}: plan {}: {}", digest.short(), summary(&plan));
+                let rule = if is_manual { rules::PLAN_WAITS } else { rules::DIRECTED };
+                self.note(making, rule, "plane", "plan", text, data);
+                if is_manual {
+                    self.await_approval(plan, digest);
+                    self.set_phase(Phase::AwaitingApproval);
+                } else {
+                    self.begin(making, plan, None, None);
+                }
+            }
+            Err(refusal) if matches!(*refusal.why, Refusal::SameShares { .. }) => {
+                self.durable.traffic.due = None
+            }
+            Err(refusal) => {
+                let why = refusal.why.to_string();
+                if why != self.triggers.refusal {
+                    let text = format!("{reason}, but the shares cannot change: {why}");
+                    self.note(
+                        making,
+                        rules::HELD_BACK,
+                        "plane",
+                        "refusal",
+                        text,
+                        serde_json::Value::Null,
+                    );
+                }
+                self.roll_back(making, "plane", &format!("the shares cannot change: {why}"));
+                self.triggers.refusal = why;
+            }
+        }
+    }
+
+    pub(in crate::engine) fn begin_directed(&mut self, making: &mut DecisionBuilder, plan: &Plan) {
+        if plan.directed {
+            self.durable.traffic.due = None;
+            self.start_rollout(making, plan);
+        }
+    }
+
+    /// A plan whose shares did not come into force is made again.
+    pub(in crate::engine) fn end_directed(
+        &mut self,
+        making: &mut DecisionBuilder,
+        run: &Run,
+        outcome: Outcome,
+    ) {
+        if !run.plan.directed || outcome == Outcome::Verified {
+            return;
+        }
+        self.roll_back(
+            making,
+            "plane",
+            &format!("plan {} ended as \"{}\"", run.digest.short(), outcome.word()),
+        );
+        if !outcome.is_promoted() {
+            self.durable.traffic.due.get_or_insert_with(|| run.plan.reason.clone());
+        }
+    }
+}

@@ -57,6 +57,7 @@ mod sources;
 mod stops;
 mod store;
 mod supervised;
+mod traffic;
 mod twice;
 mod unseen;
 mod upgrade;

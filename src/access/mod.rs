@@ -259,6 +259,9 @@ pub fn check_order(
         | Order::Shift { plan, approvals } => {
             check_authority(plan, &plan.digest(), approvals, policy, allowlist, now)
         }
+        Order::Restore { plan, approvals, .. } => {
+            workflow::check_plan(plan, &plan.digest(), approvals, allowlist, now)
+        }
         Order::Voters { order, approvals } => {
             check_signers(&order.digest(), approvals, (1, Privilege::ManageCluster), allowlist, now)
         }
@@ -269,6 +272,8 @@ pub fn check_order(
             check_signed(&order.digest(), approvals, 2, allowlist, now)
         }
         Order::Disarm { .. }
+        | Order::Backup { .. }
+        | Order::CancelRestore { .. }
         | Order::Unpause { .. }
         | Order::Prove
         | Order::Checkpoint

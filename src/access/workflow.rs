@@ -60,7 +60,9 @@ pub fn check_plan(
     allowlist: &Allowlist,
     now: WallTime,
 ) -> Result<(), String> {
-    if plan.kind.is_planned() && breaks_glass(digest, signatures) {
+    if !matches!(plan.kind, PlanKind::Failover | PlanKind::Resume)
+        && breaks_glass(digest, signatures)
+    {
         let kind = plan.kind.word();
         return Err(format!("break-glass applies only to a failover or resume, not to a {kind}"));
     }

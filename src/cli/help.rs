@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::CommandFactory as _;
 
 /// The visible commands, in the order of the help and of the reference.
-pub(super) const GROUPS: [(&str, &[&str]); 9] = [
+pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Inspect", &["console", "attach", "status", "regions", "why", "verify"]),
     (
         "Change the primary or the traffic",
@@ -15,6 +15,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 9] = [
         "Runbooks and approvals",
         &["runbook", "approvals", "approve", "reject", "sign", "close-review"],
     ),
+    ("Back up and restore", &["backup", "restore"]),
     ("Incidents and evidence", &["incident", "audit", "report"]),
     ("Maintain", &["reload", "notify", "hold", "acknowledge", "node", "fork", "store"]),
     ("Set up", &["init", "config", "pki", "doctor", "adopt", "release", "approval-key", "token"]),

@@ -15,6 +15,7 @@ mod approval_key;
 mod approvals;
 mod attach;
 mod audit;
+mod backup;
 pub mod bytes;
 mod clusters;
 mod config;
@@ -153,6 +154,14 @@ enum Command {
     Switchover(plan::SwitchoverArguments),
     /// Move a service's traffic to a new version in stages.
     Rollout(rollout::Arguments),
+    /// Make, list or verify backups with pgBackRest.
+    Backup(backup::Arguments),
+    /// Replace the cluster with its state at an earlier time.
+    ///
+    /// Makes a plan that needs the emergency approval. A backup is recovered in a new directory while
+    /// the old cluster still serves. Then every node is fenced, and a new cluster is bootstrapped. The
+    /// old data is kept.
+    Restore(backup::RestoreArguments),
     /// List, check, start and follow runbooks.
     Runbook(runbook::Arguments),
     /// Show the plan awaiting approval and open break-glass reviews.
@@ -340,6 +349,8 @@ pub fn main() -> ExitCode {
         Some(Command::Dismiss(arguments)) => plan::dismiss(&arguments),
         Some(Command::Switchover(arguments)) => plan::switchover(&arguments),
         Some(Command::Rollout(arguments)) => rollout::run(&arguments),
+        Some(Command::Backup(arguments)) => backup::run(&arguments),
+        Some(Command::Restore(arguments)) => backup::restore(&arguments),
         Some(Command::Runbook(arguments)) => runbook::run(arguments),
         Some(Command::Approvals(arguments)) => approvals::list(&arguments),
         Some(Command::Approve(arguments)) => approvals::decide(&arguments, Verdict::Approve),
@@ -439,7 +450,8 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 fn agent(config: &std::path::Path) -> color_eyre::Result<Outcome> {
-    let config = crate::config::AgentConfig::read(&crate::config::whole(config))?;
+    let path = crate::config::whole(config);
+    let config = crate::config::AgentConfig::read(&path)?;
     // Fencing kills every process whose working directory is in the data directory, which would
     // include this process and its guard.
     std::env::set_current_dir("/")?;
@@ -452,6 +464,14 @@ fn agent(config: &std::path::Path) -> color_eyre::Result<Outcome> {
         Err(StartError::Released(why)) => {
             eprintln!("quorate: refused (released): {why}");
             Ok(Outcome::Refused)
+        }
+        Err(StartError::Restart) => {
+            use std::os::unix::process::CommandExt as _;
+            // The file is gone if the package was upgraded meanwhile.
+            let program = std::env::current_exe().ok().filter(|program| program.exists());
+            let mut command =
+                std::process::Command::new(program.unwrap_or("/proc/self/exe".into()));
+            Err(command.args(["agent", "--config"]).arg(path).exec().into())
         }
         ended => Ok(ended.map(|()| Outcome::Done)?),
     }

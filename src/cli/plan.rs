@@ -705,7 +705,7 @@ fn prompt(question: &str) -> Result<String> {
 
 fn ask(plan: &Plan) -> Result<String> {
     let demoted = plan.demoted().map_or("", |n| n.as_str());
-    if plan.directed {
+    if plan.directed || plan.restore.is_some() {
         return prompt(&format!("to confirm, type {demoted}"));
     }
     let typed = prompt("to confirm, type the name of the node to be demoted")?;
@@ -728,7 +728,7 @@ async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Res
             if table {
                 print_new_steps(&run, &mut told);
             }
-            if run.is_preparing() {
+            if run.is_preparing() || run.body.restore.is_some() {
                 since = Instant::now();
             }
             if let Some(outcome) = run.outcome {
@@ -793,8 +793,9 @@ fn print_result(run: &RunView, epoch: Epoch, primary: Option<&NodeId>) {
         |step: &view::StepView| step.kind >= StepKind::Fence && step.state == view::StepState::Done;
     let aborted = run.outcome == Some(view::Outcome::Aborted);
     if aborted
-        && run.body.kind.is_planned()
-        && (epoch, primary) == (run.body.epoch, run.body.demoted())
+        && (run.body.restore.is_some()
+            || run.body.kind.is_planned()
+                && (epoch, primary) == (run.body.epoch, run.body.demoted()))
         && !run.steps.iter().any(fenced)
     {
         say!("{outcome}: nothing was changed");

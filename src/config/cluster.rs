@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde_saphyr::Spanned;
 
+use super::backup::BackupEntry;
 use super::number::Millis;
 use super::routes::RouteEntry;
 use super::{Problem, names};
@@ -69,6 +70,8 @@ struct File {
     routes: Vec<RouteEntry>,
     /// The health check of `engine: service`. Default: a TCP connection.
     service: Option<ServiceEntry>,
+    /// [Backups](backups.md) through pgBackRest. Default: none.
+    backup: Option<BackupEntry>,
 }
 
 #[derive(Deserialize)]
@@ -308,8 +311,10 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         supervisor,
         routes: vec![],
         service,
+        backup: None,
     };
-    Ok(Cluster { routes: super::routes::check(path, &file.routes, &cluster)?, ..cluster })
+    let backup = file.backup.map(|entry| entry.check(path, &cluster)).transpose()?;
+    Ok(Cluster { routes: super::routes::check(path, &file.routes, &cluster)?, backup, ..cluster })
 }
 
 fn service(path: &Path, file: &File) -> Result<Option<Service>, Problem> {

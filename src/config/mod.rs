@@ -10,6 +10,7 @@
 
 pub mod agent;
 pub mod allowlist;
+mod backup;
 pub mod cluster;
 mod constraints;
 pub mod drift;

@@ -122,6 +122,9 @@ impl Controller {
                 refused("service", "agents do not start or stop a service")
             }
             PersonOrder::Restart { node, .. } => engine.would_drain(node, true),
+            PersonOrder::Backup { task, node } => {
+                engine.backup_node(*task, node.as_ref()).map(drop)
+            }
             PersonOrder::AbortRollout { reason } => {
                 within_limit("the reason", reason).and_then(|()| engine.would_abort_rollout())
             }
@@ -320,6 +323,7 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
         | CallRequest::Verify
         | CallRequest::Lags { .. }
         | CallRequest::Regions
+        | CallRequest::Backups
         | CallRequest::RunbookSource { .. } => &[ReadStatus],
         CallRequest::Approvals => &[ListPlans, ReadStatus],
         CallRequest::DryRun { .. } | CallRequest::Simulation => &[Simulate],
@@ -351,7 +355,9 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
             return Err(format!("{who} has no role that an approval workflow allows"));
         }
         CallRequest::Order(order) => match order {
-            PersonOrder::Propose(proposal) if proposal.accept_unknown_loss => {
+            PersonOrder::Propose(proposal)
+                if proposal.accept_unknown_loss || proposal.restore.is_some() =>
+            {
                 require(allowlist, who, &[OverrideConstraints])?;
                 &[GeneratePlan]
             }
@@ -363,6 +369,7 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
             PersonOrder::Override { .. } | PersonOrder::History { .. } => &[EmergencyOverride],
             PersonOrder::AbortRollout { .. } => &[Operate, GeneratePlan],
             PersonOrder::Verify { .. }
+            | PersonOrder::Backup { .. }
             | PersonOrder::Acknowledge { .. }
             | PersonOrder::Hold { .. }
             | PersonOrder::Drain { .. }

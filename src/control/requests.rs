@@ -76,6 +76,13 @@ impl Controller {
                 let (parts, confidence) = self.engine.verify();
                 CallReply::Verified { parts, confidence }
             }
+            CallRequest::Backups => {
+                return Err(NotDone::new(
+                    "plane",
+                    "only agents read the repository; ask one of them",
+                )
+                .into());
+            }
             CallRequest::AuditHeads { .. } => {
                 return Err(
                     NotDone::new("plane", "only agents store heads; ask one of them").into()
@@ -151,6 +158,13 @@ impl Controller {
                 self.execute(transaction, plan, demoted, approval);
             }
             PersonOrder::Dismiss { plan, reason } => self.withdraw(transaction, who, plan, reason),
+            PersonOrder::Backup { task, ref node } => {
+                let node = self.engine.backup_node(task, node.as_ref())?;
+                self.feed(transaction, person(order));
+                let id =
+                    self.engine.snapshot().backup_tasks.get(&node).cloned().unwrap_or_default();
+                return Ok(CallReply::BackupStarted { node, id });
+            }
             PersonOrder::Hold { lasts: Some(_), .. } => {
                 self.feed(transaction, person(order));
                 // An automatic failover that had already begun continues; the reply names it.

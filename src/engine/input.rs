@@ -98,6 +98,7 @@ impl PersonOrder {
             PersonOrder::Drain { node, reason: Some(_) } => format!("a drain of {node}"),
             PersonOrder::Drain { node, reason: None } => format!("an undrain of {node}"),
             PersonOrder::Restart { node, .. } => format!("a restart of {node}'s server"),
+            PersonOrder::Backup { task, .. } => task.words().into(),
             PersonOrder::AbortRollout { .. } => "the abort of a rollout".into(),
             PersonOrder::Dismiss { plan, .. } => format!("the dismissal of plan {}", plan.short()),
         }
@@ -170,6 +171,13 @@ pub enum PersonOrder {
         node: NodeId,
         /// The operator's reason.
         reason: String,
+    },
+    /// Make or verify a backup.
+    Backup {
+        /// Which of those.
+        task: crate::model::backup::BackupTask,
+        /// The node for a verification; `None` for a standby.
+        node: Option<NodeId>,
     },
     /// Roll the running rollout back.
     AbortRollout {

@@ -8,12 +8,13 @@
 //! Reports go to `evidence`, which assesses each node and the cluster. `planning` decides whether
 //! the primary has to change, `execution` runs the plan, and `status` builds the view for users.
 //! `requests` handles operators' requests, and `sharing` handles clusters with several writable
-//! nodes. `supervised` handles clusters that another tool runs.
+//! nodes. `supervised` handles clusters that another tool runs, and `backup` backups and restores.
 //!
 //! The engine has no I/O, clock, randomness, callbacks or retries within a call, and knows no other
 //! cluster. The same state and input give the same decision, byte for byte.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod backup;
 pub mod decision;
 pub mod evacuation;
 pub mod evidence;
@@ -188,6 +189,9 @@ pub struct Snapshot {
     /// The rollout, and the change of shares that is due.
     #[serde(default, skip_serializing_if = "Traffic::is_empty")]
     pub traffic: Traffic,
+    /// For each node, the id of the backup task whose result is not in the audit log yet.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub backup_tasks: BTreeMap<NodeId, String>,
 }
 
 /// How many role changes and failures are kept for the cooldown, rate limit and crash-loop checks.
@@ -256,6 +260,7 @@ impl Engine {
             found: BTreeMap::new(),
             strangers: Strangers::default(),
             traffic: Traffic::default(),
+            backup_tasks: BTreeMap::new(),
             plans: 0,
             pending: None,
             run: None,

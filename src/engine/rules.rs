@@ -118,7 +118,7 @@ rules! {
     RECONFIGURED = 904, "The plane or an agent applied changed configuration files. The record has \
                          the author, the reason, the diff and any sign-off.";
     ALERT_RAISED = 905, "A certificate expires soon, a disk is nearly full, the audit log does not \
-                         verify, the error budget is exhausted, or a probe is not healthy.";
+                         verify, the error budget is exhausted, a probe is not healthy, or the backups are too old.";
     ALERT_CLEARED = 906, "The cause of an alert has been gone for 30 seconds.";
     RESIDENCY_REFUSED = 907, "A data residency rule blocked a requested or automatic role change.";
     CHANNEL_TESTED = 908, "An operator requested a test message on a notification channel.";
@@ -129,6 +129,8 @@ rules! {
     ROLLOUT = 912, "A rollout began, advanced to its next stage, was promoted, or has been rolled back.";
     ROLLOUT_FAILED = 913, "A rollout is being rolled back, because of a probe, a node, a plan or an operator.";
     DIRECTED = 914, "A plan was started to change the traffic shares for a rollout or a drain.";
+    BACKUP = 915, "A backup or its verification was requested, or has succeeded.";
+    BACKUP_FAILED = 916, "A backup or its verification has failed.";
 }
 
 /// The description of a rule; `None` if the number is unknown.

@@ -140,6 +140,9 @@ impl World {
             Order::Override { .. } => "override",
             Order::History { .. } => "history",
             Order::Shift { .. } => "shift",
+            Order::Backup { .. } => "backup",
+            Order::Restore { .. } => "restore",
+            Order::CancelRestore { .. } => "cancel",
         };
         self.sent.iter().map(|(_, c)| kind(c)).collect()
     }
@@ -242,6 +245,7 @@ pub(super) fn report(node: &str) -> NodeReport {
         data: crate::model::DataFound::default(),
         mark: None,
         data_fault: None,
+        backup: None,
     }
 }
 

@@ -51,6 +51,25 @@ pub enum Order {
         /// The plan's digest.
         plan: Digest,
     },
+    /// Make or verify a backup.
+    Backup {
+        /// Which of those.
+        task: super::backup::BackupTask,
+    },
+    /// Take a step of a restore.
+    Restore {
+        /// The full plan of the restore.
+        plan: Box<Plan>,
+        /// Signatures over it, which are checked at the first step.
+        approvals: Vec<Approval>,
+        /// The step to take.
+        step: super::restore::RestoreStep,
+    },
+    /// Discard a restore that has not fenced this node.
+    CancelRestore {
+        /// The plan's digest.
+        plan: Digest,
+    },
     /// Cancel a plan that has not started.
     Disarm {
         /// The plan's digest.

@@ -9,6 +9,7 @@
 //! fields and variants are part of a format.
 
 pub mod approval;
+pub mod backup;
 pub mod command;
 pub mod constraints;
 pub mod data;
@@ -38,6 +39,7 @@ pub mod recovery;
 pub mod region;
 pub mod reload;
 pub mod residency;
+pub mod restore;
 pub mod rollout;
 pub mod route;
 pub mod runbook;

@@ -56,6 +56,10 @@ pub enum EventKind {
     ResidencyViolation,
     /// A probe is degraded, has failed or does not answer.
     ProbeFailing,
+    /// The last backup or the archived WAL is too old, or the repository cannot be read.
+    BackupTooOld,
+    /// A backup or its verification has failed.
+    BackupFailed,
     /// A rollout began, advanced, was promoted or is rolled back.
     Rollout,
     /// An evacuation began, or the cluster's part of it ended.

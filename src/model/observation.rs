@@ -79,6 +79,9 @@ pub struct NodeReport {
     /// The routes that its agent updates, by name.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub routes: std::collections::BTreeMap<String, super::route::RouteReport>,
+    /// Its backups and restores; `None` if its `cluster.yaml` has no `backup` section.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Box<super::backup::BackupReport>>,
 }
 
 impl NodeReport {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::loss::{FenceRung, LossAccount};
+use super::restore::{Restore, RestoreRequest};
 use super::rollout::Schedule;
 use super::share::{Conflicts, ShareChange, Shares};
 use super::words::{CheckName, Finding, Moved, if_known};
@@ -23,6 +24,8 @@ pub enum PlanKind {
     Failback,
     /// There is no primary, and the last one resumes.
     Resume,
+    /// A new cluster from a backup replaces this one.
+    Restore,
 }
 
 impl PlanKind {
@@ -33,6 +36,7 @@ impl PlanKind {
             PlanKind::Failover => "failover",
             PlanKind::Failback => "failback",
             PlanKind::Resume => "resume",
+            PlanKind::Restore => "restore",
         }
     }
     /// Whether the old primary is running and will be stopped cleanly.
@@ -68,13 +72,24 @@ pub struct Proposal {
     /// Start this rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Schedule>,
+    /// Restore a backup, on the node `to`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreRequest>,
 }
 
 impl Proposal {
+    /// A restore, which always accepts data loss.
+    pub fn restore(request: RestoreRequest, to: Option<NodeId>) -> Self {
+        Self { restore: Some(request), to, accept_unknown_loss: true, ..Self::default() }
+    }
+
     /// A description for the audit log.
     pub fn words(&self) -> String {
         if let Some(schedule) = &self.rollout {
             return format!("a {schedule}");
+        }
+        if let Some(restore) = &self.restore {
+            return format!("a restore to {}", restore.to_time.rfc3339());
         }
         let mut words = match (&self.to, self.resume, self.failback) {
             (_, true, _) => "a plan to resume the former primary".to_owned(),
@@ -189,6 +204,9 @@ pub struct Plan {
     /// The rollout that it starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Schedule>,
+    /// What a restore recovers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -227,6 +245,7 @@ impl Plan {
             redis_loss: None,
             supervised: None,
             directed: false,
+            restore: None,
             rollout: None,
         }
     }
@@ -292,6 +311,9 @@ impl Plan {
     }
     /// The old and the new primary, joined by `arrow`. For a resume, only the node that resumes.
     pub fn nodes(&self, arrow: &str) -> String {
+        if let Some(restore) = &self.restore {
+            return format!("on {} to {}", self.to.node, restore.to_time.seconds());
+        }
         let from = self.demoted().map_or("none", NodeId::as_str);
         match self.kind {
             PlanKind::Resume => from.to_owned(),
@@ -362,6 +384,10 @@ impl Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepKind {
+    /// Check that every node can take part in a restore.
+    Check,
+    /// Restore a backup into a new directory, and replay WAL.
+    Recover,
     /// Run a checkpoint on the primary while it serves clients, so that its shutdown is short.
     Checkpoint,
     /// Send the plan to the candidate.
@@ -394,6 +420,8 @@ impl StepKind {
     /// The word for screens.
     pub fn word(self) -> &'static str {
         match self {
+            StepKind::Check => "check",
+            StepKind::Recover => "recover",
             StepKind::Checkpoint => "checkpoint",
             StepKind::Arm => "arm",
             StepKind::Shift => "shift",

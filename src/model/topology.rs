@@ -159,6 +159,9 @@ pub struct Cluster {
     /// The health check of `engine: service`; `None` in a cluster of databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<super::service::Service>,
+    /// `None` if quorate knows of no backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<super::backup::BackupSettings>,
 }
 
 impl Cluster {

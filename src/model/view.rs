@@ -649,6 +649,9 @@ pub struct ClusterView {
     /// The current or last rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<super::rollout::Rollout>,
+    /// The state of the backups; `None` if they are not configured, or there is no plane.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<super::backup::BackupStatus>,
 }
 
 impl ClusterView {

@@ -194,6 +194,7 @@ impl Context {
             rules::EVACUATION if data["evacuation"]["standing"]["standing"] == "failed" => {
                 (Evacuation, Warning)
             }
+            rules::BACKUP_FAILED => (BackupFailed, Warning),
             rules::ROLLOUT => (Rollout, Info),
             rules::ROLLOUT_FAILED => (Rollout, Warning),
             rules::EVACUATION => (Evacuation, Info),

@@ -64,7 +64,11 @@ pub(super) fn simulate_plans(
     while !forecasts.is_closed() {
         std::thread::sleep(VIEW_INTERVAL);
         let Some(view) = views.view() else { continue };
-        let Some(plan) = view.plan.as_ref().filter(|plan| plan.shares.is_empty()) else { continue };
+        let Some(plan) =
+            view.plan.as_ref().filter(|plan| plan.shares.is_empty() && plan.restore.is_none())
+        else {
+            continue;
+        };
         let running = Arc::clone(&running.borrow());
         let Setup { cluster, policy, .. } = &running.setup;
         let now = Some((plan.digest(), shape(&view, policy)));

@@ -1,6 +1,8 @@
-//! The rollout, routes and probes, as text.
+//! The rollout, routes, probes and backups, as text.
 
 use super::{Ink, number};
+use crate::model::WallTime;
+use crate::model::backup::BackupStatus;
 use crate::model::probe::{ProbeState, ProbeStatus};
 use crate::model::rollout::{Gates, Rollout, RolloutState};
 use crate::model::route::{RouteState, RouteStatus};
@@ -10,7 +12,7 @@ use crate::model::words::joined;
 /// One of them on a screen.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
-    /// `rollout`, `route` or `probe`.
+    /// `rollout`, `route`, `probe` or `backup`.
     pub what: &'static str,
     /// Its name.
     pub name: String,
@@ -97,7 +99,33 @@ pub fn rollout(rollout: &Rollout) -> Row {
     }
 }
 
-/// The cluster's rollout, routes and probes, with those that need attention first.
+/// The age of the last backup, and the recoverable range.
+pub fn backup(status: &BackupStatus, now: WallTime) -> Row {
+    let (state, ink) = match (status.is_current(), &status.repository) {
+        (Some(true), _) => ("current", Ink::Good),
+        (Some(false), Some(repository)) if repository.count == 0 => ("missing", Ink::Bad),
+        (Some(false), Some(_)) => ("too old", Ink::Bad),
+        _ => ("unknown", Ink::Unknown),
+    };
+    let repository = status.repository.as_ref();
+    let newest = repository.and_then(|repository| repository.newest.as_ref());
+    let range = repository.and_then(|repository| repository.recoverable);
+    let details = details([
+        status
+            .problem
+            .clone()
+            .or(status.node.is_none().then(|| "no report on the repository".into())),
+        newest.map(|newest| {
+            format!("last backup {} ago ({})", number::since(newest.ended.until(now)), newest.kind)
+        }),
+        range.map(|(from, until)| {
+            format!("recoverable from {} to about {}", from.seconds(), until.seconds())
+        }),
+    ]);
+    Row { what: "backup", name: "pgBackRest".into(), state, ink, details }
+}
+
+/// The cluster's rollout, routes, probes and backups, with those that need attention first.
 pub fn rows(view: &ClusterView) -> Vec<Row> {
     let routes =
         view.routes.chunk_by(|a, b| (&a.name, a.state, &a.why) == (&b.name, b.state, &b.why));
@@ -108,6 +136,7 @@ pub fn rows(view: &ClusterView) -> Vec<Row> {
         .chain(routes.filter_map(route))
         .chain(view.probes.iter().map(probe))
         .collect();
+    all.extend(view.backup.iter().map(|status| backup(status, view.made)));
     all.sort_by_key(|row| row.ink == Ink::Good);
     all
 }

@@ -37,6 +37,9 @@ pub fn card(
     let simulation = match simulation.filter(|simulation| simulation.plan == digest) {
         Some(result) if result.read_only > 0 => Said::new().say(Ink::Bad, result.summary()),
         Some(result) => Said::text(result.summary()),
+        None if plan.restore.is_some() || !plan.shares.is_empty() => {
+            Said::text("none for this kind of plan")
+        }
         None => Said::new().say(Ink::Unknown, "no result yet"),
     };
     let left = number::left(now.until(request.expires));

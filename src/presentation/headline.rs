@@ -513,6 +513,7 @@ pub fn next(view: &ClusterView, since: Span) -> Said {
     if let Some((run, at)) = running(view) {
         let waits = run.steps[at].kind == StepKind::Fence
             && !run.body.kind.is_planned()
+            && run.body.restore.is_none()
             && votes(view, since).0 >= view.quorum;
         let Some(lease) = bound_for(view, run.body.epoch, since).filter(|_| waits) else {
             return step(run, at, left, phase.then);
@@ -651,6 +652,8 @@ fn step(run: &RunView, at: usize, left: Option<Span>, at_deadline: Option<AtDead
 
 fn verb(kind: StepKind, run: &RunView) -> String {
     match kind {
+        StepKind::Check => "waits for the checks of every node".into(),
+        StepKind::Recover => "recovers a backup, clients unaffected".into(),
         StepKind::Checkpoint => "runs a checkpoint, clients unaffected".into(),
         StepKind::Arm => "receives the plan".into(),
         StepKind::Shift => "gets its new share".into(),
@@ -671,6 +674,9 @@ fn verb(kind: StepKind, run: &RunView) -> String {
 fn after(kind: StepKind, run: &RunView) -> String {
     let to = &run.body.to.node;
     match kind {
+        StepKind::Check => "every node is checked".into(),
+        StepKind::Recover => "a backup is recovered".into(),
+        StepKind::Fence if run.body.restore.is_some() => "every node is fenced".into(),
         StepKind::Checkpoint => "the old primary runs a checkpoint".into(),
         StepKind::Arm => "the candidate is prepared".into(),
         StepKind::Shift => "the shares change".into(),
@@ -689,7 +695,7 @@ fn after(kind: StepKind, run: &RunView) -> String {
 
 /// The elapsed time of a running plan, with a phrase for what is being measured.
 pub fn lasts(view: &ClusterView, run: &RunView, since: Span) -> (String, Span) {
-    let unplanned = !run.body.kind.is_planned();
+    let unplanned = !run.body.kind.is_planned() && run.body.restore.is_none();
     match silent(view, run.body.demoted()).filter(|_| unplanned) {
         Some((name, age)) => (format!("{name} unreachable for "), age + since),
         None => match run.times.filter(|_| unplanned) {
@@ -704,8 +710,9 @@ pub fn cost(view: &ClusterView, since: Span) -> Line {
     if let Some((run, _)) = running(view) {
         let (words, time) = lasts(view, run, since);
         let clock = Said::text(words).say(Ink::Warn, number::countdown(time));
-        let said =
-            clock.say(Ink::Text, format!(", target {}", number::span(view.rto))).then(0, " · ");
+        let target =
+            run.body.restore.is_none().then(|| format!(", target {}", number::span(view.rto)));
+        let said = clock.say(Ink::Text, target.unwrap_or_default()).then(0, " · ");
         let said = match (&run.rpo, &run.body.overall_loss()) {
             (Some(account), _) => {
                 said.say(Ink::Text, "loss ").and(0, "", recovery_options::loss(account))
@@ -723,7 +730,11 @@ pub fn cost(view: &ClusterView, since: Span) -> Line {
     if let Some(plan) = view.plan.as_ref().filter(failover) {
         let mut said = recovery_options::loss(&plan.overall_loss());
         // The forecast is for a primary failure, and would overstate a switchover.
-        let death = view.outlook.forecast.as_ref().filter(|_| !plan.kind.is_planned());
+        let death = view
+            .outlook
+            .forecast
+            .as_ref()
+            .filter(|_| !plan.kind.is_planned() && plan.restore.is_none());
         if let Some(f) = death.filter(|f| f.read_only == 0) {
             said = said.then(0, " · ").and(0, "", outlook::rto(f, view.rto));
         }

@@ -133,7 +133,7 @@ pub enum Action {
 /// The role change of a `move` step.
 #[derive(Clone, Debug)]
 pub struct Move {
-    /// `Failover` (which includes a resume), `Switchover` or `Failback`.
+    /// `Failover` (which includes a resume), `Switchover`, `Failback` or `Restore`.
     pub kind: PlanKind,
     /// The target; `None` or empty text stands for the best candidate.
     pub to: Option<Template>,

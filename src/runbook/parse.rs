@@ -144,6 +144,7 @@ enum MoveKind {
     Failover,
     Switchover,
     Failback,
+    Restore,
 }
 
 impl Runbook {
@@ -376,14 +377,19 @@ impl<'a> Checker<'a> {
     }
 
     fn role_change(&self, entry: &MoveEntry) -> Result<Move, Problem> {
+        let is_restore = matches!(entry.kind, MoveKind::Restore);
+        if let Some(simulate) = entry.simulate.as_ref().filter(|_| is_restore) {
+            return Err(self.at(simulate, "a restore cannot be simulated"));
+        }
         Ok(Move {
             kind: match entry.kind {
                 MoveKind::Failover => PlanKind::Failover,
                 MoveKind::Switchover => PlanKind::Switchover,
                 MoveKind::Failback => PlanKind::Failback,
+                MoveKind::Restore => PlanKind::Restore,
             },
             to: self.optional(entry.to.as_ref())?,
-            accept_unknown_loss: entry.accept_unknown_loss,
+            accept_unknown_loss: entry.accept_unknown_loss || is_restore,
             simulate: entry.simulate.as_ref().map(|text| self.condition(text)).transpose()?,
         })
     }

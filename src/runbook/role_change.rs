@@ -10,9 +10,10 @@ use crate::engine::planning::plans::summary;
 use crate::engine::rules;
 use crate::model::approval::{Ending, Remark};
 use crate::model::plan::{Plan, PlanKind, Proposal};
+use crate::model::restore::RestoreRequest;
 use crate::model::runbook::Progress;
 use crate::model::view::Outcome;
-use crate::model::{Digest, NodeId, NotDone};
+use crate::model::{Digest, NodeId, NotDone, WallTime};
 
 /// The plan that a `move` step follows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -177,6 +178,17 @@ impl Run {
                 format!("step {} has no plan", self.runbook.target_name(self.at)),
             )
         })?;
+        if change.kind == PlanKind::Restore {
+            let time = reason.split(' ').next().filter(|word| word.contains('T'));
+            let to_time = time.and_then(|time| WallTime::parse(time, facts.wall, false).ok()).ok_or_else(|| {
+                NotDone::new("runbook", "begin the reason with the time, such as 2026-10-01T08:00:00Z, or run `quorate restore --to-time TIME`")
+            })?;
+            let restore = Proposal::restore(
+                RestoreRequest { to_time, timeline: None },
+                self.target(change, facts)?,
+            );
+            return Ok(Submission::Plan(vec![Proposal { reason, ..restore }]));
+        }
         let proposal = Proposal {
             to: self.target(change, facts)?,
             reason,

@@ -31,6 +31,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
     Cluster {
         routes: vec![],
         service: None,
+        backup: None,
         cluster_id: ClusterId::new(name),
         name: name.to_owned(),
         environment: "ATTACHED".into(),

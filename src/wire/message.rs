@@ -248,6 +248,8 @@ pub enum CallRequest {
     Evacuation(EvacuationRequest),
     /// Fetches the settings that the plane or the agent is running with, without secrets.
     Settings,
+    /// Asks an agent for the backups in the repository.
+    Backups,
     /// Sends a test message.
     TestChannel {
         /// The channel's name in `notifications.yaml`.
@@ -319,6 +321,7 @@ impl CallRequest {
             CallRequest::Simulation => "a simulation".into(),
             CallRequest::Regions => "the health of the regions".into(),
             CallRequest::Evacuation(_) => "an evacuation".into(),
+            CallRequest::Backups => "the list of backups".into(),
             CallRequest::Settings => "the settings".into(),
             CallRequest::Clusters => "the list of clusters".into(),
             CallRequest::Reload(_) | CallRequest::ReloadClusters(_) => {
@@ -416,4 +419,13 @@ pub enum CallReply {
     Regions(Vec<RegionHealth>),
     /// A process's settings.
     Settings(Settings),
+    /// The backups, oldest first.
+    Backups(Vec<crate::model::backup::Backup>),
+    /// A backup task was sent to an agent.
+    BackupStarted {
+        /// The agent's node.
+        node: NodeId,
+        /// The id under which it reports the task.
+        id: String,
+    },
 }

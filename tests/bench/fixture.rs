@@ -123,6 +123,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         data: quorate::model::DataFound::default(),
         mark: None,
         data_fault: None,
+        backup: None,
     }
 }
 

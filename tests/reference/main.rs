@@ -25,7 +25,8 @@ const FILES: [(&str, &str, &str); 9] = [
 ];
 
 /// The modules with sections that other modules' files use.
-const SHARED: [&str; 9] = [
+const SHARED: [&str; 10] = [
+    "config/backup",
     "config/routes",
     "model/supervised",
     "config/redis",

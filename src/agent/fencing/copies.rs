@@ -7,6 +7,7 @@ use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use super::managed_server::ManagedServer;
+use crate::agent::adapter::postgres::backup::RECOVERY_CONFIGURATION;
 use crate::agent::adapter::postgres::{is_in_production, system_identifier};
 use crate::model::Span;
 use crate::model::topology::{Cluster, Node};
@@ -106,7 +107,10 @@ fn judge(
         Some(s.id) != own && !others.iter().any(|n| n.is(s)) && !ours.is_recorded(s.pid)
     });
     let mut found = vec![];
-    for server in others.filter(|s| is_in_production(&s.folder)) {
+    // No client can reach the private server of a restore or a verification.
+    let is_private =
+        |s: &Server| s.listens.is_empty() && s.folder.join(RECOVERY_CONFIGURATION).exists();
+    for server in others.filter(|s| is_in_production(&s.folder) && !is_private(s)) {
         let Server { pid, port, .. } = server;
         let named = std::fs::read_link(&server.folder).unwrap_or_else(|_| server.folder.clone());
         let named = named.display();

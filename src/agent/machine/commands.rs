@@ -114,6 +114,9 @@ impl Machine {
             // The runtime passes these on to the routes.
             Order::Pause { plan, .. } => authority.and_then(|()| self.fits(&plan)),
             Order::Unpause { .. } => Ok(()),
+            Order::Backup { .. } | Order::Restore { .. } | Order::CancelRestore { .. } => {
+                Err("this agent has no backups".into())
+            }
             Order::Disarm { plan } => {
                 let waits = self
                     .attempt
@@ -194,6 +197,9 @@ impl Machine {
         let record = self.voter.record();
         if plan.cluster != self.setup.cluster {
             return Err(format!("the plan is for cluster {}", plan.cluster));
+        }
+        if plan.kind == PlanKind::Restore {
+            return Err("a restore does not authorise a role change".into());
         }
         // Only a newer winner invalidates a plan; a failed claim does not.
         let (epoch, holder) = match record.last_won() {

@@ -499,6 +499,8 @@ fn every_command_is_answered_in_every_state() {
             | Order::Voters { .. }
             | Order::Override { .. }
             | Order::History { .. } => {}
+            // The runtime handles these.
+            Order::Backup { .. } | Order::Restore { .. } | Order::CancelRestore { .. } => {}
         }
     }
     let start = |node: &str, record: VoterRecord, guarded| {

@@ -10,6 +10,7 @@ use super::audit_heads::AuditHeads;
 use super::reload::Reloader;
 use super::{Request as Inward, Shown, StartError};
 use crate::access::reload;
+use crate::agent::adapter::postgres::backup::pgbackrest::PgBackRest;
 use crate::config::Allowlist;
 use crate::config::allowlist::Permission;
 use crate::config::rbac::Privilege;
@@ -217,6 +218,17 @@ impl Console for Service {
                 match tokio::task::spawn_blocking(move || heads.page(offset)).await {
                     Ok(Ok((heads, next))) => CallReply::AuditHeads { heads, next },
                     Ok(Err(error)) => CallReply::Refused(NotDone::new("store", error.to_string())),
+                    Err(_) => return Err(Status::unavailable("the agent is shutting down")),
+                }
+            }
+            CallRequest::Backups => {
+                let config = self.reloader.config();
+                let list = async move { PgBackRest::of(&config)?.list().await };
+                // Finding the programs blocks, which this thread must not.
+                let runtime = tokio::runtime::Handle::current();
+                match tokio::task::spawn_blocking(move || runtime.block_on(list)).await {
+                    Ok(Ok(backups)) => CallReply::Backups(backups),
+                    Ok(Err(why)) => CallReply::Refused(NotDone::new("backup", why)),
                     Err(_) => return Err(Status::unavailable("the agent is shutting down")),
                 }
             }

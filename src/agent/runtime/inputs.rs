@@ -16,6 +16,7 @@ impl Agent {
     pub(super) fn request(&mut self, request: Request) {
         let now = os::now();
         match request {
+            Request::Peer(message, _) if self.is_isolated() && message != PeerMessage::Hello => {}
             // A voter that cannot save its record does not reply, so it counts as unreachable.
             Request::Peer(
                 PeerMessage::Renew(_)
@@ -45,6 +46,11 @@ impl Agent {
             Request::Order(command, answer) => {
                 self.asked.clone_from(&command.id);
                 let authority = self.authority(&command.order);
+                if let Some(outcome) = self.backup_command(&command.id, &command.order, &authority)
+                {
+                    let _ = answer.send(CommandReply { id: command.id, outcome });
+                    return;
+                }
                 let accepts = match &command.order {
                     Order::Arm { plan, .. } => Some(plan.accept_unknown_loss),
                     _ => None,
@@ -131,6 +137,12 @@ impl Agent {
 
     pub(super) fn answered(&mut self, answered: Answered) {
         self.peers.note(&answered);
+        if let PeerReply::Hello(hello) = &answered.reply {
+            self.hear_of_restore(hello.report.as_deref());
+        }
+        if self.is_isolated() {
+            return;
+        }
         let now = os::now();
         if let PeerReply::Hello(hello) = &answered.reply
             && let Some(report) = &hello.report
@@ -196,6 +208,12 @@ impl Agent {
             data: self.machine.data().clone(),
             mark: self.record.saved().data.high,
             data_fault: self.machine.data_fault(),
+            backup: self
+                .config
+                .cluster
+                .backup
+                .as_ref()
+                .map(|_| Box::new(self.restoring.backups.report())),
             routes: self.routing.reports.borrow().clone(),
         };
         self.shown.send_modify(|s| s.report = Some(report));

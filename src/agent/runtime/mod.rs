@@ -16,6 +16,7 @@ pub mod host_checks;
 mod inputs;
 pub mod peers;
 pub(super) mod reload;
+mod restore;
 mod settings;
 mod shutdown;
 mod start;
@@ -35,6 +36,7 @@ use self::start::{
     adopt, kill_unguarded, kill_unrecorded, own_redis, own_server, setup, start_adapter,
 };
 use super::adapter;
+use super::adapter::postgres::backup::{Backups, switch};
 use super::fencing::guard_supervisor::{Keeper, Kept};
 use super::fencing::managed_server::ManagedServer;
 use super::fencing::self_fence::Fence;
@@ -42,8 +44,10 @@ use super::http::{self, RouterFacts};
 use super::machine::{Effect, Found, Goal, LeaseState, Machine, Output, Setup};
 use super::routing::Routing;
 use crate::config::AgentConfig;
+use crate::lease::VoterRecord;
 use crate::model::command::{Command, CommandReply};
 use crate::model::observation::{Checkpoint, NodeReport, ResourceFacts};
+use crate::model::restore::RestoreStage;
 use crate::model::{DataMark, NodeId, Timestamp};
 use crate::os;
 use crate::wire::message::{PeerMessage, PeerReply};
@@ -75,6 +79,9 @@ pub enum StartError {
     /// The node was released with `quorate release`. Restarting the agent does not help.
     #[error("{0}")]
     Released(String),
+    /// A restore has stopped the server. The next agent process replaces the node's data.
+    #[error("the agent has to be started again to complete a restore")]
+    Restart,
     /// Any other error, as a message.
     #[error("{0}")]
     Other(String),
@@ -131,6 +138,7 @@ struct Agent {
     /// The state for HTTP health checks.
     routers: watch::Sender<RouterFacts>,
     routing: Routing,
+    restoring: restore::Restoring,
     /// Why there is no guard; empty when there is.
     unguarded: String,
     /// A server that is not adopted yet.
@@ -151,6 +159,10 @@ struct Agent {
 pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let postgres = config.resource.has_postgres();
     check_startable(&config)?;
+    let restored = switch::finish(&config)
+        .map_err(StartError::Other)
+        .inspect_err(|_| kill_unrecorded(&config))?;
+    let joins = restored.as_ref().filter(|marker| marker.stage >= RestoreStage::Fenced);
     // Deal with an unguarded server before anything else that may fail the startup.
     let ours = config.postgres.as_ref().map(|p| own_server(&config, p)).transpose();
     let ours = ours.inspect_err(|_| kill_unrecorded(&config))?;
@@ -190,7 +202,10 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     };
     let mut timer = os::Timer::new().map_err(|e| other("cannot create a timer", e))?;
     let credentials = Credentials::read(&config.tls)?.pinned(config.allowlist.pins());
-    let record = Record::open(&config)?;
+    let mut record = Record::open(&config)?;
+    if let Some(marker) = joins.filter(|marker| marker.floor > record.saved().taken) {
+        record.keep(VoterRecord { taken: marker.floor, ..record.saved().clone() })?;
+    }
     let data_dir = config.postgres.as_ref().map(|p| p.data_dir.clone());
     let saved = record.saved();
     let never_managed = saved.voters.is_none() && saved.epoch == crate::model::Epoch(0);
@@ -199,7 +214,11 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
             .map_err(StartError::Other)?,
         None => None,
     };
-    let found = Found { beside: beside.is_some(), adopted: begun, ..found };
+    let found = Found {
+        beside: beside.is_some(),
+        adopted: begun || joins.is_some_and(|marker| marker.is_target),
+        ..found
+    };
     let (mut keeper, mut fence) = (None, None);
     if let Some(ours) = &fenced {
         let threads = |e| other("cannot start the agent's threads", e);
@@ -213,7 +232,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let reloader = Reloader::new(&config, &credentials);
     let rooms = Rooms::watching(reloader.running(), credentials.clone(), ours.as_ref())
         .map_err(|e| other("cannot start the agent's threads", e))?;
-    let setup = setup(&config, record.saved());
+    let mut setup = setup(&config, record.saved());
+    setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
     let (machine, turn) = Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
     let (answers_in, mut answers) = mpsc::channel(64);
     let peers = Peers::start(&config, &credentials, &answers_in)?;
@@ -238,6 +258,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         attach::start(plane, &reloader, &credentials, requests_in, shown_out, leaderless)?;
     }
     let routing = Routing::start(&config, &routers)
+        .map_err(|e| other("cannot start the agent's threads", e))?;
+    let backups = Backups::start(&config, restored)
         .map_err(|e| other("cannot start the agent's threads", e))?;
     let beats = HeartbeatSchedule::of(&config);
     let mut agent = Agent {
@@ -265,6 +287,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         shown,
         routers,
         routing,
+        restoring: restore::Restoring { backups, fenced: Default::default() },
         unguarded: String::new(),
         beside,
         broken: None,
@@ -275,6 +298,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     agent.publish_acceptance(None);
     agent.perform(turn);
     agent.sync_store_status();
+    agent.hear_of_restore(None);
     serve(&mut agent, &mut requests, &mut answers, &mut timer).await?;
     // Stop any rebuild programs. The database keeps running, unless the host is shutting down.
     if let Some(programs) = &leftovers
@@ -282,7 +306,10 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     {
         tracing::error!("{error}");
     }
-    Ok(())
+    match agent.restoring.backups.stage() {
+        Some(RestoreStage::Stopping) => Err(StartError::Restart),
+        _ => Ok(()),
+    }
 }
 
 fn other(what: &str, error: std::io::Error) -> StartError {
@@ -369,7 +396,7 @@ async fn serve(
                 if !ends {
                     break;
                 }
-                agent.leaving = Some(Leaving::begin());
+                agent.leaving = Some(Leaving::begin("the host is shutting down"));
                 let turn = agent.machine.leave(os::now());
                 agent.perform(turn);
             }
@@ -382,6 +409,7 @@ async fn serve(
                 None => return Err(StartError::Other(ADAPTER_STOPPED.into())),
             },
             Ok(()) = agent.routing.reports.changed() => agent.report_due = true,
+            Ok(()) = agent.restoring.backups.changes.changed() => agent.report_due = true,
             Some(answered) = answers.recv() => agent.answered(answered),
             () = timer.until(wakeup.map_or(beat, |wakeup| wakeup.min(beat))) => {
                 if wakeup.is_some_and(|wakeup| os::now() >= wakeup) {

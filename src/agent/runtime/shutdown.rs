@@ -35,8 +35,8 @@ pub(crate) struct Leaving {
 
 impl Leaving {
     /// Starts the shutdown timer.
-    pub(crate) fn begin() -> Self {
-        tracing::info!("the host is shutting down: stopping the server and releasing any lease");
+    pub(crate) fn begin(why: &str) -> Self {
+        tracing::info!("{why}: stopping the server and releasing any lease");
         Self { until: os::now() + SHUTDOWN_MAX, ended: None }
     }
 

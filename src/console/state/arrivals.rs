@@ -197,6 +197,8 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             | CallReply::ClustersReloaded(_)
             | CallReply::Regions(_)
             | CallReply::Settings(_)
+            | CallReply::Backups(_)
+            | CallReply::BackupStarted { .. }
             | CallReply::Reloaded(_)
             | CallReply::Configuration(_)
             | CallReply::Why(_),

@@ -184,6 +184,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         data: crate::model::DataFound::default(),
         mark: None,
         data_fault: None,
+        backup: None,
     }
 }
 
@@ -377,6 +378,7 @@ pub(super) fn pay_ledger() -> ClusterView {
         channels: vec![],
         routes: vec![],
         probes: vec![],
+        backup: None,
         rollout: None,
         planes: vec![],
         failover_unavailable: None,
@@ -459,6 +461,7 @@ pub(super) fn failover() -> Plan {
         redis_loss: None,
         supervised: None,
         directed: false,
+        restore: None,
         rollout: None,
     }
 }

@@ -19,7 +19,8 @@ pub(super) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Opti
         parts::labelled(model, &label(row), Ink::Text, &text, indent, width)
     };
     let good = rows.iter().filter(|row| row.ink == Ink::Good).count();
-    let titles = [("rollout", "ROLLOUT"), ("route", "ROUTES"), ("probe", "PROBES")];
+    let titles =
+        [("rollout", "ROLLOUT"), ("route", "ROUTES"), ("probe", "PROBES"), ("backup", "BACKUP")];
     let titles = titles.iter().filter(|(what, _)| rows.iter().any(|row| row.what == *what));
     let title = crate::model::words::joined(titles.map(|(_, title)| title), ", ");
     let panel = Panel::lines("applications", title, rows.iter().flat_map(line).collect());

@@ -80,7 +80,9 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         lines.extend(parts::labelled(model, " cluster", Ink::Muted, &name, 13, width));
     }
     let demoted = Said::new().say(Ink::Strong, confirm.demoted().as_str());
-    let moves = if !plan.shares.is_empty() {
+    let moves = if plan.restore.is_some() {
+        Said::new().say(Ink::Bad, format!("{}: a new cluster replaces this one", plan.title()))
+    } else if !plan.shares.is_empty() {
         demoted.say(Ink::Text, " hands traffic to ").say(Ink::Strong, plan.to.node.as_str())
     } else if plan.kind == PlanKind::Resume {
         demoted.say(Ink::Text, " resumes as primary")

@@ -51,6 +51,8 @@ impl Engine {
         }
         self.disarm(making);
         self.unpause(making);
+        self.cancel_restores(making);
+        self.record_backup_results(making);
     }
 
     /// Writes each unexpected change that an agent found to the audit log, once.

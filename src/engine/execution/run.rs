@@ -6,9 +6,11 @@ use super::verification::confidence;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::{Engine, Moved, RETRY_AFTER, Run, rules};
 use crate::model::approval::Authority;
+use crate::model::backup::BackupTask;
 use crate::model::command::{Command, Order};
 use crate::model::observation::{ArmedStage, NodeReport};
 use crate::model::plan::{Approval, Plan, PlanKind, StepKind};
+use crate::model::restore::RestoreStage;
 use crate::model::view::{Outcome, Phase, RunView, StepState, StepView, Times};
 use crate::model::words::Part;
 use crate::model::{Digest, NodeId, Span, Timestamp};
@@ -131,8 +133,8 @@ impl Engine {
                         (StepState::Done, Some(age), found.to_string());
                     let text = format!("{} {}: {found} ({age})", kind.word(), step.node);
                     (run.step_since, run.attempts, run.sent) = (self.now, 0, Timestamp(0));
-                    // The outage starts here: the checkpoint did not affect clients.
-                    if kind == StepKind::Checkpoint {
+                    // The outage starts here: neither step affected clients.
+                    if matches!(kind, StepKind::Checkpoint | StepKind::Recover) {
                         (run.since, run.outage_from, run.known_from) =
                             (self.now, self.now, self.now);
                     }
@@ -159,6 +161,7 @@ impl Engine {
                     (step.state, step.took, step.found) =
                         (StepState::Failed, Some(age), why.to_string());
                     let (rule, outcome) = match kind {
+                        _ if run.plan.restore.is_some() => (rules::ABANDONED, Outcome::Aborted),
                         _ if !run.plan.shares.is_empty() && kind > StepKind::Shift => {
                             (rules::STEP_LATE, Outcome::Unproved)
                         }
@@ -189,6 +192,8 @@ impl Engine {
                     let shifted = !run.plan.shares.is_empty() && kind > StepKind::Shift;
                     let outcome = if kind >= StepKind::Redis || shifted {
                         Outcome::Unproved
+                    } else if kind <= StepKind::Recover {
+                        Outcome::Aborted
                     } else {
                         Outcome::Unknown
                     };
@@ -249,6 +254,10 @@ impl Engine {
         let pause = Span(RESEND.0 << run.attempts.saturating_sub(PROMPT_ATTEMPTS).min(3));
         if run.sent.0 > 0 && self.now.since(run.sent) < pause {
             return;
+        }
+        if run.plan.restore.is_some() && kind <= StepKind::Fence {
+            (run.attempts, run.sent) = (run.attempts + 1, self.now);
+            return self.send_restore_commands(making, run, kind);
         }
         if kind == StepKind::Pause {
             (run.attempts, run.sent) = (run.attempts + 1, self.now);
@@ -315,7 +324,14 @@ impl Engine {
     pub(crate) fn won(&self, run: &Run) -> Option<&NodeReport> {
         let report = self.report(&run.plan.to.node)?;
         let newer = report.holding.as_ref().is_some_and(|h| h.epoch > run.plan.epoch);
-        (newer && report.member == run.plan.to).then_some(report)
+        // After a restore the node has a new identity.
+        let is_target = match run.plan.restore {
+            Some(_) => {
+                self.restore_stage(&run.plan.to.node, &run.digest) == Some(RestoreStage::Joined)
+            }
+            None => report.member == run.plan.to,
+        };
+        (newer && is_target).then_some(report)
     }
 
     /// The outcome if the former primary or a third node has won a newer epoch, which ends the run
@@ -328,6 +344,17 @@ impl Engine {
             return self.share_run_over(run);
         }
         let holder = self.durable.holder.as_ref()?;
+        if run.plan.restore.is_some() {
+            let is_replaced = self.durable.epoch.0 > run.plan.restore.as_ref()?.new_timeline.into()
+                && holder.node != run.plan.to.node;
+            return is_replaced.then(|| {
+                (
+                    rules::OVERTAKEN,
+                    Outcome::Unknown,
+                    format!("{} won epoch {}", holder.node, self.durable.epoch),
+                )
+            });
+        }
         if self.durable.epoch <= run.plan.epoch || *holder == run.plan.to {
             return None;
         }
@@ -357,8 +384,9 @@ impl Engine {
         }
         let Some(run) = self.durable.run.take() else { return };
         let due = run.steps.iter().find(|s| s.state != StepState::Done).map(|s| s.kind);
-        let nothing_changed = due.is_some_and(|kind| kind <= StepKind::Fence)
-            && self.won(&run).is_none()
+        let nothing_changed = due.is_some_and(|kind| {
+            kind < StepKind::Fence || kind == StepKind::Fence && run.plan.restore.is_none()
+        }) && self.won(&run).is_none()
             && !self.share_run_began(&run);
         let nothing_changed =
             nothing_changed && (!run.plan.kind.is_planned() || !self.is_released());
@@ -401,6 +429,12 @@ impl Engine {
             return;
         };
         let took = self.now.since(run.outage_from);
+        if run.plan.restore.is_some() {
+            let (loss, parts) = (run.plan.loss.clone(), self.restore_proof(&run, &report));
+            self.finish_verified_run(making, run, took, Some(loss), parts);
+            // The newest backups are of the history that was discarded.
+            return self.start_backup_task(making, "plane", BackupTask::Full, None);
+        }
         let loss = self.armed(&run).and_then(|a| a.loss.clone());
         let parts = self.proof(&run, &report);
         self.finish_verified_run(making, run, took, loss, parts);
@@ -527,13 +561,14 @@ impl Engine {
             let fallen = crate::engine::Fallen { at: self.wall, node: from.clone() };
             crate::engine::remember(&mut self.durable.fallen, fallen);
         }
-        if outcome == Outcome::Aborted {
+        if outcome == Outcome::Aborted && run.plan.restore.is_none() {
             self.note_refusal(&run);
         }
         // A run that ended during the primary's checkpoint or a pause is not the candidate's fault.
         let due = run.steps.iter().find(|s| s.state != StepState::Done).map(|s| s.kind);
         let asked = !matches!(due, Some(StepKind::Checkpoint | StepKind::Pause));
-        let failed = asked && rule != rules::DISMISSED && !run.plan.directed;
+        let failed =
+            asked && rule != rules::DISMISSED && !run.plan.directed && run.plan.restore.is_none();
         if failed && matches!(outcome, Outcome::Aborted | Outcome::Unknown) {
             crate::engine::remember(
                 &mut self.attempts.given_up,
@@ -580,7 +615,7 @@ pub(crate) fn step_id(run: &Run, kind: StepKind) -> String {
 
 fn phase_of(kind: StepKind) -> Phase {
     match kind {
-        StepKind::Checkpoint => Phase::Deciding,
+        StepKind::Check | StepKind::Recover | StepKind::Checkpoint => Phase::Deciding,
         StepKind::Arm | StepKind::Claim => Phase::Claiming,
         StepKind::Pause | StepKind::Fence => Phase::Fencing,
         StepKind::Promote | StepKind::Redis => Phase::Promoting,

@@ -45,6 +45,9 @@ impl Engine {
         if let Some(tool) = self.supervisor() {
             return self.supervised_step(run, kind, tool);
         }
+        if run.plan.restore.is_some() {
+            return self.restore_step(run, kind);
+        }
         if !run.plan.shares.is_empty() {
             return self.share_step_status(run, kind);
         }
@@ -73,9 +76,11 @@ impl Engine {
                 (Some(_), _) | (_, Some(_)) => StepStatus::Done(Progress::Armed),
                 (None, None) => StepStatus::Running(Progress::WaitsForAgent),
             },
-            StepKind::Shift | StepKind::Drain | StepKind::Keep => {
-                StepStatus::Done(Progress::NotNeeded)
-            }
+            StepKind::Check
+            | StepKind::Recover
+            | StepKind::Shift
+            | StepKind::Drain
+            | StepKind::Keep => StepStatus::Done(Progress::NotNeeded),
             StepKind::Fence => self.fence_status(run),
             StepKind::Claim => match (self.won(run), armed) {
                 (Some(report), armed) => {
@@ -217,10 +222,10 @@ impl Engine {
             );
         }
         match (run.plan.kind, self.armed(run)) {
-            (PlanKind::Failover | PlanKind::Resume, Some(armed)) => {
+            (PlanKind::Failover | PlanKind::Resume | PlanKind::Restore, Some(armed)) => {
                 StepStatus::Running(Progress::Doing { said: armed.why.clone() })
             }
-            (PlanKind::Failover | PlanKind::Resume, None) => {
+            (PlanKind::Failover | PlanKind::Resume | PlanKind::Restore, None) => {
                 StepStatus::Running(Progress::NotArmed)
             }
             (PlanKind::Switchover | PlanKind::Failback, _) => {

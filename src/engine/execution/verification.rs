@@ -70,7 +70,7 @@ impl Engine {
         (parts, confidence)
     }
 
-    fn verify_role(&self) -> Vec<Part> {
+    pub(crate) fn verify_role(&self) -> Vec<Part> {
         let mind = self.primary().and_then(|p| self.nodes.get(&p));
         let report = mind.and_then(|m| m.report.as_ref().zip(m.age(self.now)));
         let Some((report, age)) = report.filter(|(r, _)| r.holding.is_some()) else {
@@ -122,7 +122,11 @@ impl Engine {
         };
         // Redis is promoted beside PostgreSQL only if its own loss was accepted.
         let limited = last.and_then(|run| run.losses.as_ref()).map_or(&loss, |each| &each.postgres);
-        let held = limited.within(self.policy.max_loss_bytes) || self.policy_accepts(limited);
+        // Discarding commits is what a restore was approved for.
+        let is_restore = last.is_some_and(|run| run.body.restore.is_some());
+        let held = is_restore
+            || limited.within(self.policy.max_loss_bytes)
+            || self.policy_accepts(limited);
         Proof::LostBefore { loss, plan }.part(held)
     }
 

@@ -71,6 +71,11 @@ impl Engine {
     /// As [`Engine::make_plan`].
     pub(crate) fn draft(&self, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         let what = &wish.what;
+        if let Some(restore) = what.restore {
+            return self
+                .draft_restore(wish, restore)
+                .map_err(|why| NoPlan::new(Refusal::Restore { why }));
+        }
         if what.rollout.is_some() && !self.is_service() {
             return Err(NoPlan::new(Refusal::Rollout {
                 why: "a rollout needs a cluster with engine: service".into(),
@@ -97,7 +102,7 @@ impl Engine {
         };
         let table = match kind {
             PlanKind::Resume => self.resume_table(&from),
-            PlanKind::Failover => self.targets(&from.node, overruled),
+            PlanKind::Failover | PlanKind::Restore => self.targets(&from.node, overruled),
             PlanKind::Switchover | PlanKind::Failback => {
                 self.candidates_unless(Some(&from.node), overruled)
             }
@@ -159,6 +164,7 @@ impl Engine {
             conflicts: None,
             redis_loss,
             directed: false,
+            restore: None,
             rollout: None,
             supervised: None,
         }
@@ -416,6 +422,9 @@ fn way_back(kind: PlanKind, from: &NodeId, to: &NodeId) -> String {
 /// A plan in one line.
 pub fn summary(plan: &Plan) -> String {
     let from = plan.from.as_ref().map_or("(none)", |m| m.node.as_str());
+    if plan.restore.is_some() {
+        return format!("{}, discarding every later commit", plan.title());
+    }
     if plan.directed {
         let what = plan.rollout.as_ref().map_or("traffic shift".into(), ToString::to_string);
         return format!("{what}: {}", joined(&plan.shares, ", "));

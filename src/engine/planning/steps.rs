@@ -33,7 +33,7 @@ impl Engine {
                 ),
                 Span::secs(30),
             ),
-            PlanKind::Failover | PlanKind::Resume => (
+            PlanKind::Failover | PlanKind::Resume | PlanKind::Restore => (
                 format!(
                     "wait until {from} cannot acknowledge writes: it steps down, or its lease \
                      expires and its synchronous standbys vote"

@@ -39,6 +39,9 @@ impl Engine {
         match run.plan.demoted() {
             // New shares are sent to the agents as soon as the run starts.
             _ if !run.plan.shares.is_empty() => Some(Begun::Shares),
+            _ if run.plan.restore.is_some() => due
+                .is_none_or(|due| due >= StepKind::Fence)
+                .then(|| Begun::Stop { node: to.clone() }),
             Some(from) if run.plan.kind.is_planned() && due >= Some(StepKind::Fence) => {
                 Some(Begun::Stop { node: from.clone() })
             }
@@ -84,7 +87,7 @@ impl Engine {
         }
         let ran = self.durable.run.take_if(|run| run.digest == *plan);
         let unserved = match &ran {
-            Some(run) => !run.plan.kind.is_planned(),
+            Some(run) => !run.plan.kind.is_planned() && run.plan.restore.is_none(),
             None => self.durable.phase == Phase::AwaitingApproval,
         };
         if let Some(run) = ran {

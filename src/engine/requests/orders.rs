@@ -234,6 +234,9 @@ impl Engine {
         if self.supervisor().is_some() {
             return self.supervised_changes(plan);
         }
+        if let Some(restore) = &plan.restore {
+            return self.restore_changes(plan, restore);
+        }
         let mut moved = vec![];
         if plan.epoch != self.durable.epoch {
             moved.push(Moved::Epoch { then: plan.epoch, now: self.durable.epoch });
@@ -426,6 +429,9 @@ impl Engine {
                     serde_json::Value::Null,
                 );
                 self.triggers.retry_at = self.now;
+            }
+            PersonOrder::Backup { task, node } => {
+                self.start_backup_task(making, who, task, node.as_ref())
             }
             PersonOrder::AbortRollout { reason } => {
                 self.roll_back(making, who, &format!("aborted by {who}: {reason}"))

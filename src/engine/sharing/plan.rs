@@ -175,6 +175,7 @@ impl Engine {
         let transfers = transfers.flat_map(|n| self.residency(n).1).collect();
         let mut plan = Plan {
             directed: wish.directed,
+            restore: None,
             rollout: what.rollout.clone(),
             redis_loss: None,
             supervised: None,

@@ -133,7 +133,9 @@ impl Engine {
                     StepStatus::Running(Progress::WaitsFor { nodes: missing })
                 }
             }
-            StepKind::Checkpoint
+            StepKind::Check
+            | StepKind::Recover
+            | StepKind::Checkpoint
             | StepKind::Arm
             | StepKind::Fence
             | StepKind::Claim

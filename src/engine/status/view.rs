@@ -62,6 +62,7 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         channels: vec![],
         routes: vec![],
         probes: vec![],
+        backup: None,
         rollout: None,
         planes: vec![],
         failover_unavailable: None,
@@ -103,6 +104,7 @@ impl Engine {
         view.plan = self.durable.pending.as_ref().map(|p| p.plan.clone());
         view.run = self.draw_run();
         view.routes = self.routes(view.primary.as_ref());
+        view.backup = self.backup_status();
         view.rollout = self.rollout().cloned();
         view.phase = self.draw_phase();
         view.automation_off = self.automation_off().cloned();

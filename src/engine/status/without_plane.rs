@@ -164,6 +164,7 @@ pub fn from_agents(
         channels: vec![],
         routes: vec![],
         probes: vec![],
+        backup: None,
         rollout: None,
         planes: vec![],
         failover_unavailable: None,

@@ -123,6 +123,7 @@ impl Engine {
             conflicts: None,
             redis_loss: None,
             directed: false,
+            restore: None,
             rollout: None,
         }
         .in_words())

@@ -31,6 +31,7 @@ worded! {
             "{node} has no confirmed lease but has not been declared failed: wait until its \
              health is determined"
         )),
+        Restore { why: String } => ("restore", why.clone()),
         Rollout { why: String } => ("rollout", why.clone()),
         HeldBack { check: Check } => (PLAN, check.to_string()),
         NoTarget { node: NodeId } =>

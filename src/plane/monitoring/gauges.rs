@@ -56,6 +56,37 @@ fn cluster(view: &ClusterView, page: &mut Metrics) {
 }
 
 fn applications(view: &ClusterView, page: &mut Metrics) {
+    if let Some(backup) = &view.backup {
+        let repository = backup.repository.as_ref();
+        let newest =
+            repository.and_then(|repository| repository.newest.as_ref()).map(|newest| newest.ended);
+        let (from, until) = repository.and_then(|repository| repository.recoverable).unzip();
+        for (name, help, time) in [
+            (
+                "quorate_backup_last_timestamp_seconds",
+                "When the last backup was completed.",
+                newest,
+            ),
+            (
+                "quorate_recoverable_from_timestamp_seconds",
+                "The earliest time that can be restored.",
+                from,
+            ),
+            (
+                "quorate_recoverable_until_timestamp_seconds",
+                "The latest time that can be restored.",
+                until,
+            ),
+        ] {
+            page.gauge(name, help, &[], time.map(|time| time.0 / 1_000));
+        }
+        page.gauge(
+            "quorate_backup_current",
+            "1 if the backups are recent enough.",
+            &[],
+            backup.is_current().map(u8::from),
+        );
+    }
     if !view.routes.is_empty() {
         page.family(
             "quorate_route_up",

@@ -34,7 +34,12 @@ pub(super) fn check(
         checks.extend([
             ("cluster", word(view.state == ClusterState::Healthy)),
             ("audit_log", if known { word(view.chain.holds()) } else { "unknown" }),
-            ("backup", "not_checked"),
+            (
+                "backup",
+                view.backup
+                    .as_ref()
+                    .map_or("not_checked", |backup| backup.is_current().map_or("unknown", word)),
+            ),
             ("error_budget", budget.map_or("not_checked", |left| left.map_or("unknown", word))),
         ]);
     }

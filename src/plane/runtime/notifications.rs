@@ -89,10 +89,17 @@ impl Plane {
         }
     }
 
-    /// Called on a timer. It writes nothing while a plan runs, so as not to delay it.
+    /// Called on a timer. It writes nothing during a role change, so as not to delay it.
     pub(super) fn tend_notifications(&mut self) {
         self.notifications.notifier.mark_alive();
-        if self.controller.engine().snapshot().run.is_some() {
+        if self
+            .controller
+            .engine()
+            .snapshot()
+            .run
+            .as_ref()
+            .is_some_and(|run| run.plan.restore.is_none())
+        {
             return;
         }
         self.store_cursors();

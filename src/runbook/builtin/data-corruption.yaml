@@ -19,8 +19,9 @@ steps:
       question: Repeat the failed check (pg_amcheck, or the query) on every standby. What do you find?
       options:
         - {label: "Only the primary is damaged: promote a clean standby", goto: exclude}
-        - {label: "Every node has the bad data: restore a backup", goto: restore}
+        - {label: "Every node has the bad data: restore the cluster to an earlier time", goto: restore}
         - {label: "Only a standby is damaged: rebuild it", goto: rebuild}
+        - {label: "Every node has the bad data: repair it from a copy", goto: repair}
     help: Storage faults usually affect one node. A wrong UPDATE or DELETE replicates to all of them.
   - id: exclude
     title: Rule out doubtful standbys
@@ -36,10 +37,18 @@ steps:
       It clones the primary. Keep the old directory. Undrain the nodes that you drained.
     next: compare
   - id: restore
-    title: Restore the last consistent backup
+    title: Restore to just before the damage
+    move: {kind: restore}
+    help: |
+      Run `quorate restore --to-time TIME`, or begin your request with the time, as 2026-10-01T08:00:00Z.
+      Every later commit is discarded. It needs the backup section in cluster.yaml.
+    next: compare
+    on_failure: repair
+  - id: repair
+    title: Repair the data from a backup
     task: |
-      Restore it on a separate host, replay WAL to just before the damage, and verify the result.
-      Copy the repaired data back. To replace the whole cluster, see `quorate node history --help`.
+      Restore a backup on a separate host, replay WAL to just before the damage, and verify the result.
+      Copy the repaired data back. To try the restore again, abort this run and start another.
   - id: compare
     title: Compare the nodes and test the application
     task: Repeat the integrity check in every region, and have the application owner check the data.
@@ -56,4 +65,4 @@ steps:
     action: {order: verify}
   - id: prevent
     title: Reopen, and prevent a repeat
-    task: Route the application back. Enable data checksums, and schedule pg_amcheck and restore tests.
+    task: Route the application back. Enable data checksums, and schedule pg_amcheck and `quorate backup verify`.

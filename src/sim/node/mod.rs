@@ -747,6 +747,7 @@ impl World {
             data: agent.machine.data().clone(),
             mark: agent.machine.mark(),
             data_fault: agent.machine.data_fault(),
+            backup: None,
         }
     }
 

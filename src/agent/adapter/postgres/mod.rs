@@ -11,6 +11,7 @@
 //! without waiting for the next poll.
 
 pub mod archive;
+pub mod backup;
 mod files;
 pub mod lifecycle;
 mod monitor;

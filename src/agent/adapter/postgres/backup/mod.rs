@@ -1,0 +1,183 @@
+//! Backups and point-in-time recovery through pgBackRest.
+//!
+//! [`Backups`] is the main loop's handle on a thread that reads the repository and runs one [`Job`] at a
+//! time. `pgbackrest` runs the program, and `recovery` brings a restored copy to a consistent state in a
+//! private server. `marker` is the durable state of a restore, and `switch` replaces the node's data and
+//! votes at the end of one.
+
+pub mod marker;
+pub mod pgbackrest;
+mod recovery;
+pub mod switch;
+
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+
+use self::marker::Marker;
+use self::pgbackrest::PgBackRest;
+pub(crate) use self::recovery::CONFIGURATION as RECOVERY_CONFIGURATION;
+use crate::config::AgentConfig;
+use crate::model::backup::{BackupReport, BackupTask, TaskReport};
+use crate::model::restore::RestoreStage;
+
+/// How often the repository is read.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+enum Job {
+    Task(BackupTask),
+    /// The next step of the restore, which follows from its stage.
+    Restore(Marker),
+}
+
+/// The state that the main loop and the thread share.
+#[derive(Clone, Debug, Default)]
+pub(in crate::agent) struct State {
+    report: BackupReport,
+    pub(in crate::agent) marker: Option<Marker>,
+}
+
+/// The main loop's handle.
+pub(in crate::agent) struct Backups {
+    jobs: mpsc::UnboundedSender<Job>,
+    state: watch::Sender<State>,
+    /// Signals a change.
+    pub(in crate::agent) changes: watch::Receiver<State>,
+}
+
+impl Backups {
+    pub(in crate::agent) fn start(
+        config: &AgentConfig,
+        marker: Option<Marker>,
+    ) -> std::io::Result<Self> {
+        let ((jobs, queue), (state, changes)) =
+            (mpsc::unbounded_channel(), watch::channel(State { marker, ..State::default() }));
+        if config.cluster.backup.is_some() {
+            let (config, state) = (config.clone(), state.clone());
+            crate::agent::runtime::on_own_thread("backups", || async move {
+                tokio::join!(watch_repository(&config, &state), work(&config, &state, queue));
+            })?;
+        }
+        Ok(Self { jobs, state, changes })
+    }
+
+    pub(in crate::agent) fn report(&self) -> BackupReport {
+        let state = self.state.borrow();
+        BackupReport { restore: state.marker.as_ref().map(Marker::report), ..state.report.clone() }
+    }
+
+    pub(in crate::agent) fn marker(&self) -> Option<Marker> {
+        self.state.borrow().marker.clone()
+    }
+
+    pub(in crate::agent) fn stage(&self) -> Option<RestoreStage> {
+        self.state.borrow().marker.as_ref().map(|marker| marker.stage)
+    }
+
+    /// What the thread is working on, if anything.
+    pub(in crate::agent) fn busy(&self) -> Option<&'static str> {
+        let task = self
+            .state
+            .borrow()
+            .report
+            .task
+            .as_ref()
+            .filter(|task| task.result.is_none())
+            .map(|task| task.task.words());
+        task.or(matches!(self.stage(), Some(RestoreStage::Checking | RestoreStage::Recovering))
+            .then_some("a restore"))
+    }
+
+    pub(in crate::agent) fn run_task(&self, id: String, task: BackupTask) {
+        self.state
+            .send_modify(|state| state.report.task = Some(TaskReport { id, task, result: None }));
+        let _ = self.jobs.send(Job::Task(task));
+    }
+
+    /// Makes the restore's new stage durable, and has the thread do what that stage calls for.
+    pub(in crate::agent) fn advance(
+        &self,
+        config: &AgentConfig,
+        marker: Marker,
+    ) -> Result<(), String> {
+        let mut saved = Ok(());
+        self.state.send_modify(|state| {
+            saved = marker.save(&config.state_dir).map(|()| state.marker = Some(marker.clone()))
+        });
+        saved.map(|()| _ = self.jobs.send(Job::Restore(marker)))
+    }
+}
+
+async fn read_repository(config: &AgentConfig, state: &watch::Sender<State>) {
+    let repository = async { PgBackRest::of(config)?.repository().await }.await;
+    state.send_modify(|state| state.report.repository = Some(repository));
+}
+
+async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
+    while config.resource.has_postgres() {
+        read_repository(config, state).await;
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn work(
+    config: &AgentConfig,
+    state: &watch::Sender<State>,
+    mut queue: mpsc::UnboundedReceiver<Job>,
+) {
+    let marker = state.borrow().marker.clone();
+    recovery::clean_up(config, marker.as_ref()).await;
+    while let Some(job) = queue.recv().await {
+        match job {
+            Job::Task(task) => {
+                let result = async {
+                    match task {
+                        BackupTask::Verify => recovery::verify(&PgBackRest::of(config)?).await,
+                        _ => PgBackRest::of(config)?.back_up(task).await,
+                    }
+                };
+                let result = result.await;
+                read_repository(config, state).await;
+                state.send_modify(|state| {
+                    state.report.task.iter_mut().for_each(|task| task.result = Some(result.clone()))
+                });
+            }
+            Job::Restore(marker) => restore_step(config, state, marker).await,
+        }
+        let marker = state.borrow().marker.clone();
+        recovery::clean_up(config, marker.as_ref()).await;
+    }
+}
+
+/// Does the work of one stage, unless the restore is cancelled meanwhile.
+async fn restore_step(config: &AgentConfig, state: &watch::Sender<State>, marker: Marker) {
+    let work = async {
+        match marker.stage {
+            RestoreStage::Checking => Ok(Some(
+                switch::check(config, &marker)
+                    .await
+                    .map(|()| marker.at(RestoreStage::Checked, ""))?,
+            )),
+            RestoreStage::Recovering => {
+                recovery::recover(&PgBackRest::of(config)?, &marker).await.map(Some)
+            }
+            _ => Ok(None),
+        }
+    };
+    let is_current = |state: &State| state.marker.as_ref() == Some(&marker);
+    let mut changes = state.subscribe();
+    let next = tokio::select! {
+        result = work => result.unwrap_or_else(|why: String| Some(marker.at(RestoreStage::Failed, &why))),
+        _ = changes.wait_for(|state| !is_current(state)) => None,
+    };
+    let Some(next) = next else { return };
+    state.send_modify(|state| {
+        if is_current(state) {
+            state.marker = Some(
+                next.save(&config.state_dir)
+                    .map_or_else(|why| marker.at(RestoreStage::Failed, &why), |()| next.clone()),
+            );
+        }
+    });
+}

@@ -1,0 +1,153 @@
+//! The end of a restore on one node: the old data directory and the old votes are set aside, not changed.
+//! The target gets the recovered directory, and any other node an empty one.
+//!
+//! This runs when the agent starts, before it opens its state, and can be repeated after a crash.
+
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::{fs, io};
+
+use super::marker::{self, Marker, sibling};
+use super::pgbackrest::PgBackRest;
+use super::recovery::RESTORING;
+use crate::agent::adapter::postgres::rebuild::clone::is_mount_point;
+use crate::agent::adapter::postgres::rebuild::configuration;
+use crate::agent::adapter::postgres::{files, is_in_production};
+use crate::agent::fencing::managed_server::ManagedServer;
+use crate::config::agent::PostgresConfig;
+use crate::config::{AgentConfig, real};
+use crate::model::Span;
+use crate::model::restore::RestoreStage;
+use crate::os;
+
+/// The files in the state directory that describe the old cluster's votes and data.
+const OLD_STATE: [&str; 12] = [
+    "agent.sqlite-wal",
+    "agent.sqlite-shm",
+    "agent.sqlite",
+    "server.json",
+    "folders.json",
+    "rebuilding.json",
+    "doubt.json",
+    "standing.json",
+    "open.json",
+    "outside.json",
+    "beside",
+    "begun",
+];
+
+/// Checks that the switch will work, while the restore can still be aborted.
+pub(super) async fn check(config: &AgentConfig, marker: &Marker) -> Result<(), String> {
+    let Some(postgres) = &config.postgres else { return Ok(()) };
+    let data_dir = real(&postgres.data_dir);
+    if is_mount_point(&data_dir) || !os::mounts::below(&data_dir).is_empty() {
+        return Err(format!(
+            "{} is or contains a mount point, so it cannot be set aside. Hint: recover manually (docs/recovery.md)",
+            data_dir.display()
+        ));
+    }
+    let old = sibling(&data_dir, &marker.old_name());
+    let writable = fs::create_dir(&old).and_then(|()| fs::remove_dir(&old));
+    writable.map_err(|error| format!("cannot create {}: {error}", old.display()))?;
+    if is_in_production(&data_dir) && os::postmaster(&data_dir).is_some() {
+        // The archive may reach far enough anyway, which the recovery finds out.
+        if let Err(why) = PgBackRest::of(config)?.archive_now().await {
+            tracing::warn!("cannot archive the current WAL before the restore: {why}");
+        }
+    }
+    Ok(())
+}
+
+/// Whether the target still has what it recovered.
+pub fn has_recovered_data(config: &AgentConfig) -> bool {
+    config
+        .postgres
+        .as_ref()
+        .is_some_and(|postgres| files::has_data(&sibling(&postgres.data_dir, RESTORING)))
+}
+
+fn flush(directory: &Path) -> io::Result<()> {
+    fs::File::open(directory)?.sync_all()
+}
+
+/// Returns where the old data is.
+fn replace_data(
+    config: &AgentConfig,
+    postgres: &PostgresConfig,
+    marker: &Marker,
+) -> io::Result<String> {
+    // The link dangles between the two renames, and would then not be resolved.
+    let linked =
+        fs::read_link(&postgres.data_dir).map(|to| postgres.data_dir.with_file_name("").join(to));
+    let data_dir: std::path::PathBuf =
+        real(linked.as_ref().unwrap_or(&postgres.data_dir)).components().collect();
+    let (old, create) = (sibling(&data_dir, &marker.old_name()), || {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&data_dir)
+    });
+    if !old.exists() {
+        create()?;
+        let server = ManagedServer::open(
+            &config.state_dir,
+            &postgres.data_dir,
+            &postgres.socket_dir,
+            postgres.port,
+        );
+        server
+            .and_then(|server| server.kill(os::now() + Span::secs(30)))
+            .map_err(io::Error::other)?;
+        configuration::keep(&data_dir, postgres.config_file.as_deref(), &config.state_dir, false)?;
+        // Whoever starts the old data gets a read-only server.
+        files::signal_standby(&data_dir)?;
+        fs::rename(&data_dir, &old)?;
+    }
+    match (data_dir.exists(), marker.is_target) {
+        (true, _) => {}
+        (false, true) => fs::rename(sibling(&data_dir, RESTORING), &data_dir)?,
+        (false, false) => create()?,
+    }
+    configuration::put_back(&data_dir, &config.state_dir)?;
+    flush(&data_dir)?;
+    flush(data_dir.parent().unwrap_or(&data_dir))?;
+    Ok(format!("the old data is in {}", old.display()))
+}
+
+fn replace_state(state_dir: &Path, marker: &Marker) -> io::Result<()> {
+    let old = state_dir.join(marker.old_name());
+    fs::create_dir_all(&old)?;
+    for name in OLD_STATE.into_iter().filter(|name| state_dir.join(name).exists()) {
+        fs::rename(state_dir.join(name), old.join(name))?;
+    }
+    flush(&old)?;
+    flush(state_dir)
+}
+
+/// Completes the fencing of this node if it has begun, and returns the state of its last restore.
+///
+/// # Errors
+/// If that fails. The agent must not start then.
+pub fn finish(config: &AgentConfig) -> Result<Option<Marker>, String> {
+    let marker = Marker::load(&config.state_dir)?;
+    let Some(marker) = marker.as_ref().filter(|marker| marker.stage == RestoreStage::Stopping)
+    else {
+        return Ok(marker);
+    };
+    let data =
+        config.postgres.as_ref().map(|postgres| replace_data(config, postgres, marker)).transpose();
+    let details = data.and_then(|details| {
+        replace_state(&config.state_dir, marker).map(|()| details.unwrap_or_default())
+    });
+    let details = details.map_err(|error| {
+        format!(
+            "cannot complete the restore of plan {} ({}): {error}",
+            marker.plan.short(),
+            marker::FILE
+        )
+    })?;
+    tracing::warn!(
+        "this node has left the old cluster for the restore of plan {}; {details}",
+        marker.plan.short()
+    );
+    let fenced = marker.at(RestoreStage::Fenced, &details);
+    fenced.save(&config.state_dir)?;
+    Ok(Some(fenced))
+}

@@ -1,0 +1,195 @@
+//! `quorate backup` and `quorate restore`.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand, ValueEnum};
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use serde_json::json;
+
+use super::Outcome;
+use super::identity::{IdentityArguments, refused};
+use super::output::{self, Format, say};
+use super::plan::{self, Submission};
+use crate::config::Identity;
+use crate::engine::PersonOrder;
+use crate::model::backup::{Backup, BackupTask};
+use crate::model::plan::Proposal;
+use crate::model::restore::RestoreRequest;
+use crate::model::{NodeId, NotDone, WallTime};
+use crate::os;
+use crate::presentation::{applications, number};
+use crate::wire::message::{CallReply, CallRequest};
+
+/// A task that its agent has not reported for this long has an unknown result.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    what: What,
+}
+
+#[derive(Debug, Subcommand)]
+enum What {
+    /// Back up the primary, and wait for the result.
+    Run {
+        /// `full`, `diff` or `incr`. The first backup is always a full one.
+        #[arg(long = "type", value_enum, default_value = "incr", value_name = "TYPE")]
+        kind: Kind,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// List the backups and the recoverable range.
+    List(Common),
+    /// Restore the last backup into a scratch directory, and run a query on it.
+    ///
+    /// All archived WAL is replayed, and the directory is removed afterwards. Exits 5 if the restore or
+    /// the query fails.
+    Verify {
+        /// Node to restore on; default: a standby.
+        #[arg(long)]
+        node: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Kind {
+    Full,
+    Diff,
+    Incr,
+}
+
+#[derive(Debug, Args)]
+struct Common {
+    #[command(flatten)]
+    person: IdentityArguments,
+    /// Output format; default: `table` on a terminal, otherwise `json`.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RestoreArguments {
+    /// Last moment to keep: a time with its zone, such as `2026-10-01T08:00:00Z`, or an age such as `15m`.
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| WallTime::parse(text, os::wall(), false))]
+    to_time: WallTime,
+    /// Node to restore on, which becomes the primary; default: the current primary.
+    #[arg(long)]
+    node: Option<String>,
+    /// Timeline to recover along, to return to what an earlier restore discarded; default: the cluster's.
+    #[arg(long)]
+    timeline: Option<u32>,
+    #[command(flatten)]
+    submission: Submission,
+}
+
+pub(super) fn restore(arguments: &RestoreArguments) -> Result<Outcome> {
+    let request = RestoreRequest { to_time: arguments.to_time, timeline: arguments.timeline };
+    plan::submit(
+        &arguments.submission,
+        Proposal::restore(request, arguments.node.as_deref().map(NodeId::new)),
+    )
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    super::runtime()?.block_on(async {
+        match &arguments.what {
+            What::Run { kind: Kind::Full, common } => perform(common, BackupTask::Full, None).await,
+            What::Run { kind: Kind::Diff, common } => perform(common, BackupTask::Diff, None).await,
+            What::Run { kind: Kind::Incr, common } => perform(common, BackupTask::Incr, None).await,
+            What::Verify { node, common } => {
+                perform(common, BackupTask::Verify, node.as_deref().map(NodeId::new)).await
+            }
+            What::List(common) => list(common).await,
+        }
+    })
+}
+
+async fn perform(common: &Common, task: BackupTask, node: Option<NodeId>) -> Result<Outcome> {
+    let client = IdentityArguments::client(&common.person.identity()?)?;
+    let (node, id) = match IdentityArguments::change(
+        &client,
+        CallRequest::Order(PersonOrder::Backup { task, node }),
+    )
+    .await?
+    {
+        Ok(CallReply::BackupStarted { node, id }) => (node, id),
+        Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),
+        Err(outcome) => return Ok(outcome),
+    };
+    eprintln!("{node} has started {}; it continues if you interrupt this command", task.words());
+    let mut seen = Instant::now();
+    while seen.elapsed() < SILENCE_MAX {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let nodes = IdentityArguments::view(&client).await.map_or(vec![], |view| view.nodes);
+        let mut reporting = nodes.into_iter().filter(|n| {
+            n.node == node && n.heartbeat_age.is_some_and(|age| age.std() < SILENCE_MAX)
+        });
+        let Some(report) =
+            reporting.find_map(|n| n.report?.backup?.task).filter(|report| report.id == id)
+        else {
+            continue;
+        };
+        seen = Instant::now();
+        let Some(result) = report.result else { continue };
+        let (Ok(details) | Err(details)) = &result;
+        match Format::or_default(common.output) {
+            Format::Json => output::json(
+                &json!({"node": node, "task": task, "success": result.is_ok(), "details": details}),
+            ),
+            Format::Table => say!(
+                "{}: {}",
+                if result.is_ok() { "done" } else { "FAILED" },
+                output::text(details)
+            ),
+        }
+        return Ok(if result.is_ok() { Outcome::Done } else { Outcome::NotDone });
+    }
+    eprintln!("quorate: unknown: {node} no longer reports the task. Check `quorate backup list`");
+    Ok(Outcome::Unknown)
+}
+
+/// Asks the agents in turn, so it works without a plane.
+async fn fetch_list(identity: &Identity) -> Result<Result<Vec<Backup>, NotDone>> {
+    let mut refusal = NotDone::new("backup", "no agent is reachable");
+    for (_, agent) in super::reload::processes(identity)?.into_iter().skip(1) {
+        match agent.call(&CallRequest::Backups).await {
+            Ok(CallReply::Backups(backups)) => return Ok(Ok(backups)),
+            Ok(CallReply::Refused(why)) => refusal = why,
+            _ => {}
+        }
+    }
+    Ok(Err(refusal))
+}
+
+async fn list(common: &Common) -> Result<Outcome> {
+    let identity = common.person.identity()?;
+    let backups = match fetch_list(&identity).await? {
+        Ok(backups) => backups,
+        Err(why) => return Ok(refused(&why)),
+    };
+    let status = IdentityArguments::view(&IdentityArguments::client(&identity)?)
+        .await
+        .ok()
+        .and_then(|view| view.backup);
+    if Format::or_default(common.output) == Format::Json {
+        output::json(&json!({"backups": backups, "status": status}));
+        return Ok(Outcome::Done);
+    }
+    say!("{:<34} {:<5} {:<21} SIZE", "LABEL", "TYPE", "COMPLETED");
+    for backup in &backups {
+        say!(
+            "{:<34} {:<5} {:<21} {}",
+            output::text(&backup.label),
+            output::text(&backup.kind),
+            backup.ended.seconds(),
+            number::bytes(backup.bytes)
+        );
+    }
+    let row = applications::backup(&status.unwrap_or_default(), os::wall());
+    say!("\n{}: {}", row.state, output::text(&row.details));
+    Ok(Outcome::Done)
+}

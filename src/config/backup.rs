@@ -1,0 +1,70 @@
+//! The `backup` section of `cluster.yaml`.
+
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use serde_saphyr::Spanned;
+
+use super::number::Seconds;
+use super::routes::within;
+use super::{Problem, beside, names};
+use crate::model::backup::BackupSettings;
+use crate::model::topology::Cluster;
+use crate::model::{DatabaseKind, Span};
+
+const AGE_S_MAX: u64 = 366 * 86_400;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BackupEntry {
+    /// The pgBackRest stanza. Required.
+    stanza: Spanned<String>,
+    /// pgBackRest's configuration file on every node. Default: pgBackRest's own default.
+    config: Option<PathBuf>,
+    /// An alert is raised if the last backup is older, in seconds. Default: 93600 (26 hours).
+    max_age_s: Option<Spanned<Seconds>>,
+    /// An alert is raised if the archived WAL ends longer ago, in seconds. Default: 3600.
+    max_wal_age_s: Option<Spanned<Seconds>>,
+    /// What `quorate backup verify` runs on the restored copy. It must return a row whose first value is
+    /// not false or null. Default: a count of `pg_class`.
+    verify_query: Option<String>,
+    /// The database for that query. Default: `postgres.database` in `agent.yaml`.
+    verify_database: Option<String>,
+    /// The directory in which a verification restores. Default: the data directory's parent.
+    scratch_dir: Option<PathBuf>,
+}
+
+impl BackupEntry {
+    pub(super) fn check(&self, path: &Path, cluster: &Cluster) -> Result<BackupSettings, Problem> {
+        names::id(path, &self.stanza, "stanza")?;
+        if !matches!(cluster.engine, DatabaseKind::Postgres | DatabaseKind::PostgresRedis)
+            || cluster.supervisor.is_some()
+        {
+            return Err(Problem::at(
+                path,
+                &self.stanza,
+                "backups need PostgreSQL nodes with agents",
+            ));
+        }
+        Ok(BackupSettings {
+            stanza: self.stanza.value.clone(),
+            config: self.config.as_ref().map(|file| beside(path, file)),
+            max_age: Span::secs(within(
+                path,
+                ("max_age_s", &self.max_age_s),
+                (26 * 3_600, AGE_S_MAX),
+            )?),
+            max_wal_age: Span::secs(within(
+                path,
+                ("max_wal_age_s", &self.max_wal_age_s),
+                (3_600, AGE_S_MAX),
+            )?),
+            verify_query: self
+                .verify_query
+                .clone()
+                .unwrap_or_else(|| "SELECT count(*) FROM pg_catalog.pg_class".into()),
+            verify_database: self.verify_database.clone(),
+            scratch_dir: self.scratch_dir.as_ref().map(|directory| beside(path, directory)),
+        })
+    }
+}

@@ -1,0 +1,144 @@
+//! Backups and point-in-time recovery. The agents run pgBackRest; this module judges what they report, and
+//! passes operators' requests on. `plan` builds the plan of a restore, and `run` follows it.
+
+mod plan;
+mod run;
+
+use serde_json::json;
+
+use super::decision::DecisionBuilder;
+use super::{Engine, rules};
+use crate::model::backup::{BackupReport, BackupStatus, BackupTask};
+use crate::model::command::{Command, Order};
+use crate::model::notification::{Condition, EventKind};
+use crate::model::{NodeId, NotDone, Span};
+
+/// An older report says nothing about the repository.
+const REPORT_AGE_MAX: Span = Span::secs(10);
+
+impl Engine {
+    fn backup_report(&self, node: &NodeId) -> Option<&BackupReport> {
+        self.nodes.get(node)?.age(self.now).filter(|age| *age < REPORT_AGE_MAX)?;
+        self.report(node)?.backup.as_deref()
+    }
+
+    /// `None` if backups are not configured. The primary's report counts first: only it knows how far the
+    /// WAL is archived.
+    pub(crate) fn backup_status(&self) -> Option<BackupStatus> {
+        let (settings, primary) = (self.cluster.backup.as_ref()?, self.primary());
+        let read = |node| Some((node, self.backup_report(node)?.repository.as_ref()?));
+        let Some((node, repository)) = primary.iter().chain(self.nodes.keys()).find_map(read)
+        else {
+            return Some(BackupStatus::default());
+        };
+        let problem = match repository {
+            Ok(repository) => repository.problem(settings, self.wall),
+            Err(why) => Some(format!("{node} cannot read the backup repository: {why}")),
+        };
+        Some(BackupStatus {
+            repository: repository.clone().ok(),
+            node: Some(node.clone()),
+            problem,
+        })
+    }
+
+    pub(crate) fn backup_condition(&self) -> Option<Condition> {
+        let status = self.backup_status().filter(|status| status.node.is_some())?;
+        Some(Condition {
+            kind: EventKind::BackupTooOld,
+            subject: "cluster".into(),
+            problem: status.problem,
+        })
+    }
+
+    /// The node that would carry out a task: the primary for a backup, a standby if possible for a
+    /// verification.
+    ///
+    /// # Errors
+    /// If there is none, or it is busy.
+    pub fn backup_node(
+        &self,
+        task: BackupTask,
+        wanted: Option<&NodeId>,
+    ) -> Result<NodeId, NotDone> {
+        let refused = |why: String| NotDone::new("backup", why);
+        if self.cluster.backup.is_none() {
+            return Err(refused("cluster.yaml has no backup section (docs/backups.md)".into()));
+        }
+        if self.durable.run.as_ref().is_some_and(|run| run.plan.restore.is_some()) {
+            return Err(refused("a restore is running".into()));
+        }
+        let primary = self
+            .said()
+            .find(|report| report.holding.is_some())
+            .map(|report| report.member.node.clone());
+        let can_read = |node: &&NodeId| {
+            self.backup_report(node).is_some_and(|report| matches!(report.repository, Some(Ok(_))))
+        };
+        let node = match task {
+            BackupTask::Verify => wanted
+                .or(self
+                    .nodes
+                    .keys()
+                    .filter(can_read)
+                    .min_by_key(|node| Some(*node) == primary.as_ref()))
+                .cloned()
+                .or(primary),
+            _ => primary,
+        };
+        let node = node.ok_or_else(|| refused("no reachable node is primary".into()))?;
+        let report = self.backup_report(&node).filter(|_| self.is_data(&node));
+        let report = report.ok_or_else(|| {
+            refused(format!(
+                "{node:.64} is not a reachable data node whose agent has the backup section"
+            ))
+        })?;
+        match report.task.as_ref().filter(|running| running.result.is_none()) {
+            Some(running) => Err(refused(format!("{node} is busy with {}", running.task.words()))),
+            None => Ok(node),
+        }
+    }
+
+    pub(crate) fn start_backup_task(
+        &mut self,
+        making: &mut DecisionBuilder,
+        who: &str,
+        task: BackupTask,
+        node: Option<&NodeId>,
+    ) {
+        let Ok(node) = self.backup_node(task, node) else { return };
+        let id =
+            format!("{}/{}/backup/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
+        self.durable.backup_tasks.insert(node.clone(), id.clone());
+        self.note(
+            making,
+            rules::BACKUP,
+            who,
+            "backup",
+            format!("{who} requested {} on {node}", task.words()),
+            json!({"id": id}),
+        );
+        making.command(node, Command { id, order: Order::Backup { task } });
+    }
+
+    /// Records the result of each task once.
+    pub(crate) fn record_backup_results(&mut self, making: &mut DecisionBuilder) {
+        for (node, id) in self.durable.backup_tasks.clone() {
+            let task = self
+                .backup_report(&node)
+                .and_then(|report| report.task.clone())
+                .filter(|task| task.id == id);
+            let Some((task, result)) =
+                task.and_then(|task| Some((task.task.words(), task.result?)))
+            else {
+                continue;
+            };
+            let (rule, text) = match result {
+                Ok(result) => (rules::BACKUP, format!("{node} completed {task}: {result}")),
+                Err(why) => (rules::BACKUP_FAILED, format!("{task} failed on {node}: {why}")),
+            };
+            self.durable.backup_tasks.remove(&node);
+            self.note(making, rule, node.as_str(), "backup", text, json!({"id": id}));
+        }
+    }
+}

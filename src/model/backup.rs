@@ -1,0 +1,176 @@
+//! Backups in a pgBackRest repository: their settings, what agents report, and when they are too old.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::restore::RestoreReport;
+use super::{NodeId, Span, WallTime};
+
+/// The `backup` section of `cluster.yaml`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSettings {
+    /// pgBackRest's name for the cluster.
+    pub stanza: String,
+    /// pgBackRest's configuration file; `None` for its default.
+    pub config: Option<PathBuf>,
+    /// The newest backup may be this old.
+    pub max_age: Span,
+    /// The newest archived WAL may be this old.
+    pub max_wal_age: Span,
+    /// What a verification runs on the restored copy.
+    pub verify_query: String,
+    /// The database for that query; `None` for the agent's.
+    pub verify_database: Option<String>,
+    /// Where a verification restores to; `None` for beside the data directory.
+    pub scratch_dir: Option<PathBuf>,
+}
+
+/// One backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// pgBackRest's name for it.
+    pub label: String,
+    /// `full`, `diff` or `incr`.
+    pub kind: String,
+    /// When it was completed.
+    pub ended: WallTime,
+    /// The size of the database that it restores.
+    pub bytes: u64,
+}
+
+/// What a repository holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repository {
+    /// The number of backups.
+    pub count: usize,
+    /// The last one; `None` if there is none.
+    pub newest: Option<Backup>,
+    /// The earliest and the latest time that can be restored; `None` without a backup.
+    pub recoverable: Option<(WallTime, WallTime)>,
+    /// Whether the end of that range comes from the primary's archiver, and not only from the last backup.
+    pub has_wal_time: bool,
+    /// The timeline of the newest archived WAL.
+    pub timeline: Option<u32>,
+}
+
+/// What an operator can ask an agent to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupTask {
+    /// A full backup.
+    Full,
+    /// A backup of the changes since the last full one.
+    Diff,
+    /// A backup of the changes since the last one.
+    Incr,
+    /// Restore into a scratch directory, and run a query there.
+    Verify,
+}
+
+impl BackupTask {
+    /// A noun phrase for messages.
+    pub fn words(self) -> &'static str {
+        match self {
+            Self::Full => "a full backup",
+            Self::Diff => "a differential backup",
+            Self::Incr => "an incremental backup",
+            Self::Verify => "a verification of the last backup",
+        }
+    }
+}
+
+/// An agent's current or last task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskReport {
+    /// The id of the command that started it.
+    pub id: String,
+    /// What it does.
+    pub task: BackupTask,
+    /// A description of the result; `None` while it runs.
+    pub result: Option<Result<String, String>>,
+}
+
+/// What an agent reports about backups and restores.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupReport {
+    /// The repository as last read; `None` before that, and on a witness.
+    pub repository: Option<Result<Repository, String>>,
+    /// Its current or last task.
+    pub task: Option<TaskReport>,
+    /// Its part in the current or last restore.
+    pub restore: Option<RestoreReport>,
+}
+
+/// The state of a cluster's backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// The repository; `None` if no agent could read it.
+    pub repository: Option<Repository>,
+    /// The node that read it, or failed to; `None` if no node has reported on it.
+    pub node: Option<NodeId>,
+    /// What is too old or missing, or why the repository cannot be read.
+    pub problem: Option<String>,
+}
+
+impl BackupStatus {
+    /// Whether the backups are recent enough; `None` if that is unknown.
+    pub fn is_current(&self) -> Option<bool> {
+        self.node.as_ref().map(|_| self.problem.is_none())
+    }
+}
+
+impl Repository {
+    /// What is missing or too old at `now`.
+    pub fn problem(&self, settings: &BackupSettings, now: WallTime) -> Option<String> {
+        let Some((newest, (_, until))) = self.newest.as_ref().zip(self.recoverable) else {
+            return Some("there is no backup. Hint: quorate backup run".into());
+        };
+        let [most, most_wal] = [settings.max_age, settings.max_wal_age]
+            .map(|limit| humantime::format_duration(limit.std()));
+        if newest.ended.until(now) > settings.max_age {
+            return Some(format!(
+                "the last backup, of {}, is older than {most}. Hint: quorate backup run",
+                newest.ended.seconds()
+            ));
+        }
+        (self.has_wal_time && until.until(now) > settings.max_wal_age).then(|| {
+            format!("the archived WAL ends at {}, more than {most_wal} ago. Hint: check archive_command, and set archive_timeout", until.seconds())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_backup_an_old_one_and_old_wal_are_problems() {
+        let settings = BackupSettings {
+            stanza: "s".into(),
+            config: None,
+            max_age: Span::secs(100),
+            max_wal_age: Span::secs(10),
+            verify_query: String::new(),
+            verify_database: None,
+            scratch_dir: None,
+        };
+        let problem = |wal_s: i64, now_s: i64| {
+            let newest = Some(Backup {
+                label: "l".into(),
+                kind: "full".into(),
+                ended: WallTime(0),
+                bytes: 1,
+            });
+            let recoverable = Some((WallTime(0), WallTime(wal_s * 1_000)));
+            Repository { count: 1, newest, recoverable, has_wal_time: true, timeline: None }
+                .problem(&settings, WallTime(now_s * 1_000))
+        };
+        assert_eq!(problem(90, 100), None);
+        assert!(problem(89, 100).unwrap().contains("more than 10s ago"));
+        assert!(problem(101, 101).unwrap().contains("older than 1m 40s"));
+        assert!(
+            Repository::default().problem(&settings, WallTime(0)).unwrap().contains("no backup")
+        );
+    }
+}

@@ -33,7 +33,7 @@ impl Cluster {
         )
     }
     /// Configures an archive with a per-node `archive_command` and `restore_command`.
-    fn archived_by(
+    pub(crate) fn archived_by(
         &mut self,
         put: impl Fn(&str) -> String,
         get: impl Fn(&str) -> String,
@@ -82,7 +82,7 @@ impl Cluster {
         self.sql(primary, &["CHECKPOINT", drop, "CHECKPOINT"]).unwrap();
     }
     /// Waits until every completed segment is archived.
-    fn until_archived(&mut self, primary: &str) {
+    pub(crate) fn until_archived(&mut self, primary: &str) {
         let sql = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'";
         self.until_sql(primary, sql, "0");
     }

@@ -10,6 +10,7 @@
 mod adopt;
 mod api;
 mod archive;
+mod backups;
 mod bad_days;
 mod bare;
 mod certificates;

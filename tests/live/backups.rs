@@ -1,0 +1,138 @@
+//! Backups, their verification and point-in-time recovery with a real pgBackRest.
+
+use quorate::lab::Options;
+use quorate::model::restore::RestoreStage;
+use quorate::model::route::RouteState;
+use quorate::model::runbook::Awaits;
+use quorate::model::view::Outcome;
+use quorate::os;
+
+use crate::fencing::{comes_true, edit};
+use crate::{Cluster, NODES, quick};
+
+const RUNBOOK: &str = "data-corruption";
+
+/// A lab behind PgBouncer that archives to pgBackRest. A switchover needs one approver, and an emergency two.
+fn with_backups() -> Cluster {
+    let mut cluster = Cluster::prepared(
+        Options { pgbouncer: true, approvals: 2, ..quick() },
+        |lab| {
+            let repository = lab.join("archive").display().to_string();
+            let configuration = format!(
+                "[global]\nrepo1-path={repository}/repo\nlock-path={repository}/lock\nlog-level-file=off\nstart-fast=y\ncompress-type=lz4\n"
+            );
+            std::fs::write(lab.join("pgbackrest.conf"), configuration).unwrap();
+            let section = "backup: {stanza: lab, config: pgbackrest.conf, verify_query: 'SELECT count(*) = 3 FROM orders'}\nregions:";
+            edit(&lab.join("cluster.yaml"), "regions:", section);
+            let emergency = "  approval_workflows:\n    emergency_override: {required_approvers: 2, allowed_roles: [approver], timeout_sec: 600}\n";
+            edit(&lab.join("rbac.yaml"), "required_approvers: 2", "required_approvers: 1");
+            edit(&lab.join("rbac.yaml"), "  approval_workflows:\n", emergency);
+        },
+    );
+    let lab = cluster.lab().dir().display().to_string();
+    let tool = |node: &str| {
+        format!(
+            "pgbackrest --config={lab}/pgbackrest.conf --stanza=lab --pg1-path={lab}/{node}/data"
+        )
+    };
+    cluster.archived_by(
+        |node| format!("{} archive-push %p", tool(node)),
+        |node| format!("{} archive-get %f %p", tool(node)),
+    );
+    cluster
+}
+
+#[test]
+fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
+    let mut cluster = with_backups();
+    let primary = cluster.primary();
+    cluster.until("the missing backup", 90, |view| {
+        view.backup.as_ref().is_some_and(|status| status.is_current() == Some(false))
+    });
+    cluster.ok(&primary, "CREATE TABLE orders AS SELECT generate_series(1, 2) AS id");
+    cluster.runs(&["backup", "run"]);
+    let (code, printed, _) = cluster.quorate(&["backup", "verify"]);
+    assert!(code == 5 && printed.contains("returned false"), "{printed}");
+    cluster.ok(&primary, "INSERT INTO orders VALUES (3)");
+    cluster.runs(&["backup", "run", "--type", "diff"]);
+    assert!(cluster.runs(&["backup", "verify"]).contains("the query returned t"));
+    let listed = cluster.runs_as("auditor", &["backup", "list", "--output", "table"]);
+    assert!(
+        listed.contains(" full ") && listed.contains(" diff ") && listed.contains("recoverable"),
+        "{listed}"
+    );
+
+    // This row is only in the WAL.
+    cluster.ok(&primary, "INSERT INTO orders VALUES (4)");
+    let good = quorate::model::WallTime(os::wall().0 + 1_000);
+    comes_true("the clock passes the target", 10, || os::wall() > good);
+    cluster.sql(&primary, &["DROP TABLE orders", "CREATE TABLE later ()"]).unwrap();
+    let (code, _, refusal) = cluster.quorate(&["restore", "--to-time", "1d"]);
+    assert!(code == 3 && refusal.contains("outside the recoverable range"), "{refusal}");
+
+    let step = |verb: &str, step: &str, awaits, more: &[&str]| {
+        cluster.run_awaits(step, awaits);
+        cluster.runs(&[&["runbook", verb, RUNBOOK, step], more].concat());
+    };
+    cluster.runs(&["runbook", "start", RUNBOOK]);
+    step("request", "hold", Awaits::Request, &[]);
+    step("done", "stop-writes", Awaits::Done, &[]);
+    step("answer", "locate", Awaits::Answer, &["2"]);
+    cluster.run_awaits("restore", Awaits::Request);
+    let plan = cluster.runs(&["restore", "--to-time", &good.rfc3339(), "--output", "table"]);
+    assert!(
+        plan.contains(&format!("every commit after {} is discarded", good.rfc3339())),
+        "{plan}"
+    );
+    cluster.run_awaits("restore", Awaits::Approval);
+    let before = cluster.until("the plan", 10, |view| view.plan.is_some());
+    let digest = before.plan.unwrap().digest();
+    let execute = ["execute", digest.as_str(), "--confirm", &primary, "--output", "table"];
+    cluster.runs_as("second", &["approve", digest.as_str(), "--reason", "checked"]);
+    assert_eq!(cluster.quorate(&execute).0, 3, "one approval is not the emergency workflow's two");
+    cluster.runs_as("third", &["approve", digest.as_str(), "--reason", "checked"]);
+    cluster.runs(&execute);
+
+    step("done", "compare", Awaits::Done, &[]);
+    cluster.run_awaits("healthy", Awaits::Cluster);
+    cluster.runs(&["runbook", "skip", RUNBOOK, "healthy", "--reason", "checked below"]);
+    step("request", "resume", Awaits::Request, &[]);
+    step("request", "verify", Awaits::Request, &[]);
+    step("done", "prevent", Awaits::Done, &[]);
+    let after = cluster.until("the new cluster and its first backup", 120, |view| {
+        let count = view.backup.as_ref().and_then(|status| Some(status.repository.as_ref()?.count));
+        quorate::lab::measure::is_calm(view)
+            && count == Some(3)
+            && view.routes.iter().all(|route| route.state == RouteState::Routed)
+    });
+    assert_eq!(after.run.unwrap().outcome, Some(Outcome::Verified));
+    assert!(after.epoch > before.epoch);
+    for (node, old) in NODES.iter().zip(&before.nodes) {
+        cluster.until_sql(
+            node,
+            "SELECT count(*) FROM orders WHERE to_regclass('later') IS NULL",
+            "4",
+        );
+        let new = after
+            .nodes
+            .iter()
+            .find(|new| new.node == old.node)
+            .and_then(|new| new.report.clone())
+            .unwrap();
+        assert_ne!(new.member, old.report.as_ref().unwrap().member);
+        assert_eq!(new.backup.unwrap().restore.unwrap().stage, RestoreStage::Joined);
+        let kept = cluster.file(node, &format!("data.before-restore-{}", digest.short()));
+        assert!(kept.join("global/pg_control").exists() && os::postmaster(&kept).is_none());
+    }
+
+    // The new cluster fails over, and its archive restores.
+    cluster.lab().kill(&primary, quorate::lab::What::Postgres).unwrap();
+    let view = cluster.until("a failover", 90, |view| {
+        quorate::lab::measure::is_calm(view) && view.epoch > after.epoch
+    });
+    let next = view.primary.unwrap().to_string();
+    cluster.sql(&next, &["DELETE FROM orders WHERE id = 4", "SELECT pg_switch_wal()"]).unwrap();
+    cluster.until_archived(&next);
+    cluster.runs(&["backup", "verify"]);
+    cluster.runs_as("auditor", &["audit", "verify"]);
+}

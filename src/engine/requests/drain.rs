@@ -7,7 +7,7 @@ use crate::model::command::{Command, Order};
 use crate::model::observation::StandbyFacts;
 use crate::model::plan::{Candidate, Check};
 use crate::model::reason::NodeReason;
-use crate::model::view::Drained;
+use crate::model::view::{Drained, Verdict};
 use crate::model::words::{Finding, Refusal};
 use crate::model::{NodeId, NotDone};
 
@@ -38,6 +38,13 @@ impl Engine {
         }
         if !drain {
             return match self.durable.draining.get(node) {
+                // Its share would not return when it recovers.
+                Some(_) if self.is_service() && self.nodes[node].verdict != Verdict::Healthy => {
+                    Err(NotDone::new(
+                        "health",
+                        format!("{node} is not healthy yet: {}", self.nodes[node].why),
+                    ))
+                }
                 Some(_) => Ok(()),
                 None => Err(Refusal::NotDrained { node: node.clone() }.into()),
             };

@@ -294,7 +294,7 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
             if *shed > 0 {
                 said = said.then(0, " · ").say(Ink::Bad, format!("{shed} load units rejected"));
             }
-            said.then(1, " · ").say(Ink::Text, "its latest writes are unavailable until it returns")
+            said.then(1, " · ").say(Ink::Text, "anything stored only there is unavailable")
         }
         Then::NoQuorum { count } => {
             Said::text(format!("no quorum for a failover: {}", in_reach(*count)))

@@ -17,6 +17,10 @@ pub fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
     if let Some(by) = &view.supervisor {
         return (view.votes, by.tool.voters());
     }
+    // Shares need a majority of agents, and no votes.
+    if view.nodes.iter().any(|node| node.share.is_some()) {
+        return (view.nodes.iter().filter(|node| heard(node, since)).count(), "reachable");
+    }
     let granted: usize = match view.run.as_ref().filter(|r| r.outcome.is_none()) {
         Some(run) => {
             let next = run.body.epoch.next();

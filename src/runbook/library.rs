@@ -138,9 +138,13 @@ impl Library {
     /// Every runbook. With a view, those whose `when` holds are marked as suggested.
     pub fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
         let now = view.map(|view| Evaluator::new(Variables::of(view, &BTreeMap::new(), None)));
+        // The built-in runbooks are about databases.
+        let is_service =
+            view.is_some_and(|view| view.engine == crate::model::DatabaseKind::Service);
         let summary = |Entry { runbook, file }: &Entry| {
             let required = runbook.params.iter().filter(|param| param.default.is_none());
-            let when = runbook.when.as_ref().zip(now.as_ref());
+            let when =
+                runbook.when.as_ref().zip(now.as_ref()).filter(|_| file.is_some() || !is_service);
             RunbookSummary {
                 id: runbook.id.clone(),
                 title: runbook.title.clone(),

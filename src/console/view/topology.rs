@@ -35,6 +35,9 @@ pub(super) fn panel(model: &Model, view: &ClusterView) -> Panel<'static> {
             ),
             piece(model, Ink::Muted, format!("  {}", region(node))),
         ],
+        None if view.nodes.iter().any(|node| node.share.is_some()) => {
+            vec![piece(model, Ink::Muted, " traffic is shared")]
+        }
         None => vec![piece(model, Ink::Bad, " no primary")],
     })];
     let branch = |last| if last { "└─" } else { "├─" };

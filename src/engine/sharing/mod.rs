@@ -213,7 +213,9 @@ impl Engine {
             return (ClusterState::Critical, StateReason::NobodyCarries);
         }
         let mut list: Vec<Amiss> = vec![];
-        if carried < demand {
+        // A node that is given its first share reports that it serves only after its next check.
+        let is_starting = self.durable.run.as_ref().is_some_and(|run| run.plan.directed);
+        if carried < demand && !is_starting {
             list.push(Amiss::Load { carried, wanted: demand });
         }
         let heard = self
@@ -228,7 +230,11 @@ impl Engine {
         if self.shares_disagree() {
             list.push(Amiss::SharesApart);
         }
-        if list.is_empty() && !self.is_as_declared() {
+        let is_shifting = is_starting
+            || self.durable.traffic.due.is_some()
+                && self.triggers.refusal.is_empty()
+                && self.durable.pending.is_none();
+        if list.is_empty() && !self.is_as_declared() && !is_shifting {
             list.push(Amiss::NotAsDeclared { epoch: shares.epoch });
         }
         if let Some(failed) = self.failed_routes() {

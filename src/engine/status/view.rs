@@ -100,6 +100,9 @@ impl Engine {
         view.quorum = self.quorum();
         view.voters = holding.map_or(view.voters, |r| r.vote.voters.max(1));
         view.votes = holding.and_then(|r| r.holding.as_ref()).map_or(0, |h| h.promised_by.len());
+        if self.is_service() {
+            view.votes = self.reachable_voters();
+        }
         view.nodes = self.cluster.nodes.iter().map(|n| self.draw_node(n)).collect();
         view.plan = self.durable.pending.as_ref().map(|p| p.plan.clone());
         view.run = self.draw_run();

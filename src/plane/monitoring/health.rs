@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::model::ClusterId;
 use crate::model::reason::StateReason;
-use crate::model::view::{ClusterState, ClusterView};
+use crate::model::view::{ClusterState, ClusterView, Verdict};
 
 pub(in crate::plane) fn has_quorum(view: &ClusterView) -> bool {
     view.votes >= view.quorum.max(1)
@@ -25,7 +25,16 @@ pub(super) fn check(
     if let Some(view) = view.filter(|_| level >= 1) {
         checks.extend([
             ("store", word(!matches!(view.reason, StateReason::Plane { .. }))),
-            ("database", word(view.primary.is_some())),
+            (
+                "database",
+                word(
+                    view.primary.is_some()
+                        || view
+                            .nodes
+                            .iter()
+                            .any(|node| node.share > Some(0) && node.verdict == Verdict::Healthy),
+                ),
+            ),
             ("quorum", word(has_quorum(view))),
         ]);
     }

@@ -8,6 +8,7 @@
 //! - `FolderId` identifies a directory by device, inode and creation time.
 
 mod alarm;
+pub mod confined;
 mod hangup;
 pub mod listeners;
 pub mod memory;

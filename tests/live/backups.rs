@@ -134,5 +134,37 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
     cluster.sql(&next, &["DELETE FROM orders WHERE id = 4", "SELECT pg_switch_wal()"]).unwrap();
     cluster.until_archived(&next);
     cluster.runs(&["backup", "verify"]);
+
+    // A replayed `CREATE TABLESPACE` must not lead a verification into the live directory.
+    let space = cluster.file(&next, "space").display().to_string();
+    cluster.postgres("/bin/mkdir", &[&space]);
+    for node in NODES.iter().filter(|node| **node != next) {
+        // They share this host, and would use the same directory.
+        cluster.sql(node, &["SELECT pg_wal_replay_pause()"]).unwrap();
+        cluster.until_sql(node, "SELECT pg_is_wal_replay_paused()", "t");
+    }
+    let create = format!("CREATE TABLESPACE space LOCATION '{space}'");
+    cluster
+        .sql(
+            &next,
+            &[
+                &create,
+                "CREATE TABLE t TABLESPACE space AS SELECT 1 AS n",
+                "SELECT pg_switch_wal()",
+            ],
+        )
+        .unwrap();
+    cluster.until_archived(&next);
+    cluster.sql(&next, &["INSERT INTO t VALUES (2)", "CHECKPOINT"]).unwrap();
+    let file = cluster
+        .file(&next, "data")
+        .join(cluster.ok(&next, "SELECT pg_relation_filepath('t')").remove(0));
+    let live = std::fs::read(&file).unwrap();
+    let (code, printed, _) = cluster.quorate(&["backup", "verify", "--node", &next]);
+    assert!(std::fs::read(&file).unwrap() == live, "the live table was overwritten");
+    assert!(
+        code == 5 && printed.contains("a tablespace was created after the backup"),
+        "{printed}"
+    );
     cluster.runs_as("auditor", &["audit", "verify"]);
 }

@@ -36,7 +36,12 @@ impl Traffic {
 
 impl Engine {
     pub(super) fn shares_in_file(&self) -> Declared {
-        self.cluster.data_nodes().map(|node| (node.node_id.clone(), node.share)).collect()
+        // Adding or removing a reserve node must not undo a rollout.
+        self.cluster
+            .data_nodes()
+            .filter(|node| node.share > 0)
+            .map(|node| (node.node_id.clone(), node.share))
+            .collect()
     }
 
     /// The share that a node should have: that of the last rollout, or else that of `cluster.yaml`.

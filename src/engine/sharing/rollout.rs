@@ -212,7 +212,9 @@ impl Engine {
     fn rollout_failure(&self, rollout: &Rollout, is_settled: bool) -> Option<String> {
         let (grace, shares) = (rollout.schedule.grace, rollout.shares());
         for node in &rollout.schedule.to {
-            let evidence = self.nodes.get(node)?;
+            let Some(evidence) = self.nodes.get(node) else {
+                return Some(format!("{node} was removed from cluster.yaml"));
+            };
             if evidence.verdict == Verdict::Failed {
                 return Some(format!("{node} has failed: {}", evidence.why));
             }

@@ -79,13 +79,8 @@ impl Agent {
                 .clone()
                 .filter(|restore| is_restore && restore.members.contains(&self.setup.me));
             let restore = restore.ok_or("the plan is not a restore of this member's cluster")?;
-            if let Some(busy) = backups.busy().or(matches!(
-                backups.stage(),
-                Some(RestoreStage::Stopping | RestoreStage::Fenced)
-            )
-            .then_some("a restore"))
-            {
-                return Err(format!("busy with {busy}"));
+            if matches!(backups.stage(), Some(RestoreStage::Stopping | RestoreStage::Fenced)) {
+                return Err("an earlier restore is fencing this node".into());
             }
             if self.beside.is_some()
                 || self

@@ -137,7 +137,18 @@ async fn work(
                         _ => PgBackRest::of(config)?.back_up(task).await,
                     }
                 };
-                let result = result.await;
+                // A restore is an emergency, and must not wait for hours.
+                let mut changes = state.subscribe();
+                let is_restoring = |state: &State| {
+                    state
+                        .marker
+                        .as_ref()
+                        .is_some_and(|marker| marker.stage == RestoreStage::Checking)
+                };
+                let result = tokio::select! {
+                    result = result => result,
+                    _ = changes.wait_for(is_restoring) => Err("cancelled for a restore".into()),
+                };
                 read_repository(config, state).await;
                 state.send_modify(|state| {
                     state.report.task.iter_mut().for_each(|task| task.result = Some(result.clone()))

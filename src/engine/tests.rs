@@ -68,7 +68,10 @@ impl World {
     }
     /// Starts a switchover that an operator approved.
     pub(super) fn begin_planned(&mut self) {
-        let order = PersonOrder::Propose(Proposal::default());
+        self.begin(Proposal::default());
+    }
+    pub(super) fn begin(&mut self, proposal: Proposal) {
+        let order = PersonOrder::Propose(proposal);
         self.input(Input::Person { who: "ann".into(), order });
         let plan = self.engine.view().plan.clone().expect("it waits");
         let approval = Approval {

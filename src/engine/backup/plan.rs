@@ -1,7 +1,7 @@
 //! The plan of a restore.
 
-use crate::engine::Engine;
 use crate::engine::planning::plans::PlanRequest;
+use crate::engine::{Engine, JUDGE_INTERVAL_CALM};
 use crate::model::loss::{FenceRung, LossAccount};
 use crate::model::plan::{Plan, PlanKind, Step, StepKind};
 use crate::model::restore::{Restore, RestoreRequest};
@@ -43,7 +43,7 @@ impl Engine {
             status.problem.clone().unwrap_or("the repository has not been read yet".into())
         })?;
         let time = wanted.to_time.rfc3339();
-        if wanted.to_time < earliest || wanted.to_time > self.wall {
+        if wanted.to_time < earliest || wanted.to_time > self.wall + JUDGE_INTERVAL_CALM {
             return Err(format!(
                 "{time} is outside the recoverable range, from {} until now",
                 earliest.seconds()
@@ -107,7 +107,7 @@ impl Engine {
                 "then all sessions are closed, and commits wait until a synchronous standby has been cloned".into(),
                 "every node needs disk space for a second copy; replication slots are lost".into(),
             ],
-            way_back: "`quorate dismiss` until the fence step. After that the old data stays on every node, in DATA_DIR.before-restore-PLAN, until you remove it".into(),
+            way_back: "`quorate dismiss PLAN` until the fence step. After that the old data stays on every node, in DATA_DIR.before-restore-PLAN, until you remove it".into(),
             transfers: self.cluster.node(&node).map_or(vec![], |node| self.residency(node).1),
             shares: vec![],
             shed: 0,

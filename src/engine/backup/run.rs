@@ -4,7 +4,7 @@
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::execution::run::step_id;
 use crate::engine::execution::steps::StepStatus;
-use crate::engine::{Engine, Run};
+use crate::engine::{Engine, Run, Verdict};
 use crate::model::command::{Command, Order};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::StepKind;
@@ -36,6 +36,12 @@ impl Engine {
         };
         if let Some(node) = self.nodes.keys().find(has_failed) {
             return StepStatus::Failed(say(format!("{node}: {}", self.restore_details(node))));
+        }
+        // Ending the plan lets a failover happen.
+        let is_gone = self.nodes.get(to).is_none_or(|node| node.verdict == Verdict::Failed)
+            && !self.has_fresh_report(to);
+        if kind < StepKind::Fence && is_gone {
+            return StepStatus::Failed(say(format!("{to} has failed")));
         }
         let until_none = |waiting: Vec<&NodeId>, done: String| match waiting.is_empty() {
             true => StepStatus::Done(say(done)),
@@ -160,5 +166,70 @@ impl Engine {
         ));
         parts.extend(self.proof_of(run, report).map(|written| written.part(true)));
         parts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{World, report};
+    use crate::engine::{Input, PersonOrder};
+    use crate::model::WallTime;
+    use crate::model::backup::{BackupReport, Repository};
+    use crate::model::plan::Proposal;
+    use crate::model::restore::RestoreRequest;
+    use crate::model::topology::Strategy;
+    use crate::model::view::Outcome;
+
+    /// Two seconds in which these nodes report these stages.
+    fn hear(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
+        let plan = world.engine.view().run.as_ref().map(|run| run.plan.clone());
+        let repository =
+            Repository { recoverable: Some((WallTime(0), WallTime(0))), ..Default::default() };
+        for _ in 0..20 {
+            for (node, stage) in stages {
+                let restore = plan.clone().zip(*stage).map(|(plan, stage)| RestoreReport {
+                    plan,
+                    stage,
+                    details: String::new(),
+                });
+                let backup =
+                    BackupReport { repository: Some(Ok(repository.clone())), restore, task: None };
+                world.hear(NodeReport { backup: Some(Box::new(backup)), ..report(node) });
+            }
+            world.pass(100);
+        }
+    }
+
+    fn restoring() -> World {
+        let text = "{cluster_id: c, name: C, regions: [r], nodes: [{node_id: n, hostname: h, role: primary, region: r}], backup: {stanza: s}}";
+        let mut world = World::calm(Strategy::Automatic);
+        world.engine.cluster.backup =
+            crate::config::cluster::parse("c".as_ref(), text).unwrap().backup;
+        hear(&mut world, &[("n1", None), ("n2", None), ("n3", None)]);
+        world.begin(Proposal::restore(
+            RestoreRequest { to_time: WallTime(0), timeline: None },
+            None,
+        ));
+        world.input(Input::Wakeup);
+        world
+    }
+
+    #[test]
+    fn a_restore_is_cancelled_on_the_agents_unless_fencing_has_begun() {
+        use RestoreStage::{Checked, Recovered, Recovering};
+        for (stage, outcome) in [(Recovering, Some(Outcome::Aborted)), (Recovered, None)] {
+            let (mut world, stages) =
+                (restoring(), [("n1", Some(stage)), ("n2", Some(Checked)), ("n3", Some(Checked))]);
+            hear(&mut world, &stages);
+            let plan = world.engine.view().run.as_ref().unwrap().plan.clone();
+            world.input(Input::Person {
+                who: "ann".into(),
+                order: PersonOrder::Dismiss { plan, reason: String::new() },
+            });
+            hear(&mut world, &stages);
+            assert_eq!(world.engine.view().run.as_ref().unwrap().outcome, outcome);
+            assert_eq!(world.orders().contains(&"cancel"), outcome.is_some());
+        }
     }
 }

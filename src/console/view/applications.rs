@@ -26,7 +26,7 @@ pub(super) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Opti
     let panel = Panel::lines("applications", title, rows.iter().flat_map(line).collect());
     Some(
         panel
-            .fact(Ink::Muted, format!("{good} of {} in order", rows.len()))
+            .fact(Ink::Muted, format!("{good} of {} healthy", rows.len()))
             .least(rows.len().min(2)),
     )
 }

@@ -1,6 +1,6 @@
 //! Backups and point-in-time recovery through pgBackRest.
 //!
-//! [`Backups`] is the main loop's handle on a thread that reads the repository and runs one [`Job`] at a
+//! `Backups` is the main loop's handle on a thread that reads the repository and runs one `Job` at a
 //! time. `pgbackrest` runs the program, and `recovery` brings a restored copy to a consistent state in a
 //! private server. `marker` is the durable state of a restore, and `switch` replaces the node's data and
 //! votes at the end of one.

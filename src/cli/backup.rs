@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Outcome;
 use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
-use super::plan::{self, Submission};
+use super::submission::{self, Submission};
 use crate::config::Identity;
 use crate::engine::PersonOrder;
 use crate::model::backup::{Backup, BackupTask};
@@ -88,7 +88,7 @@ pub(super) struct RestoreArguments {
 
 pub(super) fn restore(arguments: &RestoreArguments) -> Result<Outcome> {
     let request = RestoreRequest { to_time: arguments.to_time, timeline: arguments.timeline };
-    plan::submit(
+    submission::submit(
         &arguments.submission,
         Proposal::restore(request, arguments.node.as_deref().map(NodeId::new)),
     )

@@ -40,6 +40,7 @@ mod output;
 mod period;
 mod pki;
 mod plan;
+mod plan_output;
 mod regions;
 mod release;
 mod reload;
@@ -52,6 +53,7 @@ mod sign;
 mod simulate;
 mod status;
 mod store;
+mod submission;
 mod token;
 mod why;
 

@@ -11,8 +11,8 @@ use color_eyre::eyre::eyre;
 
 use super::identity::{IdentityArguments, approval_key};
 use super::output::{Format, say};
-use super::plan::Move;
-use super::{Outcome, node, plan};
+use super::submission::{Move, move_role};
+use super::{Outcome, node};
 use crate::config::Identity;
 use crate::model::NodeId;
 use crate::model::observation::{NodeReport, ResourceState};
@@ -244,7 +244,7 @@ impl Walk<'_> {
                     planned_only: true,
                     ..Move::default()
                 };
-                match plan::move_role(&self.client, self.identity, wanted).await? {
+                match move_role(&self.client, self.identity, wanted).await? {
                     Outcome::Done => {}
                     outcome => return Ok(outcome),
                 }

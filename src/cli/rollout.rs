@@ -8,7 +8,7 @@ use color_eyre::Result;
 use super::Outcome;
 use super::identity::IdentityArguments;
 use super::output::{self, Format, say};
-use super::plan::{self, Submission};
+use super::submission::{self, Submission};
 use crate::engine::PersonOrder;
 use crate::model::NodeId;
 use crate::model::plan::Proposal;
@@ -150,7 +150,7 @@ impl Start {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     match &arguments.what {
-        What::Start(start) => plan::submit(
+        What::Start(start) => submission::submit(
             &start.submission,
             Proposal { rollout: Some(start.schedule()), ..Proposal::default() },
         ),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::PlaneConnection;
 use crate::access::ApprovalKey;
-use crate::cli::plan::PATIENCE;
+use crate::cli::submission::PATIENCE;
 use crate::config::Identity;
 use crate::engine::PersonOrder;
 use crate::engine::evacuation::{self, FleetPlan, FleetRun, Move};

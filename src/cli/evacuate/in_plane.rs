@@ -10,7 +10,7 @@ use super::{Arguments, PlaneConnection, confirm, print_result};
 use crate::cli::Outcome;
 use crate::cli::identity::{approval_key, refused};
 use crate::cli::output::{self, Format, say};
-use crate::cli::plan::PATIENCE;
+use crate::cli::submission::PATIENCE;
 use crate::config::Identity;
 use crate::engine::evacuation::{self, FleetPlan, FleetRun};
 use crate::model::evacuation::EvacuationPart;

@@ -1,0 +1,186 @@
+//! Prints plans and their progress, and saves plans to files.
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+
+use super::files::Files;
+use super::output::{self, Format, Output, say};
+use crate::model::plan::{Plan, Proposal, StepKind};
+use crate::model::view::{self, RunView};
+use crate::model::{Digest, Epoch, NodeId};
+
+/// Prints or saves a pending plan, with what to do next.
+pub(super) fn present_pending(
+    written: &PlanFile,
+    output: Option<&Output>,
+    missing: Option<&str>,
+) -> Result<()> {
+    if present(written, output)? == Format::Table {
+        let demoted = written.plan.demoted().map_or("", |n| n.as_str());
+        say!("");
+        missing.iter().for_each(|missing| say!("{missing}"));
+        say!("to execute it: quorate execute {} --confirm {demoted}", written.digest.short());
+    }
+    Ok(())
+}
+
+/// A plan as printed or saved by `plan --output`.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct PlanFile {
+    pub(super) digest: Digest,
+    pub(super) plan: Plan,
+    /// Set if the plan was created on a simulated cluster, so that no plane knows it.
+    #[serde(default, rename = "drawn_from", skip_serializing_if = "Option::is_none")]
+    pub(super) drawn: Option<PlanSource>,
+}
+
+/// The files and the request from which a simulated plan was created.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct PlanSource {
+    pub(super) files: Files,
+    pub(super) wanted: Proposal,
+}
+
+/// Prints the plan or writes it to a file. Returns the format used on standard output.
+pub(super) fn present(written: &PlanFile, output: Option<&Output>) -> Result<Format> {
+    let format = match output {
+        Some(Output::File(path)) => {
+            output::PLAN.write(path, written)?;
+            say!("plan {} saved to {}", written.digest.short(), path.display());
+            return Ok(Format::Table);
+        }
+        Some(Output::Shown(format)) => *format,
+        None => Format::or_default(None),
+    };
+    match format {
+        Format::Json => output::json(written),
+        Format::Table => show(&written.plan, &written.digest),
+    }
+    Ok(format)
+}
+
+/// Reads a file written by `plan --output`, and checks the plan against its digest.
+pub(super) fn read(file: &std::path::Path) -> Result<PlanFile> {
+    let written: PlanFile = crate::config::read_json(file)?;
+    if written.plan.digest() != written.digest {
+        return Err(eyre!("{}: the plan was modified after it was saved", file.display()));
+    }
+    Ok(written)
+}
+
+pub(super) fn print_new_steps(run: &RunView, told: &mut Vec<String>) {
+    for step in &run.steps {
+        let key = format!("{:?}{:?}", step.kind, step.state);
+        if !told.contains(&key) && step.state != view::StepState::Waiting {
+            told.push(key);
+            let took = step.took.map_or(String::new(), |t| t.to_string());
+            say!(
+                "{:<8} {:<10} {:<8} {took:>9}  {}",
+                step.kind.word(),
+                step.node,
+                step.state.word(),
+                step.found
+            );
+        }
+    }
+}
+
+pub(super) fn print_result(run: &RunView, epoch: Epoch, primary: Option<&NodeId>) {
+    let outcome = run.outcome.map_or("", view::Outcome::word);
+    say!("");
+    for (name, held, found) in &run.verification {
+        say!("  {} {name:<12} {found}", if *held { "✓" } else { "✗" });
+    }
+    let rto = run.rto.map_or("unknown".into(), |t| t.to_string());
+    let rpo = run.rpo.as_ref().map_or("unknown".into(), ToString::to_string);
+    if !run.verification.is_empty() {
+        say!("  confidence {} of 100 ({})", run.confidence, view::band(run.confidence));
+    }
+    let times = run.times.map_or(String::new(), |t| format!(" ({t})"));
+    run.authority.iter().for_each(|authority| say!("  {authority}"));
+    if !run.why.is_empty() && run.verification.is_empty() {
+        say!("  reason: {}", output::text(&run.why));
+    }
+    let fenced =
+        |step: &view::StepView| step.kind >= StepKind::Fence && step.state == view::StepState::Done;
+    let aborted = run.outcome == Some(view::Outcome::Aborted);
+    if aborted
+        && (run.body.restore.is_some()
+            || run.body.kind.is_planned()
+                && (epoch, primary) == (run.body.epoch, run.body.demoted()))
+        && !run.steps.iter().any(fenced)
+    {
+        say!("{outcome}: nothing was changed");
+    } else if let Some(schedule) = &run.body.rollout {
+        say!(
+            "{outcome}: first stage of the {schedule}; follow it with `quorate rollout status --wait`"
+        );
+    } else {
+        say!("{outcome}: downtime {rto}{times}; data loss: {rpo}");
+    }
+}
+
+/// Prints the whole plan.
+pub(super) fn show(plan: &Plan, digest: &Digest) {
+    say!(
+        "plan {}  {}  epoch {}  requested by {}",
+        digest.short(),
+        plan.title(),
+        plan.epoch,
+        plan.requested_by
+    );
+    say!("loss     {}", plan.overall_loss());
+    for share in &plan.shares {
+        say!(
+            "share    {:<12} {:>4} → {:>4} of {} units",
+            share.node,
+            share.before,
+            share.after,
+            share.capacity
+        );
+    }
+    if plan.shed > 0 {
+        say!("REFUSED  {} units of load exceed the remaining capacity", plan.shed);
+    }
+    if let Some(conflicts) = &plan.conflicts {
+        say!("write conflicts: {}. {}", conflicts.policy.word(), conflicts.may_lose);
+    }
+    say!("fencing  {}; time limit for the plan: {}", plan.fencing(), plan.budget);
+    for text in &plan.blast_radius {
+        say!("impact   {text}");
+    }
+    say!("rollback {}", plan.way_back);
+    for transfer in &plan.transfers {
+        say!("transfer {transfer}");
+    }
+    say!("");
+    for (i, step) in plan.steps.iter().enumerate() {
+        say!("{}. {:<8} {:<10} {}", i + 1, step.kind.word(), step.node, step.action);
+        say!(
+            "   check: {}; rollback: {}; time limit: {}",
+            step.verification,
+            step.compensation,
+            step.budget
+        );
+    }
+    say!("");
+    for candidate in &plan.candidates {
+        let verdict = if candidate.eligible {
+            format!("rank {}", candidate.rank)
+        } else {
+            "not eligible".into()
+        };
+        let checks: Vec<String> = candidate
+            .checks
+            .iter()
+            .map(|c| {
+                if c.passed {
+                    format!("{} ✓", c.name)
+                } else {
+                    format!("{} ✗ {}", c.name, crate::presentation::check::found(c))
+                }
+            })
+            .collect();
+        say!("{:<12} {verdict:<12} {}", candidate.node, output::text(&checks.join("; ")));
+    }
+}

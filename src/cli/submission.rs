@@ -1,0 +1,327 @@
+//! Takes a plan from the request through its confirmation to its result, for every command that executes one.
+
+use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+
+use super::Outcome;
+use super::approvals::Listing;
+use super::identity::{IdentityArguments, approval_key, refused};
+use super::output::{self, Format, Output, say};
+use super::plan_output::{PlanFile, present_pending, print_new_steps, print_result, show};
+use crate::config::Identity;
+use crate::engine::PersonOrder;
+use crate::model::approval::break_glass_digest;
+use crate::model::plan::{Plan, Proposal};
+use crate::model::text::counted;
+use crate::model::view;
+use crate::model::{Digest, NodeId, NotDone, WallTime};
+use crate::os;
+use crate::wire::Client;
+use crate::wire::message::{CallReply, CallRequest};
+use crate::wire::node_changes::GOOD_FOR_MS;
+
+/// How long to wait for a role change to finish before reporting its outcome as unknown.
+pub(super) const PATIENCE: Duration = Duration::from_secs(180);
+
+/// The reason of an execution whose operator gave none.
+pub(super) const CONFIRMED: &str = "confirmed on the command line";
+
+/// The options of a command that makes a plan and executes it.
+#[derive(Debug, Args)]
+pub(super) struct Submission {
+    #[command(flatten)]
+    person: IdentityArguments,
+    /// Confirm with the node name that the plan asks for; prompted for on a terminal.
+    ///
+    /// Otherwise, or if approvals are missing, the plan stays pending for `quorate execute`.
+    #[arg(long)]
+    confirm: Option<String>,
+    /// Reason to record in the audit log.
+    #[arg(long, default_value = "requested on the command line")]
+    reason: String,
+    /// Output format; default: `table` on a terminal, otherwise `json`.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+}
+
+/// Makes and prints a plan, and executes it if it is confirmed and approved.
+pub(super) fn submit(arguments: &Submission, proposal: Proposal) -> Result<Outcome> {
+    let Submission { person, confirm, reason, output } = arguments;
+    let identity = person.identity()?;
+    super::runtime()?.block_on(async {
+        let client = IdentityArguments::client(&identity)?;
+        let (plan, digest) =
+            match propose(&client, Proposal { reason: reason.clone(), ..proposal }).await? {
+                Ok(made) => made,
+                Err(refused) => return Ok(refused),
+            };
+        let missing = missing_approvals(&client, &digest, &identity.name).await;
+        if missing.is_some() || confirm.is_none() && !std::io::stdin().is_terminal() {
+            present_pending(
+                &PlanFile { digest, plan, drawn: None },
+                output.map(Output::Shown).as_ref(),
+                missing.as_deref(),
+            )?;
+            return Ok(match missing.filter(|_| confirm.is_some()) {
+                Some(why) => refused(&NotDone::new("approval", why)),
+                None => Outcome::Done,
+            });
+        }
+        if Format::or_default(*output) == Format::Table {
+            show(&plan, &digest);
+            say!("");
+        }
+        let confirmation = Confirmation {
+            demoted: confirm.clone(),
+            reason: Some(reason.clone()),
+            break_glass: false,
+        };
+        let ended = confirm_and_run(&client, &identity, &plan, confirmation, *output).await;
+        if matches!(ended, Ok(Outcome::Refused) | Err(_)) {
+            withdraw(&client, digest).await;
+        }
+        ended
+    })
+}
+
+/// A switchover request.
+#[derive(Debug, Default)]
+pub(super) struct Move {
+    /// The node to promote; `None` for the best candidate.
+    pub(super) to: Option<String>,
+    /// The name of the node to be demoted; `None` prompts for it on a terminal.
+    pub(super) confirm: Option<String>,
+    /// Reason to record in the audit log.
+    pub(super) reason: String,
+    /// The output format; `None` for the default.
+    pub(super) output: Option<Format>,
+    /// Refuse if the primary has failed in the meantime: a failover needs a separate decision.
+    pub(super) planned_only: bool,
+    /// See [`Proposal::free_replay`].
+    pub(super) free_replay: bool,
+    /// See [`Proposal::accept_unknown_loss`].
+    pub(super) accept_unknown_loss: bool,
+}
+
+/// Creates and prints the plan, gets confirmation, executes it and waits for the result.
+pub(super) async fn move_role(
+    client: &Client,
+    identity: &Identity,
+    wanted: Move,
+) -> Result<Outcome> {
+    let Move { to, confirm, reason, output, planned_only, free_replay, accept_unknown_loss } =
+        wanted;
+    let proposal = Proposal {
+        to: to.map(NodeId::new),
+        reason: reason.clone(),
+        free_replay,
+        accept_unknown_loss,
+        ..Proposal::default()
+    };
+    let (plan, digest) = match propose(client, proposal).await? {
+        Ok(made) => made,
+        Err(refused) => return Ok(refused),
+    };
+    if planned_only && !plan.kind.is_planned() {
+        eprintln!(
+            "quorate: refused (plan): the switchover became a {}: plan {} needs an operator's \
+             decision",
+            plan.kind.word(),
+            digest.short()
+        );
+        return Ok(Outcome::Refused);
+    }
+    if Format::or_default(output) == Format::Table {
+        show(&plan, &digest);
+        say!("");
+    }
+    let misnamed = confirm.is_some() && confirm.as_deref() != plan.demoted().map(NodeId::as_str);
+    let confirmation = Confirmation { demoted: confirm, reason: Some(reason), break_glass: false };
+    let ended = confirm_and_run(client, identity, &plan, confirmation, output).await;
+    // A plan that only lacks approvals stays for the approvers, and a failover stays for anyone.
+    let abandoned = match &ended {
+        Ok(Outcome::Refused) => {
+            misnamed || missing_approvals(client, &digest, &identity.name).await.is_none()
+        }
+        Ok(_) => false,
+        Err(_) => true,
+    };
+    if abandoned && plan.kind.is_planned() {
+        withdraw(client, digest).await;
+    }
+    ended
+}
+
+/// Withdraws a plan that this command made, if it is still pending.
+async fn withdraw(client: &Client, plan: Digest) {
+    let Ok(CallReply::View(view)) = client.call(&CallRequest::View).await else { return };
+    if view.plan.is_none_or(|pending| pending.digest() != plan) {
+        return;
+    }
+    let order = PersonOrder::Dismiss { plan, reason: "it was not executed".into() };
+    if let Ok(CallReply::Accepted { plan }) = client.call(&CallRequest::Order(order)).await {
+        eprintln!("quorate: plan {} was withdrawn; nothing was changed", plan.short());
+    }
+}
+
+pub(super) async fn propose(
+    client: &Client,
+    wanted: Proposal,
+) -> Result<std::result::Result<(Plan, Digest), Outcome>> {
+    let request = CallRequest::Order(PersonOrder::Propose(wanted));
+    match IdentityArguments::call(client, request).await? {
+        CallReply::Plan { plan, digest } => Ok(Ok((*plan, digest))),
+        CallReply::Refused(refused) => {
+            eprintln!("quorate: {refused}");
+            Ok(Err(Outcome::Refused))
+        }
+        other => Err(eyre!("unexpected answer: {other:?}")),
+    }
+}
+
+/// What the executor passed on the command line; the rest is prompted for on a terminal.
+pub(super) struct Confirmation {
+    pub(super) demoted: Option<String>,
+    pub(super) reason: Option<String>,
+    pub(super) break_glass: bool,
+}
+
+/// What to do about a plan that still needs approvals; `None` if it needs none, or if the plane is
+/// an older release without approvals.
+pub(super) async fn missing_approvals(
+    client: &Client,
+    digest: &Digest,
+    executor: &str,
+) -> Option<String> {
+    let request = Listing::fetch(client).await.ok()?.approvals.request?;
+    let missing = request.missing_for(executor);
+    (request.plan == *digest && missing > 0).then(|| {
+        let (plan, needed) = (digest.short(), counted(missing, "more approval"));
+        format!(
+            "plan {plan} needs {needed} from another user: quorate approve {plan} --reason TEXT"
+        )
+    })
+}
+
+pub(super) async fn confirm_and_run(
+    client: &Client,
+    identity: &Identity,
+    plan: &Plan,
+    Confirmation { demoted, mut reason, break_glass }: Confirmation,
+    format: Option<Format>,
+) -> Result<Outcome> {
+    let (key, digest) = (approval_key(identity)?, plan.digest());
+    let demoted = match demoted {
+        Some(name) => name,
+        None if std::io::stdin().is_terminal() => {
+            // Do not ask for a confirmation that is bound to be refused.
+            let missing = missing_approvals(client, &digest, &identity.name).await;
+            if let Some(why) = missing.filter(|_| !break_glass) {
+                return Ok(refused(&NotDone::new("approval", why)));
+            }
+            if reason.is_none() {
+                reason = Some(prompt("reason for the audit log")?);
+            }
+            ask(plan)?
+        }
+        None => {
+            eprintln!(
+                "quorate: nothing was done: pass the name of the node to be demoted ({}) with \
+                 --confirm",
+                plan.demoted().map_or("", |n| n.as_str())
+            );
+            return Ok(Outcome::Usage);
+        }
+    };
+    let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
+    let signed = if break_glass { break_glass_digest(&digest) } else { digest.clone() };
+    let approval = key
+        .approve(signed, &identity.name, reason.as_deref().unwrap_or(CONFIRMED), expires)
+        .map_err(|e| eyre!("signing: {e}"))?;
+    let request =
+        CallRequest::Order(PersonOrder::Execute { plan: digest.clone(), demoted, approval });
+    match client.call(&request).await {
+        Ok(CallReply::Accepted { .. }) => follow(client, &digest, format).await,
+        Ok(CallReply::Refused(refused)) => {
+            eprintln!("quorate: {refused}");
+            Ok(Outcome::Refused)
+        }
+        Ok(other) => Err(eyre!("unexpected answer: {other:?}")),
+        Err(refused) if refused.outcome_unknown => {
+            eprintln!(
+                "quorate: unknown: {refused}; the plan may be running. Check `quorate status` \
+                 before you do anything else"
+            );
+            Ok(Outcome::Unknown)
+        }
+        Err(refused) => Err(refused.into()),
+    }
+}
+
+fn prompt(question: &str) -> Result<String> {
+    print!("{question} (Enter alone cancels): ");
+    std::io::stdout().flush()?;
+    let mut line = String::new();
+    std::io::stdin().lock().read_line(&mut line)?;
+    match line.trim() {
+        "" => Err(eyre!("cancelled; nothing was done")),
+        typed => Ok(typed.to_owned()),
+    }
+}
+
+fn ask(plan: &Plan) -> Result<String> {
+    let demoted = plan.demoted().map_or("", |n| n.as_str());
+    if plan.directed || plan.restore.is_some() {
+        return prompt(&format!("to confirm, type {demoted}"));
+    }
+    let typed = prompt("to confirm, type the name of the node to be demoted")?;
+    if typed != demoted {
+        return Err(eyre!("{typed:?} is not the node to be demoted; nothing was done"));
+    }
+    Ok(typed)
+}
+
+/// Waits for a run to finish. It keeps waiting if the plane is unreachable, because the agents
+/// continue without it.
+async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Result<Outcome> {
+    let mut since = Instant::now();
+    let table = Format::or_default(format) == Format::Table;
+    let mut told: Vec<String> = vec![];
+    loop {
+        if let Ok(CallReply::View(view)) = client.call(&CallRequest::View).await
+            && let Some(run) = view.run.filter(|r| r.plan == *digest)
+        {
+            if table {
+                print_new_steps(&run, &mut told);
+            }
+            if run.is_preparing() || run.body.restore.is_some() {
+                since = Instant::now();
+            }
+            if let Some(outcome) = run.outcome {
+                match Format::or_default(format) {
+                    Format::Json => output::json(&run),
+                    Format::Table => print_result(&run, view.epoch, view.primary.as_ref()),
+                }
+                return Ok(match outcome {
+                    view::Outcome::Verified => Outcome::Done,
+                    view::Outcome::Unproved | view::Outcome::Unknown | view::Outcome::NotRouted => {
+                        Outcome::Unknown
+                    }
+                    view::Outcome::Aborted | view::Outcome::RolledBack => Outcome::NotDone,
+                });
+            }
+        }
+        if since.elapsed() > PATIENCE {
+            eprintln!(
+                "quorate: unknown: no result after {} s. Check `quorate status`",
+                PATIENCE.as_secs()
+            );
+            return Ok(Outcome::Unknown);
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

@@ -655,6 +655,11 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Whether a point-in-time recovery is running.
+    pub fn is_restoring(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.outcome.is_none() && run.body.restore.is_some())
+    }
+
     /// Sets the state and its reason.
     pub fn say(&mut self, state: ClusterState, reason: StateReason) {
         (self.state, self.why, self.reason) = (state, reason.to_string(), reason);

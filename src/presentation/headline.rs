@@ -181,6 +181,15 @@ fn fenced(run: &RunView) -> Said {
     }
 }
 
+/// The nodes of a role change, or the title of a plan that they do not describe.
+fn change(plan: &Plan) -> String {
+    if is_titled(plan) { plan.title() } else { plan.nodes("→") }
+}
+
+fn is_titled(plan: &Plan) -> bool {
+    plan.restore.is_some() || plan.rollout.is_some()
+}
+
 /// The last role change, if it was recent.
 pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
     let run = view.run.as_ref().filter(|r| r.rto.is_some())?;
@@ -192,7 +201,7 @@ pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
         return None;
     }
     let mut said = Said::new()
-        .say(Ink::Strong, run.body.nodes("→"))
+        .say(Ink::Strong, change(&run.body))
         .say(Ink::Text, format!(" {} ago {}", number::lasting(age), by_whom(run)));
     if let Some(authority) = run.authority.as_ref().filter(|_| run.body.is_by_policy()) {
         said = said.then(1, " ").say(Ink::Text, format!("(“{}”)", authority.reason));
@@ -457,13 +466,16 @@ pub fn yours(view: &ClusterView) -> Said {
             Some(0) => " is approved and ready for :execute".to_owned(),
             Some(missing) => format!(" needs {}", counted(missing, "approval")),
         };
-        let said = Said::new()
-            .say(Ink::Text, plan.kind.word())
-            .say(Ink::Text, format!(" {from} → "))
-            .say(Ink::Strong, plan.to.node.as_str())
-            .say(Ink::Text, waits)
-            .then(0, " · loss ")
-            .and(0, "", recovery_options::loss(&plan.overall_loss()));
+        let said = match is_titled(plan) {
+            true => Said::new().say(Ink::Strong, plan.title()),
+            false => Said::text(format!("{} {from} → ", plan.kind.word()))
+                .say(Ink::Strong, plan.to.node.as_str()),
+        };
+        let said = said.say(Ink::Text, waits).then(0, " · loss ").and(
+            0,
+            "",
+            recovery_options::loss(&plan.overall_loss()),
+        );
         let frees = plan.frees_replay().then(|| Said::text("unblocks WAL replay"));
         let said = said.and(0, " · ", frees.unwrap_or_default());
         // A hold does not block a manual plan, but the operator should know about it.
@@ -534,7 +546,7 @@ pub fn next(view: &ClusterView, since: Span) -> Said {
             let run = view.run.as_ref().filter(|r| r.rto.is_some());
             let moved = run.map_or_else(Said::new, |r| {
                 let by = format!(" {}", by_whom(r));
-                let said = Said::new().say(Ink::Strong, r.body.nodes("→")).say(Ink::Text, by);
+                let said = Said::new().say(Ink::Strong, change(&r.body)).say(Ink::Text, by);
                 let lost = r.rpo.as_ref().map(recovery_options::loss);
                 let said =
                     lost.map_or(said.clone(), |lost| said.then(1, ", loss ").and(1, "", lost));

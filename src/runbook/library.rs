@@ -138,13 +138,14 @@ impl Library {
     /// Every runbook. With a view, those whose `when` holds are marked as suggested.
     pub fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
         let now = view.map(|view| Evaluator::new(Variables::of(view, &BTreeMap::new(), None)));
-        // The built-in runbooks are about databases.
-        let is_service =
-            view.is_some_and(|view| view.engine == crate::model::DatabaseKind::Service);
+        // The built-in runbooks are about databases, and a restore stops those on purpose.
+        let only_own = view.is_some_and(|view| {
+            view.engine == crate::model::DatabaseKind::Service || view.is_restoring()
+        });
         let summary = |Entry { runbook, file }: &Entry| {
             let required = runbook.params.iter().filter(|param| param.default.is_none());
             let when =
-                runbook.when.as_ref().zip(now.as_ref()).filter(|_| file.is_some() || !is_service);
+                runbook.when.as_ref().zip(now.as_ref()).filter(|_| file.is_some() || !only_own);
             RunbookSummary {
                 id: runbook.id.clone(),
                 title: runbook.title.clone(),

@@ -148,3 +148,33 @@ fn a_failing_channel_is_named_with_its_cause_and_its_columns_line_up() {
         "{screen}"
     );
 }
+
+#[test]
+fn a_restore_is_not_shown_as_a_failover() {
+    use crate::model::plan::{Plan, PlanKind};
+    let restore = Some(crate::model::restore::Restore {
+        to_time: WallTime(0),
+        timeline: 41,
+        new_timeline: 51,
+        members: vec![],
+    });
+    let plan = Plan { kind: PlanKind::Restore, restore, ..night::failover() };
+    let title = "restore on pg-dub-2 to 1970-01-01 00:00:00Z";
+    let pending = ClusterView { plan: Some(plan.clone()), ..night::pay_ledger() };
+    let summary = crate::presentation::headline::yours(&pending).to_string();
+    assert!(summary.contains(title), "{summary}");
+
+    let (mut running, mut ended) = (night::failing_over(), night::verified());
+    let suggests = |view: &ClusterView| {
+        let library = crate::runbook::Library::load(None).unwrap();
+        library.summaries(Some(view)).iter().any(|runbook| runbook.suggested)
+    };
+    assert!(suggests(&running));
+    for view in [&mut running, &mut ended] {
+        view.run.as_mut().unwrap().body = plan.clone();
+    }
+    assert!(!suggests(&running), "the cluster is stopped on purpose");
+    let (running, ended) = (screen(WIDE, running), screen(WIDE, ended));
+    assert!(running.contains("RESTORE PROGRESS") && !running.contains("41 → 42"), "{running}");
+    assert!(ended.contains(title), "{ended}");
+}

@@ -73,10 +73,9 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             rows.drain(..2);
         }
         let least = rows.len();
+        let title = if view.is_restoring() { "RESTORE PROGRESS" } else { "FAILOVER PROGRESS" };
         panels.push(
-            Panel::lines("move", "FAILOVER PROGRESS", rows)
-                .fact(Ink::Muted, role_change_note(view))
-                .least(least),
+            Panel::lines("move", title, rows).fact(Ink::Muted, role_change_note(view)).least(least),
         );
     }
     if !(yours || asked) || model.size.1 >= TALL {
@@ -180,6 +179,8 @@ fn blocking_checks(model: &Model, view: &ClusterView, width: usize) -> Vec<Line<
 fn role_change_note(view: &ClusterView) -> String {
     let run = view.run.as_ref().filter(|r| r.outcome.is_none());
     match run {
+        // The agents choose the new cluster's epoch.
+        Some(run) if view.is_restoring() => format!("plan {}", run.plan.short()),
         Some(run) => {
             format!(
                 "epoch {} → {} · plan {}",

@@ -386,6 +386,11 @@ impl Engine {
                 }
             }
             Phase::Stabilising => Next::Stabilises,
+            Phase::Aborted | Phase::RolledBack
+                if self.primary().is_some() && !self.has_failed(primary) =>
+            {
+                Next::Stabilises
+            }
             Phase::Aborted | Phase::RolledBack => Next::Afresh,
             _ => Next::Runs,
         }

@@ -41,6 +41,7 @@ pub use {
 #[cfg(test)]
 mod tests;
 
+pub use backup::BackupFailures;
 pub use decision::{Decision, Durable, Effect, RuleId};
 pub use execution::verification::confidence;
 pub use input::{Input, PersonOrder};
@@ -192,6 +193,9 @@ pub struct Snapshot {
     /// For each node, the id of the backup task whose result is not in the audit log yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backup_tasks: BTreeMap<NodeId, String>,
+    /// The backup tasks that have failed.
+    #[serde(default, skip_serializing_if = "BackupFailures::is_empty")]
+    pub backup_failures: BackupFailures,
 }
 
 /// How many role changes and failures are kept for the cooldown, rate limit and crash-loop checks.
@@ -261,6 +265,7 @@ impl Engine {
             strangers: Strangers::default(),
             traffic: Traffic::default(),
             backup_tasks: BTreeMap::new(),
+            backup_failures: BackupFailures::default(),
             plans: 0,
             pending: None,
             run: None,

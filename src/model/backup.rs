@@ -111,6 +111,9 @@ pub struct BackupStatus {
     pub node: Option<NodeId>,
     /// What is too old or missing, or why the repository cannot be read.
     pub problem: Option<String>,
+    /// Why the last backup and the last verification failed, if they did.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<String>,
 }
 
 impl BackupStatus {

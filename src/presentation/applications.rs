@@ -102,6 +102,7 @@ pub fn rollout(rollout: &Rollout) -> Row {
 /// The age of the last backup, and the recoverable range.
 pub fn backup(status: &BackupStatus, now: WallTime) -> Row {
     let (state, ink) = match (status.is_current(), &status.repository) {
+        _ if !status.failures.is_empty() => ("failed", Ink::Bad),
         (Some(true), _) => ("current", Ink::Good),
         (Some(false), Some(repository)) if repository.count == 0 => ("missing", Ink::Bad),
         (Some(false), Some(_)) => ("too old", Ink::Bad),
@@ -111,6 +112,7 @@ pub fn backup(status: &BackupStatus, now: WallTime) -> Row {
     let newest = repository.and_then(|repository| repository.newest.as_ref());
     let range = repository.and_then(|repository| repository.recoverable);
     let details = details([
+        Some(status.failures.join(" · ")),
         status
             .problem
             .clone()

@@ -3,7 +3,10 @@
 
 mod plan;
 mod run;
+#[cfg(test)]
+mod tests;
 
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::decision::DecisionBuilder;
@@ -11,10 +14,37 @@ use super::{Engine, rules};
 use crate::model::backup::{BackupReport, BackupStatus, BackupTask};
 use crate::model::command::{Command, Order};
 use crate::model::notification::{Condition, EventKind};
-use crate::model::{NodeId, NotDone, Span};
+use crate::model::{NodeId, NotDone, Span, WallTime};
 
 /// An older report says nothing about the repository.
 const REPORT_AGE_MAX: Span = Span::secs(10);
+
+/// The last backup and the last verification that an operator requested, if they failed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct BackupFailures {
+    /// When the backup failed, and why.
+    backup: Option<(WallTime, String)>,
+    verification: Option<String>,
+}
+
+impl BackupFailures {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    fn record(&mut self, task: BackupTask, failure: Option<String>, now: WallTime) {
+        match task {
+            BackupTask::Verify => self.verification = failure,
+            _ => self.backup = failure.map(|why| (now, why)),
+        }
+    }
+
+    /// Any newer backup replaces a failed one, whoever made it.
+    fn current(&self, last_backup: Option<WallTime>) -> Vec<String> {
+        let backup = self.backup.iter().filter(|(failed, _)| Some(*failed) >= last_backup);
+        backup.map(|(_, why)| why).chain(&self.verification).cloned().collect()
+    }
+}
 
 impl Engine {
     fn backup_report(&self, node: &NodeId) -> Option<&BackupReport> {
@@ -29,16 +59,20 @@ impl Engine {
         let read = |node| Some((node, self.backup_report(node)?.repository.as_ref()?));
         let Some((node, repository)) = primary.iter().chain(self.nodes.keys()).find_map(read)
         else {
-            return Some(BackupStatus::default());
+            let failures = self.durable.backup_failures.current(None);
+            return Some(BackupStatus { failures, ..BackupStatus::default() });
         };
         let problem = match repository {
             Ok(repository) => repository.problem(settings, self.wall),
             Err(why) => Some(format!("{node} cannot read the backup repository: {why}")),
         };
+        let last_backup =
+            repository.as_ref().ok().and_then(|read| Some(read.newest.as_ref()?.ended));
         Some(BackupStatus {
             repository: repository.clone().ok(),
             node: Some(node.clone()),
             problem,
+            failures: self.durable.backup_failures.current(last_backup),
         })
     }
 
@@ -128,15 +162,22 @@ impl Engine {
                 .backup_report(&node)
                 .and_then(|report| report.task.clone())
                 .filter(|task| task.id == id);
-            let Some((task, result)) =
-                task.and_then(|task| Some((task.task.words(), task.result?)))
-            else {
+            let Some((task, result)) = task.and_then(|task| Some((task.task, task.result?))) else {
                 continue;
             };
-            let (rule, text) = match result {
-                Ok(result) => (rules::BACKUP, format!("{node} completed {task}: {result}")),
-                Err(why) => (rules::BACKUP_FAILED, format!("{task} failed on {node}: {why}")),
+            let (rule, text) = match &result {
+                Ok(result) => {
+                    (rules::BACKUP, format!("{node} completed {}: {result}", task.words()))
+                }
+                Err(why) => {
+                    (rules::BACKUP_FAILED, format!("{} failed on {node}: {why}", task.words()))
+                }
             };
+            self.durable.backup_failures.record(
+                task,
+                result.is_err().then(|| text.clone()),
+                self.wall,
+            );
             self.durable.backup_tasks.remove(&node);
             self.note(making, rule, node.as_str(), "backup", text, json!({"id": id}));
         }

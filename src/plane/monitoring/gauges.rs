@@ -86,6 +86,12 @@ fn applications(view: &ClusterView, page: &mut Metrics) {
             &[],
             backup.is_current().map(u8::from),
         );
+        page.gauge(
+            "quorate_backup_failures",
+            "How many of the last backup and the last verification have failed.",
+            &[],
+            Some(backup.failures.len()),
+        );
     }
     if !view.routes.is_empty() {
         page.family(

@@ -1,0 +1,125 @@
+//! Backups and restores against scripted reports.
+
+use crate::engine::tests::{World, report};
+use crate::engine::{Input, PersonOrder};
+use crate::model::WallTime;
+use crate::model::backup::{Backup, BackupReport, BackupTask, Repository, TaskReport};
+use crate::model::observation::NodeReport;
+use crate::model::outlook::Next;
+use crate::model::plan::Proposal;
+use crate::model::restore::{RestoreReport, RestoreRequest, RestoreStage};
+use crate::model::topology::Strategy;
+use crate::model::view::Outcome;
+
+fn with_backups() -> World {
+    let text = "{cluster_id: c, name: C, regions: [r], nodes: [{node_id: n, hostname: h, role: primary, region: r}], backup: {stanza: s}}";
+    let mut world = World::calm(Strategy::Automatic);
+    world.engine.cluster.backup = crate::config::cluster::parse("c".as_ref(), text).unwrap().backup;
+    world
+}
+
+/// Two seconds in which these nodes report these stages. Without n1, the others receive no WAL.
+fn hear(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
+    let plan = world.engine.view().run.as_ref().map(|run| run.plan.clone());
+    let repository =
+        Repository { recoverable: Some((WallTime(0), WallTime(0))), ..Default::default() };
+    for _ in 0..20 {
+        for (node, stage) in stages {
+            let restore = plan.clone().zip(*stage).map(|(plan, stage)| RestoreReport {
+                plan,
+                stage,
+                details: String::new(),
+            });
+            let backup =
+                BackupReport { repository: Some(Ok(repository.clone())), restore, task: None };
+            let mut report = NodeReport { backup: Some(Box::new(backup)), ..report(node) };
+            report.resource.upstream_age.take_if(|_| stages[0].0 != "n1");
+            world.hear(report);
+        }
+        world.pass(100);
+    }
+}
+
+fn restoring() -> World {
+    let mut world = with_backups();
+    hear(&mut world, &[("n1", None), ("n2", None), ("n3", None)]);
+    world.begin(Proposal::restore(RestoreRequest { to_time: WallTime(0), timeline: None }, None));
+    world.input(Input::Wakeup);
+    world
+}
+
+#[test]
+fn a_restore_is_cancelled_on_the_agents_unless_fencing_has_begun() {
+    use RestoreStage::{Checked, Recovered, Recovering};
+    for (stage, outcome) in [(Recovering, Some(Outcome::Aborted)), (Recovered, None)] {
+        let (mut world, stages) =
+            (restoring(), [("n1", Some(stage)), ("n2", Some(Checked)), ("n3", Some(Checked))]);
+        hear(&mut world, &stages);
+        let plan = world.engine.view().run.as_ref().unwrap().plan.clone();
+        world.input(Input::Person {
+            who: "ann".into(),
+            order: PersonOrder::Dismiss { plan, reason: String::new() },
+        });
+        hear(&mut world, &stages);
+        assert_eq!(world.engine.view().run.as_ref().unwrap().outcome, outcome);
+        assert_eq!(world.orders().contains(&"cancel"), outcome.is_some());
+        assert_ne!(world.engine.view().outlook.next, Next::Afresh, "the primary never failed");
+    }
+}
+
+#[test]
+fn a_restore_is_aborted_when_the_recovering_node_fails() {
+    use RestoreStage::{Checked, Recovering};
+    let (mut world, others) = (restoring(), [("n2", Some(Checked)), ("n3", Some(Checked))]);
+    hear(&mut world, &[("n1", Some(Recovering)), others[0], others[1]]);
+    let plan = world.engine.view().run.as_ref().unwrap().plan.clone();
+    let has_ended = |world: &World| world.engine.snapshot().last_run.is_some();
+    for _ in 0..15 {
+        if !has_ended(&world) {
+            hear(&mut world, &others);
+        }
+    }
+    let ended = world.engine.snapshot().last_run.clone().expect("the restore has ended");
+    assert_eq!((ended.plan, ended.outcome), (plan, Some(Outcome::Aborted)));
+    assert!(ended.why.contains("n1 has failed"), "{}", ended.why);
+}
+
+/// Has n1 carry out a task, and returns the failures that the status then shows.
+fn failures_after(
+    world: &mut World,
+    task: BackupTask,
+    result: Result<&str, &str>,
+    last_backup: WallTime,
+) -> Vec<String> {
+    let newest = Backup { label: "l".into(), kind: "full".into(), ended: last_backup, bytes: 1 };
+    let repository = Repository { newest: Some(newest), ..Default::default() };
+    let hear = |world: &mut World, task| {
+        let backup = BackupReport { repository: Some(Ok(repository.clone())), restore: None, task };
+        world.hear(NodeReport { backup: Some(Box::new(backup)), ..report("n1") });
+        ["n2", "n3"].into_iter().for_each(|node| world.hear(report(node)));
+        world.pass(500);
+    };
+    hear(world, None);
+    world.input(Input::Person {
+        who: "ann".into(),
+        order: PersonOrder::Backup { task, node: None },
+    });
+    let id = world.engine.snapshot().backup_tasks[&"n1".into()].clone();
+    let result = Some(result.map(String::from).map_err(String::from));
+    hear(world, Some(TaskReport { id, task, result }));
+    world.engine.backup_status().unwrap().failures
+}
+
+#[test]
+fn a_failed_task_stays_in_the_status_until_one_of_its_kind_succeeds() {
+    use BackupTask::{Diff, Full, Verify};
+    let (world, old, new) = (&mut with_backups(), WallTime(-1), WallTime(3_600_000));
+    let verification = "a verification of the last backup failed on n1: a gap";
+    let backup = "a full backup failed on n1: disk full";
+    assert_eq!(failures_after(world, Verify, Err("a gap"), old), [verification]);
+    assert_eq!(failures_after(world, Full, Err("disk full"), old), [backup, verification]);
+    assert_eq!(failures_after(world, Diff, Ok("done"), old), [verification]);
+    assert_eq!(failures_after(world, Full, Err("disk full"), old), [backup, verification]);
+    // A newer backup counts even if quorate did not request it.
+    assert_eq!(failures_after(world, Verify, Ok("done"), new), [""; 0]);
+}

@@ -98,3 +98,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Channel {{ $labels.channel }} of {{ $labels.cluster }} fails. Run quorate notify status."
+      - alert: QuorateRouteDown
+        expr: quorate_route_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Route {{ $labels.route }} of {{ $labels.cluster }} does not work. Run quorate status."
+      - alert: QuorateProbeUnhealthy
+        expr: quorate_probe_healthy == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Probe {{ $labels.probe }} is not healthy. Run quorate status."
+      - alert: QuorateBackupTooOld
+        expr: quorate_backup_current == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backups of {{ $labels.cluster }} are missing or too old. Run quorate backup list."
+      - alert: QuorateBackupFailed
+        expr: quorate_backup_failures > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A backup or verification of {{ $labels.cluster }} has failed. Run quorate backup list."

@@ -53,6 +53,10 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
     cluster.runs(&["backup", "run"]);
     let (code, printed, _) = cluster.quorate(&["backup", "verify"]);
     assert!(code == 5 && printed.contains("returned false"), "{printed}");
+    cluster.until("the failure in the status", 30, |view| {
+        view.backup.as_ref().is_some_and(|status| status.failures.len() == 1)
+    });
+    cluster.exports(&["quorate_backup_current", "quorate_backup_failures"]);
     cluster.ok(&primary, "INSERT INTO orders VALUES (3)");
     cluster.runs(&["backup", "run", "--type", "diff"]);
     assert!(cluster.runs(&["backup", "verify"]).contains("the query returned t"));

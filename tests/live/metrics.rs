@@ -19,6 +19,32 @@ pub(crate) fn get(address: &str, path: &str) -> Option<(u16, String)> {
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
+impl Cluster {
+    /// Checks that the plane exports these metrics, and that an alert rule reads each.
+    pub(crate) fn exports(&mut self, metrics: &[&str]) {
+        let plane = self.lab().plane_http_address().unwrap();
+        for metric in metrics {
+            assert!(OPTIONAL.contains(metric), "{metric}");
+            assert!(
+                include_str!("../../assets/monitoring/alerts.yml").contains(metric),
+                "{metric}"
+            );
+            comes_true(metric, 30, || {
+                get(&plane, "/metrics").unwrap().1.lines().any(|line| line.starts_with(metric))
+            });
+        }
+    }
+}
+
+/// Metrics of alert rules that a plain lab lacks. `leaders`, `traffic` and `backups` check them.
+const OPTIONAL: [&str; 5] = [
+    "quorate_plane_ready",
+    "quorate_route_up",
+    "quorate_probe_healthy",
+    "quorate_backup_current",
+    "quorate_backup_failures",
+];
+
 struct Prometheus(Child, String);
 
 impl Prometheus {
@@ -97,8 +123,7 @@ fn prometheus_scrapes_a_lab_and_a_failover_fires_its_alert() {
     let rules = std::fs::read_to_string(rules).unwrap();
     let expressions = rules.lines().filter_map(|line| line.trim().strip_prefix("expr:"));
     let words = expressions.flat_map(|e| e.split(|c: char| c != '_' && !c.is_alphabetic()));
-    // A single plane does not have this one; `leaders` checks it.
-    for metric in words.filter(|word| word.contains('_') && *word != "quorate_plane_ready") {
+    for metric in words.filter(|word| word.contains('_') && !OPTIONAL.contains(word)) {
         comes_true(metric, 60, || !prometheus.query(metric).is_empty());
     }
     for target in &targets {

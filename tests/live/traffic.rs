@@ -165,5 +165,9 @@ fn traffic_follows_a_drain_a_canary_that_fails_a_rollout_and_a_failure() {
     // When it fails, the former nodes are the reserve.
     drop(reserve);
     cluster.shares_are(proxy, [100, 0, 0]);
+    cluster.runs(&["node", "drain", "node-3"]);
+    let (code, _, refusal) = cluster.quorate(&["node", "undrain", "node-3"]);
+    assert!(code == 3 && refusal.contains("(health)"), "{refusal}");
+    cluster.exports(&["quorate_route_up", "quorate_probe_healthy"]);
     cluster.runs_as("auditor", &["audit", "verify"]);
 }

@@ -19,6 +19,8 @@ use crate::os;
 
 /// How long to wait for a standby to replay its local WAL before reporting that and retrying.
 const WAL_END_TIMEOUT: Span = Span::secs(10);
+/// How long to wait for the end of WAL before suspecting that `restore_command` hides it.
+const RESTORE_LOOP_MAX: Span = Span::millis(200);
 
 /// How long a vote waits for the end of the local WAL to be known.
 const DETACH_TIMEOUT: Span = Span::secs(3);
@@ -361,6 +363,7 @@ impl Driver {
             }
             if !quiet {
                 quiet_since = None;
+                self.let_recovery_sleep(&look, since);
             } else if now.since(*quiet_since.get_or_insert(now)) >= Span::millis(8) {
                 self.discard_partial_segment(look.replayed).await?;
                 if self.note_standby(&look, true).is_some() {
@@ -373,6 +376,15 @@ impl Driver {
                 }
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+
+    /// The end of WAL shows only while the startup process sleeps between two attempts. PostgreSQL 13
+    /// keeps its `restore_command` until a restart, and never sleeps if running that takes longer than
+    /// the retry interval.
+    fn let_recovery_sleep(&mut self, look: &sql::StandbyLook, waited: Span) {
+        if waited >= RESTORE_LOOP_MAX && !look.moving.restore.is_empty() {
+            self.raise_retry_interval();
         }
     }
 
@@ -430,6 +442,7 @@ impl Driver {
             {
                 return Ok(end);
             }
+            self.let_recovery_sleep(&look, os::now().since(began));
             if os::now().since(began) > WAL_END_TIMEOUT {
                 return failed(format!(
                     "the end of WAL is not known yet: the server is still replaying local WAL (at \

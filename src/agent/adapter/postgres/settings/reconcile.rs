@@ -520,9 +520,15 @@ impl Driver {
             | Goal::Stopped(_)
             | Goal::HandOver { .. } => None,
         };
+        if since.is_some_and(|since| os::now().since(since) >= FAST_RETRY_MAX) {
+            self.raise_retry_interval();
+        }
+    }
+
+    /// Sets `wal_retrieve_retry_interval` to `RETRY_LATER`, until the next goal.
+    pub(crate) fn raise_retry_interval(&mut self) {
         let eager = |ordered: &&Moving| ordered.retry.as_deref() != Some(RETRY_LATER);
-        if since.is_some_and(|since| os::now().since(since) >= FAST_RETRY_MAX)
-            && let Some(ordered) = self.settings.monitor.ordered.as_ref().filter(eager).cloned()
+        if let Some(ordered) = self.settings.monitor.ordered.as_ref().filter(eager).cloned()
             && let Err(failure) = self.reload(Moving { retry: Some(RETRY_LATER.into()), ..ordered })
         {
             tracing::debug!("could not raise wal_retrieve_retry_interval: {}", failure.0);

@@ -66,7 +66,7 @@ use crate::access::Verdict;
 
 /// Automatic failover for PostgreSQL and Redis, with a terminal console.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version = crate::wire::PROGRAM, after_help = EXIT_CODES, args_conflicts_with_subcommands = true)]
+#[command(name = "quorate", version = crate::wire::program(), after_help = EXIT_CODES, args_conflicts_with_subcommands = true)]
 struct Arguments {
     #[command(flatten)]
     alone: console::DemoArguments,
@@ -308,6 +308,12 @@ enum Outcome {
     Degraded,
     /// Exit code 7: `status --check` found it critical or unknown, or `doctor` has errors.
     Critical,
+}
+
+/// Like [`main`], with the commit that the binary was built from as part of its version.
+pub fn main_of_commit(commit: &str) -> ExitCode {
+    crate::wire::set_commit(commit);
+    main()
 }
 
 /// Parses the command line, runs the command and returns the exit code.

@@ -10,7 +10,7 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::proto::{WatchEvent, WatchRequest, watch_event::Body};
-use super::{PROGRAM, unreadable};
+use super::{from_json, program, unreadable};
 use crate::model::view::ClusterView;
 
 /// The metadata key in a watch response that lists the caller's permissions.
@@ -77,7 +77,7 @@ impl Feed {
             stream_id: shared.stream_id.clone(),
             sequence,
             body: Some(body),
-            program: PROGRAM.into(),
+            program: program().into(),
         };
         if seen == shared.sequence {
             return vec![];
@@ -148,7 +148,7 @@ impl Picture {
     pub fn take(&mut self, event: WatchEvent) -> Result<ClusterView, String> {
         match event.body {
             Some(Body::Snapshot(body)) => {
-                self.value = serde_json::from_slice(&body)
+                self.value = from_json(&body)
                     .map_err(|e| format!("unreadable snapshot: {e}"))?
             }
             Some(Body::Patch(body)) => {
@@ -159,7 +159,7 @@ impl Picture {
                     ));
                 }
                 let patch: json_patch::Patch =
-                    serde_json::from_slice(&body).map_err(|e| format!("unreadable change: {e}"))?;
+                    from_json(&body).map_err(|e| format!("unreadable change: {e}"))?;
                 json_patch::patch(&mut self.value, &patch)
                     .map_err(|e| format!("change does not apply: {e}"))?;
             }
@@ -167,8 +167,8 @@ impl Picture {
         }
         self.stream_id = event.stream_id;
         self.sequence = event.sequence;
-        ClusterView::deserialize(&self.value).map_err(|e| unreadable("status", &event.program, &e))
+        from_json(&serde_json::to_vec(&self.value).unwrap_or_default()).map_err(|e| unreadable("status", &event.program, &e))
     }
 }
 
-use serde::Deserialize as _;
+

@@ -51,7 +51,7 @@ pub fn seal<T: Serialize>(kind: &str, document: &T) -> proto::Envelope {
     proto::Envelope {
         kind: kind.to_owned(),
         body: serde_json::to_vec(document).unwrap_or_default(),
-        program: PROGRAM.into(),
+        program: program().into(),
     }
 }
 
@@ -69,7 +69,7 @@ pub fn open<T: DeserializeOwned>(
             envelope.kind
         )));
     }
-    serde_json::from_slice(&envelope.body)
+    from_json(&envelope.body)
         .map_err(|e| tonic::Status::invalid_argument(unreadable(kind, &envelope.program, &e)))
 }
 
@@ -89,26 +89,45 @@ pub fn cluster_of<T>(request: &tonic::Request<T>) -> Option<&str> {
     request.metadata().get(CLUSTER).map(|id| id.to_str().unwrap_or("?"))
 }
 
+/// The package's version, without the commit.
+pub const PROGRAM: &str = env!("CARGO_PKG_VERSION");
+
+static WITH_COMMIT: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+
+/// Adds the commit to this program's version. Only the first call counts.
+pub(crate) fn set_commit(commit: &str) {
+    WITH_COMMIT.get_or_init(|| format!("{PROGRAM}+{commit}"));
+}
+
 /// The version of this program, which it sends with every message.
-pub const PROGRAM: &str = env!("QUORATE_VERSION");
+pub(crate) fn program() -> &'static str {
+    WITH_COMMIT.get().map_or(PROGRAM, String::as_str)
+}
+
+/// Decodes JSON. Every kind of source would need its own copy of each decoder, which takes minutes to
+/// compile, so bytes and values are decoded as text.
+pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_str(str::from_utf8(bytes).map_err(serde::de::Error::custom)?)
+}
 
 /// Why a document of this kind, sent by version `sender`, cannot be read.
 fn unreadable(kind: &str, sender: &str, error: &dyn std::fmt::Display) -> String {
-    if sender == PROGRAM {
+    let program = program();
+ if sender == program {
         return format!("unreadable {kind} message: {error}");
     }
     let sender = if sender.is_empty() { "an earlier release" } else { sender };
     let error = error.to_string();
     let error = error.split(", expected ").next().unwrap_or_default();
     format!(
-        "version mismatch: quorate {PROGRAM} cannot read a {kind} message from {sender} ({error}); \
+        "version mismatch: quorate {program} cannot read a {kind} message from {sender} ({error}); \
          upgrade the older one"
     )
 }
 
 /// The refusal of a command that cannot be read, so that the plane stops waiting for it.
 pub fn refuse_unreadable(envelope: &proto::Envelope, why: &str) -> Option<FromAgent> {
-    let message: serde_json::Value = serde_json::from_slice(&envelope.body).ok()?;
+    let message: serde_json::Value = from_json(&envelope.body).ok()?;
     let id = message["command"]["id"].as_str()?.to_owned();
     Some(FromAgent::Reply(crate::model::command::CommandReply { id, outcome: Err(why.to_owned()) }))
 }

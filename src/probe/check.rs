@@ -115,7 +115,7 @@ async fn json(mut response: reqwest::Response) -> Result<Value, String> {
             return Err("the reply is larger than 1 MiB".into());
         }
     }
-    serde_json::from_slice(&body)
+    crate::wire::from_json(&body)
         .map_err(|_| format!("the reply ({}) is not JSON", response.status()))
 }
 

@@ -85,7 +85,7 @@ impl Resolver {
     /// Loads the addresses that an earlier process saved in `file`, and saves new ones there. It is
     /// only a cache: a file that is missing or damaged is ignored.
     pub fn persist(&self, file: PathBuf) {
-        let saved = std::fs::read(&file).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let saved = std::fs::read(&file).ok().and_then(|json| crate::wire::from_json(&json).ok());
         let saved: BTreeMap<String, Vec<IpAddr>> = saved.unwrap_or_default();
         let mut state = self.state();
         for (host, addresses) in saved {

@@ -64,7 +64,7 @@ impl AuditHeads {
         file.seek(SeekFrom::Start(offset))?;
         let mut heads = vec![];
         for line in file.by_ref().split(b'\n') {
-            heads.extend(serde_json::from_slice::<Seal>(&line?).ok().and_then(|s| s.claimed()));
+            heads.extend(crate::wire::from_json::<Seal>(&line?).ok().and_then(|s| s.claimed()));
             if heads.len() == PAGE_MAX {
                 return Ok((heads, Some(file.stream_position()?)));
             }

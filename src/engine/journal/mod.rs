@@ -163,9 +163,9 @@ fn migrated(line: &str, due: impl Iterator<Item = Migration>) -> serde_json::Res
     if due.peek().is_none() {
         return serde_json::from_str(line);
     }
-    let mut value = serde_json::from_str(line)?;
+    let mut value: serde_json::Value = serde_json::from_str(line)?;
     due.for_each(|migrate| migrate(&mut value));
-    serde_json::from_value(value)
+    serde_json::from_str(&value.to_string())
 }
 
 /// The result of a replay.

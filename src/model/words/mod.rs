@@ -128,7 +128,7 @@ where
     T: serde::de::DeserializeOwned,
 {
     let value: serde_json::Value = serde::Deserialize::deserialize(from)?;
-    Ok(serde_json::from_value(value).ok())
+    Ok(serde_json::from_str(&value.to_string()).ok())
 }
 
 /// Like [`if_known`], for a value whose default means "see the text beside it".

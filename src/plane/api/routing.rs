@@ -63,7 +63,7 @@ impl From<NotFound> for ApiError {
 
 /// The cluster that a body names: by its id, as a whole file, or through a plan.
 fn named_in(body: &[u8]) -> Option<String> {
-    let body: Value = serde_json::from_slice(body).ok()?;
+    let body: Value = crate::wire::from_json(body).ok()?;
     let places = [&body["cluster"], &body["cluster"]["cluster_id"], &body["plan"]["cluster_id"]];
     places.into_iter().find_map(Value::as_str).map(String::from)
 }

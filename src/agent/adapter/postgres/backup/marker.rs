@@ -39,7 +39,7 @@ impl Marker {
         let marker: Result<Self, String> = match std::fs::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => Err(error.to_string()),
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
+            Ok(bytes) => crate::wire::from_json(&bytes).map_err(|error| error.to_string()),
         };
         let marker = marker.map_err(|why| format!("cannot read {}: {why}", path.display()))?;
         Ok(Some(match marker.stage {

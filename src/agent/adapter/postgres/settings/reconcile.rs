@@ -178,7 +178,7 @@ impl Driver {
         let read = match std::fs::read(&path) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return T::default(),
             Err(e) => Err(e.to_string()),
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| e.to_string()),
+            Ok(bytes) => crate::wire::from_json(&bytes).map_err(|e| e.to_string()),
         };
         read.unwrap_or_else(|why| {
             let what = format!(

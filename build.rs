@@ -34,6 +34,9 @@ fn head_log() -> Result<PathBuf, Box<dyn std::error::Error>> {
         println!("cargo:rerun-if-changed={}", changing.display());
     }
     let log = Path::new(&std::env::var("OUT_DIR")?).join("head-log");
-    std::fs::write(&log, git(&["rev-parse", "HEAD"]).map_or(String::new(), |id| format!("0 {id}")))?;
+    std::fs::write(
+        &log,
+        git(&["rev-parse", "HEAD"]).map_or(String::new(), |id| format!("0 {id}")),
+    )?;
     Ok(log)
 }

@@ -148,8 +148,7 @@ impl Picture {
     pub fn take(&mut self, event: WatchEvent) -> Result<ClusterView, String> {
         match event.body {
             Some(Body::Snapshot(body)) => {
-                self.value = from_json(&body)
-                    .map_err(|e| format!("unreadable snapshot: {e}"))?
+                self.value = from_json(&body).map_err(|e| format!("unreadable snapshot: {e}"))?
             }
             Some(Body::Patch(body)) => {
                 if event.stream_id != self.stream_id || event.sequence != self.sequence + 1 {
@@ -167,8 +166,7 @@ impl Picture {
         }
         self.stream_id = event.stream_id;
         self.sequence = event.sequence;
-        from_json(&serde_json::to_vec(&self.value).unwrap_or_default()).map_err(|e| unreadable("status", &event.program, &e))
+        from_json(&serde_json::to_vec(&self.value).unwrap_or_default())
+            .map_err(|e| unreadable("status", &event.program, &e))
     }
 }
-
-

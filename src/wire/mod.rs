@@ -113,7 +113,7 @@ pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result
 /// Why a document of this kind, sent by version `sender`, cannot be read.
 fn unreadable(kind: &str, sender: &str, error: &dyn std::fmt::Display) -> String {
     let program = program();
- if sender == program {
+    if sender == program {
         return format!("unreadable {kind} message: {error}");
     }
     let sender = if sender.is_empty() { "an earlier release" } else { sender };

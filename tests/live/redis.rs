@@ -338,3 +338,23 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
     cluster.calm();
     assert_eq!(cluster.redis(other, &["GETDEL", "kept"]), Ok("yes".to_owned()));
 }
+
+#[test]
+fn an_accepted_loss_covers_one_plan() {
+    let options = Options { engine: Engine::PostgresRedis, ..short_lease() };
+    let mut cluster = Cluster::prepared(options, without_opt_in);
+    let primary = cluster.switch_over(&["--accept-unknown-loss"]).primary.unwrap();
+    let replica = NODES.into_iter().find(|node| *node != primary.as_str()).unwrap();
+    cluster.redis::<()>(primary.as_str(), &["SAVE"]).unwrap();
+    cluster.redis::<()>(primary.as_str(), &["SET", "kept", "yes"]).unwrap();
+    let has_it = |cluster: &Cluster| cluster.redis(replica, &["EXISTS", "kept"]) == Ok(1);
+    cluster.until("the replica to have the key", 30, |_| has_it(&cluster));
+
+    cluster.runs(&["hold", "--for", "10m", "--reason", "maintenance"]);
+    cluster.lab().kill(primary.as_str(), What::Redis).unwrap();
+    cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();
+    cluster.until("PostgreSQL to resume without the old snapshot", 90, |view| {
+        view.why.contains("but not Redis: it has not caught up")
+    });
+    assert!(has_it(&cluster));
+}

@@ -568,7 +568,8 @@ impl Machine {
             | LeaseState::Holding { .. }
             | LeaseState::Ending { .. } => None,
         };
-        if let Some((_, digest)) = self.attempt.as_ref().and_then(Attempt::plan) {
+        if let Some((plan, digest)) = self.attempt.as_ref().and_then(Attempt::plan) {
+            self.loss_accepted_in = plan.accept_unknown_loss.then_some(request.epoch);
             self.last_armed = Some(ArmedFacts {
                 plan: digest.clone(),
                 stage: ArmedStage::Promoting,

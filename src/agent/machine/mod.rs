@@ -277,6 +277,8 @@ pub struct Machine {
     /// When to next check for voters with another version of the voter set.
     straggle_at: Timestamp,
     last_armed: Option<ArmedFacts>,
+    /// The last epoch that was won under a plan that accepts unknown data loss.
+    loss_accepted_in: Option<Epoch>,
     /// The plan whose hand-over failed, and why.
     cancelled: Option<(Digest, String)>,
     /// The end of the lease as last sent to the guard.
@@ -356,6 +358,7 @@ impl Machine {
             received: BTreeMap::new(),
             straggle_at: now,
             last_armed: None,
+            loss_accepted_in: None,
             cancelled: None,
             guarded_until: None,
             unguarded: None,
@@ -436,6 +439,13 @@ impl Machine {
             .and_then(|a| a.facts(&self.voter, self.now))
             .or_else(|| self.last_armed.clone())
     }
+    /// Whether this node holds the lease under a plan that accepts unknown data loss. The acceptance
+    /// ends with that epoch.
+    pub(crate) fn accepts_unknown_loss(&self) -> bool {
+        matches!(&self.tenure, LeaseState::Holding { holder, .. }
+            if self.loss_accepted_in == Some(holder.epoch()))
+    }
+
     /// What the agent is doing, for display; empty when it is idle.
     pub fn activity(&self) -> String {
         if self.beside {

@@ -51,16 +51,12 @@ impl Agent {
                     let _ = answer.send(CommandReply { id: command.id, outcome });
                     return;
                 }
-                let accepts = match &command.order {
-                    Order::Arm { plan, .. } => Some(plan.accept_unknown_loss),
-                    _ => None,
-                };
                 let pause = self.routing.request(&command.order);
                 let (turn, outcome) = self.machine.order(now, command.order, authority);
                 if let Some(request) = pause.filter(|_| outcome.is_ok()) {
                     self.routing.obey(request);
                 }
-                self.publish_acceptance(accepts.filter(|_| outcome.is_ok()));
+
                 if self.perform(turn) {
                     let _ = answer.send(CommandReply { id: command.id, outcome });
                 }
@@ -68,12 +64,11 @@ impl Agent {
         }
     }
 
-    /// Tells the adapter who accepts that Redis loses writes. `by_operator` is that of a new plan.
-    pub(super) fn publish_acceptance(&self, by_operator: Option<bool>) {
-        let policy = &self.config.policy;
+    /// Tells the adapter who accepts that Redis loses writes.
+    pub(super) fn publish_acceptance(&self) {
         self.adapter.acceptance.send_modify(|accepted| {
-            accepted.by_policy = policy.redis.accept_unknown_loss;
-            accepted.by_operator = by_operator.unwrap_or(accepted.by_operator);
+            accepted.by_policy = self.config.policy.redis.accept_unknown_loss;
+            accepted.by_operator = self.machine.accepts_unknown_loss();
         });
     }
 

@@ -295,7 +295,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         restarting: None,
     };
     tracing::info!(node = %agent.config.node.node_id, incarnation = %agent.setup.me.incarnation, "agent started");
-    agent.publish_acceptance(None);
+
     agent.perform(turn);
     agent.sync_store_status();
     agent.hear_of_restore(None);
@@ -474,6 +474,7 @@ impl Agent {
             }
         }
         publish_mark(&self.adapter.data, &self.machine.record().data);
+        self.publish_acceptance();
         for effect in turn.effects {
             let ends = matches!(effect, Effect::Renounce(_));
             self.act(effect);

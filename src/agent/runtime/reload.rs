@@ -120,7 +120,7 @@ impl Agent {
         (self.setup.strategy, self.setup.reclaim_after) = (policy.strategy, policy.reclaim_after);
         self.machine.adopt_policy(policy.strategy, policy.reclaim_after);
         self.adapter.unsynchronised.send_replace(Some(policy.unsynchronised.clone()));
-        self.publish_acceptance(None);
+        self.publish_acceptance();
         self.report_due = true;
     }
 }

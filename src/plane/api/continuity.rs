@@ -129,7 +129,8 @@ impl Ended {
             r.record.kind == "outcome" && r.record.data["plan"] == plan.as_str()
         };
         let record = view.records.iter().rfind(ends)?.clone();
-        let steps = serde_json::from_str(&record.record.data["steps"].to_string()).unwrap_or_default();
+        let steps =
+            serde_json::from_str(&record.record.data["steps"].to_string()).unwrap_or_default();
         let confidence =
             view.run.as_ref().filter(|run| run.plan == *plan).map(|run| run.confidence);
         Some(Self { record, steps, confidence })

@@ -11,7 +11,7 @@ use crate::model::{NodeId, TimelineHistory};
 pub struct Acceptance {
     /// This node's policy has `redis.accept_unknown_loss`.
     pub by_policy: bool,
-    /// An operator signed the plan that this node was last prepared for.
+    /// An operator signed the plan under which this node won its current epoch.
     pub by_operator: bool,
 }
 

@@ -33,7 +33,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub(super) use self::start::on_own_thread;
 use self::start::{
-    adopt, kill_unguarded, kill_unrecorded, own_redis, own_server, setup, start_adapter,
+    adopt, fence_unrecorded, kill_unguarded, own_redis, own_server, setup, start_adapter,
 };
 use super::adapter;
 use super::adapter::postgres::backup::{Backups, switch};
@@ -159,16 +159,22 @@ struct Agent {
 pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let postgres = config.resource.has_postgres();
     check_startable(&config)?;
-    let restored = switch::finish(&config)
-        .map_err(StartError::Other)
-        .inspect_err(|_| kill_unrecorded(&config))?;
-    let joins = restored.as_ref().filter(|marker| marker.stage >= RestoreStage::Fenced);
     // Deal with an unguarded server before anything else that may fail the startup.
-    let ours = config.postgres.as_ref().map(|p| own_server(&config, p)).transpose();
-    let ours = ours.inspect_err(|_| kill_unrecorded(&config))?;
-    let redis =
-        config.redis.as_ref().map(|redis| ManagedServer::open_redis(&config.state_dir, redis));
-    let redis = redis.transpose().map_err(StartError::Other)?;
+    let records = || {
+        let restored = switch::finish(&config).map_err(StartError::Other)?;
+        let ours = config.postgres.as_ref().map(|p| own_server(&config, p)).transpose()?;
+        let redis =
+            config.redis.as_ref().map(|redis| ManagedServer::open_redis(&config.state_dir, redis));
+        Ok((restored, ours, redis.transpose().map_err(StartError::Other)?))
+    };
+    let (restored, ours, redis) = match records() {
+        Ok(records) => records,
+        Err(error) => {
+            fence_unrecorded(&config).await;
+            return Err(error);
+        }
+    };
+    let joins = restored.as_ref().filter(|marker| marker.stage >= RestoreStage::Fenced);
     let fenced = ours.as_ref().map(|ours| ours.and(redis.clone())).or_else(|| redis.clone());
     let (found, adopted, armed) = match &fenced {
         Some(ours) => adopt(&config, ours),

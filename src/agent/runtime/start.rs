@@ -69,13 +69,23 @@ pub(super) fn kill_unguarded(ours: &ManagedServer, postgres: &PostgresConfig) {
     }
 }
 
-/// Like `kill_unguarded`, when the server's record is unreadable: kills any unguarded writable
-/// server in the data directory.
-pub(super) fn kill_unrecorded(config: &AgentConfig) {
-    let Some(postgres) = &config.postgres else { return };
+/// Makes sure that no unguarded server in a data directory accepts writes, when the start fails before
+/// the servers' records are known.
+pub(super) async fn fence_unrecorded(config: &AgentConfig) {
     let guard = Guard::adopt_within(&config.state_dir, adopted_within(config));
-    let guarded = guard.is_ok_and(|(_, armed)| armed.is_some());
-    if guarded || !adapter::postgres::is_in_production(&postgres.data_dir) {
+    if guard.is_ok_and(|(_, armed)| armed.is_some()) {
+        return;
+    }
+    if let Some(postgres) = &config.postgres {
+        kill_unrecorded(postgres);
+    }
+    if let Some(redis) = &config.redis {
+        adapter::redis::demote_unrecorded(redis).await;
+    }
+}
+
+fn kill_unrecorded(postgres: &PostgresConfig) {
+    if !adapter::postgres::is_in_production(&postgres.data_dir) {
         return;
     }
     let folders = os::FolderId::of(&postgres.data_dir).ok().into_iter().collect();

@@ -137,7 +137,17 @@ pub fn was_managed(config: &RedisConfig) -> bool {
 /// Makes this node's server read-only, after its agent and guard both died. It is killed only if it
 /// does not respond, because its data is in memory.
 pub async fn demote_unguarded(config: &RedisConfig, ours: &ManagedServer) {
-    if !ours.server().is_some_and(|server| server.process.still_runs()) {
+    demote_in(config, ours.folders(), ours.server().map(|server| server.process)).await;
+}
+
+/// The same for any server in the data directory, when the record is unreadable.
+pub(crate) async fn demote_unrecorded(config: &RedisConfig) {
+    demote_in(config, os::FolderId::of(&config.data_dir).ok().into_iter().collect(), None).await;
+}
+
+async fn demote_in(config: &RedisConfig, folders: os::Folders, process: Option<os::Process>) {
+    let is_unrecorded = || was_managed(config) && !os::processes_in(&folders).is_empty();
+    if !process.is_some_and(|process| process.still_runs()) && !is_unrecorded() {
         return;
     }
     let demote = async {
@@ -149,8 +159,8 @@ pub async fn demote_unguarded(config: &RedisConfig, ours: &ManagedServer) {
         Ok::<(), String>(())
     };
     if let Err(why) = demote.await {
-        let killed = ours.kill(os::now() + KILL_MAX);
-        tracing::warn!(?killed, "cannot check the role of a Redis that has no guard: {why}");
+        let (killed, left) = os::kill_all_in(&folders, process, os::now() + KILL_MAX);
+        tracing::warn!(killed, ?left, "cannot check the role of a Redis that has no guard: {why}");
     }
 }
 

@@ -93,6 +93,12 @@ impl NodeReport {
             && here.replayed > Lsn(0);
         known.then(|| end.lsn.bytes_since(here.replayed))
     }
+    /// What on this node would make a role change fail, or leave clients without service after one.
+    pub(crate) fn unfit(&self) -> impl Iterator<Item = &String> {
+        let redis = self.resource.companion.iter().flat_map(|redis| &redis.facts.unfit);
+        self.resource.unfit.iter().chain(redis)
+    }
+
     /// Whether the node is in the voter set but cannot vote, because it cannot save its record.
     pub fn cannot_save(&self) -> bool {
         !self.vote.votes && self.vote.members.contains(&self.member)
@@ -405,6 +411,9 @@ pub struct ResourceFacts {
     /// Another failover tool that watches this server; empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub supervisor: String,
+    /// What in the server's own configuration or state would make a role change fail.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfit: Vec<String>,
     /// The Redis beside this PostgreSQL, in a cluster that has both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub companion: Option<Box<Companion>>,

@@ -358,3 +358,32 @@ fn an_accepted_loss_covers_one_plan() {
     });
     assert!(has_it(&cluster));
 }
+
+#[test]
+fn a_disabled_command_is_named_and_an_aborted_switchover_leaves_the_primary_serving() {
+    let cluster = Cluster::prepared(Options { lease_ms: 3_000, ..redis_lab() }, |lab| {
+        let hardened = "bind 127.0.0.1\nrename-command CLIENT \"\"\n";
+        std::fs::write(lab.join("node-1/redis.conf"), hardened).unwrap();
+        std::fs::write(lab.join("node-3/redis.conf"), "bind 127.0.0.1\nmin-replicas-to-write 2\n")
+            .unwrap();
+    });
+    let before = cluster.until("both problems", 60, |view| {
+        view.why.contains("node-1: Redis has no command CLIENT")
+            && view.why.contains("node-3: min-replicas-to-write is 2")
+            && view.outlook.candidates.iter().any(|candidate| candidate.eligible)
+    });
+    let (code, printed, _) =
+        cluster.quorate(&["switchover", "--confirm", "node-1", "--output", "table"]);
+    assert!(code == 5 && printed.contains("nothing was changed"), "{printed}");
+    stays_primary(&cluster, &before);
+    cluster.redis::<()>("node-1", &["SET", "x", "1"]).unwrap();
+}
+
+/// Waits for three leases of 3 s, during which the primary must not change.
+fn stays_primary(cluster: &Cluster, before: &ClusterView) -> ClusterView {
+    let began = cluster.until("a view", 10, |_| true).made;
+    cluster.until("three leases to pass", 30, |view| {
+        assert_eq!((view.epoch, &view.primary), (before.epoch, &before.primary), "{}", view.why);
+        view.made.0 - began.0 > 9_000
+    })
+}

@@ -28,6 +28,9 @@ impl Engine {
                 )
             },
         ));
+        all.extend(self.said().filter_map(|report| {
+            Some(format!("{}: {}", report.member.node, report.unfit().next()?))
+        }));
         all.extend(self.redis_warnings(primary));
         all.extend(self.route_warning(primary));
         let mut servers = self.said().filter_map(|report| report.resource.serving.as_ref());
@@ -158,5 +161,13 @@ mod tests {
             r.resource.trouble = "the volume of /data is not mounted".into();
         });
         assert_eq!(view.nodes[2].why, "the volume of /data is not mounted");
+    }
+
+    #[test]
+    fn a_standby_that_could_not_serve_is_named_and_is_no_switchover_target() {
+        let view = view_with("n2", |r| r.resource.unfit.push("CLIENT is disabled".into()));
+        assert_warns(&view, "n2: CLIENT is disabled");
+        let eligible = view.outlook.candidates.iter().filter(|c| c.eligible);
+        assert!(eligible.map(|c| c.node.as_str()).eq(["n3"]));
     }
 }

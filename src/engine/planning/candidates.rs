@@ -258,6 +258,9 @@ impl Engine {
             measured(Finding::RefusesAgent { said: resource.refuses.clone() }.check(false));
         }
         readiness::guard_and_certificate_checks(report).for_each(&mut measured);
+        if let Some(said) = report.unfit().next().cloned() {
+            measured(Finding::Unfit { said }.check(false));
+        }
         measured(disk_space::check(report, self.policy.constraints.disk_free_min));
         let major = |version: &str| version.split(['.', ' ']).next().unwrap_or_default().to_owned();
         let of_source = from
@@ -286,8 +289,8 @@ impl Engine {
 /// other node is eligible.
 pub(crate) fn is_waived_in_outage(check: &Check) -> bool {
     use CheckName::{
-        Certificate, Connections, CrashLoop, Drained, Followed, Guard, Libraries, Redis, Replays,
-        Writes,
+        Certificate, Connections, CrashLoop, Drained, Followed, Guard, Libraries, Prepared, Redis,
+        Replays, Writes,
     };
     matches!(
         check.name,
@@ -300,6 +303,7 @@ pub(crate) fn is_waived_in_outage(check: &Check) -> bool {
             | Guard
             | Certificate
             | Connections
+            | Prepared
             | Redis
     )
 }

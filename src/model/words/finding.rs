@@ -55,6 +55,7 @@ names! {
         Supervisor = "supervisor",
         Synced = "synced",
         Redis = "redis",
+        Prepared = "prepared",
     }
 }
 
@@ -235,6 +236,8 @@ worded! {
             "at least 1 day of validity",
             "the certificate is replaced",
         ),
+        Unfit { said: String } =>
+            check_of(N::Prepared, said.clone(), "to serve clients once promoted", "that is fixed on this node"),
         Disk { space: Space } => check_of(N::Disk, space.found(), space.wanted(), "disk space is freed"),
         Version { runs: Option<String>, primarys: Option<String> } => check_of(
             N::Version,

@@ -6,9 +6,10 @@
 //!
 //! `Driver` pursues one goal at a time. `server` starts the process, `roles` changes its role,
 //! `poll` turns `INFO` into observations, `lineage` gives the data a position, and `diverged` saves
-//! data that a full synchronisation would overwrite.
+//! data that a full synchronisation would overwrite. `fitness` checks the server's own configuration.
 
 mod diverged;
+mod fitness;
 mod lineage;
 mod poll;
 mod roles;
@@ -199,6 +200,7 @@ struct Driver {
     connections: Connections,
     lineage: Lineage,
     following: Option<Following>,
+    fitness: fitness::Fitness,
     /// `CLIENT PAUSE` may be in effect.
     paused: bool,
     /// When the offset last changed.
@@ -222,6 +224,7 @@ pub async fn run(setup: Setup, mut port: Port) {
         lineage,
         following: None,
         paused: false,
+        fitness: fitness::Fitness::default(),
         advanced: os::now(),
         resource: Resource::default(),
         facts: ResourceFacts {

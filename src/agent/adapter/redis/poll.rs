@@ -48,6 +48,10 @@ impl Driver {
         self.note_data(&info);
         self.note_role(&info, began);
         self.note_replicas(&info);
+        // Clients wait during a pause.
+        if !self.paused {
+            self.check_fitness(&info).await;
+        }
         Ok(info)
     }
 

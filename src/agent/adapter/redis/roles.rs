@@ -39,7 +39,7 @@ impl Driver {
             self.kill("found dead")?;
             return Err("Redis is not running".into());
         }
-        self.resume_clients().await?;
+        self.resume_clients().await;
         let served = self.resource.history.is_some();
         let info = self.poll().await?;
         if served && !info.is_primary() {
@@ -218,7 +218,7 @@ impl Driver {
             return self.kill("found dead");
         }
         if !self.poll().await?.is_primary() {
-            self.resume_clients().await?;
+            self.resume_clients().await;
             return Ok(Progress::Reached);
         }
         self.refuse_if_supervised()?;
@@ -233,7 +233,7 @@ impl Driver {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("it is still behind after {} s", DRAIN_MAX.as_secs()),
         };
-        self.resume_clients().await?;
+        self.resume_clients().await;
         Err(format!("Redis on {successor} did not reach offset {}: {why}", end.offset()))
     }
 
@@ -255,19 +255,20 @@ impl Driver {
         // What they lack afterwards shows in the data-loss assessment.
         let _ = tokio::time::timeout(FLUSH_MAX, flushed).await;
         // Waiting writers get READONLY, and all clients look for the primary again.
-        self.resume_clients().await?;
+        self.resume_clients().await;
         for kind in ["normal", "pubsub"] {
-            self.call::<()>(&["CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes"]).await?;
+            // A client that stays connected only gets errors.
+            let _ = self.call::<()>(&["CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes"]).await;
         }
         Ok(end)
     }
 
-    async fn resume_clients(&mut self) -> Done<()> {
+    /// A failure must not keep the server from being checked: the pause also ends on its own.
+    async fn resume_clients(&mut self) {
         if self.paused {
-            self.call::<()>(&["CLIENT", "UNPAUSE"]).await?;
+            let _ = self.call::<()>(&["CLIENT", "UNPAUSE"]).await;
             self.paused = false;
         }
-        Ok(())
     }
 
     /// Stops the server cleanly, and kills it if that fails or takes too long.

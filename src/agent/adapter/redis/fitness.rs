@@ -1,0 +1,123 @@
+//! Checks the server's own configuration for what would make a role change fail.
+
+use super::Driver;
+use crate::model::Span;
+use crate::os;
+use crate::wire::redis::{Error, Info};
+
+/// How often the commands and settings are checked. Each check counts in `INFO errorstats`.
+const INTERVAL: Span = Span::secs(30);
+
+/// The commands of a role change. The first word alone is a syntax error, and so changes nothing.
+const NEEDED: [&[&str]; 4] = [
+    &["REPLICAOF", "NO", "ONE"],
+    &["CLIENT", "PAUSE", "1", "WRITE"],
+    &["CLIENT", "UNPAUSE"],
+    &["CLIENT", "KILL", "TYPE", "normal"],
+];
+
+/// What `INFO` shows against promoting this replica.
+fn problems_in(info: &Info, stops_on_failed_save: bool) -> Vec<String> {
+    let mut problems = vec![];
+    if info.is_primary() {
+        return problems;
+    }
+    if info.number("slave_priority") == Some(0) {
+        problems.push("replica-priority is 0, which forbids its promotion".into());
+    }
+    if info.text("aof_last_write_status") == "err"
+        || stops_on_failed_save && info.text("rdb_last_bgsave_status") == "err"
+    {
+        problems.push("Redis cannot save its data, so it would refuse writes as primary".into());
+    }
+    let limit = info.number("maxmemory").filter(|limit| *limit > 0);
+    if let Some(limit) = limit.filter(|limit| info.number("used_memory_dataset") > Some(*limit))
+        && info.text("maxmemory_policy") == "noeviction"
+    {
+        problems.push(format!(
+            "its data exceeds maxmemory ({limit} bytes), so it would refuse writes as primary"
+        ));
+    }
+    problems
+}
+
+/// The result of the last check of the commands and settings.
+#[derive(Default)]
+pub(super) struct Fitness {
+    /// The run of the server that was checked, and when.
+    checked: Option<(String, crate::model::Timestamp)>,
+    problems: Vec<String>,
+    stops_on_failed_save: bool,
+}
+
+impl Driver {
+    /// Updates `facts.unfit`.
+    pub(super) async fn check_fitness(&mut self, info: &Info) {
+        let is_current =
+            |(run, at): &(String, _)| run == info.run_id() && os::now().since(*at) < INTERVAL;
+        if !self.fitness.checked.as_ref().is_some_and(is_current) && !info.is_loading() {
+            let problems = self.configuration_problems().await;
+            let stops = self.setting("stop-writes-on-bgsave-error").await;
+            self.fitness = Fitness {
+                checked: Some((info.run_id().to_owned(), os::now())),
+                problems,
+                stops_on_failed_save: stops.as_deref() != Some("no"),
+            };
+        }
+        self.facts.unfit.clone_from(&self.fitness.problems);
+        self.facts.unfit.extend(problems_in(info, self.fitness.stops_on_failed_save));
+    }
+
+    /// `None` if `CONFIG` is disabled.
+    async fn setting(&mut self, name: &str) -> Option<String> {
+        let (_, value): (String, String) = self.call(&["CONFIG", "GET", name]).await.ok()?;
+        Some(value)
+    }
+
+    async fn configuration_problems(&mut self) -> Vec<String> {
+        let user = self.setup.login.user.clone().unwrap_or_else(|| "default".into());
+        let mut problems = vec![];
+        for words in NEEDED {
+            let (command, dry_run) = (words[0], [&["ACL", "DRYRUN", &user], words].concat());
+            let is_unknown = matches!(self.call::<()>(&[command]).await,
+                Err(Error::Refused(error)) if error.contains("unknown command"));
+            if is_unknown {
+                problems.push(format!(
+                    "Redis has no command {command}, which a role change needs (hint: remove \
+                     rename-command {command} from redis.config_file, and restrict it with an ACL)"
+                ));
+            } else if self.call::<String>(&dry_run).await.is_ok_and(|reply| reply != "OK") {
+                problems.push(format!(
+                    "the Redis user {user} may not run {command}, which a role change needs \
+                     (hint: give it +@all)"
+                ));
+            }
+        }
+        problems.dedup();
+        // After a failover, the new primary and the failed one are no replicas.
+        let left = self.setup.peers.len().saturating_sub(1);
+        let wanted = self.setting("min-replicas-to-write").await.and_then(|n| n.parse().ok());
+        problems.extend(wanted.filter(|wanted: &usize| *wanted > left).map(|wanted| {
+            format!(
+                "min-replicas-to-write is {wanted}, so Redis would refuse writes after a failover \
+                 (hint: set it to at most {left})"
+            )
+        }));
+        problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_would_refuse_writes_is_unfit() {
+        let count = |text: &str, stops| problems_in(&Info::parse(text), stops).len();
+        let full = "maxmemory:10\nused_memory_dataset:11\nmaxmemory_policy:";
+        assert_eq!(count(&format!("{full}noeviction"), true), 1);
+        assert_eq!(count(&format!("{full}allkeys-lru"), true), 0);
+        assert_eq!([true, false].map(|stops| count("rdb_last_bgsave_status:err", stops)), [1, 0]);
+        assert_eq!(["0", "100"].map(|n| count(&format!("slave_priority:{n}"), true)), [1, 0]);
+    }
+}

@@ -191,17 +191,20 @@ pub fn check_signature(
         .map_err(|_| format!("{by}'s signature does not match"))
 }
 
-/// Checks an unsigned, automatic failover that accepts unknown data loss against this node's own
+/// Checks an unsigned, automatic role change that accepts unknown data loss against this node's own
 /// policy. `None` for any other command, which [`check_order`] decides.
 pub fn check_accepted_by_policy(
     order: &Order,
     policy: &crate::model::topology::Policy,
     engine: crate::model::DatabaseKind,
 ) -> Option<Result<(), String>> {
-    let Order::Arm { plan, approvals } = order else { return None };
+    use crate::model::plan::PlanKind::{Failover, Switchover};
+    let (Order::Arm { plan, approvals } | Order::Demote { plan, approvals }) = order else {
+        return None;
+    };
     let is_automatic = plan.is_by_policy() && approvals.is_empty();
-    let is_failover = plan.kind == crate::model::plan::PlanKind::Failover;
-    let applies = is_automatic && is_failover && plan.accept_unknown_loss;
+    let replaces = matches!(plan.kind, Failover | Switchover);
+    let applies = is_automatic && replaces && plan.accept_unknown_loss;
     applies.then(|| match policy.accepts_unknown_loss(engine) {
         true => Ok(()),
         false => Err("the plan accepts unknown data loss, which this node's policy leaves to an \

@@ -491,6 +491,9 @@ pub enum Blocked {
     Rejected {
         /// The server's error.
         error: String,
+        /// The cause is on this host and has lasted a lease, so a switchover would end it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_local: bool,
     },
     /// Commits are waiting for standbys that are streaming.
     Waiting {
@@ -539,7 +542,7 @@ impl std::fmt::Display for Blocked {
                 "all {limit} non-superuser connection slots are in use: new clients are refused \
                  (the rest are reserved for superusers)"
             ),
-            Blocked::Rejected { error } => write!(f, "writes are refused: {error}"),
+            Blocked::Rejected { error, .. } => write!(f, "writes are refused: {error}"),
             Blocked::Waiting { sessions: 1, longest } => write!(
                 f,
                 "a commit has waited {longest} for a streaming standby: slow or paused replay, or \

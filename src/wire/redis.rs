@@ -101,7 +101,22 @@ impl Connection {
     /// # Errors
     /// As for [`Connection::tcp`].
     pub async fn unix(socket: &Path, login: &Login) -> Result<Self, Error> {
-        Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None).await
+        let opened = async {
+            let mut opened =
+                Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None).await?;
+            match opened.call::<()>(&["PING"]).await {
+                Err(error @ Error::Unreachable(_)) => Err(error),
+                // The server closes such a connection.
+                Err(Error::Refused(why)) if why.contains("max number of clients") => {
+                    Err(Error::Refused(why))
+                }
+                _ => Ok(opened),
+            }
+        };
+        match opened.await {
+            Err(error) => Err(rejection(socket).await.unwrap_or(error)),
+            opened => opened,
+        }
     }
 
     async fn open(
@@ -155,6 +170,16 @@ impl Connection {
     pub async fn info(&mut self) -> Result<Info, Error> {
         Ok(Info::parse(&self.call::<String>(&["INFO"]).await?))
     }
+}
+
+/// The error that the server sends to a new connection before any command, as it does at `maxclients`.
+/// The client library takes that for a wrong password or a lost connection.
+async fn rejection(socket: &Path) -> Option<Error> {
+    use tokio::io::AsyncReadExt as _;
+    let (mut stream, mut line) = (tokio::net::UnixStream::connect(socket).await.ok()?, [0; 256]);
+    let read = tokio::time::timeout(Duration::from_millis(100), stream.read(&mut line)).await;
+    let text = String::from_utf8_lossy(&line[..read.ok()?.ok()?]);
+    Some(Error::Refused(text.strip_prefix('-')?.trim().to_owned()))
 }
 
 fn certificates(tls: &ClientTls) -> Result<redis::TlsCertificates, Error> {

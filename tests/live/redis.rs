@@ -387,3 +387,36 @@ fn stays_primary(cluster: &Cluster, before: &ClusterView) -> ClusterView {
         view.made.0 - began.0 > 9_000
     })
 }
+
+#[test]
+fn a_full_or_busy_primary_is_killed_only_by_a_plan_that_accepts_the_loss() {
+    let mut cluster = Cluster::prepared(Options { lease_ms: 3_000, ..redis_lab() }, without_opt_in);
+    let before = cluster.calm_at("node-1");
+    cluster.redis::<()>("node-1", &["SET", "kept", "yes"]).unwrap();
+    cluster.redis::<()>("node-1", &["CONFIG", "SET", "maxclients", "12"]).unwrap();
+    let address = format!("127.0.0.1:{}", cluster.lab().redis_ports()["node-1"]);
+    let fill = || (0..12).map(|_| std::net::TcpStream::connect(&address).unwrap());
+    let mut clients: Vec<_> = fill().collect();
+    let is_named = |view: &ClusterView| view.nodes[0].why.contains("raise maxclients");
+    cluster.until("the limit to be named", 30, is_named);
+    cluster.lab().kill("node-1", What::Agent).unwrap();
+    clients.extend(fill());
+    cluster.lab().heal("node-1").unwrap();
+    cluster.until("the new agent", 30, |view| {
+        view.nodes[0].why.contains("max number of clients") && view.primary.is_some()
+    });
+    assert!(is_named(&stays_primary(&cluster, &before)));
+    drop(clients);
+    cluster.calm();
+
+    let endless = ["EVAL", "redis.call('set', 'x', 1) while true do end", "0"];
+    assert!(cluster.redis::<()>("node-1", &endless).is_err());
+    cluster.until("BUSY", 30, |view| view.why.contains("SCRIPT KILL"));
+    assert_eq!(stays_primary(&cluster, &before).state, ClusterState::Critical);
+    let switchover = ["switchover", "--confirm", "node-1", "--reason", "test"];
+    assert_eq!(cluster.quorate(&switchover).0, 3);
+    cluster.quorate(&[&switchover[..], &["--accept-unknown-loss"]].concat());
+    let primary = cluster.calm().primary.unwrap();
+    assert_ne!(primary.as_str(), "node-1");
+    assert_eq!(cluster.redis(primary.as_str(), &["GET", "kept"]), Ok("yes".to_owned()));
+}

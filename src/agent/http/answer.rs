@@ -178,7 +178,7 @@ fn judge(
     let primary = s.primary(now);
     Ok(match path.trim_end_matches('/') {
         "" | "/primary" | "/master" | "/leader" | "/read-write" => match primary {
-            Ok(()) if s.read_only => Err("default_transaction_read_only is on".into()),
+            Ok(()) if s.read_only => Err("the database refuses writes: default_transaction_read_only is on, or Redis cannot save".into()),
             primary => primary,
         },
         // quorate has no standby clusters.

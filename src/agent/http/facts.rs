@@ -28,7 +28,7 @@ pub struct RouterFacts {
     pub held_until: Option<Timestamp>,
     /// The database was writable at the last health check.
     pub writable: bool,
-    /// Client transactions default to read-only in every database.
+    /// The database refuses every write, by a setting or for a cause on this host.
     pub read_only: bool,
     /// The database is a standby.
     pub standby: bool,
@@ -84,7 +84,10 @@ impl RouterFacts {
         let held = machine.tenure().held(now).filter(|_| may_write);
         self.held_until = held.and_then(Holder::held_until);
         self.writable = found.state == ResourceState::Primary;
-        self.read_only = matches!(found.blocked, Some(Blocked::ReadOnly { .. }));
+        self.read_only = matches!(
+            found.blocked,
+            Some(Blocked::ReadOnly { .. } | Blocked::Rejected { is_local: true, .. })
+        );
         self.standby = found.state == ResourceState::Standby;
         self.state = found.state.word();
         self.follows.clone_from(&found.receiving_from);

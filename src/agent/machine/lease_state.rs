@@ -318,8 +318,11 @@ impl Machine {
             return None;
         };
         let writes = self.resource.write_ok.map_or(*since, |ok| ok.max(*since));
+        // Killing a server that keeps its data in memory loses that data, and no successor may be
+        // allowed. The plane replaces such a primary, with a plan.
+        let is_spared = !self.setup.database.durable_writes;
         let excused =
-            promoted.is_none() || stopping.as_ref().is_some_and(|(_, until)| now < *until);
+            promoted.is_none() || stopping.as_ref().map_or(is_spared, |(_, until)| now < *until);
         if !excused && now.since(writes) > self.setup.terms.duration {
             return Some("the database has not completed a write for a full lease duration".into());
         }

@@ -195,6 +195,16 @@ fn a_hung_database_loses_the_lease() {
     assert!(renewals(&machine.observed(at(2_510), wrote)) > 0, "what was held back goes at once");
 }
 
+#[test]
+fn a_hung_database_that_keeps_its_data_in_memory_keeps_the_lease() {
+    let mut machine = holding();
+    machine.setup.database = crate::model::DatabaseKind::Redis.capabilities();
+    let LeaseState::Holding { holder, .. } = &mut machine.tenure else { panic!() };
+    holder.granted(&member("n2"), at(3_000));
+    holder.granted(&member("n1"), at(3_000));
+    assert!(renewals(&machine.wakeup(at(2_500))) > 0);
+}
+
 fn guard(turn: &Output) -> Option<Timestamp> {
     turn.effects.iter().find_map(|e| if let Effect::Guard(at) = e { Some(*at) } else { None })
 }

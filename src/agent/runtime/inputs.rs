@@ -8,6 +8,7 @@ use crate::agent::runtime::unmanaged::UnmanagedServer;
 use crate::model::Timestamp;
 use crate::model::command::{CommandReply, Order};
 use crate::model::database::Companion;
+use crate::model::loss::LossAccount;
 use crate::model::observation::{NodeReport, Pids};
 use crate::wire::message::{PeerMessage, PeerReply};
 use crate::{access, os};
@@ -50,6 +51,15 @@ impl Agent {
                 {
                     let _ = answer.send(CommandReply { id: command.id, outcome });
                     return;
+                }
+                if let Order::Demote { plan, .. } = &command.order {
+                    let is_accepted =
+                        plan.accept_unknown_loss || self.config.policy.redis.accept_unknown_loss;
+                    let loss = plan.redis_loss.as_ref().unwrap_or(&plan.loss);
+                    let kills = authority.is_ok()
+                        && is_accepted
+                        && matches!(loss, LossAccount::Unknown { .. });
+                    self.adapter.acceptance.send_modify(|accepted| accepted.kills = kills);
                 }
                 let pause = self.routing.request(&command.order);
                 let (turn, outcome) = self.machine.order(now, command.order, authority);

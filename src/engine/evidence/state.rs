@@ -432,6 +432,10 @@ impl Engine {
         if let Some(age) = unseen.filter(|_| mind.verdict == Verdict::Suspect) {
             return (ClusterState::Unknown, StateReason::Unseen { node: primary, age });
         }
+        if let Some(why) = self.hung_redis(&primary) {
+            let why = format!("Redis on {primary} accepts no writes: {why}");
+            return (ClusterState::Critical, StateReason::Words(why));
+        }
         if mind.verdict == Verdict::Suspect {
             // If its agent still reports, it is the server that does not respond.
             let because = self.has_fresh_report(&primary).then(|| mind.why.clone());

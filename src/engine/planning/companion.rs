@@ -30,7 +30,7 @@ pub(super) fn candidate_check(report: &NodeReport) -> Option<Check> {
 }
 
 impl Engine {
-    fn companion(&self, node: &NodeId) -> Option<&Companion> {
+    pub(super) fn companion(&self, node: &NodeId) -> Option<&Companion> {
         self.report(node)?.resource.companion.as_deref()
     }
 
@@ -139,16 +139,15 @@ impl Engine {
         ))
     }
 
-    /// Whether the policy asks for a switchover, to a node that can serve Redis too.
-    pub(super) fn should_move_for_redis(&self, primary: &NodeId) -> bool {
-        self.policy.redis.accept_unknown_loss
-            && self.companion(primary).is_some_and(|redis| redis.withheld().is_some())
-    }
-
-    /// A warning for each replica's Redis that does not replicate from the primary.
+    /// A warning for each Redis that rejects connections, or does not replicate from the primary.
     pub(crate) fn redis_warnings(&self, primary: &NodeId) -> impl Iterator<Item = String> {
-        self.said().filter(move |report| report.member.node != *primary).filter_map(|report| {
+        self.said().filter_map(move |report| {
             let redis = report.resource.companion.as_ref()?;
+            if !redis.facts.refuses.is_empty() {
+                let (node, why) = (&report.member.node, &redis.facts.refuses);
+                return Some(format!("Redis on {node} rejects new connections: {why}"));
+            }
+            (report.member.node != *primary).then_some(())?;
             let detached =
                 redis.facts.receiving_from.is_none().then(|| "not replicating".to_owned());
             let cause = Some(&redis.facts.trouble).filter(|cause| !cause.is_empty());

@@ -17,6 +17,9 @@ impl Engine {
     /// promote beyond the limit.
     pub(crate) fn expected_loss(&self, from: &Member, to: &Member, kind: PlanKind) -> LossAccount {
         if kind.is_planned() && !self.database().durable_writes {
+            if self.hung_redis(&from.node).is_some() {
+                return Basis::NoFinalOffset.unknown();
+            }
             let basis = Basis::HandsOver { from: from.node.clone(), to: to.node.clone() };
             return basis.proves(vec![from.node.clone()], &[]);
         }

@@ -17,6 +17,7 @@ mod loss_tests;
 mod pending_tests;
 pub mod plans;
 pub(super) mod readiness;
+mod redis_primary;
 pub(super) mod resume;
 pub(super) mod stalemate;
 mod steps;

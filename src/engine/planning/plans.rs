@@ -121,7 +121,7 @@ impl Engine {
         let member = member.ok_or_else(|| NoPlan::new(Refusal::CandidateUnheard))?;
         let loss = self.expected_loss(&from, &member, kind);
         let accept_unknown_loss = what.accept_unknown_loss
-            || kind == PlanKind::Failover
+            || matches!(kind, PlanKind::Failover | PlanKind::Switchover)
                 && plan::is_policy(wish.requested_by)
                 && self.policy_accepts(&loss);
         if !accept_unknown_loss && !loss.within(self.policy.max_loss_bytes) {
@@ -131,7 +131,19 @@ impl Engine {
             }));
         }
         let redis_loss = self.expected_redis_loss(&from.node, &chosen, kind);
+        let kills_redis = kind.is_planned() && self.hung_redis(&from.node).is_some();
+        if kills_redis && !accept_unknown_loss && !self.policy.redis.accept_unknown_loss {
+            let loss = redis_loss.unwrap_or(loss);
+            return Err(NoPlan::new(Refusal::TooMuchLoss {
+                loss,
+                most: self.policy.max_loss_bytes,
+            }));
+        }
         let mut blast_radius = self.blast_radius(kind, &from.node, &chosen);
+        blast_radius.extend(
+            kills_redis
+                .then(|| format!("Redis on {} is killed if it still does not respond", from.node)),
+        );
         blast_radius.extend(self.redis_warning(redis_loss.as_ref(), accept_unknown_loss));
         let transfers = self.cluster.node(&chosen).map_or(vec![], |n| self.residency(n).1);
         Ok(Plan {

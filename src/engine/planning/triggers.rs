@@ -86,6 +86,10 @@ impl Engine {
                         format!("{primary} is not responding"),
                     );
                 }
+                let is_free = self.durable.pending.is_none();
+                if is_free && self.should_move_for_redis(&primary) {
+                    self.move_for_redis(making, &primary);
+                }
             }
             // The node is reachable, but reports that it is not primary.
             Verdict::Healthy | Verdict::Degraded if !self.serves(&primary) => {
@@ -269,10 +273,7 @@ impl Engine {
             .failback_due_to(primary)
             .filter(|_| self.policy.constraints.failback.automatic && by_itself);
         if self.should_move_for_redis(primary) {
-            if self.now >= self.triggers.planned_at {
-                let reason = format!("Redis on {primary} accepts no writes");
-                self.start_automatic_change(making, rules::GRACEFUL, Trigger::Graceful, &reason);
-            }
+            self.move_for_redis(making, primary);
         } else if class != DecisionClass::None {
             let since = *self.last_primary.low_since.get_or_insert(self.now);
             let patience = if class == DecisionClass::Immediate {
@@ -297,6 +298,13 @@ impl Engine {
                 Trigger::Failback,
                 &format!("preferred node {home} is healthy"),
             );
+        }
+    }
+
+    fn move_for_redis(&mut self, making: &mut DecisionBuilder, primary: &NodeId) {
+        if self.now >= self.triggers.planned_at {
+            let reason = format!("Redis on {primary} accepts no writes");
+            self.start_automatic_change(making, rules::GRACEFUL, Trigger::Graceful, &reason);
         }
     }
 

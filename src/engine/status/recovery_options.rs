@@ -407,7 +407,8 @@ impl Engine {
             }
             _ => None,
         };
-        if primary.as_ref().is_some_and(unwell) || misplaced {
+        let fails = |n: &NodeId| self.hung_redis(n).is_some() || self.redis_fails_locally(n);
+        if primary.as_ref().is_some_and(|n| unwell(n) || fails(n)) || misplaced {
             ways.extend(self.proposed(Proposal::default()));
         }
         let silent: Vec<NodeId> =

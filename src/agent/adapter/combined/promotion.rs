@@ -13,6 +13,8 @@ pub struct Acceptance {
     pub by_policy: bool,
     /// An operator signed the plan under which this node won its current epoch.
     pub by_operator: bool,
+    /// The plan that demotes this node accepts that a Redis which does not respond is killed.
+    pub kills: bool,
 }
 
 /// What the decision rests on.
@@ -106,7 +108,7 @@ mod tests {
         let postgres = TimelineHistory { timeline: 6, left: vec![(4, Lsn(1)), (5, Lsn(2))] };
         let (me, other) = (NodeId::new("me"), NodeId::new("other"));
         let (peers, accepted) =
-            (vec![(&other, peer.as_ref())], Acceptance { by_policy, by_operator });
+            (vec![(&other, peer.as_ref())], Acceptance { by_policy, by_operator, kills: false });
         match decide(&Evidence { me: &me, own, postgres: &postgres, peers, accepted }) {
             Verdict::Promote(loss) => loss.short(),
             Verdict::Bootstrap => "bootstrap".into(),

@@ -118,7 +118,12 @@ impl Lineage {
 
     /// Whether the server is a primary that an agent promoted.
     pub(super) fn is_promoted(&self, info: &Info) -> bool {
-        info.is_primary() && self.term.as_ref().is_some_and(|term| !term.demoted)
+        info.is_primary() && self.is_in_term()
+    }
+
+    /// Whether the server was promoted, and has not been seen as a replica since.
+    pub(super) fn is_in_term(&self) -> bool {
+        self.term.as_ref().is_some_and(|term| !term.demoted)
     }
 
     /// The end of this node's last term as primary, while the server still has exactly that data.

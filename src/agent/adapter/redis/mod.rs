@@ -24,6 +24,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use super::background::Proving;
+use super::combined::Acceptance;
 use super::{Asked, ONE_WRITER, Port, Seen, Words};
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::machine::{Goal, Manner, Resource};
@@ -69,7 +70,7 @@ pub struct Setup {
     peers: BTreeMap<NodeId, Peer>,
     /// The key that write checks set.
     marker: String,
-    write_interval: Span,
+    lease: Span,
     state_dir: PathBuf,
     ours: ManagedServer,
 }
@@ -114,7 +115,7 @@ impl Setup {
             host: agent.node.hostname.clone(),
             peers: agent.cluster.data_nodes().filter_map(peer).collect(),
             marker: format!("quorate:{}", agent.cluster.cluster_id),
-            write_interval: Span(agent.cluster.lease.0 / 4),
+            lease: agent.cluster.lease,
             state_dir: agent.state_dir.clone(),
             ours,
         })
@@ -195,6 +196,7 @@ struct Driver {
     setup: Setup,
     out: mpsc::Sender<Seen>,
     words: watch::Receiver<Words>,
+    acceptance: watch::Receiver<Acceptance>,
     /// The server's PID, and whether it has exited.
     process: Option<(u32, watch::Receiver<bool>)>,
     connections: Connections,
@@ -203,6 +205,8 @@ struct Driver {
     fitness: fitness::Fitness,
     /// `CLIENT PAUSE` may be in effect.
     paused: bool,
+    /// Since when test writes have failed for a cause on this host.
+    failing_since: Option<Timestamp>,
     /// When the offset last changed.
     advanced: Timestamp,
     resource: Resource,
@@ -213,20 +217,26 @@ struct Driver {
 pub async fn run(setup: Setup, mut port: Port) {
     // Without the file the data has no position, so it is saved and replaced, and never promoted.
     let saved = os::read_text(lineage_file(&setup.config)).ok();
-    let lineage = saved.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+    let lineage: Lineage =
+        saved.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
     let recorded = setup.ours.server().map(|server| server.process).filter(|p| p.still_runs());
+    // Until it answers, a server that the last agent promoted counts as writable.
+    let writable = recorded.is_some() && lineage.is_in_term();
+    let resource = Resource { writable, ..Resource::default() };
     let mut driver = Driver {
         process: recorded.and_then(|process| Some((process.pid, os::watch_exit(process.pid)?))),
         setup,
         out: port.seen,
         words: port.words,
+        acceptance: port.acceptance,
         connections: Connections::default(),
         lineage,
         following: None,
         paused: false,
         fitness: fitness::Fitness::default(),
+        failing_since: None,
         advanced: os::now(),
-        resource: Resource::default(),
+        resource,
         facts: ResourceFacts {
             kind: DatabaseKind::Redis.word().into(),
             since: os::wall(),

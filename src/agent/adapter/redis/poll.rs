@@ -10,6 +10,8 @@ use crate::wire::redis::{Connection, Error, Info};
 /// Every Sentinel subscribes to this channel on each server that it monitors.
 const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 
+const MAXCLIENTS_HINT: &str = "Hint: close idle clients, or raise maxclients";
+
 /// Writes the marker key, reads it back, and returns how long that took.
 pub(super) async fn prove(setup: Setup, timeline: u32) -> Result<Span, String> {
     let (began, value) = (os::now(), timeline.to_string());
@@ -35,8 +37,7 @@ impl Driver {
         let (info, sentinels) = match answers.await {
             Ok(answers) => answers,
             Err(error) => {
-                self.set_state(ResourceState::Hung);
-                self.facts.check = CheckTimes::default();
+                self.note_failure(&error, began);
                 return Err(explain(&error));
             }
         };
@@ -45,6 +46,12 @@ impl Driver {
             self.lineage.observe(&info);
         }
         self.facts.supervisor = if sentinels > 0 { "Redis Sentinel" } else { "" }.into();
+        let connections = ["connected_clients", "connected_slaves"].map(|name| info.number(name));
+        let is_reached = |limit: &u64| connections.iter().flatten().sum::<u64>() >= *limit;
+        let limit = info.number("maxclients").filter(is_reached);
+        self.facts.refuses = limit.map_or(String::new(), |limit| {
+            format!("all {limit} connections are in use. {MAXCLIENTS_HINT}")
+        });
         self.note_data(&info);
         self.note_role(&info, began);
         self.note_replicas(&info);
@@ -53,6 +60,18 @@ impl Driver {
             self.check_fitness(&info).await;
         }
         Ok(info)
+    }
+
+    /// An error reply is a sign of life: the server may be serving other clients.
+    fn note_failure(&mut self, error: &Error, began: Timestamp) {
+        let is_alive = matches!(error, Error::Refused(_)) && !error.is("BUSY");
+        let took = is_alive.then(|| os::now().since(began));
+        self.set_state(match (is_alive, self.resource.writable) {
+            (true, true) => ResourceState::Primary,
+            _ => ResourceState::Hung,
+        });
+        self.facts.check = CheckTimes { live: took, ready: took, deep: None };
+        self.facts.refuses = if is_alive { explain(error) } else { String::new() };
     }
 
     fn note_data(&mut self, info: &Info) {
@@ -135,24 +154,34 @@ impl Driver {
     /// Sets the marker key when that is due. `PING` would succeed while writes are refused.
     pub(super) async fn check_writes(&mut self) -> Done<()> {
         let began = os::now();
-        if self.resource.write_ok.is_some_and(|ok| began.since(ok) < self.setup.write_interval) {
+        if self.resource.write_ok.is_some_and(|ok| began.since(ok) < Span(self.setup.lease.0 / 4)) {
             return Ok(());
         }
         let words = ["SET", &self.setup.marker, &self.facts.position.timeline.to_string()];
-        self.facts.blocked =
-            match call_on::<()>(&mut self.connections.writer, &self.setup, &words).await {
-                Ok(()) => None,
-                // The server is alive, and a replica with the same data would refuse too.
-                Err(Error::Refused(error)) => Some(Blocked::Rejected { error }),
-                Err(error) => {
-                    self.facts.check.deep = None;
-                    return Err(format!("a test write got no reply: {error}"));
-                }
-            };
+        let result = call_on::<()>(&mut self.connections.writer, &self.setup, &words).await;
+        let error = match &result {
+            Ok(()) => None,
+            // Only the second connection is refused, which `poll` reports.
+            Err(error) if is_full(error) => None,
+            Err(Error::Refused(error)) => Some(error.clone()),
+            Err(error) => Some(format!("a test write got no reply ({error})")),
+        };
+        // After other errors, such as OOM, a replica with the same data would refuse too.
+        let is_local =
+            |error: &Error| error.is("MISCONF") || matches!(error, Error::Unreachable(_));
+        self.failing_since =
+            result.as_ref().is_err_and(is_local).then(|| self.failing_since.unwrap_or(began));
+        let is_local =
+            self.failing_since.is_some_and(|since| began.since(since) >= self.setup.lease);
+        self.facts.blocked = error.map(|error| Blocked::Rejected { error, is_local });
         self.resource.write_ok = Some(began);
         self.facts.check.deep = Some(os::now().since(began));
         Ok(())
     }
+}
+
+fn is_full(error: &Error) -> bool {
+    matches!(error, Error::Refused(text) if text.contains("max number of clients"))
 }
 
 fn explain(error: &Error) -> String {
@@ -163,5 +192,14 @@ fn explain(error: &Error) -> String {
              redis.config_file overrides the password"
         );
     }
-    format!("Redis does not answer: {error}")
+    if error.is("BUSY") {
+        return "Redis is BUSY running a script. Hint: SCRIPT KILL or FUNCTION KILL stops one that \
+                has not written; otherwise wait, or run quorate switchover --accept-unknown-loss"
+            .into();
+    }
+    match error {
+        _ if is_full(error) => format!("{error}. {MAXCLIENTS_HINT}"),
+        Error::Refused(_) => format!("Redis refuses the agent: {error}"),
+        Error::Unreachable(_) => format!("Redis does not answer: {error}"),
+    }
 }

@@ -217,7 +217,14 @@ impl Driver {
         if self.process.is_none() {
             return self.kill("found dead");
         }
-        if !self.poll().await?.is_primary() {
+        let info = match self.poll().await {
+            Err(why) if self.facts.refuses.is_empty() && self.acceptance.borrow().kills => {
+                self.found(why, "killed the server, as the plan allows".into());
+                return self.kill("kill");
+            }
+            polled => polled?,
+        };
+        if !info.is_primary() {
             self.resume_clients().await;
             return Ok(Progress::Reached);
         }

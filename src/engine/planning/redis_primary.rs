@@ -1,0 +1,108 @@
+//! A primary that keeps its lease while its Redis accepts no writes. Its agent does not kill a server
+//! whose data is in memory, so replacing it takes a switchover, which kills it if it does not respond.
+
+use crate::engine::Engine;
+use crate::model::NodeId;
+use crate::model::observation::{Blocked, NodeReport, ResourceState};
+
+impl Engine {
+    fn holding_report(&self, primary: &NodeId) -> Option<&NodeReport> {
+        self.report(primary).filter(|r| r.holding.is_some() && self.has_fresh_report(primary))
+    }
+
+    /// Why the primary's Redis has not responded for a lease; `None` if it has.
+    pub(crate) fn hung_redis(&self, primary: &NodeId) -> Option<&str> {
+        let report = self.holding_report(primary)?;
+        let redis = report.resource.redis()?;
+        let lasts = u64::try_from(report.sent.0 - redis.since.0).ok()?;
+        let hangs = redis.state == ResourceState::Hung && redis.refuses.is_empty();
+        (hangs && lasts >= self.cluster.lease.as_millis()).then_some(&redis.trouble)
+    }
+
+    /// Whether the primary's Redis refuses writes for a cause that a switchover would end.
+    pub(crate) fn redis_fails_locally(&self, primary: &NodeId) -> bool {
+        let redis = self.holding_report(primary).and_then(|report| report.resource.redis());
+        redis.is_some_and(|redis| {
+            redis.state == ResourceState::Primary
+                && matches!(redis.blocked, Some(Blocked::Rejected { is_local: true, .. }))
+        })
+    }
+
+    /// Whether the policy asks for a switchover, to a node whose Redis can accept writes.
+    pub(super) fn should_move_for_redis(&self, primary: &NodeId) -> bool {
+        let is_withheld = self.companion(primary).is_some_and(|redis| redis.withheld().is_some());
+        let loses = is_withheld || self.hung_redis(primary).is_some();
+        self.redis_fails_locally(primary) || loses && self.policy.redis.accept_unknown_loss
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{World, report};
+    use crate::model::database::Companion;
+    use crate::model::loss::LossAccount;
+    use crate::model::observation::ResourceFacts;
+    use crate::model::recovery::Act;
+    use crate::model::topology::Strategy;
+    use crate::model::view::{ClusterState, ClusterView};
+    use crate::model::{DatabaseKind, WallTime};
+
+    /// The view after the primary's Redis has been in this condition for more than a lease.
+    fn view(engine: DatabaseKind, opts_in: bool, change: fn(&mut ResourceFacts)) -> ClusterView {
+        let mut world = World::calm(Strategy::Automatic);
+        world.engine.cluster.engine = engine;
+        world.engine.policy.redis.accept_unknown_loss = opts_in;
+        for _ in 0..5 {
+            for node in ["n1", "n2", "n3"] {
+                let mut heard = report(node);
+                let mut facts = ResourceFacts { kind: "redis".into(), ..heard.resource.clone() };
+                if node == "n1" {
+                    facts.since = WallTime(-60_000);
+                    change(&mut facts);
+                }
+                match engine {
+                    DatabaseKind::Redis => heard.resource = facts,
+                    _ => {
+                        let redis = Companion { facts, ..Companion::default() };
+                        heard.resource.companion = Some(Box::new(redis));
+                    }
+                }
+                world.hear(heard);
+            }
+            world.pass(100);
+        }
+        world.engine.view().clone()
+    }
+
+    const ENGINES: [DatabaseKind; 2] = [DatabaseKind::Redis, DatabaseKind::PostgresRedis];
+
+    #[test]
+    fn a_hung_redis_is_replaced_only_if_its_loss_is_accepted() {
+        let hang = |facts: &mut ResourceFacts| {
+            (facts.state, facts.trouble) = (ResourceState::Hung, "BUSY".into());
+        };
+        for engine in ENGINES {
+            let waiting = view(engine, false, hang);
+            assert!(waiting.run.is_none() && waiting.state == ClusterState::Critical, "{engine:?}");
+            assert!(waiting.why.contains("BUSY"), "{}", waiting.why);
+            let accepts = |act: &Act| matches!(act, Act::Propose(what) if what.accept_unknown_loss);
+            assert!(waiting.phase.ways_out.iter().any(|way| accepts(&way.act)), "{engine:?}");
+
+            let plan = view(engine, true, hang).run.unwrap().body;
+            assert!(matches!(plan.redis_loss.unwrap_or(plan.loss), LossAccount::Unknown { .. }));
+        }
+    }
+
+    #[test]
+    fn only_a_local_cause_of_refused_writes_starts_a_switchover() {
+        fn refuse<const IS_LOCAL: bool>(facts: &mut ResourceFacts) {
+            facts.blocked = Some(Blocked::Rejected { error: "no".into(), is_local: IS_LOCAL });
+        }
+        for engine in ENGINES {
+            let plan = view(engine, false, refuse::<true>).run.unwrap().body;
+            assert!(plan.redis_loss.unwrap_or(plan.loss).within(0));
+            assert!(view(engine, true, refuse::<false>).run.is_none());
+        }
+    }
+}

@@ -254,7 +254,10 @@ impl Engine {
         let wrote = |r: &NodeReport| r.vote.history.iter().any(|h| h.epoch == epoch && h.promoted);
         let mind = self.nodes.get(&holder.node);
         let same = mind.and_then(|m| m.report.as_ref());
-        same.is_some_and(|r| r.member == *holder && r.data_fault.is_none())
+        // A Redis keeps its data in memory, so it may come back with less.
+        self.database().durable_writes
+            && !self.database().has_companion
+            && same.is_some_and(|r| r.member == *holder && r.data_fault.is_none())
             && self.nodes.values().filter_map(|m| m.report.as_ref()).any(wrote)
             && !(self.last_primary.warning.why.is_some() && self.last_primary.warning.own_log)
     }

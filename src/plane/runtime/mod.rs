@@ -253,9 +253,10 @@ pub(super) async fn serve(
     }
     let _ = started.map(|started| started.send(()));
     let (forecasts, mut forecast) = mpsc::channel(1);
-    let simulations = [super::whatif::forecast_failures, super::whatif::simulate_plans];
-    // The simulator knows only quorate's own protocol.
-    for simulate in simulations.into_iter().filter(|_| plane.supervision.is_none()) {
+    // The simulator knows only quorate's own protocol, and cannot forecast what a Redis would lose.
+    let simulations = [super::whatif::simulate_plans, super::whatif::forecast_failures];
+    let count = if plane.controller.engine().cluster().engine.has_redis() { 1 } else { 2 };
+    for simulate in simulations.into_iter().take(count).filter(|_| plane.supervision.is_none()) {
         let (running, views, forecasts) =
             (current.clone(), plane.monitoring.published(), forecasts.clone());
         std::thread::spawn(move || simulate(&running, &views, &forecasts));

@@ -273,6 +273,12 @@ pub const SIMULATED: &str = "sim";
 pub const STREAMING: &str = "streaming";
 
 impl ResourceFacts {
+    /// How many bytes it is behind `end`; `None` if the positions cannot be compared.
+    pub(crate) fn lag_behind(&self, end: Position) -> Option<u64> {
+        (self.position.timeline == end.timeline && !self.no_offset)
+            .then(|| end.lsn.bytes_since(self.position.lsn))
+    }
+
     /// Whether its database is a simulated one.
     pub fn is_simulated(&self) -> bool {
         self.kind == SIMULATED
@@ -408,6 +414,9 @@ pub struct ResourceFacts {
     /// The server keeps its data in memory, and has not caught up with a primary since it started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarted: bool,
+    /// The data has no known offset in its timeline, as after Redis has loaded an AOF.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_offset: bool,
     /// Another failover tool that watches this server; empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub supervisor: String,

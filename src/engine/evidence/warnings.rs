@@ -170,4 +170,19 @@ mod tests {
         let eligible = view.outlook.candidates.iter().filter(|c| c.eligible);
         assert!(eligible.map(|c| c.node.as_str()).eq(["n3"]));
     }
+
+    #[test]
+    fn data_without_an_offset_has_an_unknown_lag() {
+        let lag = |no_offset| {
+            let mut world = World::calm(Strategy::Automatic);
+            for _ in 0..10 {
+                let mut changed = report("n2");
+                changed.resource.no_offset = no_offset;
+                [report("n1"), changed].into_iter().for_each(|heard| world.hear(heard));
+                world.pass(100);
+            }
+            world.engine.view().nodes[1].lag_bytes
+        };
+        assert_eq!([false, true].map(lag), [Some(0), None]);
+    }
 }

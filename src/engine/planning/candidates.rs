@@ -242,8 +242,10 @@ impl Engine {
         supervisor_check(report).into_iter().for_each(&mut measured);
         super::companion::candidate_check(report).into_iter().for_each(&mut measured);
         let most = self.policy.max_lag_bytes;
-        // The lag of a server that is not running is unknown.
-        measured(Finding::Lag { lag: runs.then_some(lag), most }.check(runs && lag <= most));
+        let is_known = runs && !resource.no_offset;
+        measured(
+            Finding::Lag { lag: is_known.then_some(lag), most }.check(is_known && lag <= most),
+        );
         if let Some(serving) = resource.serving.as_ref().filter(|_| !shares && runs) {
             measured(readiness::replays(resource, serving));
             let primary = from.and_then(|f| self.nodes.get(f)).and_then(|m| m.report.as_ref());

@@ -21,6 +21,7 @@ impl Engine {
             .primary()
             .and_then(|p| self.nodes.get(&p))
             .and_then(|m| m.report.as_ref())
+            .filter(|r| !r.resource.no_offset)
             .map(|r| r.resource.position);
         let is_data = self.is_data(&node);
         let now = self.now;
@@ -28,11 +29,9 @@ impl Engine {
         // A report that was queued during a stall does not show that the node is alive now.
         let waited = self.plane.stalled && now.since(self.plane.started) < BACKLOG;
         let news = mind.hear((!waited).then_some(now), report);
-        let position = mind.report.as_ref().map(|r| r.resource.position);
         let lag = primary_end
-            .zip(position)
-            .filter(|(end, p)| is_data && end.timeline == p.timeline)
-            .map(|(end, p)| end.lsn.bytes_since(p.lsn));
+            .filter(|_| is_data)
+            .and_then(|end| mind.report.as_ref()?.resource.lag_behind(end));
         mind.remember_lag(now, lag);
         news
     }

@@ -58,10 +58,9 @@ pub fn from_agents(
                 (None, Some(h)) => (Verdict::Unknown, NodeReason::Old { age: h.age }),
                 (None, None) => (Verdict::Unknown, NodeReason::NeverHeard),
             };
-            let lag = end.zip(report.as_ref()).filter(|_| !is_primary).and_then(|(end, r)| {
-                (r.resource.position.timeline == end.timeline)
-                    .then(|| end.lsn.bytes_since(r.resource.position.lsn))
-            });
+            let lag = end
+                .filter(|_| !is_primary)
+                .and_then(|end| report.as_ref()?.resource.lag_behind(end));
             NodeView {
                 node: node.node_id.clone(),
                 declared: node.role,

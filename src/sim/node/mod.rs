@@ -676,6 +676,8 @@ impl World {
         let witness = here.node.role == Role::Witness;
         let resource = ResourceFacts {
             companion: None,
+            no_offset: false,
+            unfit: vec![],
             replication_id: None,
             restarted: false,
             supervisor: String::new(),

@@ -82,6 +82,7 @@ impl Driver {
         }
         let (resource, facts) = (&mut self.resource, &mut self.facts);
         (resource.has_data, resource.position) = (placed.is_some(), position);
+        facts.no_offset = placed.as_ref().is_some_and(|placed| !placed.is_exact);
         resource.data = DataFound {
             system: placed.as_ref().map(|placed| placed.system),
             line: placed.map(|placed| placed.history),

@@ -88,8 +88,8 @@ pub(super) fn print_new_steps(run: &RunView, told: &mut Vec<String>) {
 pub(super) fn print_result(run: &RunView, epoch: Epoch, primary: Option<&NodeId>) {
     let outcome = run.outcome.map_or("", view::Outcome::word);
     say!("");
-    for (name, held, found) in &run.verification {
-        say!("  {} {name:<12} {found}", if *held { "✓" } else { "✗" });
+    for part @ (name, _, found) in &run.verification {
+        say!("  {} {name:<12} {found}", crate::model::words::mark(part));
     }
     let rto = run.rto.map_or("unknown".into(), |t| t.to_string());
     let rpo = run.rpo.as_ref().map_or("unknown".into(), ToString::to_string);

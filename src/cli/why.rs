@@ -212,8 +212,8 @@ fn verified(parts: &[Part], confidence: u64, format: Option<Format>) -> Outcome 
             &serde_json::json!({"confidence": confidence, "band": band(confidence), "parts": parts}),
         ),
         Format::Table => {
-            for (name, held, found) in parts {
-                say!("{} {name:<12} {found}", mark(*held));
+            for part @ (name, _, found) in parts {
+                say!("{} {name:<12} {found}", crate::model::words::mark(part));
             }
             say!("confidence {confidence} of 100 ({})", band(confidence));
         }

@@ -44,8 +44,9 @@ fn lines(model: &Model, lines: Vec<Vec<(Ink, String)>>, indent: usize) -> Vec<Li
 /// The parts of a verification, each with its name, result and finding.
 pub(super) fn proofs(model: &Model, parts: &[Part], width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![];
-    for (name, held, found) in parts {
-        let (mark, ink) = model.glyphs.held(*held);
+    for part @ (name, held, found) in parts {
+        let proved = crate::model::words::is_proved(part);
+        let (mark, ink) = proved.map_or(("?", Ink::Unknown), |held| model.glyphs.held(held));
         let said = Said::from_words(found, if *held { Ink::Text } else { Ink::Bad });
         let mut rows = labelled(model, "", ink, &said, 17, width);
         if let Some(first) = rows.first_mut() {

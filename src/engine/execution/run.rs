@@ -12,7 +12,7 @@ use crate::model::observation::{ArmedStage, NodeReport};
 use crate::model::plan::{Approval, Plan, PlanKind, StepKind};
 use crate::model::restore::RestoreStage;
 use crate::model::view::{Outcome, Phase, RunView, StepState, StepView, Times};
-use crate::model::words::Part;
+use crate::model::words::{Part, Proof, mark};
 use crate::model::{Digest, NodeId, Span, Timestamp};
 
 /// After this many refused commands in a row, an operator is asked and retries back off.
@@ -448,13 +448,12 @@ impl Engine {
         run: Run,
         took: Span,
         loss: Option<crate::model::loss::LossAccount>,
-        parts: Vec<Part>,
+        mut parts: Vec<Part>,
     ) {
         let all = parts.iter().all(|(_, held, _)| *held);
-        let confidence = confidence(&parts);
         let all = all
             && (run.plan.kind != PlanKind::Failback
-                || confidence >= self.policy.constraints.failback.verified_at_least);
+                || confidence(&parts) >= self.policy.constraints.failback.verified_at_least);
         let unrouted =
             run.steps.iter().find(|s| s.kind == StepKind::Route && s.state == StepState::Failed);
         let (rule, outcome) = match (all, unrouted) {
@@ -462,16 +461,15 @@ impl Engine {
             (true, Some(_)) => (rules::NOT_ROUTED, Outcome::NotRouted),
             (false, _) => (rules::UNPROVED, Outcome::Unproved),
         };
-        let unrouted = unrouted.map_or(String::new(), |step| format!("; route ✗: {}", step.found));
+        parts.extend(unrouted.map(|step| Proof::Unrouted { said: step.found.clone() }.part(false)));
+        let confidence = confidence(&parts);
         let why = parts
             .iter()
-            .map(|(n, held, f)| format!("{n} {}: {f}", if *held { "✓" } else { "✗" }))
+            .map(|part| format!("{} {}: {}", part.0, mark(part), part.2))
             .collect::<Vec<_>>()
             .join("; ");
-        let why = format!(
-            "confidence {confidence} ({}): {why}{unrouted}",
-            crate::model::view::band(confidence)
-        );
+        let why =
+            format!("confidence {confidence} ({}): {why}", crate::model::view::band(confidence));
         self.attempts.record_outage(took);
         self.finish_run(making, run, rule, outcome, why, Some(took), loss, parts);
     }

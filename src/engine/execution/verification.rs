@@ -7,13 +7,14 @@ use crate::model::injected_bugs::{Bug, planted};
 use crate::model::observation::{Checkpoint, NodeReport, ResourceState, WriteProof};
 use crate::model::plan::{PlanKind, StepKind};
 use crate::model::topology::Strategy;
-use crate::model::words::{Part, PartName, Proof};
+use crate::model::words::{Part, PartName, Proof, is_proved};
 
 /// The oldest report that a verification accepts.
 pub(crate) const RECENT: Span = Span::secs(1);
 
 /// The sum of the weights of the parts that passed, 0 to 100. The test write weighs most, and a
-/// part that was not checked counts as failed.
+/// part that was not checked, or is unknown, counts as failed. A failed route or Redis leaves
+/// applications without writes, and halves the sum.
 pub fn confidence(parts: &[Part]) -> u64 {
     let weight = |name: &PartName| match name {
         PartName::Write => 30,
@@ -21,9 +22,13 @@ pub fn confidence(parts: &[Part]) -> u64 {
         PartName::Loss | PartName::Capacity => 15,
         PartName::Freshness => 10,
         PartName::Policy => 5,
-        PartName::Conflicts | PartName::Redis | PartName::Other(_) => 0,
+        PartName::Conflicts | PartName::Redis | PartName::Route | PartName::Other(_) => 0,
     };
-    parts.iter().filter(|(_, held, _)| *held).map(|(name, ..)| weight(name)).sum()
+    let passed = parts.iter().filter(|part| is_proved(part) == Some(true));
+    let sum: u64 = passed.map(|(name, ..)| weight(name)).sum();
+    let is_outage =
+        |(name, held, _): &Part| !held && matches!(name, PartName::Route | PartName::Redis);
+    if parts.iter().any(is_outage) { sum / 2 } else { sum }
 }
 
 impl Engine {
@@ -46,8 +51,11 @@ impl Engine {
             Proof::Age { age }.part(age < RECENT),
             self.in_time(Span(self.now.since(run.since).0.saturating_sub(routing.0))),
             match self.armed(run).and_then(|a| a.loss.as_ref()) {
-                Some(loss) => Proof::Lost { loss: loss.clone() }
-                    .part(loss.within(run.plan.max_loss_bytes) || self.policy_accepts(loss)),
+                // Redis is promoted beside PostgreSQL only if its own loss was accepted.
+                Some(loss) => Proof::Lost {
+                    loss: self.losses(run, Some(loss)).map_or(loss.clone(), |each| each.overall()),
+                }
+                .part(loss.within(run.plan.max_loss_bytes) || self.policy_accepts(loss)),
                 None => Proof::NoAccount.part(false),
             },
         ];
@@ -78,7 +86,8 @@ impl Engine {
         };
         let (epoch, timeline) = (self.durable.epoch, u64::from(report.resource.position.timeline));
         let writes = report.resource.state == ResourceState::Primary;
-        vec![
+        let unrouted = self.route_warning(&report.member.node);
+        let mut parts = vec![
             // An epoch bump does not change the timeline.
             Proof::Held { epoch, timeline }.part(writes && timeline <= epoch.0),
             self.quorum_part(report),
@@ -86,7 +95,11 @@ impl Engine {
             self.within_policy(),
             self.loss_part(report),
             self.test_write_part(report),
-        ]
+        ];
+        parts.extend(unrouted.map(|said| Proof::Unrouted { said }.part(false)));
+        let outage = self.redis_outage(&report.member.node);
+        parts.extend(outage.map(|why| Proof::RedisReadOnly { why }.part(false)));
+        parts
     }
 
     fn quorum_part(&self, report: &NodeReport) -> Part {
@@ -160,4 +173,21 @@ impl Engine {
 /// A simulated database holds no data, so its test write is labelled as simulated.
 fn real(report: &NodeReport, written: Proof) -> Proof {
     if report.resource.is_simulated() { Proof::Simulated } else { written }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_loss_or_a_failed_route_lowers_the_confidence() {
+        use crate::model::loss::LossAccount;
+        use crate::model::words::mark;
+        let written = Proof::Written { took: Span::ZERO, at: None }.part(true);
+        let unknown = Proof::Lost { loss: LossAccount::Unknown { why: String::new() } }.part(true);
+        let unrouted = Proof::Unrouted { said: String::new() }.part(false);
+        assert_eq!([&written, &unknown, &unrouted].map(mark), ["✓", "?", "✗"]);
+        assert_eq!(confidence(&[written.clone(), unknown]), 30);
+        assert_eq!(confidence(&[written, unrouted]), 15);
+    }
 }

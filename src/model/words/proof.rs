@@ -18,11 +18,23 @@ names! {
         Capacity = "capacity",
         Conflicts = "conflicts",
         Redis = "redis",
+        Route = "route",
     }
 }
 
 /// One part as recorded: its name, whether it passed, and the result text.
 pub type Part = (PartName, bool, String);
+
+/// Whether a part passed; `None` for an unknown data loss that was accepted, which proves nothing.
+pub(crate) fn is_proved((name, held, found): &Part) -> Option<bool> {
+    let is_accepted = *held && *name == PartName::Loss && found.starts_with("unknown");
+    (!is_accepted).then_some(*held)
+}
+
+/// The mark of a part in plain text.
+pub(crate) fn mark(part: &Part) -> &'static str {
+    is_proved(part).map_or("?", |held| if held { "✓" } else { "✗" })
+}
 
 use PartName as N;
 
@@ -59,6 +71,7 @@ worded! {
         ),
 
         Lost { loss: LossAccount } => (N::Loss, loss.short()),
+        Unrouted { said: String } => (N::Route, said.clone()),
         NoAccount => (N::Loss, "the candidate's data-loss assessment is unknown".into()),
         Doubted { said: String } => (N::Loss, format!("data loss in a failover now would be unknown: {said}")),
         LostBefore { loss: LossAccount, plan: Digest } =>

@@ -54,14 +54,21 @@ impl std::fmt::Display for Listener {
 
 /// All listeners on this TCP port, at any address, or on this Unix socket.
 pub fn at(port: u16, socket: &Path) -> Vec<Listener> {
+    at_addresses(&[], port, socket)
+}
+
+/// Like [`at`], without those that are bound to one address that is not among `own`. With no `own`
+/// addresses, none is left out.
+pub(crate) fn at_addresses(own: &[IpAddr], port: u16, socket: &Path) -> Vec<Listener> {
+    let counts = |ip: &IpAddr| own.is_empty() || ip.is_unspecified() || own.contains(ip);
     let mut sockets: Vec<(u64, Option<u32>, String)> = Vec::new();
     let everywhere: [(IpAddr, _); 2] = [
         (Ipv4Addr::UNSPECIFIED.into(), "/proc/net/tcp"),
         (Ipv6Addr::UNSPECIFIED.into(), "/proc/net/tcp6"),
     ];
     for (_, table) in everywhere.into_iter().filter(|(any, _)| !is_free((*any, port).into())) {
-        let of = |(inode, user)| (inode, Some(user), format!("port {port}"));
-        sockets.extend(tcp(table, port).into_iter().map(of));
+        let of = |(_, inode, user)| (inode, Some(user), format!("port {port}"));
+        sockets.extend(tcp(table, port).into_iter().filter(|(ip, ..)| counts(ip)).map(of));
     }
     let of = |inode| (inode, None, format!("socket {}", socket.display()));
     sockets.extend(unix(socket).into_iter().map(of));
@@ -75,6 +82,21 @@ pub fn at(port: u16, socket: &Path) -> Vec<Listener> {
         found.extend(holders.into_iter().map(of));
     }
     found
+}
+
+/// Whether several sockets listen on one address with this port, as `SO_REUSEPORT` allows.
+pub(crate) fn is_shared(port: u16) -> bool {
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter();
+    let mut seen = std::collections::BTreeSet::new();
+    tables.flat_map(|table| tcp(table, port)).any(|(ip, ..)| !seen.insert(ip))
+}
+
+/// An address as the kernel's tables print it: 32-bit words in the host's byte order.
+fn address(hex: &str) -> Option<IpAddr> {
+    let word = |at| Some(u32::from_str_radix(hex.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let bytes = (0..hex.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(|v6| IpAddr::from(v6).to_canonical())).ok()
 }
 
 /// If a socket can be bound, nothing listens there (socket(7), `SO_REUSEADDR`). The test socket
@@ -95,16 +117,18 @@ fn owner(pid: u32) -> Option<u32> {
     std::fs::metadata(format!("/proc/{pid}")).ok().map(|m| m.uid())
 }
 
-/// Inodes and users of the listening sockets of this port. They come first in the table; the rest,
+/// Addresses, inodes and users of the listening sockets of this port. They come first in the table; the rest,
 /// which may be long, is not read.
-fn tcp(table: &str, port: u16) -> Vec<(u64, u32)> {
+fn tcp(table: &str, port: u16) -> Vec<(IpAddr, u64, u32)> {
     const LISTENS: &str = "0A";
     let suffix = format!(":{port:04X}");
     lines(table)
         .map(|line| line.split_ascii_whitespace().map(str::to_owned).collect::<Vec<_>>())
         .take_while(|fields| fields.get(3).is_some_and(|state| state == LISTENS))
-        .filter(|fields| fields.get(1).is_some_and(|local| local.ends_with(&suffix)))
-        .filter_map(|fields| Some((fields.get(9)?.parse().ok()?, fields.get(7)?.parse().ok()?)))
+        .filter_map(|fields| {
+            let ip = address(fields.get(1)?.strip_suffix(&suffix)?)?;
+            Some((ip, fields.get(9)?.parse().ok()?, fields.get(7)?.parse().ok()?))
+        })
         .collect()
 }
 
@@ -167,5 +191,15 @@ mod tests {
         assert!(at(None, None).may_be_postgres(), "nobody can tell");
         let own = Some(rustix::process::geteuid().as_raw());
         assert!(at(None, own).may_be_postgres(), "it ends just now");
+    }
+
+    #[test]
+    fn a_listener_at_another_address_is_left_out() {
+        let tcp = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
+        let port = tcp.local_addr().unwrap().port();
+        let found =
+            |own: &str| at_addresses(&[own.parse().unwrap()], port, Path::new("/none")).len();
+        assert_eq!([found("127.0.0.2"), found("127.0.0.3")], [1, 0]);
+        assert!(!is_shared(port));
     }
 }

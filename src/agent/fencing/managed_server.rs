@@ -108,6 +108,8 @@ struct Known {
     saved: bool,
     /// The server's shared memory segment, once `postmaster.pid` lists it.
     memory: Option<u64>,
+    /// The addresses at which other nodes reach the server; empty if they are not known to be local.
+    addresses: Vec<std::net::IpAddr>,
     /// The directories that this node's servers ran in, oldest first.
     former: Vec<Former>,
     /// Messages about servers killed in one of those directories, until they are reported.
@@ -189,9 +191,34 @@ impl ManagedServer {
         Self(Arc::clone(&self.0), other.map(Box::new))
     }
 
+    /// Sets the host name of this node, so that a server with the same port at another address of the
+    /// host is not taken for its own. Until the name is resolved, every address counts.
+    pub(crate) fn listens_at(&self, host: &str) {
+        let (server, host) = (self.clone(), host.trim_matches(['[', ']']).to_owned());
+        let literal = host.parse::<std::net::IpAddr>().is_ok();
+        let resolve = move || {
+            let found = std::net::ToSocketAddrs::to_socket_addrs(&(host.as_str(), 0));
+            let found: Vec<_> = found.into_iter().flatten().collect();
+            // Behind NAT the server listens elsewhere. Debian maps a host's own name to 127.0.1.1.
+            let is_local = |at: &std::net::SocketAddr| {
+                (literal || !at.ip().is_loopback()) && std::net::UdpSocket::bind(at).is_ok()
+            };
+            if found.iter().all(is_local) {
+                server.with(|known| known.addresses = found.iter().map(|at| at.ip()).collect());
+            }
+        };
+        if literal { resolve() } else { drop(std::thread::Builder::new().spawn(resolve)) }
+    }
+
+    /// What listens in the server's place.
+    fn listeners(&self) -> Vec<Listener> {
+        let addresses = self.with(|known| known.addresses.clone());
+        listeners::at_addresses(&addresses, self.0.port, &self.0.socket)
+    }
+
     /// Describes a server that listens in this one's place, and that no agent started.
     pub fn foreign(&self) -> Option<String> {
-        let listeners = listeners::at(self.0.port, &self.0.socket);
+        let listeners = self.listeners();
         let is_foreign = |l: &Listener| {
             l.may_be(self.0.kind.names) && !l.pid.is_some_and(|pid| self.is_recorded(pid))
         };
@@ -469,7 +496,8 @@ impl ManagedServer {
         let mut strangers: Vec<Listener>;
         let began = os::now();
         loop {
-            let (ours, others): (Vec<_>, Vec<_>) = listeners::at(self.0.port, &self.0.socket)
+            let (ours, others): (Vec<_>, Vec<_>) = self
+                .listeners()
                 .into_iter()
                 .partition(|l| l.pid.is_some_and(|pid| self.is_ours(pid, &folders)));
             strangers = others;
@@ -506,9 +534,7 @@ impl ManagedServer {
     pub fn is_gone(&self) -> Option<Stopped> {
         let latched = self.latch().is_some_and(Latch::set);
         let quiet = self.remaining().is_empty()
-            && !listeners::at(self.0.port, &self.0.socket)
-                .iter()
-                .any(|l| l.may_be(self.0.kind.names));
+            && !self.listeners().iter().any(|l| l.may_be(self.0.kind.names));
         quiet.then(|| {
             let looked = self.words(self.server().as_ref(), &self.known_folders(), latched);
             self.forget();

@@ -175,6 +175,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         }
     };
     let joins = restored.as_ref().filter(|marker| marker.stage >= RestoreStage::Fenced);
+    ours.iter().chain(&redis).for_each(|server| server.listens_at(&config.node.hostname));
     let fenced = ours.as_ref().map(|ours| ours.and(redis.clone())).or_else(|| redis.clone());
     let (found, adopted, armed) = match &fenced {
         Some(ours) => adopt(&config, ours),

@@ -104,7 +104,11 @@ pub(super) fn print_result(run: &RunView, epoch: Epoch, primary: Option<&NodeId>
     let fenced =
         |step: &view::StepView| step.kind >= StepKind::Fence && step.state == view::StepState::Done;
     let aborted = run.outcome == Some(view::Outcome::Aborted);
-    if aborted
+    if run.interrupted {
+        say!(
+            "{outcome} after the primary had stopped; `quorate status` shows which node takes over"
+        );
+    } else if aborted
         && (run.body.restore.is_some()
             || run.body.kind.is_planned()
                 && (epoch, primary) == (run.body.epoch, run.body.demoted()))

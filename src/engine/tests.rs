@@ -1129,3 +1129,23 @@ fn an_accepted_loss_waives_the_timeline_of_redis_only() {
     };
     assert_eq!([DatabaseKind::Redis, DatabaseKind::Postgres].map(is_eligible), [true, false]);
 }
+
+#[test]
+fn an_abort_says_whether_the_primary_had_stopped() {
+    for has_stopped in [false, true] {
+        let mut world = World::calm(Strategy::Manual);
+        world.begin_planned();
+        let run = world.engine.snapshot().run.clone().unwrap();
+        let (mut primary, asked) = (report("n1"), step_id(&run, StepKind::Checkpoint));
+        primary.resource.checkpoint =
+            Some(Checkpoint { asked, took: Some(Span::ZERO), failed: String::new() });
+        world.hear(primary.clone());
+        world.hear(armed(report("n2"), &world, ArmedStage::Waiting));
+        primary.activity = if has_stopped { "stepping down" } else { "" }.into();
+        world.hear(primary);
+        world.hear(armed(report("n2"), &world, ArmedStage::Abandoned));
+        let ended = world.engine.view().run.clone().unwrap();
+        assert_eq!((ended.outcome, ended.interrupted), (Some(Outcome::Aborted), has_stopped));
+        assert_eq!(ended.why.starts_with("n1 had already stopped"), has_stopped, "{}", ended.why);
+    }
+}

@@ -462,6 +462,9 @@ pub struct RunView {
     pub losses: Option<super::database::Losses>,
     /// How the former primary was fenced.
     pub fence: Option<super::loss::FenceRung>,
+    /// A switchover that did not complete had already stopped the primary, or begun to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
     /// The parts of the verification: name, whether it passed, and the finding.
     pub verification: Vec<super::words::Part>,
     /// Verification confidence, 0 to 100.

@@ -500,6 +500,7 @@ pub(super) fn failing_over() -> ClusterView {
         ways_out: vec![WayOut::new(Act::Wait, Ground::Runs { kind: PlanKind::Failover })],
     };
     view.run = Some(RunView {
+        interrupted: false,
         losses: None,
         ended: None,
         plan: Digest::new("7c1e09ab".repeat(8)),

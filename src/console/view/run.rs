@@ -76,6 +76,7 @@ pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
         Outcome::NotRouted => {
             Said::text(format!("promoted, not routed: clients may not reach {}", run.body.to.node))
         }
+        Outcome::Aborted if run.interrupted => Said::text(&run.why),
         Outcome::Aborted if run.why.is_empty() => Said::text("the primary did not change"),
         Outcome::Aborted => {
             Said::text("the primary did not change").then(0, ": ").say(Ink::Text, &run.why)

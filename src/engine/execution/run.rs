@@ -474,6 +474,19 @@ impl Engine {
         self.finish_run(making, run, rule, outcome, why, Some(took), loss, parts);
     }
 
+    /// Whether a switchover has told the primary to stop, and the primary has not gone on serving.
+    fn has_interrupted(&self, run: &Run) -> bool {
+        let was_told = |s: &StepView| s.kind == StepKind::Fence && s.state != StepState::Waiting;
+        let serves = |from: &NodeId| {
+            let report = self.report(from).filter(|_| self.has_fresh_report(from));
+            report.is_some_and(|report| report.holding.is_some() && report.activity.is_empty())
+        };
+        run.plan.kind.is_planned()
+            && self.supervisor().is_none()
+            && run.steps.iter().any(was_told)
+            && !run.plan.demoted().is_some_and(serves)
+    }
+
     /// The time spent so far on detection, decision and action.
     pub(crate) fn times(&self, run: &Run) -> Times {
         let known = run.known_from.max(run.outage_from.min(run.since)).min(run.since);
@@ -514,6 +527,11 @@ impl Engine {
         crate::engine::remember(&mut self.durable.ended, run.digest.clone());
         self.clean_up_supervised(making, &run);
         let fence = self.armed(&run).and_then(|a| a.fence);
+        let interrupted = outcome == Outcome::Aborted && self.has_interrupted(&run);
+        let why = match run.plan.demoted().filter(|_| interrupted) {
+            Some(from) => format!("{from} had already stopped accepting writes; {why}"),
+            None => why,
+        };
         let took = self.now.since(run.since);
         let losses = self.losses(&run, rpo.as_ref());
         let rpo = losses.as_ref().map(crate::model::database::Losses::overall).or(rpo);
@@ -575,6 +593,7 @@ impl Engine {
         }
         let confidence = confidence(&verification);
         self.durable.last_run = Some(RunView {
+            interrupted,
             plan: run.digest,
             body: run.plan,
             steps: run.steps,

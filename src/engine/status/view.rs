@@ -192,6 +192,7 @@ impl Engine {
         let loss = armed.and_then(|a| a.loss.as_ref());
         let losses = self.losses(run, loss);
         Some(RunView {
+            interrupted: false,
             plan: run.digest.clone(),
             body: run.plan.clone(),
             steps,

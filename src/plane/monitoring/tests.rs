@@ -23,6 +23,7 @@ fn healthy() -> (ClusterView, Plan) {
 fn run(plan: &Plan, number: u64, kind: PlanKind, outcome: Option<Outcome>) -> RunView {
     let body = Plan { number, kind, ..plan.clone() };
     RunView {
+        interrupted: false,
         losses: None,
         plan: body.digest(),
         body,

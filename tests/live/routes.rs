@@ -272,6 +272,15 @@ fn haproxy_dns_and_a_command_follow_a_failover_and_refuse_an_older_epoch() {
     records.sort_unstable();
     assert_eq!(records, [&note, &format!("\"quorate-epoch={}\"", after.epoch), "127.0.0.1"]);
 
+    // An agent that cannot reach the primary cannot vouch for its route.
+    cluster.calm_at("node-1");
+    cluster.lab().cut("node-3").unwrap();
+    cluster.until("the route to lose its state", 60, |view| {
+        view.routes[0].state != RouteState::Routed
+    });
+    cluster.lab().heal("node-3").unwrap();
+    cluster.routed(&routes[0].client);
+
     // A restarted HAProxy has forgotten the primary.
     drop(proxy);
     let _proxy = start_haproxy(&mut cluster, directory, port);

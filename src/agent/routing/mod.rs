@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use super::http::RouterFacts;
 use crate::config::AgentConfig;
 use crate::model::command::Order;
-use crate::model::route::{Method, RouteReport};
+use crate::model::route::{Method, Route, RouteReport};
 use crate::model::{Digest, Epoch, NodeId};
 
 /// Where a route should lead.
@@ -72,6 +72,8 @@ impl Routing {
             (watch::Sender::new(None), watch::channel(Reports::new()));
         let (cluster, me) = (Arc::new(config.cluster.clone()), &config.node.node_id);
         let own = config.cluster.routes.iter().filter(|route| route.updaters(me).contains(me));
+        let idle = |route: &Route| (route.name.clone(), RouteReport::default());
+        reported.send_replace(own.clone().map(idle).collect());
         let mut workers: Vec<BoxFuture<'static, ()>> = vec![];
         for route in own.cloned() {
             let (facts, reported) = (facts.subscribe(), reported.clone());

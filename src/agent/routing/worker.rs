@@ -17,8 +17,11 @@ use crate::os;
 
 /// The delay after a failed attempt doubles from the first of these to the second.
 const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
-/// A route that works is tested with a write this often.
-const TEST_INTERVAL: Duration = Duration::from_secs(60);
+/// A route that works is read back, and tested with a write, this often.
+const TEST_INTERVAL: Duration = Duration::from_secs(5);
+
+const CUT_OFF: &str = "its agent gets no lease renewals from the primary, so it can neither update nor \
+    test the route. Hint: check the network between the two hosts";
 
 pub(super) struct Worker {
     cluster: Arc<Cluster>,
@@ -101,8 +104,8 @@ impl Worker {
     fn recheck_interval(&self) -> Duration {
         match self.route.method {
             Method::VirtualIp(_) if self.updated.is_some() => virtual_ip::REFRESH_INTERVAL,
-            Method::Pgbouncer(_) | Method::Haproxy(_) => Duration::from_secs(5),
-            _ => Duration::from_secs(30),
+            Method::Haproxy(_) => Duration::from_secs(1),
+            _ => TEST_INTERVAL,
         }
     }
 
@@ -117,6 +120,10 @@ impl Worker {
         let limit = self.route.timeout;
         let Some(target) = target else {
             self.updated = None;
+            // The last result is no evidence any more.
+            let is_cut_off = !self.route.nodes.is_empty() && self.report.to.is_some();
+            self.report.result = is_cut_off.then(|| Err(CUT_OFF.into()));
+            self.publish();
             let Method::VirtualIp(address) = &self.route.method else { return true };
             return limited(limit, virtual_ip::remove(address)).await.is_ok();
         };
@@ -125,6 +132,7 @@ impl Worker {
                 (target.epoch, Some(target.node.clone()), None);
             self.publish();
         }
+        self.report.result.take_if(|result| result.as_ref().is_err_and(|why| why == CUT_OFF));
         let result = limited(limit, self.update_and_test(target)).await;
         if let Some(result) =
             result.transpose().filter(|result| Some(result) != self.report.result.as_ref())
@@ -162,7 +170,7 @@ impl Worker {
             Method::Command(command) => self.run_command(command, target).await.map(|()| true)?,
         };
         let works = !changed && matches!(self.report.result, Some(Ok(_)));
-        if works && known.flatten().is_some_and(|tested| tested.elapsed() < TEST_INTERVAL) {
+        if works && known.flatten().is_some_and(|tested| tested.elapsed() < TEST_INTERVAL * 4 / 5) {
             return Ok(None);
         }
         self.updated = Some((target.clone(), None));

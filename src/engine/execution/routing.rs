@@ -95,6 +95,10 @@ impl Engine {
             return (RouteState::Unknown, "its agent does not report".into());
         }
         let report = self.route_report(route, node);
+        if report.is_none() && self.durable.run.is_none() {
+            let why = "its agent does not know this route (hint: copy cluster.yaml there, and restart it)";
+            return (RouteState::Failed, why.into());
+        }
         if matches!(
             report.and_then(|r| r.pause.as_ref()),
             Some((_, Pause::Draining | Pause::Paused))
@@ -357,5 +361,16 @@ mod tests {
                 (!is_paused).then_some(Outcome::Aborted)
             );
         }
+    }
+
+    #[test]
+    fn a_route_that_its_agent_does_not_know_has_failed() {
+        let mut world = world();
+        world.input(crate::engine::Input::Wakeup);
+        let view = world.engine.view();
+        assert_eq!(
+            (view.routes[0].state, view.state),
+            (RouteState::Failed, ClusterState::Degraded)
+        );
     }
 }

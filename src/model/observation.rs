@@ -96,7 +96,8 @@ impl NodeReport {
     /// What on this node would make a role change fail, or leave clients without service after one.
     pub(crate) fn unfit(&self) -> impl Iterator<Item = &String> {
         let redis = self.resource.companion.iter().flat_map(|redis| &redis.facts.unfit);
-        self.resource.unfit.iter().chain(redis)
+        let routes = self.routes.values().flat_map(|route| &route.unfit);
+        self.resource.unfit.iter().chain(redis).chain(routes)
     }
 
     /// Whether the node is in the voter set but cannot vote, because it cannot save its record.

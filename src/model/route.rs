@@ -139,6 +139,9 @@ pub struct RouteReport {
     pub result: Option<Result<Written, String>>,
     /// The last pause of its pooler, and the plan that asked for it.
     pub pause: Option<(Digest, Pause)>,
+    /// On a standby: why its agent could not update the route as primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfit: Option<String>,
     /// For a service: the open sessions of each node that has no share, if it has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sessions: BTreeMap<NodeId, u32>,

@@ -272,6 +272,14 @@ fn haproxy_dns_and_a_command_follow_a_failover_and_refuse_an_older_epoch() {
     records.sort_unstable();
     assert_eq!(records, [&note, &format!("\"quorate-epoch={}\"", after.epoch), "127.0.0.1"]);
 
+    // A standby that could not update the name is no target.
+    let key = std::fs::read(directory.join("tsig.key")).unwrap();
+    std::fs::write(directory.join("tsig.key"), "").unwrap();
+    cluster.until("the standbys to notice", 60, |view| {
+        view.why.contains("cannot take over route name")
+    });
+    std::fs::write(directory.join("tsig.key"), key).unwrap();
+
     // An agent that cannot reach the primary cannot vouch for its route.
     cluster.calm_at("node-1");
     cluster.lab().cut("node-3").unwrap();

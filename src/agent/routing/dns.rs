@@ -58,15 +58,7 @@ pub async fn send(dns: &DnsName, script: &str) -> Result<(), String> {
 /// # Errors
 /// If the name has a newer epoch, or the server does not show the change afterwards.
 pub async fn update(dns: &DnsName, target: &Target) -> Result<bool, String> {
-    let found = tokio::net::lookup_host((target.host.as_str(), 0)).await;
-    let found = found.map_err(|error| format!("cannot resolve {}: {error}", target.host))?;
-    // Debian maps a host's own name to 127.0.1.1, which would lead clients to themselves.
-    let usable = found
-        .map(|found| found.ip())
-        .filter(|ip| !ip.is_loopback() || target.host == ip.to_string());
-    let address = usable
-        .min()
-        .ok_or_else(|| format!("{} has only a loopback address on this host", target.host))?;
+    let address = address_of(&target.host).await?;
     let check = async || {
         let (texts, addresses) = read(dns).await?;
         let epoch = texts
@@ -87,4 +79,25 @@ pub async fn update(dns: &DnsName, target: &Target) -> Result<bool, String> {
         .0
         .then_some(true)
         .ok_or_else(|| format!("{} does not show the update of {}", dns.server.0, dns.name))
+}
+
+async fn address_of(host: &str) -> Result<IpAddr, String> {
+    let found = tokio::net::lookup_host((host, 0)).await;
+    let found = found.map_err(|error| format!("cannot resolve {host}: {error}"))?;
+    // Debian maps a host's own name to 127.0.1.1, which would lead clients to themselves.
+    let usable =
+        found.map(|found| found.ip()).filter(|ip| !ip.is_loopback() || host == ip.to_string());
+    usable.min().ok_or_else(|| format!("{host} has only a loopback address on this host"))
+}
+
+/// Checks that the name could be pointed at `host`, with a signed update that changes nothing.
+pub(super) async fn check(dns: &DnsName, host: &str) -> Result<(), String> {
+    address_of(host).await?;
+    read(dns).await?;
+    let DnsName { server: (server, port), name, .. } = dns;
+    send(
+        dns,
+        &format!("server {server} {port}\nupdate delete {name}. TXT \"quorate-check\"\nsend\n"),
+    )
+    .await
 }

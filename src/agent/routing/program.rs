@@ -10,6 +10,8 @@ use crate::model::text::visible;
 /// How much of each output is kept.
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;
 const MESSAGE_CHARS_MAX: usize = 300;
+/// The end of the error of a program that failed silently.
+pub(super) const NO_OUTPUT: &str = "no output";
 
 /// Kills a process group unless it is emptied first.
 struct Group(Option<Pid>);
@@ -27,6 +29,15 @@ async fn read(stream: Option<impl AsyncRead + Unpin>) -> String {
         let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Checks that a program exists and may be run, without running it.
+pub(super) fn check(program: &str) -> Result<(), String> {
+    let path =
+        if program.contains('/') { Some(program.into()) } else { crate::os::on_path(program) };
+    let path: std::path::PathBuf = path.ok_or_else(|| format!("{program} is not on PATH"))?;
+    rustix::fs::access(&path, rustix::fs::Access::EXEC_OK)
+        .map_err(|error| format!("cannot run {program}: {error}"))
 }
 
 /// Returns the standard output. Dropping the future kills the program and its children, so that a late
@@ -59,7 +70,7 @@ pub(super) async fn run(
     }
     let last =
         errors.lines().rev().chain(output.lines().rev()).find(|line| !line.trim().is_empty());
-    let last: String = last.unwrap_or("no output").chars().take(MESSAGE_CHARS_MAX).collect();
+    let last: String = last.unwrap_or(NO_OUTPUT).chars().take(MESSAGE_CHARS_MAX).collect();
     Err(format!("{program} failed ({status}): {}", visible(&last)))
 }
 
@@ -73,5 +84,13 @@ mod tests {
         assert_eq!(run(&["printenv", "VALUE"], &value, "").await.unwrap(), "$(exit 1); x\n");
         let failed = run(&["sh", "-c", "echo a >&2; cat >&2; exit 3"], &[], "no zone\n\n").await;
         assert_eq!(failed.unwrap_err(), "sh failed (exit status: 3): no zone");
+    }
+
+    #[test]
+    fn a_program_that_is_missing_or_not_executable_fails_its_check() {
+        assert_eq!(
+            ["sh", "/bin/sh", "no-such", "/etc/passwd"].map(|p| check(p).is_ok()),
+            [true, true, false, false]
+        );
     }
 }

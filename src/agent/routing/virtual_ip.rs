@@ -74,3 +74,20 @@ pub async fn remove(ip: &VirtualIp) -> Result<(), String> {
     }
     Ok(())
 }
+
+/// Checks the programs and their privileges on a host that does not have the address.
+pub(super) async fn check(ip: &VirtualIp) -> Result<(), String> {
+    // The kernel checks the privilege before it looks for the address.
+    let (address, prefix) = (ip.address.to_string(), format!("{}/32", ip.address));
+    let deleted = privileged(ip, &["ip", "address", "delete", &prefix, "dev", &ip.interface]).await;
+    let is_absent = |why: &String| why.contains("not found") || why.contains("Cannot assign");
+    if let Some(why) = deleted.err().filter(|why| !is_absent(why) || why.contains("command")) {
+        return Err(why);
+    }
+    // A probe claims no address. It fails silently when the primary's host answers.
+    let probe = ["arping", "-q", "-D", "-c", "1", "-w", "1", "-I", &ip.interface, &address];
+    match privileged(ip, &probe).await {
+        Err(why) if !why.ends_with(program::NO_OUTPUT) => Err(why),
+        _ => Ok(()),
+    }
+}

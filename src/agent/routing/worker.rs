@@ -11,7 +11,7 @@ use super::{
 };
 use crate::agent::http::RouterFacts;
 use crate::model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
-use crate::model::topology::Cluster;
+use crate::model::topology::{Cluster, Role};
 use crate::model::{DatabaseKind, Digest, Epoch, NodeId, Span};
 use crate::os;
 
@@ -20,6 +20,8 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_s
 /// A route that works is read back, and tested with a write, this often.
 const TEST_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How often a standby checks that it could take a route over, while it could.
+const TAKEOVER_INTERVAL: Duration = Duration::from_secs(30);
 const CUT_OFF: &str = "its agent gets no lease renewals from the primary, so it can neither update nor \
     test the route. Hint: check the network between the two hosts";
 
@@ -33,6 +35,7 @@ pub(super) struct Worker {
     report: RouteReport,
     /// The last target that the route was updated to, and when a test write last went through it.
     updated: Option<(Target, Option<Instant>)>,
+    takeover_checked: Option<Instant>,
 }
 
 impl Worker {
@@ -52,6 +55,7 @@ impl Worker {
             reports,
             report: RouteReport::default(),
             updated: None,
+            takeover_checked: None,
         }
     }
 
@@ -124,14 +128,19 @@ impl Worker {
             let is_cut_off = !self.route.nodes.is_empty() && self.report.to.is_some();
             self.report.result = is_cut_off.then(|| Err(CUT_OFF.into()));
             self.publish();
-            let Method::VirtualIp(address) = &self.route.method else { return true };
-            return limited(limit, virtual_ip::remove(address)).await.is_ok();
+            let removed = match &self.route.method {
+                Method::VirtualIp(address) => limited(limit, virtual_ip::remove(address)).await,
+                _ => Ok(()),
+            };
+            self.check_takeover().await;
+            return removed.is_ok();
         };
         if (self.report.epoch, self.report.to.as_ref()) != (target.epoch, Some(&target.node)) {
             (self.report.epoch, self.report.to, self.report.result) =
                 (target.epoch, Some(target.node.clone()), None);
             self.publish();
         }
+        self.report.unfit = None;
         self.report.result.take_if(|result| result.as_ref().is_err_and(|why| why == CUT_OFF));
         let result = limited(limit, self.update_and_test(target)).await;
         if let Some(result) =
@@ -151,6 +160,28 @@ impl Worker {
             self.publish();
         }
         matches!(self.report.result, Some(Ok(_)))
+    }
+
+    /// On a standby, checks that this agent could update the route as primary.
+    async fn check_takeover(&mut self) {
+        let own = self.cluster.node(&self.me).filter(|node| node.role != Role::Witness);
+        let is_due = self.report.unfit.is_some()
+            || self.takeover_checked.is_none_or(|at| at.elapsed() >= TAKEOVER_INTERVAL);
+        let Some(own) = own.filter(|_| self.route.nodes.is_empty() && is_due) else { return };
+        let check = async {
+            crate::wire::outbound::password(&self.route.client)?;
+            match &self.route.method {
+                Method::VirtualIp(address) => virtual_ip::check(address).await,
+                Method::Dns(name) => dns::check(name, own.hostname.trim_matches(['[', ']'])).await,
+                Method::Command(command) => program::check(&command[0]),
+                Method::Pgbouncer(_) | Method::Haproxy(_) => Ok(()),
+            }
+        };
+        let problem = limited(self.route.timeout, check).await.err();
+        let name = &self.route.name;
+        self.report.unfit = problem.map(|why| format!("cannot take over route {name}: {why}"));
+        self.takeover_checked = Some(Instant::now());
+        self.publish();
     }
 
     /// `None` if nothing had to change, and no test was due.

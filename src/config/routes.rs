@@ -64,8 +64,11 @@ struct PoolerEntry {
     /// The file that the agent writes. Include it in the `[databases]` section. Required.
     file: PathBuf,
     /// Each database's name in PgBouncer, and its settings besides `host` and `port`, such as
-    /// `dbname=shop pool_size=20`. Required.
+    /// `dbname=shop pool_size=20`. The name `*` is the fallback entry. Required.
     databases: Spanned<BTreeMap<String, String>>,
+    /// Other databases in PgBouncer that lead to a standby on purpose, and need no warning. Default: none.
+    #[serde(default)]
+    read_only: Vec<String>,
     /// One of PgBouncer's `admin_users`, who connects to the client's address. Default: the client's user.
     admin_user: Option<String>,
     /// A file with that user's password. Default: the client's, unless there is `admin_user`.
@@ -179,7 +182,12 @@ fn route(path: &Path, entry: &RouteEntry, cluster: &Cluster) -> Result<Route, Pr
                 return refused("PgBouncer cannot route to Redis");
             }
             (Some(entry), None, None, None, None) => {
-                client.database = client.database.or(entry.databases.value.keys().next().cloned());
+                client.database = client.database.or(entry
+                    .databases
+                    .value
+                    .keys()
+                    .find(|name| *name != "*")
+                    .cloned());
                 Method::Pgbouncer(pooler(path, entry, &client)?)
             }
             (None, Some(entry), None, None, None) => {
@@ -248,11 +256,10 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
         return refused("databases is empty".into());
     }
     for (name, settings) in &entry.databases.value {
-        names::id(
-            path,
-            &Spanned::new(name.clone(), entry.databases.referenced, entry.databases.defined),
-            "database",
-        )?;
+        if name != "*" {
+            let (referenced, defined) = (entry.databases.referenced, entry.databases.defined);
+            names::id(path, &Spanned::new(name.clone(), referenced, defined), "database")?;
+        }
         let sets_address = settings.split([' ', '=']).any(|word| ["host", "port"].contains(&word));
         if name == "pgbouncer" {
             return refused("the database pgbouncer is the admin console".into());
@@ -274,6 +281,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
         admin,
         file: beside(path, &entry.file),
         databases: entry.databases.value.clone(),
+        read_only: entry.read_only.clone(),
         pause_budget: Span::millis(within(
             path,
             ("pause_budget_ms", &entry.pause_budget_ms),
@@ -348,7 +356,7 @@ mod tests {
                 "without host and port",
             ),
             ("nodes: [db1], pgbouncer: {file: f, databases: {a: \"x\\n[users]\"}}", "one line"),
-            ("nodes: [db1], pgbouncer: {file: f, databases: {'*': ''}}", "letters, digits"),
+            ("nodes: [db1], pgbouncer: {file: f, databases: {'a*': ''}}", "letters, digits"),
             ("dns: {server: 'h:53', name: \"a.b\\nsend\", key_file: k}", "fully qualified"),
             ("dns: {server: h, name: a.b, key_file: k}", "host:port"),
             ("virtual_ip: {address: 10.0.0.9/24, interface: eth0}", "prefix length"),

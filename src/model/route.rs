@@ -65,6 +65,9 @@ pub struct Pooler {
     pub file: PathBuf,
     /// Each database's name, and its settings besides `host` and `port`.
     pub databases: BTreeMap<String, String>,
+    /// Other databases, which lead to a standby on purpose.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub read_only: Vec<String>,
     /// How long a switchover waits for open transactions.
     pub pause_budget: Span,
     /// How long it may stay paused after that.
@@ -139,6 +142,9 @@ pub struct RouteReport {
     pub result: Option<Result<Written, String>>,
     /// The last pause of its pooler, and the plan that asked for it.
     pub pause: Option<(Digest, Pause)>,
+    /// What leads some clients elsewhere although the route works.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// On a standby: why its agent could not update the route as primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfit: Option<String>,
@@ -208,7 +214,7 @@ pub struct RouteStatus {
     pub node: Option<NodeId>,
     /// Whether it leads to the primary.
     pub state: RouteState,
-    /// Why it has failed or is unknown; otherwise empty.
+    /// Why it has failed or is unknown, or a warning about a route that works; otherwise empty.
     pub why: String,
 }
 

@@ -117,7 +117,9 @@ fn a_switchover_through_pgbouncer_fails_no_transaction_and_never_stays_paused() 
     cluster.runtime.block_on(long.rows("BEGIN; INSERT INTO t VALUES (3)")).unwrap();
     let (_, printed, _) = cluster.quorate(&switchover(primary.as_str(), "table"));
     assert!(
-        printed.contains("still open after 5") && printed.contains("nothing was changed"),
+        printed.contains("still open after 5")
+            && printed.contains("database postgres, client postgres at")
+            && printed.contains("nothing was changed"),
         "{printed}"
     );
     assert_eq!(cluster.routed(client).epoch, before.epoch);
@@ -321,4 +323,36 @@ fn a_virtual_ip_is_added_and_removed_and_expires_without_its_agent() {
     assert!(!is_present());
     assert!(add(3));
     comes_true("the kernel removes the address", 30, || !is_present());
+}
+
+#[test]
+fn the_fallback_entry_follows_and_a_stray_entry_or_an_abandoned_pause_is_dealt_with() {
+    let mut cluster = Cluster::prepared(Options { pgbouncer: true, ..quick() }, |lab| {
+        edit(&lab.join("cluster.yaml"), "{postgres: dbname=postgres}", "{'*': ''}");
+    });
+    let route = cluster.routes().remove(0);
+    let (pooler, client) = (route.pooler().unwrap(), &route.client);
+    let other = Login { database: Some("template1".into()), ..client.clone() };
+    cluster.routed(&other);
+    let standby = cluster.calm().primary.unwrap();
+    assert_eq!(cluster.switch_over(&[]).run.unwrap().outcome, Some(Outcome::Verified));
+    let primary = cluster.routed(&other).primary.unwrap();
+    cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();
+    cluster
+        .until("a failover", 60, |view| view.primary.as_ref().is_some_and(|new| *new != primary));
+    let standby =
+        if cluster.routed(&other).primary == Some(standby.clone()) { primary } else { standby };
+
+    // What an agent leaves behind if it dies together with its guard.
+    let admin = cluster.runtime.block_on(Postgres::connect(&pooler.admin)).unwrap();
+    cluster.runtime.block_on(admin.rows("PAUSE template1")).unwrap();
+    std::fs::write(pooler.file.with_extension("paused"), "[\"template1\"]\n").unwrap();
+    cluster.routed(&other);
+
+    let port = cluster.lab().postgres_ports()[standby.as_str()];
+    let entry = format!("[databases]\nshop = host=127.0.0.1 port={port}\n");
+    edit(&pooler.file.with_file_name("pgbouncer.ini"), "[databases]\n", &entry);
+    cluster.runtime.block_on(admin.rows("RELOAD")).unwrap();
+    let named = format!("database shop leads to the standby {standby}");
+    cluster.until("the warning", 30, |view| view.why.contains(&named));
 }

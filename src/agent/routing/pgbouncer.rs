@@ -2,16 +2,23 @@
 //!
 //! The file records its epoch, which is compared under a lock, so an older epoch cannot replace it.
 
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
+use std::io::Write as _;
+use std::marker::PhantomData;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::time::timeout;
+use tokio_postgres::SimpleQueryRow;
 
 use super::Target;
 use super::pause_guard::PauseGuard;
 use crate::model::Span;
 use crate::model::route::Pooler;
+use crate::model::text::visible;
+use crate::model::topology::Node;
 use crate::os;
 use crate::wire::outbound::Postgres;
 
@@ -24,7 +31,7 @@ pub fn file(pooler: &Pooler, target: &Target) -> String {
     let Target { epoch, host, port, .. } = target;
     let mut text = format!("{HEADER}{epoch}\n");
     for (name, settings) in &pooler.databases {
-        let _ = writeln!(text, "{name} = host={host} port={port} {settings}");
+        text += &format!("{name} = host={host} port={port} {settings}\n");
     }
     text
 }
@@ -42,20 +49,73 @@ async fn lock(pooler: &Pooler) -> Result<File, String> {
     }
 }
 
-/// The databases that lead elsewhere or are missing, each with whether its pool has to be dropped.
-async fn astray<'a>(
-    admin: &Postgres,
-    pooler: &'a Pooler,
-    target: &Target,
-) -> Result<Vec<(&'a str, bool)>, String> {
-    let (rows, port) = (admin.rows("SHOW DATABASES").await?, target.port.to_string());
-    let check = |name: &'a String| {
-        let row = rows.iter().find(|row| row.try_get("name").ok().flatten() == Some(name));
-        let column = |column: &str| row?.try_get(column).ok()?;
-        let is_right = (column("host"), column("port")) == (Some(&target.host), Some(&port));
-        (!is_right).then(|| (name.as_str(), column("paused") == Some("0")))
+/// The fallback entry, from which PgBouncer makes a database for any other name.
+const FALLBACK: &str = "*";
+
+fn text(row: &SimpleQueryRow, column: &str) -> String {
+    row.try_get(column).ok().flatten().unwrap_or_default().to_owned()
+}
+
+/// A row of `SHOW DATABASES`.
+struct Database {
+    address: (String, String),
+    is_paused: bool,
+}
+
+impl Database {
+    fn leads_to(&self, host: &str, port: u16) -> bool {
+        self.address.0 == host && self.address.1 == port.to_string()
+    }
+}
+
+async fn databases(admin: &Postgres) -> Result<BTreeMap<String, Database>, String> {
+    let database = |row: &SimpleQueryRow| {
+        let address = (text(row, "host"), text(row, "port"));
+        (text(row, "name"), Database { address, is_paused: text(row, "paused") == "1" })
     };
-    Ok(pooler.databases.keys().filter_map(check).collect())
+    Ok(admin.rows("SHOW DATABASES").await?.iter().map(database).collect())
+}
+
+/// A command for one database, or for all of them if that is the fallback entry.
+fn command(verb: &str, name: &str) -> String {
+    if name == FALLBACK { verb.into() } else { format!("{verb} \"{}\"", name.replace('"', "\"\"")) }
+}
+
+/// Fails if other PgBouncer processes serve some of the clients.
+async fn must_be_alone(admin: &Postgres, pooler: &Pooler) -> Result<(), String> {
+    let shares =
+        |row: &SimpleQueryRow| text(row, "key") == "so_reuseport" && text(row, "value") == "1";
+    let port = pooler.admin.port;
+    if admin.rows("SHOW CONFIG").await?.iter().any(shares) && os::listeners::is_shared(port) {
+        return Err(format!(
+            "several PgBouncer processes share port {port} (so_reuseport), and a command reaches only \
+             one. Hint: give each its own port and route"
+        ));
+    }
+    Ok(())
+}
+
+/// Checks what a test write does not show. Returns the databases that lead to one of `standbys`
+/// although the route does not list them as read-only.
+pub(super) async fn inspect(pooler: &Pooler, standbys: &[&Node]) -> Result<Option<String>, String> {
+    let admin = Postgres::connect(&pooler.admin).await?;
+    must_be_alone(&admin, pooler).await?;
+    let mut strays = vec![];
+    for (name, database) in databases(&admin).await? {
+        if database.is_paused && pooler.databases.contains_key(&name) {
+            return Err(format!("PgBouncer's database {name} is paused. Hint: RESUME {name}"));
+        }
+        let is_there = |node: &&&Node| {
+            database.leads_to(node.hostname.trim_matches(['[', ']']), node.postgres_port)
+        };
+        let standby = standbys.iter().find(is_there).filter(|_| !pooler.read_only.contains(&name));
+        strays.extend(
+            standby.map(|node| format!("{} leads to the standby {}", visible(&name), node.node_id)),
+        );
+    }
+    Ok(strays.first().map(|first| {
+        format!("PgBouncer's database {first} (hint: list it, or \"*\", under databases; or under read_only)")
+    }))
 }
 
 /// Points the databases at `target`, and returns whether any led elsewhere.
@@ -63,6 +123,12 @@ async fn astray<'a>(
 /// # Errors
 /// If the file has a newer epoch, or PgBouncer does not show the new address afterwards.
 pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, String> {
+    redirect(pooler, target, true).await
+}
+
+/// Like [`update`]. With `kills`, the connections of each database that changes and is not paused are
+/// closed.
+async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool, String> {
     let (_lock, path) = (lock(pooler).await?, pooler.file.display());
     let old = match std::fs::read_to_string(&pooler.file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
@@ -81,67 +147,146 @@ pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, String> {
             .map_err(|error| format!("cannot write {path}: {error}"))?;
     }
     let admin = Postgres::connect(&pooler.admin).await?;
-    let before = astray(&admin, pooler, target).await?;
-    if before.is_empty() && new == old {
+    let is_right = |database: &Database| database.leads_to(&target.host, target.port);
+    let astray = |all: &BTreeMap<String, Database>| {
+        let mut names = pooler.databases.keys().filter(|name| *name != FALLBACK);
+        names.find(|name| !all.get(*name).is_some_and(is_right))
+    };
+    let before = databases(&admin).await?;
+    // `SHOW DATABASES` does not list the fallback entry, so only a reload makes sure of it.
+    let may_be_astray = pooler.databases.contains_key(FALLBACK)
+        && before.iter().any(|(name, database)| name != "pgbouncer" && !is_right(database));
+    if astray(&before).is_none() && new == old && !may_be_astray {
         return Ok(false);
     }
     admin.rows("RELOAD").await?;
-    if let Some((name, _)) = astray(&admin, pooler, target).await?.first() {
+    let after = databases(&admin).await?;
+    if let Some(name) = astray(&after) {
         return Err(format!(
             "PgBouncer's database {name} did not change. Hint: put `%include {path}` last in [databases]"
         ));
     }
+    let has_moved = |name: &String| after.get(name).is_some_and(is_right);
+    let moved: Vec<_> =
+        before.iter().filter(|(name, was)| !is_right(was) && has_moved(name)).collect();
     // Connections to a host that has died would hang. KILL closes them, and leaves the database paused.
-    if before.iter().any(|(_, is_running)| *is_running) {
-        let paused = Paused::guarded(pooler, Span::ZERO).await?;
-        for (name, _) in before.iter().filter(|(_, is_running)| *is_running) {
-            admin.rows(&format!("KILL \"{name}\"")).await?;
+    let running = moved.iter().filter(|(_, was)| kills && !was.is_paused);
+    let databases: BTreeMap<_, _> =
+        running.map(|(name, _)| ((*name).clone(), String::new())).collect();
+    if !databases.is_empty() {
+        let paused = Paused::guarded(Pooler { databases, ..pooler.clone() }, Span::ZERO).await?;
+        for name in paused.pooler.databases.keys() {
+            admin.rows(&command("KILL", name)).await?;
         }
         paused.resume().await;
     }
-    Ok(!before.is_empty())
+    Ok(!moved.is_empty() || astray(&before).is_some())
 }
 
-/// Databases that may be paused. If this is dropped or its process dies, the guard resumes them.
-pub struct Paused<'a>(&'a Pooler, PauseGuard);
+/// The file that lists the paused databases. It is locked while their agent lives.
+fn pause_file(pooler: &Pooler) -> PathBuf {
+    pooler.file.with_extension("paused")
+}
 
-impl<'a> Paused<'a> {
-    async fn guarded(pooler: &'a Pooler, lasts: Span) -> Result<Self, String> {
-        Ok(Self(pooler, PauseGuard::start(pooler, lasts + COMMAND_MAX + COMMAND_MAX).await?))
+/// Databases that may be paused. If this is dropped or its process dies, the guard resumes them. If
+/// the guard dies too, the next agent does, from the pause file.
+pub struct Paused<'a> {
+    pooler: Pooler,
+    guard: PauseGuard,
+    _lock: File,
+    _of: PhantomData<&'a Pooler>,
+}
+
+impl Paused<'_> {
+    async fn guarded(pooler: Pooler, lasts: Span) -> Result<Self, String> {
+        let path = pause_file(&pooler);
+        let record = || {
+            let mut file = File::options().create(true).append(true).open(&path)?;
+            // Another agent holds it exclusively only while it resumes the databases.
+            let _ = file.try_lock_shared();
+            let names: Vec<_> = pooler.databases.keys().collect();
+            // A restart of the host ends the pause too, so the page cache is durable enough.
+            writeln!(file, "{}", serde_json::json!(names)).map(|()| file)
+        };
+        let lock = record().map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        let guard = PauseGuard::start(&pooler, lasts + COMMAND_MAX + COMMAND_MAX).await?;
+        Ok(Self { pooler, guard, _lock: lock, _of: PhantomData })
+    }
+
+    /// Points the paused databases at `target`. Their clients keep waiting.
+    pub(super) async fn redirect(&self, pooler: &Pooler, target: &Target) -> Result<bool, String> {
+        redirect(pooler, target, false).await
     }
 
     /// Resumes the databases, or else leaves that to the guard, which keeps trying.
     pub async fn resume(self) {
-        if resume(self.0).await.is_ok() {
-            self.1.dismiss().await;
+        if resume(&self.pooler).await.is_ok() {
+            let _ = std::fs::remove_file(pause_file(&self.pooler));
+            self.guard.dismiss().await;
         }
     }
 }
 
-/// Makes new transactions wait, and waits for the open ones.
+/// Ends a pause whose agent has died.
+pub(super) async fn resume_abandoned(pooler: &Pooler) -> Result<(), String> {
+    let path = pause_file(pooler);
+    let Some(file) = File::open(&path).ok().filter(|file| file.try_lock().is_ok()) else {
+        return Ok(());
+    };
+    let text = std::io::read_to_string(&file).unwrap_or_default();
+    let names = text.lines().filter_map(|line| serde_json::from_str::<Vec<String>>(line).ok());
+    let databases = names.flatten().map(|name| (name, String::new())).collect();
+    resume(&Pooler { databases, ..pooler.clone() }).await?;
+    std::fs::remove_file(&path)
+        .map_err(|error| format!("cannot remove {}: {error}", path.display()))
+}
+
+/// Makes new transactions wait, and waits for the open ones. With the fallback entry, all of PgBouncer
+/// is paused, because any name may become a database.
 ///
 /// # Errors
 /// If one outlasts the budget. The databases are resumed then.
 pub async fn pause(pooler: &Pooler) -> Result<Paused<'_>, String> {
-    let budget = pooler.pause_budget;
-    let admin = timeout(COMMAND_MAX.std(), Postgres::connect(&pooler.admin)).await;
-    let admin = admin.map_err(|_| "PgBouncer does not answer")??;
-    let paused = Paused::guarded(pooler, budget + pooler.pause_limit).await?;
-    let all = async {
-        for name in pooler.databases.keys() {
-            admin.rows(&format!("PAUSE \"{name}\"")).await?;
-        }
-        Ok(())
+    let (budget, mut paused) = (pooler.pause_budget, pooler.clone());
+    paused.databases.retain(|name, _| name == FALLBACK || !pooler.databases.contains_key(FALLBACK));
+    // Each PAUSE occupies a connection until its transactions have ended.
+    let connect = async {
+        let admin = Postgres::connect(&pooler.admin).await?;
+        must_be_alone(&admin, pooler).await?;
+        let each = paused.databases.keys().map(|_| Postgres::connect(&pooler.admin));
+        Ok::<_, String>((admin, try_join_all(each).await?))
     };
-    let late = |_| Err(format!("a transaction was still open after {budget} (pause_budget_ms)"));
-    match timeout(budget.std(), all).await.unwrap_or_else(late) {
-        Ok(()) => Ok(paused),
-        Err(why) => {
-            drop(admin);
-            paused.resume().await;
-            Err(why)
+    let (admin, each) =
+        timeout(COMMAND_MAX.std(), connect).await.map_err(|_| "PgBouncer does not answer")??;
+    let paused = Paused::guarded(paused, budget + pooler.pause_limit).await?;
+    let commands: Vec<_> =
+        paused.pooler.databases.keys().map(|name| command("PAUSE", name)).collect();
+    let all = try_join_all(each.iter().zip(&commands).map(|(admin, sql)| admin.rows(sql)));
+    let why = match timeout(budget.std(), all).await {
+        Ok(Ok(_)) => return Ok(paused),
+        Ok(Err(why)) => why,
+        Err(_) => {
+            let client = timeout(COMMAND_MAX.std(), busy_client(&admin, &paused.pooler)).await;
+            let client = client.ok().flatten().unwrap_or_default();
+            format!("a transaction was still open after {budget} (pause_budget_ms){client}")
         }
-    }
+    };
+    drop(each);
+    paused.resume().await;
+    Err(why)
+}
+
+/// Describes a client that still has a server connection, as the end of a sentence.
+async fn busy_client(admin: &Postgres, paused: &Pooler) -> Option<String> {
+    let is_paused =
+        |name: String| [FALLBACK, &name].iter().any(|name| paused.databases.contains_key(*name));
+    let clients = admin.rows("SHOW CLIENTS").await.ok()?;
+    let client = clients
+        .iter()
+        .find(|row| !text(row, "link").is_empty() && is_paused(text(row, "database")))?;
+    let [database, user, host, port] =
+        ["database", "user", "addr", "port"].map(|column| text(client, column));
+    Some(visible(&format!(": database {database}, client {user} at {host}:{port}")).to_string())
 }
 
 /// Resumes those databases that are paused.
@@ -149,7 +294,7 @@ pub(super) async fn resume(pooler: &Pooler) -> Result<(), String> {
     let all = async {
         let admin = Postgres::connect(&pooler.admin).await?;
         for name in pooler.databases.keys() {
-            match admin.rows(&format!("RESUME \"{name}\"")).await {
+            match admin.rows(&command("RESUME", name)).await {
                 Err(why) if !why.contains("is not paused") && !why.contains("no such database") => {
                     return Err(why);
                 }

@@ -122,6 +122,10 @@ impl Worker {
     /// One attempt; `false` if it failed.
     async fn follow(&mut self, target: Option<&Target>) -> bool {
         let limit = self.route.timeout;
+        if let Some(pooler) = self.route.pooler() {
+            // A PgBouncer that does not answer is reported by the update.
+            let _ = pgbouncer::resume_abandoned(pooler).await;
+        }
         let Some(target) = target else {
             self.updated = None;
             // The last result is no evidence any more.
@@ -205,6 +209,11 @@ impl Worker {
             return Ok(None);
         }
         self.updated = Some((target.clone(), None));
+        if let Some(pooler) = self.route.pooler() {
+            let standbys = self.cluster.data_nodes().filter(|node| node.node_id != target.node);
+            self.report.warning = pgbouncer::inspect(pooler, &standbys.collect::<Vec<_>>()).await?;
+            self.publish();
+        }
         let write = test_write::run(&self.route, self.cluster.engine);
         let written = match &self.route.method {
             // The address must not expire during a slow write.
@@ -253,7 +262,7 @@ impl Worker {
                 };
                 if let Some(target) = self.target().filter(|target| target.epoch > epoch) {
                     // A failure is reported by the attempt that follows.
-                    let _ = limited(self.route.timeout, pgbouncer::update(pooler, &target)).await;
+                    let _ = limited(self.route.timeout, paused.redirect(pooler, &target)).await;
                 }
                 paused.resume().await;
                 why

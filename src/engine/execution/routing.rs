@@ -124,7 +124,10 @@ impl Engine {
                             expected.member.node
                         ),
                     ),
-                    false => (RouteState::Routed, String::new()),
+                    false => {
+                        let warning = current.and_then(|report| report.warning.clone());
+                        (RouteState::Routed, warning.unwrap_or_default())
+                    }
                 }
             }
             _ => (RouteState::Updating, String::new()),
@@ -163,10 +166,11 @@ impl Engine {
         all
     }
 
-    /// The first route that has failed. During a run, the first attempts may fail without harm.
+    /// The first route that has failed or has a warning. During a run, the first attempts may fail without harm.
     pub(crate) fn route_warning(&self, primary: &NodeId) -> Option<String> {
-        let failed =
-            self.routes(Some(primary)).into_iter().find(|route| route.state == RouteState::Failed);
+        let is_wrong =
+            |route: &RouteStatus| route.state != RouteState::Unknown && !route.why.is_empty();
+        let failed = self.routes(Some(primary)).into_iter().find(is_wrong);
         let is_overdue = |run: &Run| self.now.since(run.step_since) > MARGIN;
         failed
             .filter(|_| self.durable.run.as_ref().is_none_or(is_overdue))

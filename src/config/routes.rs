@@ -87,6 +87,9 @@ struct BackendEntry {
     socket: PathBuf,
     /// The backend, whose servers must be named after the nodes. Required.
     backend: Spanned<String>,
+    /// The file that the agent keeps the servers' state in, and that the backend's `server-state-file-name`
+    /// names, so that a reload of HAProxy keeps the route. Default: none.
+    state_file: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
@@ -195,6 +198,7 @@ fn route(path: &Path, entry: &RouteEntry, cluster: &Cluster) -> Result<Route, Pr
                 Method::Haproxy(Backend {
                     socket: beside(path, &entry.socket),
                     name: entry.backend.value.clone(),
+                    state_file: entry.state_file.as_ref().map(|file| beside(path, file)),
                 })
             }
             (None, None, Some(entry), None, None) => Method::Dns(dns(path, entry)?),

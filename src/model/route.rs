@@ -81,6 +81,9 @@ pub struct Backend {
     pub socket: PathBuf,
     /// The backend's name.
     pub name: String,
+    /// The file in which the servers' state is kept for a reload of HAProxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_file: Option<PathBuf>,
 }
 
 /// A name in a zone that accepts dynamic updates.

@@ -172,8 +172,9 @@ fn a_switchover_through_pgbouncer_fails_no_transaction_and_never_stays_paused() 
 
 fn start_haproxy(cluster: &mut Cluster, directory: &Path, port: u16) -> Killed {
     let mut text = format!(
-        "global\n  stats socket {}/admin.sock mode 666 level admin\ndefaults\n  mode tcp\n  timeout connect 1s\n  \
-         timeout client 1m\n  timeout server 1m\nlisten the-db\n  bind 127.0.0.1:{port}\n",
+        "global\n  stats socket {0}/admin.sock mode 666 level admin\ndefaults\n  mode tcp\n  timeout connect 1s\n  \
+         timeout client 1m\n  timeout server 1m\nlisten the-db\n  bind 127.0.0.1:{port}\n  \
+         load-server-state-from-file local\n  server-state-file-name {0}/state\n",
         directory.display()
     );
     for (node, port) in cluster.lab().postgres_ports() {
@@ -221,7 +222,7 @@ fn haproxy_dns_and_a_command_follow_a_failover_and_refuse_an_older_epoch() {
     // All nodes of a lab share one address, so every test write goes through HAProxy.
     let client = format!("client: {{address: '127.0.0.1:{port}'}}");
     let routes = format!(
-        "routes:\n  - {{name: proxy, {client}, nodes: [node-3], haproxy: {{socket: {at}/admin.sock, backend: the-db}}}}\n  \
+        "routes:\n  - {{name: proxy, {client}, nodes: [node-3], haproxy: {{socket: {at}/admin.sock, backend: the-db, state_file: {at}/state}}}}\n  \
          - {{name: name, {client}, dns: {{server: '127.0.0.1:{dns_port}', name: db.example.test, key_file: {at}/tsig.key}}}}\n  \
          - {{name: cloud, {client}, command: [sh, -c, 'echo $QUORATE_EPOCH $QUORATE_PRIMARY > $0', {at}/told]}}\nnodes:\n"
     );
@@ -291,10 +292,11 @@ fn haproxy_dns_and_a_command_follow_a_failover_and_refuse_an_older_epoch() {
     cluster.lab().heal("node-3").unwrap();
     cluster.routed(&routes[0].client);
 
-    // A restarted HAProxy has forgotten the primary.
+    // A restarted HAProxy knows the primary without its agent.
     drop(proxy);
+    cluster.lab().freeze("node-3", What::Agent, true).unwrap();
     let _proxy = start_haproxy(&mut cluster, directory, port);
-    comes_true("the route is repaired", 30, || {
+    comes_true("the route works", 30, || {
         cluster.ask_through(&routes[0].client, "SHOW transaction_read_only")
             == Ok(Some("off".into()))
     });

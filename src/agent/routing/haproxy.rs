@@ -129,14 +129,26 @@ async fn apply(
     };
     let commands = read().await?;
     if commands.is_empty() {
-        return Ok(false);
+        return save_state(backend, false).await.map(|()| false);
     }
     let reply = send(backend, &commands.join("; ")).await?;
     match read().await?.is_empty() {
-        true => Ok(true),
+        true => save_state(backend, true).await.map(|()| true),
         false => Err(format!(
             "HAProxy did not apply the change ({}). Hint: the socket needs `level admin`",
             reply.trim().lines().next().unwrap_or("no reply")
         )),
     }
+}
+
+/// Writes the servers' state for HAProxy's next start, after a change or if the file is missing.
+async fn save_state(backend: &Backend, has_changed: bool) -> Result<(), String> {
+    let is_due = |file: &&std::path::PathBuf| has_changed || !file.exists();
+    let Some(file) = backend.state_file.as_ref().filter(is_due) else { return Ok(()) };
+    let state = send(backend, &format!("show servers state {}", backend.name)).await?;
+    crate::os::write_durably(file, state.trim_start()).map_err(|error| {
+        // An old state would lead to the former primary. Without the file, the next check tries again.
+        let _ = std::fs::remove_file(file);
+        format!("cannot write {}: {error}", file.display())
+    })
 }

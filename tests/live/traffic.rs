@@ -92,8 +92,8 @@ fn traffic_follows_a_drain_a_canary_that_fails_a_rollout_and_a_failure() {
         servers.collect::<String>()
     );
     std::fs::write(directory.join("haproxy.cfg"), configuration).unwrap();
-    let (_kept, reserve) =
-        ([web(0), web(1), start("/usr/sbin/haproxy", &["-db", "-q", "-f", "haproxy.cfg"])], web(2));
+    let _kept = [web(0), start("/usr/sbin/haproxy", &["-db", "-q", "-f", "haproxy.cfg"])];
+    let (second, reserve) = (web(1), web(2));
     let mut cluster =
         Cluster::prepared(short_lease(), |lab| as_service(lab, &socket, proxy, ports));
     // PostgreSQL's invariants do not apply.
@@ -112,6 +112,13 @@ fn traffic_follows_a_drain_a_canary_that_fails_a_rollout_and_a_failure() {
     cluster.shares_are(proxy, [100, 0, 0]);
     cluster.runs(&["node", "undrain", "node-2"]);
     cluster.shares_are(proxy, [60, 40, 0]);
+
+    // A restarted node gets its share back.
+    drop(second);
+    cluster.shares_are(proxy, [100, 0, 0]);
+    let _second = web(1);
+    cluster.shares_are(proxy, [60, 40, 0]);
+    cluster.runs(&["acknowledge", "--reason", "the restart"]);
 
     // The canary's health check passes, but its pages begin to fail.
     let rollout = |kind, more: &[&'static str]| {

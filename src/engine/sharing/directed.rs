@@ -1,5 +1,5 @@
 //! Changes of the shares that follow from an operator's earlier request: a rollout's next stage or its
-//! rollback, a drain, an undrain. Each is an ordinary plan of the policy, except that the limits on
+//! rollback, a drain, an undrain; and the return of a recovered service node. Each is an ordinary plan of the policy, except that the limits on
 //! automatic failovers neither block nor count it.
 
 use serde::{Deserialize, Serialize};
@@ -9,8 +9,9 @@ use crate::engine::planning::plans::{PlanRequest, summary};
 use crate::engine::{Engine, RETRY_PLANNED, Run, rules};
 use crate::model::plan::{self, Plan};
 use crate::model::rollout::{Declared, Rollout};
+use crate::model::share::ShareChange;
 use crate::model::topology::{Node, Strategy};
-use crate::model::view::{Outcome, Phase};
+use crate::model::view::{Outcome, Phase, Verdict};
 use crate::model::words::Refusal;
 use crate::model::{NodeId, NotDone, Timestamp};
 
@@ -78,8 +79,36 @@ impl Engine {
         }
     }
 
+    /// Has a service's share returned to a node that has recovered. At weight 0 it would be of no use to
+    /// HAProxy when the next node fails.
+    fn return_shares(&mut self) {
+        let is_free = self.durable.traffic.due.is_none() && self.durable.pending.is_none();
+        let is_automatic =
+            self.policy.strategy != Strategy::Manual && self.automation_off().is_none();
+        if !self.is_service() || !is_free || !is_automatic {
+            return;
+        }
+        let is_back = |node: &&Node| {
+            self.declared(node) > 0
+                && self.units(&node.node_id) == 0
+                && !self.is_left_out(node)
+                && self.nodes[&node.node_id].verdict == Verdict::Healthy
+        };
+        let requester = plan::by_policy(&self.policy.policy_id);
+        let request = PlanRequest { directed: true, ..PlanRequest::by_policy(&requester, "") };
+        let would_serve = |node: &&Node| {
+            let serves = |share: &ShareChange| share.node == node.node_id && share.after > 0;
+            self.draft(&request).is_ok_and(|plan| plan.shares.iter().any(serves))
+        };
+        let back = self.cluster.data_nodes().filter(is_back).find(would_serve);
+        if let Some(reason) = back.map(|node| format!("{} has recovered", node.node_id)) {
+            self.direct_shares(reason);
+        }
+    }
+
     /// Makes the plan that is due, and starts it unless the strategy is manual.
     pub(in crate::engine) fn consider_directed(&mut self, making: &mut DecisionBuilder) {
+        self.return_shares();
         let is_manual = self.policy.strategy == Strategy::Manual;
         let waits =
             self.now < self.triggers.planned_at || is_manual && self.durable.pending.is_some();

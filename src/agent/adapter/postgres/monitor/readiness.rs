@@ -286,9 +286,9 @@ impl Driver {
         {
             self.settings.unreadable_rule = rule.unwrap_or_default();
         }
-        let config = self.setup.config.clone();
+        let (config, peers) = (self.setup.config.clone(), self.setup.default_sync.len());
         if let Ok(client) = self.client().await
-            && let Ok(awaiting) = pending::look(client, &config, major).await
+            && let Ok(awaiting) = pending::look(client, &config, major, peers).await
         {
             self.settings.pending = awaiting;
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Kind;
+use crate::agent::adapter::postgres::replication::slots;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::settings;
 use crate::agent::adapter::postgres::sql::LookError;
@@ -22,7 +23,8 @@ pub(crate) struct PendingChanges {
     pub(crate) restart: Vec<String>,
 }
 
-/// Queries the server and checks the modification times of its configuration files.
+/// Queries the server and checks the modification times of its configuration files. `peers` is the
+/// number of other data nodes.
 ///
 /// # Errors
 /// [`LookError`].
@@ -30,6 +32,7 @@ pub(crate) async fn look(
     client: &Session,
     config: &PostgresConfig,
     major: u32,
+    peers: usize,
 ) -> Result<PendingChanges, LookError> {
     let sql = "SELECT (extract(epoch FROM pg_conf_load_time()) * 1000)::bigint AS loaded, \
         (SELECT string_agg(DISTINCT file, E'\\n') FROM (SELECT sourcefile FROM pg_file_settings \
@@ -52,11 +55,18 @@ pub(crate) async fn look(
     for row in client.query(sql, &[&owners]).await? {
         let [name, found, wish] =
             ["name", "found", "wish"].map(|column| row.get::<_, String>(column));
+        let wish = with_own_slots(&name, wish, peers);
         if changes_on_restart(config, major, &name, &found, &wish) {
             restart.push(name);
         }
     }
     Ok(PendingChanges { reload: unread(files, loaded, SystemTime::now()), restart })
+}
+
+/// The agent adds its own slots to the user's `max_replication_slots`.
+fn with_own_slots(name: &str, wish: String, peers: usize) -> String {
+    let own = wish.parse::<usize>().ok().filter(|_| name == "max_replication_slots");
+    own.map_or(wish, |own| (own + slots::needed(peers)).to_string())
 }
 
 /// Whether the next start will change the setting, given that the agent's command line overrides
@@ -104,5 +114,12 @@ mod tests {
         assert_eq!(found(before, after), 0, "a reload may be imminent");
         assert_eq!(found(before, after + RELOADED_WITHIN), 1);
         assert_eq!(found(after, after + RELOADED_WITHIN), 0, "it was read");
+    }
+
+    #[test]
+    fn the_agents_own_slots_are_no_pending_change() {
+        let running = (10 + slots::needed(2)).to_string();
+        assert_eq!(with_own_slots("max_replication_slots", "10".into(), 2), running);
+        assert_eq!(with_own_slots("max_wal_senders", "10".into(), 2), "10");
     }
 }

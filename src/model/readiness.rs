@@ -171,6 +171,9 @@ pub struct Slot {
     /// The WAL that it needs has been removed, so its consumer cannot continue.
     #[serde(default)]
     pub lost: bool,
+    /// It is on a standby with `hot_standby_feedback`, so its `xmin` holds back VACUUM on the primary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub feeds_back: bool,
 }
 
 impl Slot {

@@ -45,6 +45,7 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
         active: false,
         holds: 80 << 20,
         carried: false,
+        feeds_back: false,
         lost: false,
     };
     let held = Held { by: "a paused replay".into(), lasts, mend: "resume it".into(), fatal: false };

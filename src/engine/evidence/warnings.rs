@@ -1,8 +1,9 @@
-//! Conditions that leave every node healthy but will make a role change fail. They show the cluster
+//! Conditions that leave every node healthy but need attention, most of them before a role change. They show the cluster
 //! as degraded, and decide nothing.
 
 use crate::engine::Engine;
 use crate::model::observation::NodeReport;
+use crate::model::readiness::Slot;
 use crate::model::words::joined;
 use crate::model::{NodeId, Span};
 
@@ -33,6 +34,7 @@ impl Engine {
         }));
         all.extend(self.redis_warnings(primary));
         all.extend(self.route_warning(primary));
+        all.extend(self.slot_against_vacuum(primary));
         let mut servers = self.said().filter_map(|report| report.resource.serving.as_ref());
         all.extend(servers.find(|server| !server.missing_database.is_empty()).map(|server| {
             format!(
@@ -48,6 +50,25 @@ impl Engine {
             format!("if {primary}'s host failed, commits on the new primary would wait for {who}")
         }));
         all
+    }
+
+    /// An unused slot on a standby that holds back VACUUM on the primary. A copy of one of the primary's
+    /// own slots holds back no more than that does.
+    fn slot_against_vacuum(&self, primary: &NodeId) -> Option<String> {
+        fn slots(report: &NodeReport) -> impl Iterator<Item = &Slot> {
+            report.resource.serving.iter().flat_map(|serving| &serving.slots)
+        }
+        let theirs = self.report(primary)?;
+        let is_left = |slot: &&Slot| {
+            slot.feeds_back && !slot.active && !slots(theirs).any(|other| other.name == slot.name)
+        };
+        self.said().find_map(|report| {
+            let (node, name) = (&report.member.node, &slots(report).find(is_left)?.name);
+            Some(format!(
+                "the inactive slot {name} on {node} keeps VACUUM on {primary} from removing rows \
+                 (hint: on {node}, SELECT pg_drop_replication_slot('{name}'))"
+            ))
+        })
     }
 
     fn clock_skew(&self, report: &NodeReport) -> Option<String> {
@@ -184,5 +205,24 @@ mod tests {
             world.engine.view().nodes[1].lag_bytes
         };
         assert_eq!([false, true].map(lag), [Some(0), None]);
+    }
+
+    #[test]
+    fn a_slot_left_on_a_standby_is_named_if_it_stops_vacuum() {
+        let with = |feeds_back| {
+            let (name, holds) = ("orders_cdc".to_owned(), 0);
+            let slot = super::Slot {
+                name,
+                logical: true,
+                active: false,
+                holds,
+                carried: false,
+                lost: false,
+                feeds_back,
+            };
+            view_with("n2", |r| serving(r).slots.push(slot.clone()))
+        };
+        assert_warns(&with(true), "slot orders_cdc on n2 keeps VACUUM on n1");
+        assert_eq!(with(false).state, ClusterState::Healthy);
     }
 }

@@ -199,8 +199,15 @@ mod tests {
         let mut world = World::calm(Strategy::Manual);
         let mut said = |carried, lost| {
             let (name, holds) = ("feed".to_owned(), 0);
-            let own =
-                Slot { name, logical: true, active: false, holds, carried: false, lost: false };
+            let own = Slot {
+                name,
+                logical: true,
+                active: false,
+                holds,
+                carried: false,
+                lost: false,
+                feeds_back: false,
+            };
             for (node, slot) in [("n1", own.clone()), ("n2", Slot { carried, lost, ..own })] {
                 let mut told = report(node);
                 told.resource.serving = Some(Serving { slots: vec![slot], ..Serving::default() });
@@ -216,6 +223,7 @@ mod tests {
     #[test]
     fn a_slot_is_abandoned_when_it_is_inactive_and_retains_wal() {
         let slot = |active, holds, carried| Slot {
+            feeds_back: false,
             name: "s".into(),
             logical: false,
             active,

@@ -34,7 +34,10 @@ macro_rules! slots {
         concat!(
             "SELECT slot_name::text AS name, slot_type = 'logical' AS logical, active, ",
             $carried,
-            " AS carried, wal_status IS NOT DISTINCT FROM 'lost' AS lost, greatest(coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN \
+            " AS carried, wal_status IS NOT DISTINCT FROM 'lost' AS lost, \
+             pg_is_in_recovery() AND current_setting('hot_standby_feedback') = 'on' \
+             AND coalesce(xmin, catalog_xmin) IS NOT NULL AS feeds_back, \
+             greatest(coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN \
              coalesce(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE \
              pg_current_wal_lsn() END, restart_lsn), 0), 0)::bigint AS holds \
              FROM pg_replication_slots WHERE NOT temporary AND (slot_type = 'logical' \
@@ -58,6 +61,7 @@ pub async fn slots(client: &Session, major: u32) -> Result<Vec<Slot>, LookError>
         active: r.get("active"),
         holds: u64::try_from(r.get::<_, i64>("holds")).unwrap_or(0),
         carried: r.get("carried"),
+        feeds_back: r.get("feeds_back"),
         lost: r.get("lost"),
     };
     Ok(rows.iter().map(slot).collect())

@@ -44,8 +44,8 @@ enum What {
     List(Common),
     /// Restore the last backup into a scratch directory, and run a query on it.
     ///
-    /// All archived WAL is replayed, and the directory is removed afterwards. Exits 5 if the restore or
-    /// the query fails.
+    /// All archived WAL is replayed, and the directory is removed afterwards. Exits 5 if the archive has a
+    /// gap, or the restore or the query fails.
     Verify {
         /// Node to restore on; default: a standby.
         #[arg(long)]
@@ -74,8 +74,11 @@ struct Common {
 #[derive(Debug, Args)]
 pub(super) struct RestoreArguments {
     /// Last moment to keep: a time with its zone, such as `2026-10-01T08:00:00Z`, or an age such as `15m`.
-    #[arg(long, value_name = "TIME", value_parser = |text: &str| WallTime::parse(text, os::wall(), false))]
-    to_time: WallTime,
+    #[arg(long, required_unless_present = "to_latest", value_name = "TIME", value_parser = |text: &str| WallTime::parse(text, os::wall(), false))]
+    to_time: Option<WallTime>,
+    /// Restore everything that the archive has now.
+    #[arg(long, conflicts_with = "to_time")]
+    to_latest: bool,
     /// Node to restore on, which becomes the primary; default: the current primary.
     #[arg(long)]
     node: Option<String>,
@@ -87,7 +90,11 @@ pub(super) struct RestoreArguments {
 }
 
 pub(super) fn restore(arguments: &RestoreArguments) -> Result<Outcome> {
-    let request = RestoreRequest { to_time: arguments.to_time, timeline: arguments.timeline };
+    let request = RestoreRequest {
+        to_time: arguments.to_time.unwrap_or_else(os::wall),
+        to_latest: arguments.to_latest,
+        timeline: arguments.timeline,
+    };
     submission::submit(
         &arguments.submission,
         Proposal::restore(request, arguments.node.as_deref().map(NodeId::new)),

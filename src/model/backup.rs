@@ -52,6 +52,15 @@ pub struct Repository {
     pub has_wal_time: bool,
     /// The timeline of the newest archived WAL.
     pub timeline: Option<u32>,
+    /// The end of the first backup. Earlier times than `recoverable` may restore, if their WAL is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest: Option<WallTime>,
+    /// The archive lacks WAL after the start of the newest backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_gap: bool,
+    /// What is missing, damaged or unreadable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
 }
 
 /// What an operator can ask an agent to do.
@@ -124,8 +133,11 @@ impl BackupStatus {
 }
 
 impl Repository {
-    /// What is missing or too old at `now`.
+    /// What is missing, damaged or too old at `now`.
     pub fn problem(&self, settings: &BackupSettings, now: WallTime) -> Option<String> {
+        if self.fault.is_some() {
+            return self.fault.clone();
+        }
         let Some((newest, (_, until))) = self.newest.as_ref().zip(self.recoverable) else {
             return Some("there is no backup. Hint: quorate backup run".into());
         };
@@ -166,8 +178,14 @@ mod tests {
                 bytes: 1,
             });
             let recoverable = Some((WallTime(0), WallTime(wal_s * 1_000)));
-            Repository { count: 1, newest, recoverable, has_wal_time: true, timeline: None }
-                .problem(&settings, WallTime(now_s * 1_000))
+            Repository {
+                count: 1,
+                newest,
+                recoverable,
+                has_wal_time: true,
+                ..Repository::default()
+            }
+            .problem(&settings, WallTime(now_s * 1_000))
         };
         assert_eq!(problem(90, 100), None);
         assert!(problem(89, 100).unwrap().contains("more than 10s ago"));

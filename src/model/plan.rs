@@ -89,7 +89,10 @@ impl Proposal {
             return format!("a {schedule}");
         }
         if let Some(restore) = &self.restore {
-            return format!("a restore to {}", restore.to_time.rfc3339());
+            return match restore.to_latest {
+                true => "a restore to the end of the archive".into(),
+                false => format!("a restore to {}", restore.to_time.rfc3339()),
+            };
         }
         let mut words = match (&self.to, self.resume, self.failback) {
             (_, true, _) => "a plan to resume the former primary".to_owned(),

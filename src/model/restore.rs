@@ -9,6 +9,9 @@ use super::{Digest, Member, WallTime};
 pub struct RestoreRequest {
     /// Later commits are discarded.
     pub to_time: WallTime,
+    /// Recover as far as the archive reaches, if that is before `to_time`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub to_latest: bool,
     /// The timeline to recover along; `None` for the cluster's.
     pub timeline: Option<u32>,
 }
@@ -18,6 +21,9 @@ pub struct RestoreRequest {
 pub struct Restore {
     /// Later commits are discarded.
     pub to_time: WallTime,
+    /// The recovery may end with the archive, before `to_time`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_end: bool,
     /// The timeline to recover along.
     pub timeline: u32,
     /// The timeline that the recovery ends on. The new cluster's epochs are higher.

@@ -104,6 +104,7 @@ pub fn backup(status: &BackupStatus, now: WallTime) -> Row {
     let (state, ink) = match (status.is_current(), &status.repository) {
         _ if !status.failures.is_empty() => ("failed", Ink::Bad),
         (Some(true), _) => ("current", Ink::Good),
+        (Some(false), Some(repository)) if repository.fault.is_some() => ("damaged", Ink::Bad),
         (Some(false), Some(repository)) if repository.count == 0 => ("missing", Ink::Bad),
         (Some(false), Some(_)) => ("too old", Ink::Bad),
         _ => ("unknown", Ink::Unknown),

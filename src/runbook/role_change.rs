@@ -184,7 +184,7 @@ impl Run {
                 NotDone::new("runbook", "begin the reason with the time, such as 2026-10-01T08:00:00Z, or run `quorate restore --to-time TIME`")
             })?;
             let restore = Proposal::restore(
-                RestoreRequest { to_time, timeline: None },
+                RestoreRequest { to_time, to_latest: false, timeline: None },
                 self.target(change, facts)?,
             );
             return Ok(Submission::Plan(vec![Proposal { reason, ..restore }]));

@@ -172,3 +172,60 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
     );
     cluster.runs_as("auditor", &["audit", "verify"]);
 }
+
+#[test]
+fn a_new_primary_fills_the_archive_and_a_gap_is_shown_until_the_end_is_restored() {
+    let mut cluster = with_backups();
+    let first = cluster.primary();
+    cluster.ok(&first, "CREATE TABLE orders AS SELECT 1 AS id");
+    cluster.runs(&["backup", "run"]);
+    let add = |cluster: &Cluster, node: &str| {
+        cluster.ok(node, "INSERT INTO orders VALUES (2)");
+        cluster.ok(node, "SELECT pg_walfile_name(pg_switch_wal())").remove(0)
+    };
+    let archive = cluster.lab().dir().join("archive/repo/archive/lab");
+    let find = |segment: &str| {
+        let mut find = std::process::Command::new("find");
+        let found = find.arg(&archive).args(["-name", &format!("{segment}-*")]).output().unwrap();
+        Some(String::from_utf8(found.stdout).unwrap().trim().to_owned())
+            .filter(|path| !path.is_empty())
+    };
+
+    // The host dies with a segment that it has not archived.
+    cluster
+        .sql(&first, &["ALTER SYSTEM SET archive_command = 'false'", "SELECT pg_reload_conf()"])
+        .unwrap();
+    cluster.until_sql(&first, "SHOW archive_command", "false");
+    let behind = add(&cluster, &first);
+    cluster.ok(&first, "CREATE TABLE after_the_switch ()");
+    cluster.lab().kill(&first, quorate::lab::What::Host).unwrap();
+    comes_true("the new primary archives it", 120, || find(&behind).is_some());
+    cluster.lab().heal(&first).unwrap();
+
+    let next = cluster.calm().primary.unwrap().to_string();
+    add(&cluster, &next);
+    let lost = add(&cluster, &next);
+    add(&cluster, &next);
+    cluster.until_archived(&next);
+    // The primary no longer has it either.
+    let local = cluster.file(&next, &format!("data/pg_wal/archive_status/{lost}.done"));
+    [local, find(&lost).unwrap().into()]
+        .iter()
+        .for_each(|file| std::fs::remove_file(file).unwrap());
+    let (code, printed, _) = cluster.quorate(&["backup", "verify", "--node", &next]);
+    assert!(code == 5 && printed.contains(&format!("lacks WAL segment {lost}")), "{printed}");
+    cluster.until("the gap in the status", 90, |view| {
+        view.backup
+            .as_ref()
+            .and_then(|status| status.problem.as_ref())
+            .is_some_and(|why| why.contains(&lost))
+    });
+
+    assert!(cluster.runs(&["restore", "--to-latest", "--output", "table"]).contains(&lost));
+    let digest = cluster.until("the plan", 10, |view| view.plan.is_some()).plan.unwrap().digest();
+    for approver in ["second", "third"] {
+        cluster.runs_as(approver, &["approve", digest.as_str(), "--reason", "checked"]);
+    }
+    cluster.runs(&["execute", digest.as_str(), "--confirm", &next]);
+    cluster.until_sql(&next, "SELECT count(*) FROM orders", "3");
+}

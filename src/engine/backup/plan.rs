@@ -35,13 +35,30 @@ impl Engine {
             })
         };
         let members = self.nodes.keys().map(member).collect::<Result<Vec<_>, _>>()?;
-        let range = status
-            .repository
-            .as_ref()
-            .and_then(|repository| Some((repository, repository.recoverable?)));
-        let (repository, (earliest, _)) = range.ok_or_else(|| {
+        let range = status.repository.as_ref().and_then(|repository| {
+            Some((repository, repository.oldest.or(repository.recoverable.map(|(from, _)| from))?))
+        });
+        let (repository, earliest) = range.ok_or_else(|| {
             status.problem.clone().unwrap_or("the repository has not been read yet".into())
         })?;
+        let wanted = RestoreRequest {
+            to_time: if wanted.to_latest { self.wall } else { wanted.to_time },
+            ..wanted
+        };
+        // Within the range, the archive has every commit up to the target, even if none follows. Beyond it,
+        // a primary may have more.
+        let (is_within, is_beyond) =
+            repository.recoverable.map_or((false, false), |(from, until)| {
+                ((from..=until).contains(&wanted.to_time), wanted.to_time > until)
+            });
+        let has_primary = self.said().any(|report| report.holding.is_some());
+        let may_end_early = wanted.to_latest || is_beyond && !has_primary && !repository.has_gap;
+        let accepts_end = may_end_early || is_within && wanted.timeline.is_none();
+        let early = match repository.fault.as_ref().filter(|_| repository.has_gap) {
+            _ if !may_end_early => String::new(),
+            Some(gap) => format!("; the recovery ends with the archive, and {gap}"),
+            None => "; the recovery ends with the archive, so commits that were not archived are lost too".into(),
+        };
         let time = wanted.to_time.rfc3339();
         if wanted.to_time < earliest || wanted.to_time > self.wall + JUDGE_INTERVAL_CALM {
             return Err(format!(
@@ -94,7 +111,7 @@ impl Engine {
             reason: request.what.reason.clone(),
             least_fence: FenceRung::Stopped,
             loss: LossAccount::Unknown {
-                why: format!("every commit after {time} is discarded, in all databases: those of the last {discarded}, and any until the old cluster is stopped"),
+                why: format!("every commit after {time} is discarded, in all databases: those of the last {discarded}, and any until the old cluster is stopped{early}"),
             },
             max_loss_bytes: self.policy.max_loss_bytes,
             accept_unknown_loss: true,
@@ -116,7 +133,7 @@ impl Engine {
             supervised: None,
             directed: false,
             rollout: None,
-            restore: Some(Restore { to_time: wanted.to_time, timeline, new_timeline: highest.saturating_add(SPARE_TIMELINES), members }),
+            restore: Some(Restore { to_time: wanted.to_time, accepts_end, timeline, new_timeline: highest.saturating_add(SPARE_TIMELINES), members }),
         })
     }
 

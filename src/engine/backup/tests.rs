@@ -43,7 +43,10 @@ fn hear(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
 fn restoring() -> World {
     let mut world = with_backups();
     hear(&mut world, &[("n1", None), ("n2", None), ("n3", None)]);
-    world.begin(Proposal::restore(RestoreRequest { to_time: WallTime(0), timeline: None }, None));
+    world.begin(Proposal::restore(
+        RestoreRequest { to_time: WallTime(0), to_latest: false, timeline: None },
+        None,
+    ));
     world.input(Input::Wakeup);
     world
 }
@@ -122,4 +125,30 @@ fn a_failed_task_stays_in_the_status_until_one_of_its_kind_succeeds() {
     assert_eq!(failures_after(world, Full, Err("disk full"), old), [backup, verification]);
     // A newer backup counts even if quorate did not request it.
     assert_eq!(failures_after(world, Verify, Ok("done"), new), [""; 0]);
+}
+
+#[test]
+fn a_recovery_ends_with_the_archive_only_where_the_plan_says_so() {
+    let draft = |has_primary: bool, has_gap, to_latest| {
+        let mut world = with_backups();
+        let range = Some((WallTime(-9_000), WallTime(-5_000)));
+        let repository = Repository { recoverable: range, has_gap, ..Default::default() };
+        for node in ["n1", "n2", "n3"] {
+            let backup =
+                BackupReport { repository: Some(Ok(repository.clone())), ..Default::default() };
+            let mut heard = NodeReport { backup: Some(Box::new(backup)), ..report(node) };
+            heard.holding.take_if(|_| !has_primary);
+            world.hear(heard);
+        }
+        let wanted = RestoreRequest { to_time: WallTime(-1_000), to_latest, timeline: None };
+        let request =
+            crate::engine::planning::plans::PlanRequest::of("ann", Proposal::restore(wanted, None));
+        let plan = world.engine.draft_restore(&request, wanted).unwrap();
+        let accepts_end = plan.restore.unwrap().accepts_end;
+        assert_eq!(plan.loss.reason().contains("ends with the archive"), accepts_end);
+        accepts_end
+    };
+    // A primary may have commits that are not archived, and so may the WAL behind a gap.
+    assert!(!draft(true, false, false) && !draft(false, true, false));
+    assert!(draft(false, false, false) && draft(true, true, true));
 }

@@ -1,27 +1,30 @@
 //! Backups and point-in-time recovery through pgBackRest.
 //!
 //! `Backups` is the main loop's handle on a thread that reads the repository and runs one `Job` at a
-//! time. `pgbackrest` runs the program, and `recovery` brings a restored copy to a consistent state in a
-//! private server. `marker` is the durable state of a restore, and `switch` replaces the node's data and
+//! time. `pgbackrest` runs the program, `catalog` works out what the repository can restore, and
+//! `recovery` brings a restored copy to a consistent state in a private server.
+//! `marker` is the durable state of a restore, and `switch` replaces the node's data and
 //! votes at the end of one.
 
+mod catalog;
 pub mod marker;
 pub mod pgbackrest;
 mod recovery;
 pub mod switch;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
 
 use self::marker::Marker;
 use self::pgbackrest::PgBackRest;
 pub(crate) use self::recovery::CONFIGURATION as RECOVERY_CONFIGURATION;
+use crate::agent::adapter::postgres::{files, is_in_production};
 use crate::config::AgentConfig;
 use crate::model::backup::{BackupReport, BackupTask, TaskReport};
 use crate::model::restore::RestoreStage;
 
-/// How often the repository is read.
+/// How often the repository is read, unless that takes more than a tenth of the time.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -115,9 +118,20 @@ async fn read_repository(config: &AgentConfig, state: &watch::Sender<State>) {
 }
 
 async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
-    while config.resource.has_postgres() {
+    let Some(postgres) = config.postgres.as_ref().filter(|_| config.resource.has_postgres()) else {
+        return;
+    };
+    // A new primary may have WAL that the former one did not archive, and must not wait to find out.
+    let role =
+        || (is_in_production(&postgres.data_dir), files::newest_timeline(&postgres.data_dir));
+    loop {
+        let (began, was) = (Instant::now(), role());
         read_repository(config, state).await;
-        tokio::time::sleep(INTERVAL).await;
+        let has_gap = matches!(&state.borrow().report.repository, Some(Ok(read)) if read.has_gap);
+        let interval = if has_gap { INTERVAL / 6 } else { INTERVAL }.max(began.elapsed() * 10);
+        while began.elapsed() < interval && role() == was {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
     }
 }
 

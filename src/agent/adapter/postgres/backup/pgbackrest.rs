@@ -1,9 +1,10 @@
 //! Runs pgBackRest for this node, and reads its description of the repository.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::Deserialize;
+use super::catalog::{self, Catalog, Stanza};
 
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{
@@ -11,12 +12,13 @@ use crate::agent::adapter::postgres::{
 };
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
-use crate::model::WallTime;
 use crate::model::backup::{Backup, BackupSettings, BackupTask, Repository};
 use crate::model::text::visible;
+use crate::model::{TimelineHistory, WallTime};
 use crate::os;
 
-const INFO_TIMEOUT: Duration = Duration::from_secs(45);
+/// The commands that only read, each with its time limit in seconds.
+const READS: [(&str, u64); 3] = [("info", 45), ("repo-get", 45), ("repo-ls", 300)];
 
 /// The last archived segment, and when it was completed. A segment that was archived late is older than its
 /// archiving time, and so is any that still waits.
@@ -24,72 +26,6 @@ const ARCHIVED: &str = "SELECT last_archived_wal, (extract(epoch FROM least(last
     (SELECT modification FROM pg_ls_waldir() WHERE name = last_archived_wal), \
     (SELECT min(modification) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'))) * 1000)::int8 \
     FROM pg_stat_archiver WHERE last_archived_wal IS NOT NULL";
-
-#[derive(Deserialize)]
-struct Stanza {
-    #[serde(default)]
-    archive: Vec<Archive>,
-    #[serde(default)]
-    backup: Vec<Entry>,
-    status: Status,
-}
-
-#[derive(Deserialize)]
-struct Archive {
-    max: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Status {
-    code: u32,
-    message: String,
-}
-
-#[derive(Deserialize)]
-struct Entry {
-    label: String,
-    #[serde(rename = "type")]
-    kind: String,
-    timestamp: Times,
-    info: Size,
-}
-
-#[derive(Deserialize)]
-struct Times {
-    stop: i64,
-}
-
-#[derive(Deserialize)]
-struct Size {
-    size: u64,
-}
-
-/// The backups, oldest first, and the name of the newest archived segment.
-fn parse(json: &str) -> Result<(Vec<Backup>, Option<String>), String> {
-    let stanzas: Vec<Stanza> = serde_json::from_str(json)
-        .map_err(|error| format!("unexpected output of pgbackrest info: {error}"))?;
-    let Some(Stanza { archive, backup, status }) = stanzas.into_iter().next() else {
-        return Ok((vec![], None));
-    };
-    // 1 to 3: the stanza does not exist, or has no backup yet. 4: the repositories differ.
-    if status.code > 4 {
-        return Err(format!(
-            "pgbackrest info reports status {}: {}",
-            status.code,
-            visible(&status.message)
-        ));
-    }
-    let convert = |entry: Entry| Backup {
-        label: entry.label,
-        kind: entry.kind,
-        ended: WallTime(entry.timestamp.stop * 1_000),
-        bytes: entry.info.size,
-    };
-    Ok((
-        backup.into_iter().map(convert).collect(),
-        archive.into_iter().rev().find_map(|archive| archive.max),
-    ))
-}
 
 /// pgBackRest with this node's settings.
 #[derive(Debug)]
@@ -119,7 +55,8 @@ impl<'a> PgBackRest<'a> {
     pub(super) async fn run(&self, command: &str, options: &[String]) -> Result<String, String> {
         let program: PathBuf =
             os::on_path("pgbackrest").ok_or("pgbackrest is not on the agent's PATH")?;
-        let programs = if command == "info" { self.programs.clone() } else { self.tagged() };
+        let limit = READS.iter().find(|(read, _)| *read == command).map(|(_, seconds)| *seconds);
+        let programs = if limit.is_some() { self.programs.clone() } else { self.tagged() };
         let program = program.to_string_lossy();
         let output = programs.run(&program, |process| {
             process.arg(format!("--stanza={}", self.settings.stanza));
@@ -128,10 +65,16 @@ impl<'a> PgBackRest<'a> {
             );
             process
                 .args(["--log-level-console=off", "--log-level-stderr=error"])
-                .args(options)
-                .arg(command);
+                .arg(command)
+                .args(options);
         });
-        output.await.map_err(|error| match error {
+        let output = match limit {
+            Some(limit) => tokio::time::timeout(Duration::from_secs(limit), output)
+                .await
+                .map_err(|_| format!("pgbackrest {command} did not answer within {limit} s"))?,
+            None => output.await,
+        };
+        output.map_err(|error| match error {
             ProgramError::Failed { why, .. } => {
                 format!("pgbackrest {command} failed: {}", visible(&without_secrets(&why)))
             }
@@ -151,12 +94,55 @@ impl<'a> PgBackRest<'a> {
         ]
     }
 
-    async fn info(&self) -> Result<(Vec<Backup>, Option<String>), String> {
-        let output =
-            tokio::time::timeout(INFO_TIMEOUT, self.run("info", &["--output=json".into()])).await;
-        parse(&output.map_err(|_| {
-            format!("pgbackrest info did not answer within {} s", INFO_TIMEOUT.as_secs())
-        })??)
+    async fn info(&self) -> Result<Stanza, String> {
+        Stanza::parse(&self.run("info", &["--output=json".into()]).await?)
+    }
+
+    /// Reads the repository along `timeline`; by default the local primary's, or else the newest.
+    pub(super) async fn catalog(&self, timeline: Option<u32>) -> Result<Catalog, String> {
+        let (stanza, data_dir) = (self.info().await?, &self.postgres.data_dir);
+        let directory = |id| format!("archive/{}/{id}", self.settings.stanza);
+        let mut segments = BTreeSet::new();
+        for (repo, id) in stanza.archives() {
+            let options = [format!("--repo={repo}"), "--recurse".into(), directory(id)];
+            segments.extend(catalog::segments(&self.run("repo-ls", &options).await?));
+        }
+        let own = files::newest_timeline(data_dir).filter(|_| self.is_primary());
+        let timeline = timeline.or(own).or(catalog::newest_timeline(&segments)).unwrap_or(1);
+        let mut history = files::history(data_dir, timeline);
+        for (repo, id) in stanza.archives().filter(|_| own != Some(timeline) && timeline > 1) {
+            let options =
+                [format!("--repo={repo}"), format!("{}/{timeline:08X}.history", directory(id))];
+            // The timeline on which archiving began has no history file there.
+            if let Ok(text) = self.run("repo-get", &options).await {
+                history = TimelineHistory::parse(timeline, &text);
+            }
+        }
+        Ok(Catalog::new(stanza, segments, history))
+    }
+
+    pub(super) fn is_primary(&self) -> bool {
+        let data_dir = &self.postgres.data_dir;
+        is_in_production(data_dir) && os::postmaster(data_dir).is_some()
+    }
+
+    /// Has the primary archive the segments that it received as a standby and that the archive lacks.
+    /// PostgreSQL assumes that the former primary has archived them. Returns whether there were any.
+    async fn archive_missing(&self, catalog: &Catalog) -> bool {
+        let wal = self.postgres.data_dir.join("pg_wal");
+        let status = |name: &str, word| wal.join(format!("archive_status/{name}.{word}"));
+        let offer = |name: &String| {
+            wal.join(name).exists()
+                && std::fs::rename(status(name, "done"), status(name, "ready")).is_ok()
+        };
+        let newest = catalog.backups().next_back();
+        let offered = newest.map_or(0, |newest| catalog.missing(newest).filter(offer).count());
+        if offered > 0 {
+            tracing::info!("archiving {offered} WAL segments that the archive lacks");
+            // This wakes the archiver. If archiving fails, the gap is reported.
+            let _ = self.archive_now().await;
+        }
+        offered > 0
     }
 
     /// Every backup, oldest first.
@@ -164,11 +150,11 @@ impl<'a> PgBackRest<'a> {
     /// # Errors
     /// If the repository cannot be read.
     pub async fn list(&self) -> Result<Vec<Backup>, String> {
-        Ok(self.info().await?.0)
+        Ok(self.info().await?.backups())
     }
 
     pub(super) async fn repository(&self) -> Result<Repository, String> {
-        let is_primary = is_in_production(&self.postgres.data_dir);
+        let is_primary = self.is_primary();
         let archiver = async {
             let rows =
                 Session::connect(self.postgres).await.ok()?.query(ARCHIVED, &[]).await.ok()?;
@@ -176,22 +162,11 @@ impl<'a> PgBackRest<'a> {
         };
         // Before the repository is read, so that it has the segment.
         let archiver = if is_primary { archiver.await } else { None };
-        let (backups, segment) = self.info().await?;
-        let is_stored = |(name, _): &(String, WallTime)| {
-            name.get(..24).is_some_and(|name| Some(name) <= segment.as_deref())
-        };
-        let archived = archiver.clone().flatten().filter(is_stored).map(|(_, at)| at);
-        // pgBackRest needs a backup that ended in an earlier second than the target.
-        let usable = |backup: &Backup| WallTime(backup.ended.0 + 1_000);
-        Ok(Repository {
-            count: backups.len(),
-            recoverable: backups.first().zip(backups.last()).map(|(first, last)| {
-                (usable(first), archived.unwrap_or_default().max(usable(last)))
-            }),
-            newest: backups.last().cloned(),
-            has_wal_time: archiver.is_some(),
-            timeline: segment.and_then(|name| u32::from_str_radix(name.get(..8)?, 16).ok()),
-        })
+        let mut catalog = self.catalog(None).await?;
+        if is_primary && self.archive_missing(&catalog).await {
+            catalog = self.catalog(None).await?;
+        }
+        Ok(Repository { has_wal_time: archiver.is_some(), ..catalog.report(archiver.flatten()) })
     }
 
     pub(super) async fn back_up(&self, task: BackupTask) -> Result<String, String> {

@@ -10,9 +10,9 @@ use std::{fs, io};
 use super::marker::{self, Marker, sibling};
 use super::pgbackrest::PgBackRest;
 use super::recovery::RESTORING;
+use crate::agent::adapter::postgres::files;
 use crate::agent::adapter::postgres::rebuild::clone::is_mount_point;
 use crate::agent::adapter::postgres::rebuild::configuration;
-use crate::agent::adapter::postgres::{files, is_in_production};
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::config::agent::PostgresConfig;
 use crate::config::{AgentConfig, real};
@@ -49,9 +49,10 @@ pub(super) async fn check(config: &AgentConfig, marker: &Marker) -> Result<(), S
     let old = sibling(&data_dir, &marker.old_name());
     let writable = fs::create_dir(&old).and_then(|()| fs::remove_dir(&old));
     writable.map_err(|error| format!("cannot create {}: {error}", old.display()))?;
-    if is_in_production(&data_dir) && os::postmaster(&data_dir).is_some() {
+    let tool = PgBackRest::of(config)?;
+    if tool.is_primary() {
         // The archive may reach far enough anyway, which the recovery finds out.
-        if let Err(why) = PgBackRest::of(config)?.archive_now().await {
+        if let Err(why) = tool.archive_now().await {
             tracing::warn!("cannot archive the current WAL before the restore: {why}");
         }
     }

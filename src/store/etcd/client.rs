@@ -17,6 +17,8 @@ use crate::store::StoreError;
 
 /// How long one member may take to answer before the next is asked.
 const ATTEMPT_MAX: Duration = Duration::from_millis(1_500);
+/// etcd checks a password with bcrypt, which is slow on purpose.
+const LOGIN_MAX: Duration = Duration::from_secs(10);
 /// The largest reply, in bytes.
 const REPLY_BYTES_MAX: usize = 256 << 20;
 
@@ -118,8 +120,19 @@ fn innermost(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), innermost)
 }
 
+/// The last message means that authentication was enabled after this client had connected.
 fn needs_login(status: &Status) -> bool {
-    status.code() == Code::Unauthenticated || status.message().contains("auth store is old")
+    let messages = ["auth store is old", "user name is empty"];
+    status.code() == Code::Unauthenticated
+        || messages.iter().any(|message| status.message().contains(message))
+}
+
+async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_| Status::unavailable(format!("no answer in {} ms", limit.as_millis()));
+    tokio::time::timeout(limit, request).await.map_err(late)?
 }
 
 /// Whether etcd has refused the request, so that it had no effect and no other member would take it.
@@ -150,14 +163,22 @@ impl Shared {
                 endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
             endpoint = endpoint.tls_config(tls.domain_name(host)).map_err(failed)?;
         }
-        let mut session =
-            Session { channel: endpoint.connect().await.map_err(failed)?, token: None };
+        let channel =
+            within(ATTEMPT_MAX, async { endpoint.connect().await.map_err(failed) }).await?;
+        let mut session = Session { channel, token: None };
         if let Some(((name, _), password)) = self.config.login.as_ref().zip(self.password.as_ref())
         {
+            // Only a member that answers gets the long limit of a login. A refusal is an answer.
+            let mut kv = KvClient::new(session.channel.clone());
+            within(ATTEMPT_MAX, async {
+                Ok(kv.txn(session.request(Transaction::default())).await)
+            })
+            .await?
+            .ok();
             let login =
                 proto::Login { name: name.clone(), password: password.expose_secret().into() };
             let mut auth = AuthClient::new(session.channel.clone());
-            match auth.authenticate(session.request(login)).await {
+            match within(LOGIN_MAX, auth.authenticate(session.request(login))).await {
                 Ok(reply) => session.token = reply.into_inner().token.parse().ok(),
                 Err(status) if status.message().contains("not enabled") => {}
                 Err(status) => return Err(status),
@@ -184,14 +205,11 @@ impl Shared {
                         session
                     }
                 };
-                call(session).await
+                within(ATTEMPT_MAX, call(session)).await
             };
-            let status = match tokio::time::timeout(ATTEMPT_MAX, attempt).await {
-                Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(status)) => status,
-                Err(_) => {
-                    Status::unavailable(format!("no answer in {} ms", ATTEMPT_MAX.as_millis()))
-                }
+            let status = match attempt.await {
+                Ok(reply) => return Ok(reply),
+                Err(status) => status,
             };
             if needs_login(&status) && !std::mem::replace(&mut logged_in, true) {
                 current().1 = None;

@@ -42,6 +42,12 @@ fn id() -> ClusterId {
 
 impl Server {
     fn start() -> Self {
+        let server = Self::without_authentication(&[]);
+        server.etcdctl("auth enable");
+        server
+    }
+
+    fn without_authentication(flags: &[&str]) -> Self {
         // An address of its own on loopback, so that no other test can take the ports.
         let [_, a, b, c] = std::process::id().to_be_bytes();
         let free = || TcpListener::bind((std::net::Ipv4Addr::new(127, a + 1, b, c), 0)).unwrap();
@@ -52,6 +58,7 @@ impl Server {
             .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", &format!("default={peer}"), "--bcrypt-cost", "4"])
+            .args(flags)
             .current_dir(directory.path())
             .stderr(Stdio::null())
             .spawn()
@@ -64,7 +71,6 @@ impl Server {
             "role add quorate",
             "role grant-permission quorate --prefix readwrite /quorate/",
             "user grant-role quorate quorate",
-            "auth enable",
         ] {
             server.etcdctl(command);
         }
@@ -216,4 +222,13 @@ fn a_new_key_reaches_clusters_that_are_not_open_and_a_moved_store_stays_with_its
     term.resign();
     let refused = server.standby("b").take_over(WallTime(0)).err().unwrap().to_string();
     assert!(refused.contains("moved from etcd to a"), "{refused}");
+}
+
+#[test]
+fn a_leader_logs_in_when_authentication_is_enabled() {
+    let server = Server::without_authentication(&[]);
+    let (_, mut store) = server.lead("a");
+    append(&mut store, 1..=1).unwrap();
+    assert!(server.etcdctl("auth enable"));
+    append(&mut store, 2..=2).unwrap();
 }

@@ -27,7 +27,9 @@ impl Copy {
         let why = match self {
             Self::Current | Self::Ahead => return Ok(()),
             Self::Incomplete => {
-                "lacks audit records that have left etcd; a leading plane has to send them first"
+                "lacks audit records that have left etcd; a leading plane has to send them first. \
+                 Hint: if no plane has them any more, give all planes a new prefix, and then run \
+                 `quorate audit accept-loss`"
             }
             Self::Diverged => {
                 "has a different audit log than etcd. Hint: to follow etcd, stop this plane and \

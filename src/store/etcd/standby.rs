@@ -193,9 +193,16 @@ impl Standby {
                 && overview.alive.contains(*name)
                 && lead(progress) > own
         });
+        // etcd may have been rebuilt, and the plane with the data may not have found it yet.
+        let is_new = overview.heads.is_empty();
         Ok(match further {
-            Some((name, _)) => (2, format!("etcd is behind the copy on {name}, which should lead")),
+            // It leads after one lease period, unless it has a problem.
+            Some((name, progress)) => (
+                if progress.problem.is_none() { u32::MAX } else { 4 },
+                format!("etcd is behind the copy on {name}, which should lead"),
+            ),
             None if own > 0 => (1, "etcd is behind this plane's copy; comparing the planes".into()),
+            None if is_new => (1, "etcd is empty; waiting for planes that have data".into()),
             None => (0, "an election is in progress".into()),
         })
     }

@@ -109,10 +109,11 @@ impl Server {
 
     fn lead(&self, name: &str) -> (Arc<Term>, Etcd) {
         let mut standby = self.standby(name);
-        let term = until("an election", || match standby.step(WallTime(0)) {
-            Ok(Step::Leads(term)) => Some(term),
-            _ => None,
-        });
+        let term = match standby.step(WallTime(0)) {
+            Ok(Step::Leads(term)) => term,
+            // On an empty etcd it would wait for a lease period.
+            _ => standby.take_over(WallTime(0)).unwrap(),
+        };
         self.open(name, term)
     }
 
@@ -198,6 +199,8 @@ fn after_etcd_is_lost_the_longest_copy_leads_with_a_higher_token_and_another_log
     append(&mut server.state("other").open(&id()).unwrap(), 7..=10).unwrap();
     assert!(server.etcdctl("--user root:secret del --prefix /quorate/"));
 
+    let empty = server.standby("empty").step(WallTime(0));
+    assert!(matches!(empty, Ok(Step::Defers(why)) if why.contains("etcd is empty")));
     let (mut a, mut b) = (server.standby("a"), server.standby("b"));
     a.step(WallTime(0)).unwrap();
     assert!(matches!(b.step(WallTime(0)), Ok(Step::Defers(why)) if why.contains("the copy on a")));

@@ -1,17 +1,14 @@
 //! JSON over HTTP, for Patroni's REST API and etcd's gateway.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use reqwest::{RequestBuilder, StatusCode};
 use secrecy::SecretString;
 use serde_json::Value;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use crate::model::supervised::Supervisor;
-use crate::wire::outbound::cause;
+use crate::wire::outbound::{cause, tls_as};
 
 /// The limit for a request of a poll.
 const POLL_MAX: Duration = Duration::from_millis(1_500);
@@ -22,39 +19,6 @@ pub(super) struct Http {
     /// The configured URLs, the one that answered last first.
     endpoints: Mutex<Vec<String>>,
     pub(super) login: Option<(String, SecretString)>,
-}
-
-fn tls(supervisor: &Supervisor) -> Result<ClientConfig, Box<dyn std::error::Error>> {
-    use rustls_platform_verifier::BuilderVerifierExt as _;
-    let unreadable =
-        |path: &std::path::Path, error| format!("cannot read {}: {error}", path.display());
-    let certificates = |path| {
-        let read =
-            CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        read.map_err(|error| unreadable(path, error))
-    };
-    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
-    let (builder, mut roots) =
-        (builder.with_safe_default_protocol_versions()?, RootCertStore::empty());
-    let builder = match &supervisor.ca {
-        None if supervisor.endpoints.iter().any(|url| url.starts_with("https")) => {
-            builder.with_platform_verifier()?
-        }
-        ca => {
-            roots.add_parsable_certificates(
-                ca.as_deref().map(certificates).transpose()?.unwrap_or_default(),
-            );
-            builder.with_root_certificates(roots)
-        }
-    };
-    Ok(match supervisor.cert.as_deref().zip(supervisor.key.as_deref()) {
-        None => builder.with_no_client_auth(),
-        Some((cert, key)) => {
-            let private =
-                PrivateKeyDer::from_pem_file(key).map_err(|error| unreadable(key, error))?;
-            builder.with_client_auth_cert(certificates(cert)?, private)?
-        }
-    })
 }
 
 /// Why a request has no reply.
@@ -96,8 +60,10 @@ pub(super) async fn json(request: RequestBuilder) -> Result<Value, String> {
 
 impl Http {
     pub(super) fn new(supervisor: &Supervisor) -> Result<Self, String> {
+        let certificate = supervisor.cert.as_deref().zip(supervisor.key.as_deref());
+        let encrypted = supervisor.endpoints.iter().any(|url| url.starts_with("https"));
         let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls(supervisor).map_err(|error| error.to_string())?)
+            .tls_backend_preconfigured(tls_as(certificate, supervisor.ca.as_deref(), encrypted)?)
             .connect_timeout(Duration::from_secs(1))
             // A request that changes the leader must not fail on a connection that went stale.
             .pool_max_idle_per_host(0)

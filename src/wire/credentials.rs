@@ -303,6 +303,11 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     }
 }
 
+pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    PrivateKeyDer::from_pem_slice(&pem(path)?)
+        .map_err(|e| TlsError::new(path, format!("cannot be read: {e}")))
+}
+
 fn validities(
     what: &'static str,
     path: &Path,
@@ -320,10 +325,7 @@ fn validities(
 
 fn load(files: &TlsFiles) -> Result<Loaded, TlsError> {
     let (authorities, chain) = (certificates(&files.ca)?, certificates(&files.cert)?);
-    let key = || {
-        PrivateKeyDer::from_pem_slice(&pem(&files.key)?)
-            .map_err(|e| TlsError::new(&files.key, format!("cannot be read: {e}")))
-    };
+    let key = || private_key(&files.key);
     let mut roots = RootCertStore::empty();
     for authority in &authorities {
         roots.add(authority.clone()).map_err(|e| TlsError::new(&files.ca, e))?;

@@ -25,6 +25,7 @@ pub mod refusals;
 pub mod resolver;
 pub mod signing;
 pub mod tls;
+mod trusted_file;
 mod verify;
 
 // Paths of earlier releases.

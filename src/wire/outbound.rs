@@ -12,7 +12,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
-use super::credentials::certificates;
+use super::credentials::{certificates, private_key};
+use super::trusted_file::TrustedFile;
 use crate::model::route::Login;
 
 /// The message with which a PostgreSQL client asks for TLS.
@@ -32,23 +33,32 @@ pub fn cause(error: &dyn std::error::Error) -> String {
 /// # Errors
 /// If the certificates cannot be read.
 pub fn tls(ca: Option<&Path>, encrypted: bool) -> Result<ClientConfig, String> {
+    tls_as(None, ca, encrypted)
+}
+
+/// Like [`tls`], with the paths of a client certificate and its key.
+pub(crate) fn tls_as(
+    client: Option<(&Path, &Path)>,
+    ca: Option<&Path>,
+    encrypted: bool,
+) -> Result<ClientConfig, String> {
     use rustls_platform_verifier::BuilderVerifierExt as _;
-    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let provider = Arc::new(crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_safe_default_protocol_versions().map_err(|e| cause(&e))?;
-    let mut roots = RootCertStore::empty();
-    match ca {
+    let builder = match ca {
         Some(path) => {
-            _ = roots.add_parsable_certificates(certificates(path).map_err(|e| cause(&e))?)
+            let verifier = Arc::new(TrustedFile::read(path, provider)?);
+            builder.dangerous().with_custom_certificate_verifier(verifier)
         }
-        None if encrypted => {
-            return Ok(builder
-                .with_platform_verifier()
-                .map_err(|e| cause(&e))?
-                .with_no_client_auth());
-        }
-        None => {}
-    }
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+        None if encrypted => builder.with_platform_verifier().map_err(|e| cause(&e))?,
+        None => builder.with_root_certificates(RootCertStore::empty()),
+    };
+    let Some((cert, key)) = client else { return Ok(builder.with_no_client_auth()) };
+    let (chain, key) = (certificates(cert), private_key(key));
+    let config = builder
+        .with_client_auth_cert(chain.map_err(|e| e.to_string())?, key.map_err(|e| e.to_string())?);
+    config.map_err(|error| format!("{}: {error}", cert.display()))
 }
 
 /// Reads a login's password file. May wait for the disk.

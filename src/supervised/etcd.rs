@@ -15,6 +15,14 @@ use crate::os;
 /// A member that is further behind, in entries, is not made the leader.
 const LAG_MAX: u64 = 1_000;
 
+/// Parts of etcd's errors. Their HTTP status differs between versions.
+const LOGIN_EXPIRED: [&str; 3] = ["(401 ", "invalid auth token", "auth store is old"];
+const DENIED: [&str; 3] = ["(403 ", "permission denied", "user name is empty"];
+
+fn fails_with(reply: &Result<Value, String>, parts: &[&str]) -> bool {
+    reply.as_ref().is_err_and(|why| parts.iter().any(|part| why.contains(part)))
+}
+
 pub(super) struct Etcd {
     http: Http,
     discovered: Discovered,
@@ -117,13 +125,25 @@ impl Etcd {
     }
 
     pub(super) async fn observe(&self) -> Result<Observation, String> {
-        let (_, list) =
+        let (url, list) =
             self.http.first(("etcd", self.discovered.get()), |url| self.members(url)).await?;
         let members = list["members"].as_array().map_or(&[][..], Vec::as_slice);
         self.discovered.set(members.iter().map(|member| client_url(member).to_owned()));
         let status =
             |member| http::json(self.request(client_url(member), "maintenance/status", &json!({})));
-        let statuses = all(members.iter().map(status).collect::<Vec<_>>()).await;
+        let ask_all = || all(members.iter().map(status).collect::<Vec<_>>());
+        let mut statuses = ask_all().await;
+        // A member forgets the tokens when it restarts.
+        if self.http.login.is_some() && statuses.iter().any(|s| fails_with(s, &LOGIN_EXPIRED)) {
+            self.log_in(&url).await?;
+            statuses = ask_all().await;
+        }
+        if statuses.iter().all(Result::is_err) && statuses.iter().any(|s| fails_with(s, &DENIED)) {
+            let user = self.http.login.as_ref().map_or("an anonymous client", |(name, _)| name);
+            return Err(format!(
+                "etcd does not show the status of its members to {user}; that needs a user with the role root"
+            ));
+        }
         let answers = || statuses.iter().flatten();
         let voting =
             || members.iter().zip(&statuses).filter(|(member, _)| member["isLearner"] != true);

@@ -1,5 +1,6 @@
 //! Patroni's REST API.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use reqwest::StatusCode;
@@ -19,6 +20,8 @@ const SWITCHOVER_MAX: Duration = Duration::from_secs(75);
 pub(super) struct Patroni {
     http: Http,
     discovered: Discovered,
+    /// The members in the last answer of `/cluster`.
+    listed: Mutex<Vec<Value>>,
 }
 
 fn text(value: &Value) -> &str {
@@ -165,20 +168,89 @@ fn observation(cluster: &Value, config: &Value, members: &[Member<'_>]) -> Obser
     }
 }
 
+/// The members' own answers, by URL, while Patroni's store is down. Names come from the last listing.
+fn without_store<'a>(
+    listed: &[Value],
+    answers: impl Iterator<Item = (&'a String, Result<Value, String>)>,
+) -> Observation {
+    let describe = |(url, own): (&String, Result<Value, String>)| {
+        let (status, parsed) =
+            (own.as_ref().unwrap_or(&Value::Null), reqwest::Url::parse(url).ok());
+        let host = parsed.as_ref().and_then(reqwest::Url::host_str).unwrap_or(url);
+        let known = listed.iter().find(|member| member["api_url"] == format!("{url}/patroni"));
+        let name = status["patroni"]["name"].as_str().unwrap_or(host);
+        let mut member = known.cloned().unwrap_or_else(|| json!({"name": name, "host": host}));
+        member["role"] = match text(&status["role"]) {
+            "master" | "primary" => "leader",
+            "standby_leader" => "standby_leader",
+            _ => "replica",
+        }
+        .into();
+        (member, own)
+    };
+    let (members, own): (Vec<_>, Vec<_>) = answers.map(describe).unzip();
+    let mut found =
+        observation(&Value::Null, &Value::Null, &members.iter().zip(own).collect::<Vec<_>>());
+    let why = "Patroni cannot reach its store, so these are the members' own answers";
+    found.warnings.push(why.into());
+    found.obstacles.push("Patroni cannot reach its store".into());
+    found.forecast = "nothing is promoted while Patroni cannot reach its store".into();
+    // The others are read from the store.
+    found.facts.truncate(1);
+    found
+}
+
 impl Patroni {
     pub(super) fn new(http: Http) -> Self {
-        Self { http, discovered: Discovered::default() }
+        Self { http, discovered: Discovered::default(), listed: Mutex::default() }
+    }
+
+    fn listed(&self) -> std::sync::MutexGuard<'_, Vec<Value>> {
+        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// One URL for each member, as far as they are known.
+    fn urls(&self) -> Vec<String> {
+        Some(self.discovered.get())
+            .filter(|urls| !urls.is_empty())
+            .unwrap_or_else(|| self.http.endpoints())
     }
 
     pub(super) async fn observe(&self) -> Result<Observation, String> {
         let get = |url: String| http::json(self.http.get(&url));
+        let is_patroni = |cluster: &Value| cluster["members"].is_array();
+        // `/cluster` needs Patroni's store, and `/patroni` does not.
         let members = |url| async move {
-            let cluster = get(format!("{url}/cluster")).await?;
-            let is_patroni = cluster["members"].is_array();
-            is_patroni.then_some(cluster).ok_or_else(|| "this is not Patroni's REST API".to_owned())
+            match get(format!("{url}/cluster")).await {
+                Ok(cluster) if is_patroni(&cluster) => Ok(Some(cluster)),
+                Ok(_) => Err("this is not Patroni's REST API".to_owned()),
+                Err(why) => match get(format!("{url}/patroni")).await {
+                    Ok(own) if own["patroni"].is_object() => Ok(None),
+                    _ => Err(why),
+                },
+            }
         };
-        let (url, cluster) = self.http.first(("Patroni", self.discovered.get()), members).await?;
+        let (url, cluster) =
+            match self.http.first(("Patroni", self.discovered.get()), members).await? {
+                (url, Some(cluster)) => (url, cluster),
+                (_, None) => {
+                    let urls = self.urls();
+                    let ask = |path| {
+                        all(urls.iter().map(|url| get(format!("{url}/{path}"))).collect::<Vec<_>>())
+                    };
+                    let (clusters, own) = tokio::join!(ask("cluster"), ask("patroni"));
+                    // The first member may be the only one that cannot reach the store.
+                    let found = |(url, cluster): (&String, Result<Value, String>)| {
+                        Some((url.clone(), cluster.ok().filter(is_patroni)?))
+                    };
+                    match urls.iter().zip(clusters).find_map(found) {
+                        Some(found) => found,
+                        None => return Ok(without_store(&self.listed(), urls.iter().zip(own))),
+                    }
+                }
+            };
         let listed = cluster["members"].as_array().map_or(&[][..], Vec::as_slice);
+        *self.listed() = listed.to_vec();
         self.discovered.set(
             listed
                 .iter()
@@ -247,5 +319,19 @@ mod tests {
             found.warnings[0].contains("no standby acknowledges")
                 && found.forecast.contains("no member")
         );
+    }
+
+    #[test]
+    fn without_the_store_the_members_own_answers_are_shown() {
+        let listed = [json!({"name": "a", "role": "leader", "api_url": "http://db1:8008/patroni"})];
+        let urls = ["http://db1:8008".to_owned(), "http://db2:8008".to_owned()];
+        let own = [
+            Ok(json!({"state": "running", "role": "replica", "timeline": 3})),
+            Err("refused".into()),
+        ];
+        let found = without_store(&listed, urls.iter().zip(own));
+        let states: Vec<_> = found.servers.iter().map(|s| (s.node.as_str(), s.verdict)).collect();
+        assert_eq!(states, [("a", Verdict::Degraded), ("db2", Verdict::Suspect)]);
+        assert!(found.leader.is_none() && found.warnings[0].contains("cannot reach its store"));
     }
 }

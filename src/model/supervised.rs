@@ -132,6 +132,9 @@ pub struct Observation {
     pub name: String,
     /// Patroni's timeline, Sentinel's config epoch or etcd's term.
     pub epoch: u64,
+    /// Whether the leader replicates from elsewhere, so that a role change starts no new epoch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_standby: bool,
     /// Changes whenever a plan that was made earlier must not run any more.
     pub identity: String,
     /// The member that the tool names as leader.

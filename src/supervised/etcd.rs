@@ -185,6 +185,7 @@ impl Etcd {
                 ("database".into(), crate::presentation::number::bytes(number(&any["dbSize"]))),
             ],
             obstacles: vec![],
+            is_standby: false,
             epoch,
             servers,
             votes,

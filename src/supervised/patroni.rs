@@ -29,7 +29,10 @@ fn text(value: &Value) -> &str {
 }
 
 fn is_on(value: &Value) -> bool {
-    value.as_bool().unwrap_or_else(|| matches!(text(value), "on" | "true" | "quorum"))
+    value.as_bool().unwrap_or_else(|| {
+        matches!(&*text(value).to_lowercase(), "on" | "true" | "yes" | "1" | "quorum")
+            || *value == 1
+    })
 }
 
 /// A member in `/cluster`, and its own answer at `/patroni`.
@@ -39,10 +42,24 @@ fn leads(member: &Value) -> bool {
     matches!(text(&member["role"]), "leader" | "master" | "standby_leader")
 }
 
-fn server((member, own): &Member<'_>, leader: Option<&Value>, is_synchronous: bool) -> Server {
+/// Whether a member's tags keep it from being promoted. `nofailover` decides if both are set.
+fn is_barred(tags: &Value) -> bool {
+    let priority = &tags["failover_priority"];
+    let priority = priority.as_i64().or_else(|| text(priority).parse().ok());
+    match &tags["nofailover"] {
+        Value::Null => priority.is_some_and(|priority| priority <= 0),
+        set => is_on(set),
+    }
+}
+
+fn server((member, own): &Member<'_>, members: &[Member<'_>], is_synchronous: bool) -> Server {
+    let answers = || members.iter().filter_map(|(member, own)| Some((member, own.as_ref().ok()?)));
+    let leader = answers().find(|(member, _)| leads(member)).map(|(_, own)| own);
     let name = text(&member["name"]);
-    let connection = leader
-        .and_then(|l| l["replication"].as_array()?.iter().find(|c| c["application_name"] == name));
+    // With the tag `replicatefrom`, its upstream is another replica.
+    let connection = answers().find_map(|(_, own)| {
+        own["replication"].as_array()?.iter().find(|c| c["application_name"] == name)
+    });
     let end = |own: &Value| {
         ["location", "received_location", "replayed_location"]
             .iter()
@@ -65,7 +82,7 @@ fn server((member, own): &Member<'_>, leader: Option<&Value>, is_synchronous: bo
             .map(|(timeline, end)| Position { timeline, lsn: Lsn(end) }),
         lag: leader
             .and_then(end)
-            .zip(end(status))
+            .zip(status["xlog"]["replayed_location"].as_u64().or(end(status)))
             .map(|(ahead, own)| ahead.saturating_sub(own))
             .filter(|_| !leads(member)),
         sync: connection.map_or("", |c| text(&c["sync_state"])).into(),
@@ -84,17 +101,18 @@ fn server((member, own): &Member<'_>, leader: Option<&Value>, is_synchronous: bo
         Ok(own) if leads(member) && own["role"] == "replica" => {
             server.mark(Verdict::Suspect, "it has the leader lock, but is in recovery")
         }
-        Ok(_) if !leads(member) && !streams => {
+        Ok(own) if own["xlog"]["paused"] == true => {
+            server.mark(Verdict::Degraded, "WAL replay is paused")
+        }
+        // With the tag `nostream`, it restores WAL from the archive.
+        Ok(_) if !leads(member) && !streams && !is_on(&member["tags"]["nostream"]) => {
             server.mark(Verdict::Degraded, "it is not streaming from the leader")
         }
         Ok(_) => {}
     }
     let is_sync = matches!(text(&member["role"]), "sync_standby" | "quorum_standby");
     let obstacles = [
-        (
-            is_on(&member["tags"]["nofailover"]) || member["tags"]["failover_priority"] == 0,
-            "it has the tag nofailover",
-        ),
+        (is_barred(&member["tags"]), "it has the tag nofailover"),
         (is_on(&status["watchdog_failed"]), "its watchdog has failed"),
         (is_synchronous && !is_sync && !leads(member), "it is not a synchronous standby"),
     ];
@@ -109,9 +127,11 @@ fn observation(cluster: &Value, config: &Value, members: &[Member<'_>]) -> Obser
     let answers = || members.iter().filter_map(|(_, own)| own.as_ref().ok());
     let (status, any) =
         (leader.and_then(|(_, own)| own.as_ref().ok()), answers().next().unwrap_or(&Value::Null));
-    let is_synchronous = is_on(&config["synchronous_mode"]);
+    let is_standby = leader.is_some_and(|(member, _)| member["role"] == "standby_leader");
+    // Nothing commits in a standby cluster.
+    let is_synchronous = is_on(&config["synchronous_mode"]) && !is_standby;
     let mut servers: Vec<Server> =
-        members.iter().map(|member| server(member, status, is_synchronous)).collect();
+        members.iter().map(|member| server(member, members, is_synchronous)).collect();
     servers.sort_by_key(|server| server.lag.unwrap_or(u64::MAX));
     let epoch = status
         .or(leader.map(|(member, _)| *member))
@@ -159,6 +179,7 @@ fn observation(cluster: &Value, config: &Value, members: &[Member<'_>]) -> Obser
         votes: answers().count(),
         voters: members.len(),
         quorum: 1,
+        is_standby,
         epoch,
         leader,
         servers,
@@ -333,5 +354,26 @@ mod tests {
         let states: Vec<_> = found.servers.iter().map(|s| (s.node.as_str(), s.verdict)).collect();
         assert_eq!(states, [("a", Verdict::Degraded), ("db2", Verdict::Suspect)]);
         assert!(found.leader.is_none() && found.warnings[0].contains("cannot reach its store"));
+    }
+
+    #[test]
+    fn a_standby_cluster_and_its_tags_are_judged_by_what_they_mean() {
+        let listed = [
+            json!({"name": "a", "role": "standby_leader"}),
+            json!({"name": "b", "role": "replica", "tags": {"failover_priority": "-1"}}),
+            json!({"name": "c", "role": "replica", "tags": {"replicatefrom": "b"}}),
+            json!({"name": "d", "role": "replica", "tags": {"nostream": true}}),
+        ];
+        let own = [("b", 90), ("c", 90), ("", 50), ("", 90)].map(|(sends_to, replayed)| {
+            Ok(json!({"state": "running", "timeline": 3,
+"xlog": {"received_location": 90, "replayed_location": replayed},
+"replication": [{"application_name": sends_to, "state": "streaming"}]}))
+        });
+        let members: Vec<_> = listed.iter().zip(own).collect();
+        let found = observation(&json!({}), &json!({"synchronous_mode": true}), &members);
+        assert!(found.is_standby && found.warnings.is_empty());
+        assert!(found.servers.iter().all(|server| server.verdict == Verdict::Healthy));
+        assert_eq!(found.server(&NodeId::new("c")).unwrap().lag, Some(40));
+        assert!(found.forecast.contains("promotes d or c once"), "{}", found.forecast);
     }
 }

@@ -208,6 +208,7 @@ fn observation(name: &str, views: &[View], own: &[Own]) -> Observation {
         ),
     };
     Observation {
+        is_standby: false,
         name: name.into(),
         identity: format!("{}/{}/{epoch}", master.address(), master.text("runid")),
         leader: Some(servers[0].node.clone()),

@@ -101,7 +101,7 @@ impl Engine {
             cluster: self.cluster.cluster_id.clone(),
             kind: PlanKind::Switchover,
             epoch: self.durable.epoch,
-            steps: steps(tool, from, &to),
+            steps: steps(tool, from, &to, observation.is_standby),
             loss: expected_loss(tool, from, &to),
             way_back: format!("another switchover, to {from}, once it has caught up"),
             transfers: self.cluster.node(&to).map_or(vec![], |node| self.residency(node).1),
@@ -174,8 +174,9 @@ fn expected_loss(tool: Tool, from: &NodeId, to: &NodeId) -> LossAccount {
     }
 }
 
-fn steps(tool: Tool, from: &NodeId, to: &NodeId) -> Vec<Step> {
-    let (name, leader, epoch) = (tool.name(), tool.leader(), tool.epoch());
+fn steps(tool: Tool, from: &NodeId, to: &NodeId, is_standby: bool) -> Vec<Step> {
+    let (name, leader) = (tool.name(), tool.leader());
+    let epoch = if is_standby { String::new() } else { format!(", in a new {}", tool.epoch()) };
     let step = |kind, action: String, precondition: &str, verification: String, seconds| Step {
         kind,
         node: to.clone(),
@@ -197,7 +198,7 @@ fn steps(tool: Tool, from: &NodeId, to: &NodeId) -> Vec<Step> {
             StepKind::Promote,
             ask,
             "a new poll shows the cluster unchanged",
-            format!("{name} names {to} as {leader}, in a new {epoch}"),
+            format!("{name} names {to} as {leader}{epoch}"),
             90,
         ),
         step(

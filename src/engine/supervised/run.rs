@@ -18,6 +18,10 @@ impl Engine {
         (*plan == run.digest).then_some(result.as_ref())
     }
 
+    fn is_standby_cluster(&self) -> bool {
+        self.observation().is_some_and(|observation| observation.is_standby)
+    }
+
     /// Sends the request when a run begins. A restarted plane does not, since it may have been sent.
     pub(crate) fn ask_supervisor(&mut self, making: &mut DecisionBuilder, tool: Tool) {
         let Some(Run { plan, digest, .. }) = self.durable.run.clone() else { return };
@@ -58,7 +62,12 @@ impl Engine {
             Some(Some(Attempt::Refused(why))) => {
                 Some((rules::ABANDONED, Outcome::Aborted, why.clone()))
             }
-            _ if self.durable.epoch == run.plan.epoch || *holder == run.plan.to => None,
+            _ if *holder == run.plan.to => None,
+            _ if self.durable.epoch == run.plan.epoch
+                && (!self.is_standby_cluster() || run.plan.from.as_ref() == Some(holder)) =>
+            {
+                None
+            }
             _ => {
                 let why =
                     format!("{} made {} the {} instead", tool.name(), holder.node, tool.leader());
@@ -85,7 +94,9 @@ impl Engine {
             (StepKind::Promote, Some(None)) => {
                 StepStatus::Running(doing(format!("waiting for {name}")))
             }
-            (StepKind::Promote, _) if leads && observation.epoch > run.plan.epoch.0 => {
+            (StepKind::Promote, _)
+                if leads && (observation.is_standby || observation.epoch > run.plan.epoch.0) =>
+            {
                 StepStatus::Done(doing(format!(
                     "{} in {} {}",
                     tool.leader(),
@@ -128,7 +139,9 @@ impl Engine {
         };
         let mut parts = self.verify_supervised(tool);
         // A second election in between may have lost what the first one kept.
-        if tool == Tool::Patroni && self.durable.epoch != run.plan.epoch.next() {
+        let expected =
+            if self.is_standby_cluster() { run.plan.epoch } else { run.plan.epoch.next() };
+        if tool == Tool::Patroni && self.durable.epoch != expected {
             let found =
                 format!("the timeline went from {} to {}", run.plan.epoch, self.durable.epoch);
             parts.push((PartName::Consistency, false, found));

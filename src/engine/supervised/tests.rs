@@ -6,6 +6,9 @@ use crate::model::supervised::{Attempt, Event, Observation, Server, Setting};
 use crate::model::view::{ClusterState, Outcome, Verdict};
 use crate::model::{Digest, NodeId, Span, Timestamp, WallTime};
 
+/// The timeline that stands for a standby cluster.
+const STANDBY_TIMELINE: u64 = 9;
+
 struct Plane(Engine, Timestamp, Vec<Effect>);
 
 impl Plane {
@@ -36,6 +39,7 @@ impl Plane {
         };
         let observation = Observation {
             epoch,
+            is_standby: epoch == STANDBY_TIMELINE,
             identity: format!("{leader}/{epoch}"),
             leader: Some(NodeId::new(leader)),
             servers: ["a", "b", "c"].map(server).into(),
@@ -122,4 +126,18 @@ fn a_plan_needs_a_recent_observation_of_the_same_leadership() {
     assert!(plane.0.would_execute(&plan, "a").is_err());
     plane.sees("a", 3);
     assert!(plane.0.would_execute(&plan, "a").is_err(), "it left and came back");
+}
+
+#[test]
+fn a_switchover_in_a_standby_cluster_needs_no_new_timeline() {
+    for (leader, outcome) in
+        [("b", Some(Outcome::Verified)), ("a", None), ("c", Some(Outcome::Unknown))]
+    {
+        let mut plane = Plane::new();
+        plane.sees("a", STANDBY_TIMELINE);
+        let (plan, made) = (plane.execute(), Attempt::Made { took: Span::secs(1), loss: None });
+        plane.feed(Span(1), Input::Supervisor(Event::Attempted(plan, made)));
+        plane.sees(leader, STANDBY_TIMELINE);
+        assert_eq!(plane.outcome(), outcome, "{leader}");
+    }
 }

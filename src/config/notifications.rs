@@ -116,6 +116,10 @@ struct SyslogEntry {
     transport: Option<SyslogTransport>,
     /// The facility's number, from 0 to 23. Default: 16 (`local0`).
     facility: Option<Whole<23>>,
+    /// With `tls`: path of a client certificate (PEM). Default: none.
+    cert: Option<Spanned<PathBuf>>,
+    /// Path of that certificate's private key (PEM). Required with `cert`.
+    key: Option<Spanned<PathBuf>>,
 }
 
 #[derive(Deserialize)]
@@ -259,6 +263,8 @@ pub struct Channel {
     pub target: Target,
     /// The CA certificates to trust; `None` for the system's.
     pub ca: Option<PathBuf>,
+    /// The paths of a client certificate and its key.
+    pub(crate) certificate: Option<(PathBuf, PathBuf)>,
     events: Option<BTreeSet<EventKind>>,
     min_severity: Severity,
     clusters: Option<Vec<String>>,
@@ -346,6 +352,7 @@ impl Notifications {
                 name: HEARTBEAT.into(),
                 target: Target::Heartbeat(endpoint(path, entry, url, url_from)?, interval),
                 ca: None,
+                certificate: None,
                 events: Some(BTreeSet::new()),
                 min_severity: Severity::Info,
                 clusters: None,
@@ -400,10 +407,28 @@ fn channel(path: &Path, entry: &ChannelEntry) -> Result<Channel, Problem> {
         name: entry.name.value.clone(),
         target,
         ca: entry.ca.as_ref().map(|ca| beside(path, ca)),
+        certificate: entry
+            .syslog
+            .as_ref()
+            .map(|syslog| certificate(path, syslog))
+            .transpose()?
+            .flatten(),
         events: entry.events.as_ref().map(|events| events.value.iter().copied().collect()),
         min_severity: entry.min_severity.as_ref().map_or(usual, |severity| severity.value),
         clusters: entry.clusters.clone(),
     })
+}
+
+fn certificate(path: &Path, syslog: &SyslogEntry) -> Result<Option<(PathBuf, PathBuf)>, Problem> {
+    match (&syslog.cert, &syslog.key) {
+        (None, None) => Ok(None),
+        (Some(cert), Some(key)) if syslog.transport == Some(SyslogTransport::Tls) => {
+            Ok(Some((beside(path, &cert.value), beside(path, &key.value))))
+        }
+        (Some(one), _) | (_, Some(one)) => {
+            Err(Problem::at(path, one, "a client certificate needs cert, key and transport: tls"))
+        }
+    }
 }
 
 fn target(path: &Path, entry: &ChannelEntry) -> Result<Target, Problem> {

@@ -197,3 +197,11 @@ fn a_hung_channel_delays_no_other_and_continues_from_its_cursor() {
     let error = result.recv().unwrap().unwrap_err();
     assert!(error.contains("refused") && !error.contains("s3cret"), "{error}");
 }
+
+#[test]
+fn mail_is_sent_under_the_full_name_of_the_host() {
+    let hosts =
+        "127.0.0.1 localhost # db1.old.example\n10.0.0.1 db10.example.org db1.example.org db1\n";
+    assert_eq!(transport::qualified("db1".into(), hosts), "db1.example.org");
+    assert_eq!(transport::qualified("db2".into(), hosts), "db2");
+}

@@ -8,6 +8,7 @@ use lettre::address::Envelope;
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncTransport as _};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, RequestBuilder};
@@ -27,7 +28,7 @@ use crate::config::secret::Secret;
 use crate::model::{Span, WallTime};
 use crate::os;
 use crate::wire::credentials::certificates;
-use crate::wire::outbound::{cause, tls};
+use crate::wire::outbound::{cause, tls, tls_as};
 
 /// Secrets and CA certificates are read again after this time, and after every failure.
 const CACHE_TIME: Duration = Duration::from_secs(60);
@@ -171,6 +172,9 @@ impl<'a> Sender<'a> {
             lettre::AsyncSmtpTransport::<lettre::Tokio1Executor>::builder_dangerous(host)
                 .port(*port)
                 .tls(tls);
+        if let Some(name) = full_hostname().await {
+            transport = transport.hello_name(ClientId::Domain(name));
+        }
         if let Some((name, password)) = &mail.login {
             let password = self.secret(password).await?;
             transport = transport.credentials((name.as_str(), password.expose_secret()).into());
@@ -239,8 +243,9 @@ impl<'a> Sender<'a> {
             return write_frame(stream, message).await.map_err(failed);
         }
         let name = ServerName::try_from(server.host.clone()).map_err(failed)?;
-        let connector =
-            tokio_rustls::TlsConnector::from(Arc::new(tls(self.channel.ca.as_deref(), true)?));
+        let certificate = self.channel.certificate.as_ref().map(|(cert, key)| (&**cert, &**key));
+        let config = tls_as(certificate, self.channel.ca.as_deref(), true)?;
+        let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         write_frame(connector.connect(name, stream).await.map_err(failed)?, message)
             .await
             .map_err(failed)
@@ -265,6 +270,20 @@ fn hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name: String = name.chars().filter(char::is_ascii_graphic).collect();
     if name.is_empty() { "-".into() } else { name }
+}
+
+/// The name for `EHLO`. Relays may require a domain, which `/etc/hosts` has if the kernel does not.
+async fn full_hostname() -> Option<String> {
+    let name = Some(hostname()).filter(|name| name != "-")?;
+    let hosts = tokio::task::spawn_blocking(|| std::fs::read_to_string("/etc/hosts")).await;
+    Some(qualified(name, &hosts.ok()?.unwrap_or_default()))
+}
+
+pub(super) fn qualified(name: String, hosts: &str) -> String {
+    let mut words =
+        hosts.lines().flat_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
+    let is_full = |word: &&str| word.split_once('.').is_some_and(|(host, _)| host == name);
+    words.find(is_full).map_or_else(|| name.clone(), str::to_owned)
 }
 
 async fn post(request: RequestBuilder, body: String) -> Result<(), Failure> {

@@ -13,10 +13,12 @@ use serde_json::Value;
 use crate::fencing::comes_true;
 use crate::{Cluster, free_port, quick};
 
-/// Makes aiosmtpd store mail in a directory, and refuse one recipient.
+/// Makes aiosmtpd store mail in a directory, and refuse one recipient and clients without a name.
 const MAIL_HANDLER: &str = "from aiosmtpd.handlers import Mailbox
 class Handler(Mailbox):
     async def handle_RCPT(self, server, session, envelope, address, options):
+        if session.host_name.startswith('['):
+            return '504 need a host name'
         if address.startswith('gone@'):
             return '550 no such user'
         envelope.rcpt_tos.append(address)

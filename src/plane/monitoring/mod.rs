@@ -67,7 +67,7 @@ pub(super) fn serve(address: &str, host: Host) -> std::io::Result<()> {
         Ok(_) if uri.path() == "/health/leader" => health::of_process(true, true),
         Ok(_) => answer(&host.clusters.all(), uri),
         Err(_) if uri.path() == "/metrics" => {
-            let pages = host.clusters.all().into_keys().map(|id| liveness(&id, true, false));
+            let pages = host.clusters.all().into_keys().map(|id| of_standby(&id));
             Reply::metrics(Metrics::merge(&pages.collect::<Vec<_>>()))
         }
         Err(_) => health::of_process(uri.path() == "/health/live", false),
@@ -107,6 +107,13 @@ pub(super) fn answer(clusters: &BTreeMap<ClusterId, Slot>, uri: &Uri) -> Reply {
             "no such path: /metrics, /health/live, /health/ready, /health/deep, /health/leader",
         ),
     }
+}
+
+/// A standby's counters are 0, so that `increase()` sees a failover that comes right after its election.
+fn of_standby(id: &ClusterId) -> Metrics {
+    let mut page = liveness(id, true, false);
+    Counters::default().write(&mut page);
+    page
 }
 
 fn liveness(id: &ClusterId, live: bool, leads: bool) -> Metrics {

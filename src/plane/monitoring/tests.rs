@@ -108,3 +108,9 @@ fn every_metric_is_in_the_manual() {
     let missing: Vec<_> = names.filter(|name| !manual.contains(&format!("`{name}`"))).collect();
     assert_eq!(missing, [""; 0]);
 }
+
+#[test]
+fn a_standby_exports_its_counters_as_zero() {
+    let page = Metrics::merge(&[of_standby(&"c".into())]).into_text();
+    assert!(page.contains("failover_total{cluster=\"c\"} 0\n"), "{page}");
+}

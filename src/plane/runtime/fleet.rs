@@ -3,6 +3,7 @@
 use super::Plane;
 use crate::control::Controller;
 use crate::engine::{Decision, Engine, Input};
+use crate::model::plan::PlanKind;
 use crate::model::view::Phase;
 use crate::model::{Span, Timestamp};
 use crate::os;
@@ -31,6 +32,15 @@ fn is_about_to_fail_over(engine: &Engine, input: Option<&Input>) -> bool {
         && (stepped_down || !matches!(state.phase, Phase::Steady | Phase::Stabilising))
 }
 
+fn is_failing_over(engine: &Engine) -> bool {
+    engine.snapshot().run.as_ref().is_some_and(|run| counts_as_failover(run.plan.kind))
+}
+
+/// A restore may take hours, and a switchover is no sign of a common failure.
+fn counts_as_failover(kind: PlanKind) -> bool {
+    matches!(kind, PlanKind::Failover | PlanKind::Resume)
+}
+
 impl Plane {
     /// Gives the controller an input, or a wake-up, at `now` or later.
     pub(super) fn decide(&mut self, now: Timestamp, input: Option<Input>) {
@@ -53,7 +63,7 @@ impl Plane {
             decision.append(step(&mut self.controller, now, Some(Input::Fleet(pause))));
         }
         decision.append(step(&mut self.controller, now + Span(1), input));
-        shared.set_executing(id, self.controller.engine().snapshot().run.is_some());
+        shared.set_executing(id, is_failing_over(self.controller.engine()));
         drop(shared);
         self.settle(decision);
     }
@@ -65,12 +75,23 @@ impl Plane {
         let Some(member) = &mut self.fleet else { return };
         let mut shared = member.coordination.lock();
         shared.set_silence(id, Some(engine.unexplained_silence(now)));
-        shared.set_executing(id, engine.snapshot().run.is_some());
+        shared.set_executing(id, is_failing_over(engine));
         let pause = shared.pause(id, is_about_to_fail_over(engine, None));
         drop(shared);
         if member.told.replace(pause.clone()).as_ref() != Some(&pause) {
             let decision = self.controller.input(now, os::wall(), Input::Fleet(pause));
             self.settle(decision);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_or_a_switchover_takes_no_place_from_a_failover() {
+        let kinds = [PlanKind::Restore, PlanKind::Switchover, PlanKind::Failover];
+        assert_eq!(kinds.map(counts_as_failover), [false, false, true]);
     }
 }

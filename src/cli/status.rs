@@ -155,6 +155,9 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
         let planes: Vec<String> = view.planes.iter().map(ToString::to_string).collect();
         say!("{:<11} {}", "planes", output::text(&planes.join(", ")));
     }
+    for warning in view.warnings.iter().filter(|warning| !view.why.contains(*warning)) {
+        say!("{:<11} {}", "warning", output::text(warning));
+    }
     for row in crate::presentation::applications::rows(view) {
         say!("{:<11} {} {}: {}", row.what, row.name, row.state, output::text(&row.details));
     }

@@ -190,7 +190,10 @@ fn rotate(state: &StateDir) -> Result<()> {
 
 fn status(client: Option<&Client>, format: Option<Format>) -> Result<()> {
     let overview = client.map(Overview::read).transpose()?;
-    let planes = overview.as_ref().map(Overview::planes).unwrap_or_default();
+    let mut planes = overview.as_ref().map(Overview::planes).unwrap_or_default();
+    if let Some(why) = client.map(Client::refuses_writes).transpose()?.flatten() {
+        planes.iter_mut().for_each(|plane| plane.problem = Some(why.clone()));
+    }
     let token = overview.as_ref().and_then(Overview::leader).map(|(_, token)| token.to_string());
     let row = |plane: &PlaneStatus| {
         let (name, problem) = (plane.name.clone(), plane.problem.clone().unwrap_or_default());

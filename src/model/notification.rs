@@ -60,6 +60,10 @@ pub enum EventKind {
     BackupTooOld,
     /// A backup or its verification has failed.
     BackupFailed,
+    /// A standby plane cannot take over, or etcd is nearly full or cannot be compacted.
+    PlaneProblem,
+    /// Processes differ in a critical setting, or a certificate differs from its `certificate_dn`.
+    ConfigurationDrift,
     /// A rollout began, advanced, was promoted or is rolled back.
     Rollout,
     /// An evacuation began, or the cluster's part of it ended.

@@ -631,7 +631,10 @@ pub struct ClusterView {
     /// The planes that share an etcd. Empty with the embedded store, and in an agent's view.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub planes: Vec<super::leader::PlaneStatus>,
-    /// In an agent's view: why the planes that it reaches have no leader.
+    /// Problems of the plane, of its etcd and of the configuration. Empty in an agent's view.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Why no plane can fail over: none leads, or the leader cannot write to etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover_unavailable: Option<String>,
     /// The cluster's part of its most recent evacuation.

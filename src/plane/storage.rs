@@ -95,6 +95,8 @@ pub(super) struct Storage {
     pub(super) term: Option<Arc<Term>>,
     /// Empty with the embedded store.
     pub(super) planes: watch::Receiver<Vec<PlaneStatus>>,
+    /// The warning that etcd is nearly full.
+    pub(super) space: watch::Receiver<Option<String>>,
 }
 
 impl Storage {
@@ -109,6 +111,11 @@ impl Storage {
     /// Fails once this plane has lost the lead.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         self.term.as_ref().map_or(Ok(()), |term| term.check())
+    }
+
+    /// Why etcd refuses writes; `None` if it does not, or with the embedded store.
+    pub(super) fn unwritable(&self) -> Option<String> {
+        self.term.as_ref()?.health().unwritable.clone()
     }
 
     /// Hands the lead to another plane, if one can take it.

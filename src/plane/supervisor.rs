@@ -146,7 +146,8 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let directory = directory.zip(coordination);
     let ((elected, mut election), planes) =
         (watch::channel(Role::starting()), watch::Sender::default());
-    let storage = Storage { state: state.clone(), term: None, planes: planes.subscribe() };
+    let space = super::etcd_space::watch(files.store.etcd.clone());
+    let storage = Storage { state: state.clone(), term: None, planes: planes.subscribe(), space };
     let (etcd, clusters) =
         (storage::etcd_client(&files).await?, files.clusters.keys().cloned().collect());
     let actors = BTreeMap::new();

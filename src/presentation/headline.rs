@@ -518,7 +518,12 @@ pub fn yours(view: &ClusterView) -> Said {
 /// What happens next automatically, when, and what follows it.
 pub fn next(view: &ClusterView, since: Span) -> Said {
     if view.failover_unavailable.is_some() {
-        return Said::text("no failover until a control plane leads again");
+        return Said::text(match view.source {
+            crate::model::view::Maker::Plane => {
+                "no failover until the control plane can write to etcd again"
+            }
+            _ => "no failover until a control plane leads again",
+        });
     }
     let phase = &view.phase;
     let left = phase.deadline.map(|d| Span(d.0.saturating_sub(since.0)));

@@ -38,15 +38,16 @@ fn link(model: &Model) -> (Ink, String) {
         }
     };
     let stale = age.is_none_or(|a| a > STALE);
+    let unavailable =
+        model.view().and_then(|view| view.failover_unavailable.as_ref()?.split(" (").next());
     match (&model.door().link, age) {
         (_, Some(age)) if stale => (Ink::Warn, format!("STALE {}", number::age(age))),
+        (Link::Live { .. }, Some(_)) if let Some(why) = unavailable => {
+            (Ink::Bad, format!("NO FAILOVER, {}", fit(why, 24)))
+        }
         (Link::Live { plane: true, .. }, Some(age)) => (Ink::Good, words(age)),
         (Link::Live { target, .. }, Some(_)) => {
-            let why = model.view().and_then(|view| view.failover_unavailable.as_ref());
-            match why.and_then(|why| why.split(" (").next()) {
-                Some(why) => (Ink::Bad, format!("NO FAILOVER, {}", fit(why, 24))),
-                None => (Ink::Warn, format!("NO PLANE, {}", fit(target, 24))),
-            }
+            (Ink::Warn, format!("NO PLANE, {}", fit(target, 24)))
         }
         (Link::Lost { .. }, Some(age)) => (Ink::Warn, format!("LOST {}", number::age(age))),
         (_, Some(age)) => (Ink::Warn, format!("connecting {}", number::age(age))),

@@ -65,6 +65,7 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         backup: None,
         rollout: None,
         planes: vec![],
+        warnings: vec![],
         failover_unavailable: None,
         evacuation: None,
         residency_violations: vec![],

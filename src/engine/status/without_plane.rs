@@ -166,6 +166,7 @@ pub fn from_agents(
         backup: None,
         rollout: None,
         planes: vec![],
+        warnings: vec![],
         failover_unavailable: None,
         evacuation: None,
         residency_violations: residency::violations(cluster, policy, made),

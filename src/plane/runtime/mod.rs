@@ -9,6 +9,7 @@ mod probes;
 mod regions;
 mod reload;
 mod supervision;
+mod warnings;
 mod witnessing;
 
 use std::collections::BTreeMap;
@@ -542,8 +543,15 @@ impl Plane {
             view.say(state, reason);
         }
         if !self.trouble.is_empty() {
-            view.say(view.state, StateReason::Plane { trouble: self.trouble.clone() });
+            // No decision is carried out before it is recorded.
+            let state = if view.state == ClusterState::Healthy {
+                ClusterState::Degraded
+            } else {
+                view.state
+            };
+            view.say(state, StateReason::Plane { trouble: self.trouble.clone() });
         }
+        self.show_warnings(&mut view);
         view
     }
 

@@ -102,8 +102,13 @@ impl Plane {
         {
             return;
         }
+        // Every failed write makes the plane read its state again.
+        if self.storage.unwritable().is_some() {
+            return;
+        }
         self.store_cursors();
         let mut conditions = self.controller.engine().conditions();
+        conditions.extend(self.warnings());
         conditions.extend(alerts::audit_log(&self.audit_log.verdict()));
         conditions.extend(self.error_budget());
         conditions.extend(

@@ -288,6 +288,19 @@ impl Client {
         Ok((reply.revision, std::array::from_fn(|_| found.next().unwrap_or_default())))
     }
 
+    /// Why etcd would refuse a write, as it does when it is full; `None` if it would not. etcd judges
+    /// a transaction by all its branches, so nothing has to be written.
+    pub(crate) fn refuses_writes(&self) -> Result<Option<String>, StoreError> {
+        let key = super::layout::Layout::of(self).generation();
+        let (when, then) = (vec![created_at(key.clone(), -1)], vec![put(key, "")]);
+        match self.transact(Transaction { when, then, otherwise: vec![] }) {
+            Err(StoreError::EtcdRefused { why }) => {
+                Ok(Some(format!("etcd refuses writes ({why})")))
+            }
+            reply => reply.map(|_| None),
+        }
+    }
+
     /// Returns the id of a new lease.
     pub(super) fn grant(&self) -> Result<i64, StoreError> {
         let seconds = i64::try_from(self.config().lease.as_secs()).unwrap_or(i64::MAX);

@@ -21,6 +21,16 @@ pub struct Term {
     until: Mutex<Result<Instant, String>>,
     /// What this plane has on its own disk.
     progress: Mutex<Progress>,
+    health: Mutex<Health>,
+}
+
+/// What the leader's housekeeping last found out about etcd.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Health {
+    /// Why etcd refuses writes, without which there is no failover.
+    pub(crate) unwritable: Option<String>,
+    /// Why its history cannot be compacted.
+    pub(crate) uncompacted: Option<String>,
 }
 
 impl Term {
@@ -38,6 +48,7 @@ impl Term {
             lease,
             until: Mutex::new(Ok(renewed + client.config().lease)),
             progress: Mutex::new(progress),
+            health: Mutex::default(),
         }
     }
 
@@ -57,6 +68,10 @@ impl Term {
 
     pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn health(&self) -> MutexGuard<'_, Health> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether this plane still leads, by its own clock. Safety does not depend on that clock.

@@ -235,3 +235,30 @@ fn a_leader_logs_in_when_authentication_is_enabled() {
     assert!(server.etcdctl("auth enable"));
     append(&mut store, 2..=2).unwrap();
 }
+
+#[test]
+fn an_idle_leader_notices_that_etcd_is_full() {
+    let server = Server::without_authentication(&["--quota-backend-bytes", "1048576"]);
+    let (term, _) = server.lead("a");
+    let mut upkeep = Upkeep::new(term.clone(), server.state("a"));
+    upkeep.step().unwrap();
+    assert_eq!(term.health().unwritable, None);
+    let other = server.client("other", "secret");
+    until("the alarm", || {
+        let then = vec![client::put("/another-application".into(), vec![0; 400_000])];
+        other.transact(proto::Transaction { then, ..Default::default() }).err()
+    });
+    let _ = upkeep.step();
+    let why = term.health().unwritable.clone().unwrap();
+    assert!(why.contains("database space exceeded"), "{why}");
+}
+
+#[test]
+fn a_compaction_that_is_not_permitted_is_reported_at_once() {
+    let server = Server::start();
+    let (term, _) = server.lead("a");
+    Upkeep::new(term.clone(), server.state("a")).step().unwrap();
+    // Only recent versions reserve compaction for root.
+    let denied = term.client.compact(1).is_err_and(|e| e.to_string().contains("permission denied"));
+    assert_eq!(term.health().uncompacted.is_some(), denied);
+}

@@ -52,6 +52,8 @@ impl Upkeep {
     /// # Errors
     /// [`StoreError`]; the next round tries again.
     pub fn step(&mut self) -> Result<Vec<PlaneStatus>, StoreError> {
+        let unwritable = self.term.client.refuses_writes()?;
+        self.term.health().unwritable = unwritable;
         let mut overview = Overview::read(&self.term.client)?;
         if overview.leader().map(|(_, token)| token) != Some(self.term.token) {
             return Err(self.term.end("etcd no longer has it as leader"));
@@ -157,15 +159,23 @@ impl Upkeep {
     }
 
     fn compact(&mut self, revision: i64) {
-        let (earlier, since) = *self.compaction.get_or_insert((revision, Instant::now()));
-        if self.term.client.config().compact && since.elapsed() >= COMPACT_INTERVAL {
-            self.compaction = None;
-            if let Err(error) = self.term.client.compact(earlier)
-                && !error.to_string().contains("has been compacted")
-            {
-                tracing::warn!("cannot compact etcd's history: {error}");
+        let earlier = match self.compaction {
+            _ if !self.term.client.config().compact => return,
+            Some((_, since)) if since.elapsed() < COMPACT_INTERVAL => return,
+            Some((earlier, _)) => earlier,
+            // This discards nothing, and shows at once whether compaction is permitted.
+            None => 1,
+        };
+        self.compaction = Some((revision, Instant::now()));
+        self.term.health().uncompacted = match self.term.client.compact(earlier) {
+            Err(StoreError::EtcdRefused { why }) if !why.contains("has been compacted") => {
+                Some(format!(
+                    "etcd's history cannot be compacted ({why}). Hint: start etcd with \
+                 --auto-compaction-retention, and set store.etcd.compact to false"
+                ))
             }
-        }
+            _ => None,
+        };
     }
 }
 

@@ -1,0 +1,72 @@
+//! Watches how much of its quota etcd has used. Its metrics are the only place where every version
+//! shows both figures to a user who is not root.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::config::store::EtcdConfig;
+use crate::presentation::number;
+use crate::wire::outbound::{cause, tls_as};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// A member that has used this share of its quota is warned about.
+const WARN_AT: f64 = 0.8;
+
+/// The warning about the first member that is nearly full.
+pub(super) fn watch(config: Option<EtcdConfig>) -> watch::Receiver<Option<String>> {
+    let (warning, receiver) = watch::channel(None);
+    tokio::spawn(async move {
+        while let Some(config) = config.as_ref().filter(|_| !warning.is_closed()) {
+            let mut pages = vec![];
+            for url in &config.endpoints {
+                pages.extend(metrics(config, url).await.map(|page| (url, page)));
+            }
+            // Without an answer, the last finding stands.
+            if !pages.is_empty() {
+                warning.send_replace(pages.iter().find_map(|(url, page)| judge(url, page)));
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    });
+    receiver
+}
+
+async fn metrics(config: &EtcdConfig, url: &str) -> Result<String, String> {
+    let certificate = config.certificate.as_ref().map(|(cert, key)| (&**cert, &**key));
+    let tls = tls_as(certificate, config.ca.as_deref(), false)?;
+    let client = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy();
+    let page = async {
+        let request = client.build()?.get(format!("{}/metrics", url.trim_end_matches('/')));
+        request.timeout(Duration::from_secs(2)).send().await?.error_for_status()?.text().await
+    };
+    page.await.map_err(|error| cause(&error))
+}
+
+fn judge(url: &str, page: &str) -> Option<String> {
+    let value = |name: &str| -> Option<f64> {
+        page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    };
+    let used = value("etcd_mvcc_db_total_size_in_bytes")?;
+    let quota = value("etcd_server_quota_backend_bytes").filter(|quota| *quota > 0.0)?;
+    (used >= quota * WARN_AT).then(|| {
+        let [used, quota] = [used, quota].map(|bytes| number::bytes(bytes as u64));
+        format!(
+            "etcd at {url} has used {used} of its quota of {quota}; when it is full, failover stops"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_member_is_warned_about_before_it_is_full() {
+        let page = |used| {
+            format!(
+                "etcd_mvcc_db_total_size_in_bytes {used}\netcd_server_quota_backend_bytes 2.147483648e+09\n"
+            )
+        };
+        assert_eq!(super::judge("a", &page("1.6e+09")), None);
+        assert!(super::judge("a", &page("1.8e+09")).unwrap().contains("etcd at a has used 1.6"));
+    }
+}

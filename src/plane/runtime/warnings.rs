@@ -1,0 +1,47 @@
+//! Problems outside the databases that would spoil a failover. Each degrades the cluster's state, and
+//! raises an alert.
+
+use super::Plane;
+use crate::model::leader::PlaneRole;
+use crate::model::notification::{Condition, EventKind};
+use crate::model::reason::StateReason;
+use crate::model::view::{ClusterState, ClusterView};
+
+impl Plane {
+    pub(super) fn warnings(&self) -> Vec<Condition> {
+        let mut found = vec![];
+        if let Some(term) = &self.storage.term {
+            let planes = self.storage.planes.borrow();
+            let standby =
+                planes.iter().filter(|plane| plane.role == PlaneRole::Standby).find_map(|plane| {
+                    Some(format!("{} cannot take over: {}", plane.name, plane.problem.as_ref()?))
+                });
+            let problems = [
+                ("standby", standby),
+                ("etcd space", self.storage.space.borrow().clone()),
+                ("etcd compaction", term.health().uncompacted.clone()),
+            ];
+            found.extend(problems.map(|(subject, problem)| Condition {
+                kind: EventKind::PlaneProblem,
+                subject: subject.into(),
+                problem,
+            }));
+        }
+        found
+    }
+
+    pub(super) fn show_warnings(&self, view: &mut ClusterView) {
+        view.warnings = self.warnings().into_iter().filter_map(|found| found.problem).collect();
+        let state =
+            if view.state == ClusterState::Healthy { ClusterState::Degraded } else { view.state };
+        if let Some(why) = self.storage.unwritable() {
+            let trouble = format!("NO FAILOVER: {why}");
+            let trouble =
+                if state == view.state { format!("{trouble}; {}", view.why) } else { trouble };
+            view.say(state, StateReason::Plane { trouble });
+            view.failover_unavailable = Some(why);
+        } else if let Some(first) = view.warnings.first().filter(|_| state != view.state) {
+            view.say(state, StateReason::Words(first.clone()));
+        }
+    }
+}

@@ -25,6 +25,7 @@ mod leadership;
 mod mismatch;
 mod monitoring;
 pub(crate) mod recorder;
+mod resignation;
 mod running;
 pub mod runtime;
 mod server;

@@ -118,10 +118,14 @@ impl Storage {
         self.term.as_ref()?.health().unwritable.clone()
     }
 
+    /// Whether this plane leads, and another could take over.
+    pub(super) fn has_standby(&self) -> bool {
+        self.term.is_some() && self.planes.borrow().iter().any(PlaneStatus::can_take_over)
+    }
+
     /// Hands the lead to another plane, if one can take it.
     pub(super) fn give_way(&self) {
-        let has_standby = self.planes.borrow().iter().any(PlaneStatus::can_take_over);
-        if let Some(term) = self.term.clone().filter(|_| has_standby) {
+        if let Some(term) = self.term.clone().filter(|_| self.has_standby()) {
             tokio::task::spawn_blocking(move || term.resign());
         }
     }

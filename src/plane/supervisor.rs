@@ -13,9 +13,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::clusters::Clusters;
+use super::clusters::{Clusters, Slot};
 use super::coordination::Coordination;
 use super::leadership::{Candidate, Role};
+use super::resignation::{Reach, Resignation};
 use super::running::Running;
 use super::runtime::{self, Request, StartError, Surroundings};
 use super::storage::{self, Storage};
@@ -169,8 +170,11 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     api::start(&http, host.clone())?;
     server::start(listener, host)?;
     tracing::info!(clusters = supervisor.files.clusters.len(), %listen, "plane started");
+    let (mut second, mut resignation) =
+        (runtime::every(Duration::from_secs(1)), Resignation::default());
     let ended = loop {
         tokio::select! {
+            _ = second.tick(), if candidate.is_some() => supervisor.consider(&mut resignation),
             _ = end.recv() => break Ok(()),
             () = hangup.recv() => supervisor.signalled().await,
             Some(Rescan { who, request, reply }) = rescan.recv() => {
@@ -226,6 +230,19 @@ impl Supervisor {
         let has_started = self.wait_for(started).await;
         self.role.send_replace(role);
         has_started || self.directory.is_some()
+    }
+
+    /// Resigns if this plane leads but can manage no cluster.
+    fn consider(&self, resignation: &mut Resignation) {
+        let reach = |slot: Slot| {
+            Reach::of(slot.ok().and_then(|cluster| cluster.published.view()).as_deref())
+        };
+        let best = self.host.clusters.all().into_values().map(reach).max();
+        let could_help = self.storage.has_standby() && self.storage.unwritable().is_none();
+        if resignation.is_due(best.filter(|best| could_help || *best == Reach::Quorum), os::now()) {
+            tracing::warn!("this plane reaches no cluster's quorum, and lets another plane lead");
+            self.storage.give_way();
+        }
     }
 
     async fn read_files(&self) -> Result<PlaneFiles, NotDone> {

@@ -294,7 +294,7 @@ pub(super) async fn serve(
 }
 
 /// A timer that does not make up for missed ticks.
-fn every(period: Duration) -> tokio::time::Interval {
+pub(super) fn every(period: Duration) -> tokio::time::Interval {
     let mut timer = tokio::time::interval(period);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     timer

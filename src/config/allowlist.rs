@@ -165,7 +165,16 @@ impl Allowlist {
         cluster: &ClusterId,
     ) -> Result<Self, Problem> {
         let rbac = rbac.map(Rbac::read).transpose()?.unwrap_or_default();
-        let mut allowlist = Self::check(path, super::read(path)?, rbac, Some(cluster))?;
+        Self::parse_for(path, &super::read_text(path)?, rbac, cluster)
+    }
+
+    pub(super) fn parse_for(
+        path: &Path,
+        text: &str,
+        rbac: Rbac,
+        cluster: &ClusterId,
+    ) -> Result<Self, Problem> {
+        let mut allowlist = Self::check(path, super::parse(path, text)?, rbac, Some(cluster))?;
         allowlist.pins.cluster = Some(cluster.clone());
         Ok(allowlist)
     }

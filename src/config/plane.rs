@@ -8,7 +8,9 @@ use serde_saphyr::Spanned;
 
 use super::notifications::{Notifications, is_loopback};
 use super::number::Whole;
-use super::sources::Sources;
+use super::probes::Probe;
+use super::rbac::Rbac;
+use super::sources::{Sources, Texts};
 use super::store::{StoreConfig, StoreEntry};
 use super::{Allowlist, Problem, TlsFiles, beside};
 use crate::model::ClusterId;
@@ -83,7 +85,7 @@ pub struct PlaneConfig {
     /// Its channels.
     pub notifications: Notifications,
     /// Its probes.
-    pub probes: Vec<super::probes::Probe>,
+    pub probes: Vec<Probe>,
     /// Where records, journal and plans are kept.
     pub state_dir: PathBuf,
     /// How they are stored.
@@ -200,6 +202,11 @@ impl PlaneFiles {
     }
 }
 
+/// The clusters in the directory that a `plane.yaml` names; `None` if that is unknown.
+pub(crate) fn listed_clusters(path: &Path) -> Option<Vec<ClusterId>> {
+    subdirectories(&super::read::<File>(path).ok()?.directory(path).ok()??).ok()
+}
+
 /// The names of the subdirectories, without hidden ones. A dangling link counts, so that a missing
 /// volume is an error and not a removal.
 fn subdirectories(directory: &Path) -> Result<Vec<ClusterId>, Problem> {
@@ -234,6 +241,11 @@ impl File {
     /// that `plane.yaml` names.
     fn config(&self, path: &Path, of: Option<(&ClusterId, &Path)>) -> Result<PlaneConfig, Problem> {
         let home = of.map(|(id, directory)| directory.join(id.as_str()));
+        if let Some(home) = home.as_ref().filter(|home| home.symlink_metadata().is_err()) {
+            let what =
+                "does not exist. Hint: restore it, or remove the cluster with `quorate reload`";
+            return Err(Problem::file(home, what));
+        }
         let own = |name: &str| {
             home.as_ref().and_then(|home| super::named_or_present(path, None, home.join(name)))
         };
@@ -282,12 +294,8 @@ impl File {
         // A file that several clusters share may name the regions of the others.
         let is_own = of.is_none() || own("probes.yaml").is_some();
         let probes = probes.map(|file| super::probes::read(&file, is_own.then_some(&cluster)));
-        let mut probes = probes.transpose()?.unwrap_or_default();
-        probes.retain(|probe| {
-            probe.region.as_ref().is_none_or(|region| cluster.regions.contains(region))
-        });
         Ok(PlaneConfig {
-            probes,
+            probes: in_regions(&cluster, probes.transpose()?.unwrap_or_default()),
             policy: super::policy::read(&policy, &cluster)?,
             allowlist: Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?,
             runbooks: optional("runbooks", &self.runbooks),
@@ -309,6 +317,13 @@ impl File {
     }
 }
 
+fn in_regions(cluster: &Cluster, mut probes: Vec<Probe>) -> Vec<Probe> {
+    probes.retain(|probe| {
+        probe.region.as_ref().is_none_or(|region| cluster.regions.contains(region))
+    });
+    probes
+}
+
 impl PlaneConfig {
     /// Reads a `plane.yaml` with a single cluster, and the files it names.
     ///
@@ -318,6 +333,38 @@ impl PlaneConfig {
         let file: File = super::read(path)?;
         file.directory(path)?;
         file.config(path, None)
+    }
+
+    /// With the policy, access rules, channels and probes of these texts instead of its own.
+    pub(crate) fn with_texts(&self, texts: &Texts) -> Result<Self, Problem> {
+        let (cluster, mut texts) = (&self.cluster, texts.clone());
+        let file = |name| Some((self.sources.path(name), &**texts.get(name)?));
+        let rbac = file("rbac.yaml").map(|(path, text)| Rbac::parse(path, text)).transpose()?;
+        let (path, text) = file("allowlist.yaml").unwrap_or((Path::new("allowlist.yaml"), ""));
+        let allowlist =
+            Allowlist::parse_for(path, text, rbac.unwrap_or_default(), &cluster.cluster_id)?;
+        let notifications =
+            file("notifications.yaml").map(|(path, text)| Notifications::parse(path, text));
+        let notifications = notifications.transpose()?.unwrap_or_default();
+        let probes = file("probes.yaml").map(|(path, text)| super::probes::parse(path, text, None));
+        let probes = in_regions(cluster, probes.transpose()?.unwrap_or_default());
+        let policy = match file("policy.yaml")
+            .map(|(path, text)| super::policy::parse(path, text, cluster))
+        {
+            Some(Ok(policy)) => policy,
+            // It no longer fits `cluster.yaml`, which is no reason to drop the access rules too.
+            _ => {
+                texts.extend(
+                    self.sources
+                        .texts()
+                        .get("policy.yaml")
+                        .map(|own| ("policy.yaml".into(), own.clone())),
+                );
+                self.policy.clone()
+            }
+        };
+        let sources = self.sources.with_texts(texts);
+        Ok(Self { policy, allowlist, notifications, probes, sources, ..self.clone() })
     }
 
     /// Reads one cluster of a `plane.yaml` with a directory of them.

@@ -75,6 +75,11 @@ impl Sources {
         changed.map(|(_, path)| path.display().to_string()).collect()
     }
 
+    /// With other contents for the files that a reload replaces.
+    pub(crate) fn with_texts(&self, texts: Texts) -> Self {
+        self.after_reload(Self { texts, ..self.clone() })
+    }
+
     /// What a process is running with after it has reloaded `new`.
     #[must_use]
     pub fn after_reload(&self, mut new: Self) -> Self {

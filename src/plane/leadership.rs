@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
+use crate::config::plane::listed_clusters;
 use crate::model::ClusterId;
 use crate::model::leader::{LeaderToken, PlaneStatus};
 use crate::os;
@@ -16,6 +17,8 @@ use crate::wire::NotLeading;
 /// How often a standby reads etcd, and a leader checks its term.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a standby lists its directory of clusters.
+const LIST_INTERVAL: Duration = Duration::from_secs(2);
 /// A former leader waits this long, so that another plane goes first.
 const REST: Duration = Duration::from_secs(1);
 
@@ -61,6 +64,8 @@ pub(super) struct Candidate {
     pub(super) client: Client,
     pub(super) state: StateDir,
     pub(super) clusters: BTreeSet<ClusterId>,
+    /// The path of `plane.yaml`.
+    pub(super) file: std::path::PathBuf,
     pub(super) role: watch::Sender<Role>,
     pub(super) planes: watch::Sender<Vec<PlaneStatus>>,
 }
@@ -81,7 +86,11 @@ impl Candidate {
 
     fn stand_by(&self) -> Option<Arc<Term>> {
         let mut standby = Standby::new(&self.client, self.state.clone(), self.clusters.clone());
+        let mut listed: Option<Instant> = None;
         while !self.role.is_closed() {
+            if listed.is_none_or(|at| at.elapsed() >= LIST_INTERVAL) {
+                (standby.listed, listed) = (listed_clusters(&self.file), Some(Instant::now()));
+            }
             self.report(match standby.step(os::wall()) {
                 Ok(Step::Leads(term)) => return Some(term),
                 Ok(Step::Follows(name)) => NotLeading::Follows(name),

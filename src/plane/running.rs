@@ -1,20 +1,35 @@
 //! The part of the plane's configuration that a reload replaces.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::access::reload::{self, Files, invalid};
 use crate::config::notifications::Notifications;
 use crate::config::probes::Probe;
-use crate::config::sources::Sources;
+use crate::config::sources::{Sources, Texts};
 use crate::config::{PlaneConfig, Problem};
 use crate::control::Setup;
-use crate::model::NotDone;
 use crate::model::notification::{EventKind, Severity};
 use crate::model::reload::Change;
+use crate::model::{NotDone, WallTime};
 use crate::notify::secrets;
-use crate::runbook::Library;
+use crate::runbook::{Library, Runbook};
 use crate::wire::credentials::certificates;
 use crate::wire::tls::Credentials;
+
+/// A cluster's files at a moment when they needed no reload to take effect.
+#[derive(Clone, Debug)]
+pub(super) struct Approved {
+    pub(super) at: WallTime,
+    /// `None` if they had an error.
+    pub(super) texts: Option<Texts>,
+}
+
+impl Approved {
+    pub(super) fn of(config: &Result<PlaneConfig, Problem>, at: WallTime) -> Self {
+        Self { at, texts: config.as_ref().ok().map(|config| config.sources.texts().clone()) }
+    }
+}
 
 /// What the plane is running with. The main loop shares it with the other tasks.
 #[derive(Debug)]
@@ -29,7 +44,38 @@ pub(super) struct Running {
 impl Running {
     /// Reads the runbooks that `config` names.
     pub(super) fn of(config: &PlaneConfig) -> Result<Self, Problem> {
-        let library = Library::load(config.runbooks.as_deref())?;
+        Ok(Self::with_library(config, Library::load(config.runbooks.as_deref())?))
+    }
+
+    /// What a cluster starts with, and when those files were read. Only a reload or a start of the
+    /// process changes them, and an election is neither. So the newer of `stored` and `approved` counts,
+    /// whatever the files say now.
+    pub(super) fn resume(
+        config: &PlaneConfig,
+        approved: &Approved,
+        stored: Option<(WallTime, Texts)>,
+    ) -> Result<(Self, WallTime), Problem> {
+        let own = || {
+            let earlier =
+                approved.texts.as_ref().map(|texts| config.with_texts(texts)).transpose()?;
+            Ok((Self::of(earlier.as_ref().unwrap_or(config))?, approved.at))
+        };
+        let Some((at, texts)) = stored else { return own() };
+        let applied = || {
+            let runbooks = texts.iter().filter(|(name, _)| name.starts_with("runbooks/"));
+            let runbooks = runbooks.map(|(name, text)| Runbook::parse(Path::new(name), text));
+            let library = Library::of(runbooks.collect::<Result<Vec<_>, _>>()?).with_built_in()?;
+            Ok((Self::with_library(&config.with_texts(&texts)?, library), at))
+        };
+        let (first, second): (&dyn Fn() -> Result<_, Problem>, &dyn Fn() -> _) =
+            if at >= approved.at { (&applied, &own) } else { (&own, &applied) };
+        first().or_else(|problem| {
+            tracing::error!("{problem}; trying the other version of the files");
+            second().map_err(|_: Problem| problem)
+        })
+    }
+
+    fn with_library(config: &PlaneConfig, library: Library) -> Self {
         let mut sources = config.sources.clone();
         for runbook in library.own() {
             sources.add(format!("runbooks/{}", runbook.id), &runbook.source);
@@ -46,13 +92,13 @@ impl Running {
             allowlist: Arc::new(config.allowlist.clone()),
             library: Arc::new(library),
         };
-        Ok(Self {
+        Self {
             setup,
             notifications,
             probes: config.probes.clone(),
             sources,
             in_directory: config.in_directory,
-        })
+        }
     }
 
     fn files(&self) -> Files<'_> {

@@ -12,7 +12,7 @@ use crate::model::ClusterId;
 use crate::model::leader::{LeaderToken, PlaneStatus};
 use crate::notify::secrets;
 use crate::store::etcd::{self, Etcd, Term};
-use crate::store::{Key, Keys, Sqlite, StateDir, Store, StoreError};
+use crate::store::{self, Batch, Key, Keys, Sqlite, StateDir, Store, StoreError};
 
 /// How long a command may take to print a secret.
 const SECRET_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(30);
@@ -106,6 +106,26 @@ impl Storage {
             Some(term) => Box::new(Etcd::open(Arc::clone(term), id.clone(), local)?),
             None => Box::new(local),
         })
+    }
+
+    /// The clusters that some plane has managed and none has removed, apart from `known`. With the
+    /// embedded store there is no other plane, so its own directory decides.
+    pub(super) fn managed_besides(&self, known: &[ClusterId]) -> Vec<ClusterId> {
+        let is_managed = |id: &ClusterId| {
+            self.state
+                .open(id)
+                .and_then(|local| store::managed(&local))
+                .is_ok_and(|at| at.is_some())
+        };
+        let mut stored = self.term.as_ref().map_or(vec![], |_| self.state.stored());
+        stored.retain(|id| !known.contains(id) && is_managed(id));
+        stored
+    }
+
+    /// Records that a cluster, which has stopped, was removed on purpose.
+    pub(super) fn mark_removed(&self, id: &ClusterId) -> Result<(), StoreError> {
+        let documents = [(store::MANAGED, "null".to_owned())];
+        self.open(id)?.append(&Batch { documents: &documents, ..Batch::default() }).map(drop)
     }
 
     /// Fails once this plane has lost the lead.

@@ -17,7 +17,7 @@ use super::clusters::{Clusters, Slot};
 use super::coordination::Coordination;
 use super::leadership::{Candidate, Role};
 use super::resignation::{Reach, Resignation};
-use super::running::Running;
+use super::running::{Approved, Running};
 use super::runtime::{self, Request, StartError, Surroundings};
 use super::storage::{self, Storage};
 use super::{api, monitoring, server};
@@ -28,7 +28,7 @@ use crate::model::fleet::ClustersChange;
 use crate::model::leader::LeaderToken;
 use crate::model::reload::{ReloadRequest, SIGHUP};
 use crate::model::text::TEXT_MAX;
-use crate::model::{ClusterId, NotDone};
+use crate::model::{ClusterId, NotDone, WallTime};
 use crate::os;
 use crate::wire::NotLeading;
 use crate::wire::tls::Credentials;
@@ -107,6 +107,9 @@ struct Supervisor {
     role: watch::Sender<Role>,
     /// The files as they were last read without an error.
     files: PlaneFiles,
+    /// Each cluster's files when the process started, or when a reload added the cluster.
+    approved: BTreeMap<ClusterId, Approved>,
+    started: WallTime,
 }
 
 fn other(what: &str, error: impl std::fmt::Display) -> StartError {
@@ -152,12 +155,34 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let (etcd, clusters) =
         (storage::etcd_client(&files).await?, files.clusters.keys().cloned().collect());
     let actors = BTreeMap::new();
-    let mut supervisor =
-        Supervisor { host: host.clone(), allowlist, directory, actors, storage, role, files };
+    let started = os::wall();
+    let approved = files
+        .clusters
+        .iter()
+        .map(|(id, config)| (id.clone(), Approved::of(config, started)))
+        .collect();
+    let mut supervisor = Supervisor {
+        host: host.clone(),
+        allowlist,
+        directory,
+        actors,
+        storage,
+        role,
+        files,
+        approved,
+        started,
+    };
     let candidate = match etcd {
         Some(client) => {
             supervisor.assume(Role::starting()).await;
-            let candidate = Candidate { client, state, clusters, role: elected, planes };
+            let candidate = Candidate {
+                client,
+                state,
+                clusters,
+                file: supervisor.files.file.clone(),
+                role: elected,
+                planes,
+            };
             Some(tokio::task::spawn_blocking(|| candidate.run()))
         }
         None if supervisor.assume(Role::Alone(storage::token_alone(&state)?)).await => None,
@@ -215,11 +240,13 @@ impl Supervisor {
         if self.storage.term.is_some() {
             self.reread().await;
         }
+        let mut clusters = self.files.clusters.clone();
+        clusters.extend(self.without_files().await);
         for id in self.host.clusters.all().into_keys() {
             self.host.clusters.set(&id, None);
         }
         let mut started = vec![];
-        for (id, config) in self.files.clusters.clone() {
+        for (id, config) in clusters {
             match role {
                 Role::Standby(_) => {
                     self.host.clusters.set(&id, Some(Err("this plane is a standby".into())))
@@ -252,7 +279,8 @@ impl Supervisor {
         read.map_err(invalid)?.map_err(invalid)?.map_err(invalid)
     }
 
-    /// A reload reaches only the leader, so a new leader reads its files again.
+    /// A new leader reads its files again, for the clusters that were added since it started. What a
+    /// reload may change is taken from the store instead; see [`Running::resume`].
     async fn reread(&mut self) {
         match self.read_files().await {
             Ok(new)
@@ -263,7 +291,12 @@ impl Supervisor {
             {
                 tracing::error!("plane.yaml needs a restart; the earlier files stay in use");
             }
-            Ok(new) => {
+            Ok(mut new) => {
+                for (id, config) in new.clusters.iter_mut().filter(|(_, config)| config.is_err()) {
+                    if let Some(Ok(earlier)) = self.files.clusters.get(id) {
+                        *config = Ok(earlier.clone());
+                    }
+                }
                 if let Some(directory) = &new.directory {
                     self.host.credentials.repin(directory.allowlist.pins());
                     self.allowlist.send_replace(Some(Arc::new(directory.allowlist.clone())));
@@ -272,6 +305,18 @@ impl Supervisor {
             }
             Err(error) => tracing::error!("the earlier files stay in use: {error}"),
         }
+    }
+
+    /// The clusters that the previous leader managed, and that this plane's directory lacks. They are
+    /// shown as not running, and tried again like any cluster with an error.
+    async fn without_files(&self) -> Vec<(ClusterId, Result<PlaneConfig, Problem>)> {
+        let (storage, file) = (self.storage.clone(), self.files.file.clone());
+        let known: Vec<_> = self.files.clusters.keys().cloned().collect();
+        let find = move || {
+            let read = |id| (ClusterId::clone(&id), PlaneConfig::read_cluster(&file, &id));
+            storage.managed_besides(&known).into_iter().map(read).collect()
+        };
+        tokio::task::spawn_blocking(find).await.unwrap_or_default()
     }
 
     async fn stop_all(&mut self) {
@@ -296,6 +341,11 @@ impl Supervisor {
             credentials: self.host.credentials.clone(),
             coordination: self.directory.as_ref().map(|(_, coordination)| coordination.clone()),
             storage: self.storage.clone(),
+            approved: self
+                .approved
+                .get(&id)
+                .cloned()
+                .unwrap_or(Approved { at: self.started, texts: None }),
             stop,
         };
         let directory = self.directory.as_ref().map(|(directory, _)| directory.clone());
@@ -390,9 +440,21 @@ impl Supervisor {
                 actor.stop().await;
             }
             self.host.clusters.set(id, None);
+            self.files.clusters.remove(id);
+            let (storage, own) = (self.storage.clone(), id.clone());
+            if let Ok(Err(error)) =
+                tokio::task::spawn_blocking(move || storage.mark_removed(&own)).await
+            {
+                tracing::error!(cluster = %id, "the next leader will report the cluster as missing: {error}");
+            }
         }
         let added = change.added.iter().filter_map(|id| files.clusters.remove_entry(id));
-        let started = added.map(|(id, config)| self.start(id, config)).collect();
+        let mut started = vec![];
+        for (id, config) in added {
+            self.approved.insert(id.clone(), Approved::of(&config, os::wall()));
+            self.files.clusters.insert(id.clone(), config.clone());
+            started.push(self.start(id, config));
+        }
         self.wait_for(started).await;
         for id in &change.added {
             self.record(

@@ -65,6 +65,11 @@ impl Library {
             }
             library.0.push(Entry { runbook, file: Some(file) });
         }
+        library.with_built_in()
+    }
+
+    /// Adds the built-in runbooks whose ids it does not have.
+    pub(crate) fn with_built_in(mut self) -> Result<Self, Problem> {
         // Parsed once, and shared by all clusters of a plane.
         static PARSED: LazyLock<Result<Vec<Arc<Runbook>>, Problem>> = LazyLock::new(|| {
             BUILT_IN
@@ -73,11 +78,11 @@ impl Library {
                 .collect()
         });
         for runbook in PARSED.clone()? {
-            if library.entry(&runbook.id).is_none() {
-                library.0.push(Entry { runbook, file: None });
+            if self.entry(&runbook.id).is_none() {
+                self.0.push(Entry { runbook, file: None });
             }
         }
-        Ok(library)
+        Ok(self)
     }
 
     /// The runbook files of a directory in name order, without hidden files such as editors leave.

@@ -174,6 +174,15 @@ impl StoreError {
     }
 }
 
+/// The document that shows a cluster as managed. It holds the time at which its configuration files
+/// were read, and `null` once the cluster has been removed.
+pub(crate) const MANAGED: &str = "managed";
+
+/// The contents of [`MANAGED`].
+pub(crate) fn managed(store: &dyn Store) -> Result<Option<crate::model::WallTime>, StoreError> {
+    Ok(store.document(MANAGED)?.and_then(|text| serde_json::from_str(&text).ok()))
+}
+
 /// What one decision writes, in one transaction.
 #[derive(Debug, Default)]
 pub struct Batch<'a> {

@@ -198,3 +198,34 @@ fn the_store_is_encrypted_and_moved_and_outlives_etcd() {
     cluster.continues(&view);
     assert!(cluster.runs(&["incident", "list"]).contains("confidential words"));
 }
+
+#[test]
+fn an_election_changes_no_access_rule_and_drops_no_cluster() {
+    let mut cluster =
+        Cluster::start(Options { planes: 2, clusters: 2, simulated: true, ..quick() });
+    cluster.laws.take().unwrap().broken();
+    let dir = cluster.lab().dir().to_owned();
+    let is_ready = |view: &ClusterView| view.planes.iter().any(PlaneStatus::can_take_over);
+    let first = leader(&cluster.until_in("lab", "a standby", is_ready)).unwrap().to_owned();
+    crate::clusters::IDS[..2]
+        .iter()
+        .for_each(|id| drop(cluster.until_in(id, "calm", quorate::lab::measure::is_calm)));
+    cluster.edit_file("allowlist.yaml", "name: auditor", "name: former");
+    cluster.runs(&["reload", "--reason", "the auditor has left"]);
+    // Neither edit is reloaded.
+    cluster.edit_file("allowlist.yaml", "name: former", "name: auditor");
+    cluster.edit_file("policy.yaml", "", "stabilize: 30\n");
+    std::fs::rename(dir.join("plane/clusters/lab-2"), dir.join("plane/clusters/.lab-2")).unwrap();
+    let warned = cluster.until_in("lab", "a warning", |view| !view.warnings.is_empty());
+    assert!(
+        warned.why.contains("cannot take over: its directory of clusters has no lab-2"),
+        "{}",
+        warned.why
+    );
+
+    cluster.lab().kill_plane().unwrap();
+    let view = cluster
+        .until_in("lab", "another leader", |view| leader(view).is_some_and(|name| name != first));
+    assert_eq!(cluster.quorate_as("auditor", &["audit", "--cluster", "lab"]).0, 3, "{}", view.why);
+    assert!(cluster.runs(&["status"]).contains("lab-2"));
+}

@@ -29,7 +29,7 @@ use super::lag_history::LagHistory;
 use super::mismatch::Mismatches;
 use super::monitoring::Monitoring;
 use super::recorder::Recorder;
-use super::running::Running;
+use super::running::{Approved, Running};
 use super::storage::{PlaneStore, Storage};
 use crate::config::PlaneConfig;
 use crate::control::{Answer, Controller, Saved, Setup};
@@ -182,6 +182,7 @@ pub(super) struct Surroundings {
     pub(super) credentials: Credentials,
     pub(super) coordination: Option<Coordination>,
     pub(super) storage: Storage,
+    pub(super) approved: Approved,
     /// Closed when the loop has to end.
     pub(super) stop: watch::Receiver<()>,
 }
@@ -189,17 +190,19 @@ pub(super) struct Surroundings {
 /// Runs one cluster's main loop. `started` is told when it takes requests.
 pub(super) async fn serve(
     config: PlaneConfig,
-    Surroundings { clusters, credentials, coordination, storage, mut stop }: Surroundings,
+    Surroundings { clusters, credentials, coordination, storage, approved, mut stop }: Surroundings,
     started: Option<oneshot::Sender<()>>,
 ) -> Result<(), StartError> {
-    let running = Running::of(&config).map_err(|problem| StartError::Other(problem.to_string()))?;
+    let store = storage.open(&config.cluster.cluster_id)?;
+    let stored = reload::applied(store.local(), storage.term.is_none().then_some(approved.at))?;
+    let (running, read_at) = Running::resume(&config, &approved, stored)
+        .map_err(|problem| StartError::Other(problem.to_string()))?;
+    // The only cluster's pins apply to every handshake; one of several has its own.
+    let pins = running.setup.allowlist.pins();
+    let credentials = if config.in_directory { credentials.pinned(pins) } else { credentials };
+    credentials.repin(pins);
     let (running, current) = watch::channel(Arc::new(running));
     let (requests_in, mut requests) = mpsc::channel(256);
-    let store = storage.open(&config.cluster.cluster_id)?;
-    // The only cluster's pins apply to every handshake; one of several has its own.
-    let credentials =
-        if config.in_directory { credentials.pinned(config.allowlist.pins()) } else { credentials };
-    credentials.repin(config.allowlist.pins());
     let exports = Exports::new(config.cluster.cluster_id.clone(), credentials.clone());
     let audit_log = AuditLog::open(store.local(), exports)?;
     let now = os::now();
@@ -244,7 +247,7 @@ pub(super) async fn serve(
     plane.resume_transfers()?;
     plane.settle(first);
     plane.record_election();
-    plane.record_offline_change()?;
+    plane.record_offline_change(read_at)?;
     let (id, published) = (plane.config.cluster.cluster_id.clone(), plane.monitoring.published());
     let running = current.clone();
     let cluster =
@@ -418,11 +421,15 @@ impl Plane {
 
     /// Stores a decision and releases its effects; `false` if the store failed.
     fn settle(&mut self, decision: Decision) -> bool {
-        self.settle_with(decision, None)
+        self.settle_with(decision, [])
     }
 
-    /// Like `settle`, and stores a document of the plane's own with a decision that has records.
-    fn settle_with(&mut self, decision: Decision, own: Option<(&'static str, String)>) -> bool {
+    /// Like `settle`, and stores documents of the plane's own with a decision that has records.
+    fn settle_with(
+        &mut self,
+        decision: Decision,
+        own: impl IntoIterator<Item = (&'static str, String)>,
+    ) -> bool {
         let now = decision.at();
         self.last = now;
         if decision.is_empty() {

@@ -13,7 +13,7 @@ use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
 use crate::model::{NodeId, NotDone, WallTime};
 use crate::os;
 use crate::plane::running::Running;
-use crate::store::{Batch, StoreError};
+use crate::store::{self, Batch, MANAGED, Store, StoreError};
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::tls::Credentials;
 
@@ -90,6 +90,17 @@ pub(super) fn document(
     (name, serde_json::to_string(contents).unwrap_or_default())
 }
 
+/// The files that the cluster last ran with, and when they were read. `alone_since` is when a plane
+/// without etcd started, for which only its own process's files count.
+pub(super) fn applied(
+    store: &dyn Store,
+    alone_since: Option<WallTime>,
+) -> Result<Option<(WallTime, Texts)>, StoreError> {
+    let is_own = |at: &WallTime| alone_since.is_none_or(|since| (since..=os::wall()).contains(at));
+    let texts = store.document(APPLIED)?.and_then(|text| serde_json::from_str(&text).ok());
+    Ok(store::managed(store)?.filter(is_own).zip(texts))
+}
+
 impl Plane {
     pub(super) fn finish_reload(&mut self, Reviewed { job, found, _done }: Reviewed) {
         let reply = match found.and_then(|(change, new)| self.apply(&job, change, new)) {
@@ -118,7 +129,10 @@ impl Plane {
             return Ok(change);
         };
         let decision = self.controller.reconfigure(self.now(), wall, &new.setup, &applied)?;
-        if !self.settle_with(decision, Some(document(APPLIED, new.sources.texts()))) {
+        if !self.settle_with(
+            decision,
+            [document(APPLIED, new.sources.texts()), document(MANAGED, &wall)],
+        ) {
             return Err(NotDone::new("store", self.trouble.clone()));
         }
         self.credentials.repin(new.setup.allowlist.pins());
@@ -146,7 +160,7 @@ impl Plane {
     }
 
     /// Records what was edited while the plane was stopped, so that a restart does not hide a change.
-    pub(super) fn record_offline_change(&mut self) -> Result<(), StoreError> {
+    pub(super) fn record_offline_change(&mut self, read_at: WallTime) -> Result<(), StoreError> {
         let running = self.running();
         let (texts, mut before) = (running.sources.texts(), self.stored::<Texts>(APPLIED)?);
         let mut planes = self.stored::<Texts>(PLANE_FILES)?.unwrap_or_default();
@@ -165,6 +179,7 @@ impl Plane {
                 self.settle_with(decision, Some(document(APPLIED, texts)));
             }
         }
+        self.keep(document(MANAGED, &read_at));
         if self.storage.term.is_some() {
             self.keep(document(PLANE_FILES, &planes));
         }

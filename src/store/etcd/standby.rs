@@ -42,6 +42,10 @@ pub struct Standby {
     /// The clusters in this plane's configuration.
     configured: BTreeSet<ClusterId>,
     checked: BTreeMap<ClusterId, Checked>,
+    /// The clusters that the leader manages.
+    managed: BTreeSet<ClusterId>,
+    /// The clusters that this plane has files for now; `None` if that is unknown.
+    pub(crate) listed: Option<Vec<ClusterId>>,
     progress: Progress,
     /// The lease that shows that this plane runs, and when it was last renewed.
     lease: Option<(i64, Instant)>,
@@ -65,6 +69,8 @@ impl Standby {
             state,
             configured,
             checked: BTreeMap::new(),
+            managed: BTreeSet::new(),
+            listed: None,
             progress: Progress::default(),
             lease: None,
             vacant: None,
@@ -156,8 +162,13 @@ impl Standby {
             };
             self.checked.insert(id, Checked { revision, copy });
         }
+        let missing = self
+            .listed
+            .as_ref()
+            .and_then(|listed| self.managed.iter().find(|id| !listed.contains(id)));
+        let missing = missing.map(|id| format!("its directory of clusters has no {id}"));
         self.progress.problem =
-            self.checked.values().find_map(|checked| checked.copy.clone().err());
+            self.checked.values().find_map(|checked| checked.copy.clone().err()).or(missing);
         let name = &self.client.config().name;
         if overview.planes.get(name) != Some(&self.progress) {
             let put = client::put(self.layout.plane(name), layout::json(&self.progress));
@@ -174,6 +185,8 @@ impl Standby {
             .copied
             .insert(id.clone(), if copy == Copy::Diverged { 0 } else { local.last().0 });
         self.progress.needs_backfill.extend((copy == Copy::Incomplete).then(|| id.clone()));
+        self.managed.remove(id);
+        self.managed.extend(crate::store::managed(&local)?.map(|_| id.clone()));
         copy.usable(id, &local).map(|()| copy)
     }
 

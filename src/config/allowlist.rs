@@ -59,7 +59,8 @@ struct NodeEntry {
     endpoint: Option<String>,
     /// For documentation; the region comes from `cluster.yaml`.
     region: Option<String>,
-    /// For documentation. It is not checked; use `fingerprint`.
+    /// The subject of the node's certificate. A difference is reported as a warning; to refuse other
+    /// certificates, use `fingerprint`. Default: none.
     certificate_dn: Option<String>,
 }
 
@@ -206,6 +207,9 @@ impl Allowlist {
         if file.identities.is_none() && file.allowed_nodes.is_none() {
             return Err(Problem::line(path, 1, 1, "expected identities or allowed_nodes"));
         }
+        let subject =
+            |node: &NodeEntry| Some((node.node_id.value.clone(), node.certificate_dn.clone()?));
+        pins.subjects = file.allowed_nodes.iter().flatten().filter_map(subject).collect();
         let nodes = file.allowed_nodes.into_iter().flatten().map(Entry::from);
         let entries = file.identities.into_iter().flatten().chain(nodes);
         let (limited, mut entries): (Vec<_>, Vec<_>) =

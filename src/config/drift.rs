@@ -121,6 +121,14 @@ fn severity(key: &str, is_missing: bool) -> Severity {
     }
 }
 
+/// Only the settings whose differences are critical.
+pub(crate) fn critical(mut settings: Settings) -> Settings {
+    for (name, section) in &mut settings.sections {
+        section.retain(|key, _| severity(&format!("{name}.{key}"), false) == Severity::Critical);
+    }
+    settings
+}
+
 /// Compares each process with the first that has the same section. The most severe come first.
 pub fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
     let shown = |value: Option<&Setting>| {

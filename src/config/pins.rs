@@ -1,7 +1,7 @@
 //! What `allowlist.yaml` requires of a TLS connection beyond a valid certificate: pinned
 //! fingerprints and cipher suites.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
@@ -41,6 +41,8 @@ pub struct Pins {
     /// Empty if every suite is permitted.
     suites: Vec<String>,
     disabled: bool,
+    /// The `certificate_dn` of each name that has one.
+    pub(super) subjects: BTreeMap<String, String>,
     /// A certificate that is limited to another cluster is refused.
     pub(super) cluster: Option<ClusterId>,
 }
@@ -53,6 +55,11 @@ pub fn cluster_of(der: &[u8]) -> Option<ClusterId> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     let mut units = certificate.subject().iter_organizational_unit();
     units.find_map(|unit| unit.as_str().ok()?.strip_prefix(CLUSTER_UNIT)).map(ClusterId::new)
+}
+
+/// A DER certificate's distinguished name.
+pub(crate) fn subject_of(der: &[u8]) -> Option<String> {
+    Some(x509_parser::parse_x509_certificate(der).ok()?.1.subject().to_string())
 }
 
 /// A DER certificate's fingerprint, as `allowlist.yaml` has it.
@@ -92,7 +99,7 @@ impl Pins {
             }
         }
         let disabled = settings.certificate_pinning == Some(false);
-        Ok(Self { digests: BTreeMap::new(), suites, disabled, cluster: None })
+        Ok(Self { suites, disabled, ..Self::default() })
     }
 
     /// Pins `name` to one or more fingerprints that are separated by commas.
@@ -129,6 +136,22 @@ impl Pins {
             let found = fingerprint(der);
             format!("the certificate of {name} is {found}, and allowlist.yaml pins another")
         })
+    }
+
+    /// A warning if `subject` is not the `certificate_dn` of `name`. Tools differ in the order, the
+    /// separators and the spaces that they print.
+    pub(crate) fn other_subject(&self, name: &str, subject: &str) -> Option<String> {
+        let parts = |name: &str| -> BTreeSet<String> {
+            let parts = name
+                .trim_start_matches("subject=")
+                .split([',', '/'])
+                .map(|part| part.to_lowercase().replace(' ', ""));
+            parts.filter(|part| !part.is_empty()).collect()
+        };
+        let listed = self.subjects.get(name).filter(|listed| parts(listed) != parts(subject))?;
+        Some(format!(
+            "the certificate of {name} is issued to {subject}, and its certificate_dn is {listed}"
+        ))
     }
 
     /// Only the cipher suites, for a handshake whose cluster is not known yet.

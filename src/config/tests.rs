@@ -293,3 +293,16 @@ fn no_identity_may_use_the_name_that_the_plane_signs_policy_plans_with() {
         "{refused}"
     );
 }
+
+#[test]
+fn a_certificate_dn_is_compared_in_any_usual_notation() {
+    let text = "allowed_nodes: [{node_id: db1, certificate_dn: '/O=Shop/CN=db1'}, {node_id: db2}]";
+    let allowlist = Allowlist::parse(Path::new("allowlist.yaml"), text).unwrap();
+    let warning = |name, subject| allowlist.pins().other_subject(name, subject);
+    assert_eq!((warning("db1", "CN=db1, O=Shop"), warning("db2", "CN=db2")), (None, None));
+    assert!(
+        warning("db1", "CN=db1, O=Other")
+            .unwrap()
+            .contains("O=Other, and its certificate_dn is /O=Shop")
+    );
+}

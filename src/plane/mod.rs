@@ -17,6 +17,7 @@ mod api;
 mod audit_log;
 mod clusters;
 mod coordination;
+mod drift;
 mod etcd_space;
 mod exports;
 mod history;

@@ -187,6 +187,11 @@ impl Attach for Service {
         let (down, down_stream) = mpsc::channel(16);
         let ending = |_| Status::unavailable("the control plane is shutting down");
         cluster.requests.send(Inward::Attached(node.clone(), down)).await.map_err(ending)?;
+        if let Some(subject) =
+            request.peer_certs().and_then(|chain| pins::subject_of(chain.first()?))
+        {
+            cluster.requests.send(Inward::Subject(node.clone(), subject)).await.map_err(ending)?;
+        }
         if request.metadata().contains_key(wire::STORES_HEADS) {
             cluster.requests.send(Inward::StoresHeads(node.clone())).await.map_err(ending)?;
         }
@@ -210,6 +215,7 @@ impl Attach for Service {
             ReceiverStream::new(down_stream).map(|command| Ok(wire::seal("to-agent", &command)));
         let mut response = Response::new(Box::pin(stream) as Self::AttachStream);
         response.metadata_mut().insert(wire::RECORDS_RELOADS, MetadataValue::from_static("1"));
+        response.metadata_mut().insert(wire::COMPARES_SETTINGS, MetadataValue::from_static("1"));
         leader::add_token(response.metadata_mut(), token);
         Ok(response)
     }

@@ -150,6 +150,9 @@ pub enum FromAgent {
     /// A configuration change that the agent has applied. Sent only to a plane that announces
     /// [`super::RECORDS_RELOADS`].
     Reloaded(Box<AppliedChange>),
+    /// The agent's critical settings, whenever they change. Sent only to a plane that announces that
+    /// it compares them.
+    Settings(Box<crate::model::drift::Settings>),
 }
 
 /// From a plane to an agent.

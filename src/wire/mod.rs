@@ -82,6 +82,9 @@ pub const STORES_HEADS: &str = "quorate-stores-heads";
 /// plane would report such a message as a version mismatch.
 pub const RECORDS_RELOADS: &str = "quorate-records-reloads";
 
+/// The same for a plane that compares its agents' settings.
+pub(crate) const COMPARES_SETTINGS: &str = "quorate-compares-settings";
+
 /// The metadata key with the id of the cluster that a request is for.
 const CLUSTER: &str = "quorate-cluster";
 

@@ -15,7 +15,7 @@ use super::reload::Reloader;
 use super::{ATTACH_RETRY, Request as Inward, Shown, StartError};
 use crate::model::leader::LeaderToken;
 use crate::model::observation::NodeReport;
-use crate::model::reload::AppliedChange;
+
 use crate::store;
 use crate::wire::message::{FromAgent, ToAgent};
 use crate::wire::proto::attach_client::AttachClient;
@@ -59,7 +59,7 @@ pub(super) fn start(
     shown: watch::Receiver<Shown>,
     leaderless: watch::Sender<Option<String>>,
 ) -> Result<(), StartError> {
-    let (config, applied) = (reloader.config(), reloader.applied());
+    let (config, reloader) = (reloader.config(), reloader.clone());
     let client = wire::Client::with(plane, "plane", credentials, ping_after(config.cluster.lease))?
         .about(Some(&config.cluster.cluster_id));
     let heads = AuditHeads::in_directory(&config.state_dir);
@@ -71,7 +71,7 @@ pub(super) fn start(
         loop {
             let mut reason = None;
             for plane in &planes {
-                let feeds = (shown.clone(), applied.clone());
+                let feeds = (shown.clone(), &reloader);
                 let ended =
                     session(plane, &requests, feeds, &heads, (&mut obeyed, &leaderless)).await;
                 match &ended {
@@ -96,7 +96,7 @@ pub(super) fn start(
 async fn session(
     client: &wire::Client,
     requests: &mpsc::Sender<Inward>,
-    (mut shown, mut applied): (watch::Receiver<Shown>, watch::Receiver<Vec<AppliedChange>>),
+    (mut shown, reloader): (watch::Receiver<Shown>, &Reloader),
     heads: &AuditHeads,
     (obeyed, leaderless): (&mut Obeyed, &watch::Sender<Option<String>>),
 ) -> Result<(), Status> {
@@ -110,6 +110,12 @@ async fn session(
     obeyed.admit(leader::token_in(&announced)).await?;
     leaderless.send_replace(None);
     let records_reloads = announced.contains_key(wire::RECORDS_RELOADS);
+    // Aborted when the session ends.
+    let mut tasks = tokio::task::JoinSet::new();
+    if announced.contains_key(wire::COMPARES_SETTINGS) {
+        tasks.spawn(super::settings::report(reloader.running(), up.clone()));
+    }
+    let mut applied = reloader.applied();
     applied.mark_changed();
     tracing::info!("connected to the control plane at {}", client.address());
     shown.mark_changed();

@@ -1,7 +1,10 @@
 //! The settings that this agent and its server are running with, for `quorate config drift`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
 
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::settings::{self, Kind};
@@ -9,7 +12,11 @@ use crate::agent::adapter::postgres::without_secrets;
 use crate::config::agent::PostgresConfig;
 use crate::config::{AgentConfig, drift};
 use crate::model::drift::{Setting, Settings};
+use crate::wire::message::FromAgent;
+use crate::wire::{self, proto::Envelope};
 
+/// How often the server's settings are read for the plane.
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 const READ_MAX: Duration = Duration::from_secs(3);
 /// `reset_val` is a value before this session's own options changed it.
 const QUERY: &str = "SELECT name::text, coalesce(reset_val, '') || coalesce(' ' || unit, '') AS value, \
@@ -40,6 +47,24 @@ pub(super) async fn read(config: &AgentConfig) -> Settings {
         }
     }
     found
+}
+
+/// Sends the critical settings to the plane whenever they change, until its stream ends.
+pub(super) async fn report(
+    mut running: watch::Receiver<Arc<AgentConfig>>,
+    plane: mpsc::Sender<Envelope>,
+) {
+    let mut sent = None;
+    loop {
+        let config = Arc::clone(&running.borrow_and_update());
+        let found = drift::critical(read(&config).await);
+        if sent.replace(found.clone()).as_ref() != Some(&found) {
+            let _ = plane.send(wire::seal("from-agent", &FromAgent::Settings(found.into()))).await;
+        }
+        if let Ok(Err(_)) = tokio::time::timeout(REPORT_INTERVAL, running.changed()).await {
+            return;
+        }
+    }
 }
 
 async fn of_server(postgres: &PostgresConfig) -> Result<BTreeMap<String, Setting>, String> {

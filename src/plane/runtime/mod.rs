@@ -70,6 +70,8 @@ type Caller = oneshot::Sender<Result<CallReply, String>>;
 pub(super) enum Request {
     /// An agent connected; the sender is for its commands.
     Attached(NodeId, mpsc::Sender<ToAgent>),
+    /// The subject of that agent's certificate.
+    Subject(NodeId, String),
     /// The agent that has just connected stores heads of the audit log.
     StoresHeads(NodeId),
     /// A message from an agent.
@@ -155,6 +157,7 @@ struct Plane {
     /// When the journal last got a checkpoint for the recorder.
     checkpointed: Timestamp,
     mismatches: Mismatches,
+    warnings: warnings::Warnings,
     monitoring: Monitoring,
     /// `None` unless the plane has a directory of clusters.
     fleet: Option<fleet::Member>,
@@ -233,6 +236,7 @@ pub(super) async fn serve(
         storage,
         checkpointed: now,
         mismatches: Mismatches::default(),
+        warnings: Default::default(),
         transfers: Default::default(),
         trouble: String::new(),
         broken: None,
@@ -335,10 +339,15 @@ impl Plane {
             Request::Said(node, FromAgent::Reply(reply)) => {
                 self.input(Input::Reply { node, reply })
             }
+            Request::Subject(node, subject) => _ = self.warnings.subjects.insert(node, subject),
             Request::StoresHeads(node) => self.ask_for_head(node),
             Request::Said(node, FromAgent::AuditHead(head)) => self.compare_head(&node, head),
             Request::Said(node, FromAgent::Reloaded(change)) => {
                 self.record_agent_change(&node, &change)
+            }
+            Request::Said(node, FromAgent::Settings(settings)) => {
+                self.warnings.drift.report(node, *settings);
+                self.compare_settings();
             }
             Request::Hangup => self.reloader.signalled(),
             Request::Membership { actor, text, done: _done } => {

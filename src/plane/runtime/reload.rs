@@ -138,6 +138,7 @@ impl Plane {
         self.credentials.repin(new.setup.allowlist.pins());
         let channels_changed = applied.files.iter().any(|file| file.file == "notifications.yaml");
         self.running.send_replace(Arc::new(new));
+        self.compare_settings();
         if channels_changed {
             self.configure_channels(self.notifications.notifier.progress());
         }

@@ -1,15 +1,39 @@
 //! Problems outside the databases that would spoil a failover. Each degrades the cluster's state, and
 //! raises an alert.
 
+use std::collections::BTreeMap;
+
 use super::Plane;
+use crate::model::NodeId;
 use crate::model::leader::PlaneRole;
 use crate::model::notification::{Condition, EventKind};
 use crate::model::reason::StateReason;
 use crate::model::view::{ClusterState, ClusterView};
+use crate::plane::drift::Drift;
+
+/// What the agents have shown of their configuration.
+#[derive(Debug, Default)]
+pub(super) struct Warnings {
+    pub(super) drift: Drift,
+    /// The subject of the certificate with which each node last connected.
+    pub(super) subjects: BTreeMap<NodeId, String>,
+}
 
 impl Plane {
+    pub(super) fn compare_settings(&mut self) {
+        let (running, now) = (self.running(), self.now());
+        self.warnings.drift.compare(&running.setup.cluster, running.sources.texts(), now);
+    }
+
     pub(super) fn warnings(&self) -> Vec<Condition> {
-        let mut found = vec![];
+        let mut found =
+            Vec::from_iter(self.warnings.drift.condition(&self.config.cluster, self.now()));
+        let running = self.running();
+        found.extend(self.warnings.subjects.iter().map(|(node, subject)| Condition {
+            kind: EventKind::ConfigurationDrift,
+            subject: node.to_string(),
+            problem: running.setup.allowlist.pins().other_subject(node.as_str(), subject),
+        }));
         if let Some(term) = &self.storage.term {
             let planes = self.storage.planes.borrow();
             let standby =

@@ -137,7 +137,7 @@ pub(super) fn start(listener: std::net::TcpListener, host: Host) -> Result<(), S
         |e: std::io::Error| StartError::Other(format!("cannot serve agents and users: {e}"));
     listener.set_nonblocking(true).map_err(other)?;
     let listener = tokio::net::TcpListener::from_std(listener).map_err(other)?;
-    let incoming = tls::incoming(listener, host.handshakes.clone());
+    let incoming = tls::until_revoked(listener, host.handshakes.clone());
     let service = Arc::new(Service { host, refusals: Refusals::default() });
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(std::time::Duration::from_secs(2)))

@@ -270,3 +270,27 @@ async fn a_revoked_certificate_is_refused_without_a_restart() {
     let renewal = Pki::open(out.path()).unwrap().renew(&path("users/oncall"), 30);
     assert!(renewal.unwrap_err().to_string().contains("is revoked"));
 }
+
+#[tokio::test]
+async fn a_revocation_closes_an_open_connection() {
+    use tokio::io::AsyncReadExt as _;
+    use tokio_stream::StreamExt as _;
+    let out = written(&orders());
+    let (path, plane) =
+        (|name: &str| out.path().join(name), credentials(&out.path().join("plane/plane")));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, user) =
+        (listener.local_addr().unwrap().to_string(), credentials(&path("users/oncall")));
+    let client =
+        crate::wire::Client::with(&address, "plane", &user, std::time::Duration::from_secs(5))
+            .unwrap();
+    tokio::spawn(async move { client.call(&crate::wire::CallRequest::View).await.map(drop) });
+    let mut open =
+        crate::wire::tls::until_revoked(listener, plane.clone()).next().await.unwrap().unwrap();
+    for (revoked, stays_open) in [("vote", true), ("oncall", false)] {
+        Pki::open(out.path()).unwrap().revoke(revoked).unwrap();
+        std::fs::copy(path("authority/ca.pem"), path("plane/plane/ca.pem")).unwrap();
+        plane.look();
+        assert_eq!(open.read_u8().await.is_ok(), stays_open, "{revoked}");
+    }
+}

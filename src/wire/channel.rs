@@ -104,7 +104,7 @@ fn lazy_channel(
                 .map_err(|_| NotConnected::Silent)?
                 .map_err(refused)?;
             credentials.admit(tls.get_ref().1, Some(&server.to_str())).map_err(refused)?;
-            Ok::<_, NotConnected>(TokioIo::new(tls))
+            Ok::<_, NotConnected>(TokioIo::new(credentials.revocable(tls, |tls| tls.get_ref().1)))
         }
     });
     let endpoint = minded(endpoint.connect_timeout(Duration::from_secs(1)));

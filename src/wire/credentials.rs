@@ -2,6 +2,7 @@
 //! so that a renewal needs no restart. New files that peers would reject are refused with a warning,
 //! and the previous ones stay in use. Revocation lists in the authority's file are enforced.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig, crypto};
 
+use super::revocable::{Serial, revoked_in};
 use crate::config::TlsFiles;
 use crate::config::pins::Pins;
 use crate::model::observation::Certificate;
@@ -71,6 +73,8 @@ pub(super) struct Loaded {
     pub(super) client: Arc<ClientConfig>,
     /// The certificate chain and its key.
     pub(super) own: CertifiedKey,
+    /// The certificates in the authority's revocation lists.
+    pub(super) revoked: BTreeSet<Serial>,
     validity: Vec<Validity>,
     /// The certificate's common name, which is this process's identity.
     name: String,
@@ -343,6 +347,7 @@ fn load(files: &TlsFiles) -> Result<Loaded, TlsError> {
     let lists: Vec<_> = CertificateRevocationListDer::pem_slice_iter(&pem(&files.ca)?)
         .collect::<Result<_, _>>()
         .map_err(|e| TlsError::new(&files.ca, format!("cannot be read: {e}")))?;
+    let revoked = lists.iter().flat_map(|list| revoked_in(list)).collect();
     // An authority that has revoked nothing has no list.
     let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
         .with_crls(lists.clone())
@@ -394,7 +399,16 @@ fn load(files: &TlsFiles) -> Result<Loaded, TlsError> {
     let trusted = validities(AUTHORITY, &files.ca, &authorities)?;
     validity.extend(trusted.into_iter().max_by_key(|v| v.until));
     validity.extend(intermediates.into_iter().min_by_key(|v| v.until));
-    Ok(Loaded { server, https, client: Arc::new(client), own: certified, validity, name, rejected })
+    Ok(Loaded {
+        server,
+        https,
+        client: Arc::new(client),
+        own: certified,
+        revoked,
+        validity,
+        name,
+        rejected,
+    })
 }
 
 #[cfg(test)]

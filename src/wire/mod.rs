@@ -23,6 +23,7 @@ pub mod outbound;
 pub mod redis;
 pub mod refusals;
 pub mod resolver;
+mod revocable;
 pub mod signing;
 pub mod tls;
 mod trusted_file;

@@ -12,6 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 pub use super::credentials::{Credentials, TlsError};
 use super::refusals::Refusals;
+use super::revocable::Revocable;
 
 /// A connection is closed if its TLS handshake takes longer than this.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
@@ -66,6 +67,17 @@ pub fn incoming(
         }
     });
     Box::pin(ReceiverStream::new(stream))
+}
+
+/// Like [`incoming`], and a connection ends when its certificate is revoked.
+pub(crate) fn until_revoked(
+    listener: TcpListener,
+    credentials: Credentials,
+) -> impl tokio_stream::Stream<Item = std::io::Result<Revocable<TlsStream<TcpStream>>>> {
+    let accepted = incoming(listener, credentials.clone());
+    tokio_stream::StreamExt::map(accepted, move |stream| {
+        Ok(credentials.revocable(stream?, |stream| stream.get_ref().1))
+    })
 }
 
 async fn handshake(

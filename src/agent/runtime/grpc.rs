@@ -104,7 +104,7 @@ pub(crate) fn start(
         |e: std::io::Error| StartError::Other(format!("cannot serve on {}: {e}", config.listen));
     listener.set_nonblocking(true).map_err(other)?;
     let listener = tokio::net::TcpListener::from_std(listener).map_err(other)?;
-    let incoming = tls::incoming(listener, credentials.clone());
+    let incoming = tls::until_revoked(listener, credentials.clone());
     let view = without_plane::from_agents(
         &config.cluster,
         &config.policy,

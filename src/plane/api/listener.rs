@@ -19,7 +19,7 @@ pub(super) const CONNECTIONS_MAX: (usize, usize) = (128, 32);
 /// The longest TLS handshake, and the longest wait for a request's header.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(5);
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// After this time a connection takes no further request, so a revoked certificate stops working.
+/// After this time a connection takes no further request, so an expired certificate stops working.
 const REUSE_MAX: Duration = Duration::from_secs(60);
 /// How long its last request may then take. It exceeds the wait for an execution.
 const FINISH_MAX: Duration = Duration::from_secs(200);
@@ -123,6 +123,7 @@ async fn connection(tcp: TcpStream, tls: Option<Credentials>, slot: Slot, router
     {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let certificate = chain.first().map(|der| Arc::from(der.as_ref()));
+        let stream = credentials.revocable(stream, |stream| stream.get_ref().1);
         exchange(stream, Peer { certificate, ..slot.1.clone() }, router).await;
     }
 }

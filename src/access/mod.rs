@@ -298,7 +298,7 @@ pub fn check_signed(
     check_signers(digest, approvals, (persons, Privilege::EmergencyOverride), allowlist, now)
 }
 
-/// Whether this many different users with this permission signed the digest.
+/// Whether this many users with this permission, each with another key, signed the digest.
 ///
 /// # Errors
 /// The first signature that is invalid or not permitted, or how many are missing.
@@ -318,11 +318,11 @@ pub fn check_signers(
             ));
         }
         check_signature(approval, digest, allowlist, now)?;
-        by.insert(approval.by.as_str());
+        by.insert(allowlist.approval_key(&approval.by));
     }
     if by.len() < persons {
         return Err(format!(
-            "too few signatures: {persons} required from different users, {} given",
+            "too few signatures: {persons} required from different users with their own keys, {} given",
             by.len()
         ));
     }
@@ -414,5 +414,23 @@ mod tests {
         assert!(check(&forged, &plan, 999).unwrap_err().contains("does not match"));
         let nobody = key.approve(plan.clone(), "bob", "drill", WallTime(1_000)).unwrap();
         assert!(check(&nobody, &plan, 999).unwrap_err().contains("not an approver"));
+    }
+
+    #[test]
+    fn one_key_under_two_names_is_one_signer() {
+        let keys = [(); 2].map(|()| ApprovalKey::generate().unwrap());
+        let users = [("a", &keys[0]), ("b", &keys[0]), ("c", &keys[1])];
+        let entries = users.map(|(name, key)| {
+            format!("{{name: {name}, roles: [admin], approval_key: '{}'}}", key.public_hex())
+        });
+        let list = Allowlist::parse("a".as_ref(), &format!("identities: [{}]", entries.join(", ")))
+            .unwrap();
+        let digest = Digest::new("aa");
+        let signed =
+            users.map(|(name, key)| key.approve(digest.clone(), name, "", WallTime(9)).unwrap());
+        let check = |two| {
+            check_signers(&digest, two, (2, Privilege::EmergencyOverride), &list, WallTime(1))
+        };
+        assert!(check(&signed[..2]).is_err() && check(&signed[1..]).is_ok());
     }
 }

@@ -8,7 +8,7 @@ use crate::config::allowlist::Permission;
 use crate::config::rbac::Privilege;
 use crate::config::sources::{self, Sources};
 use crate::config::{self, Allowlist};
-use crate::model::plan::digest_of;
+use crate::model::plan::{Approval, digest_of};
 use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP, SignOff};
 use crate::model::text::{TEXT_MAX, counted};
 use crate::model::topology::{Cluster, Policy};
@@ -154,6 +154,23 @@ pub fn authorize(
         sign_off: counting.into_iter().cloned().collect(),
         files: change.files.clone(),
     }))
+}
+
+/// Refuses a sign-off that has applied a change before. Otherwise an edit that was signed, applied and
+/// undone could be applied again until its signature expires.
+pub(crate) fn check_unused<'a>(
+    applied: &AppliedChange,
+    used: impl IntoIterator<Item = &'a Approval>,
+) -> Result<(), NotDone> {
+    match used.into_iter().find(|used| {
+        applied.sign_off.iter().any(|given| given.signature.eq_ignore_ascii_case(&used.signature))
+    }) {
+        Some(used) => Err(NotDone::new(
+            "approval",
+            format!("this sign-off of {} was used before; ask for a new one", used.by),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Says how to get the sign-off.

@@ -102,7 +102,10 @@ fn a_sign_off_is_bound_to_its_change_and_cannot_come_from_the_author() {
     assert!(signed(0, 2_000).is_err(), "the author");
     assert!(signed(1, 999).is_err(), "expired");
     assert!(signed(1, 700_000).is_err(), "valid for longer than the workflow allows");
-    assert!(signed(1, 2_000).unwrap().unwrap().to_string().ends_with("(signed off by bob)"));
+    let [first, second] = [(); 2].map(|()| signed(1, 2_000).unwrap().unwrap());
+    assert!(first.to_string().ends_with("(signed off by bob)"));
+    assert!(check_unused(&first, &first.sign_off).is_err(), "used before");
+    assert_eq!(check_unused(&second, &first.sign_off), Ok(()));
     host.edit("policy.yaml", "strategy: automatic", "strategy: manual");
     assert!(signed(1, 2_000).is_err(), "another change");
     host.edit(

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 
 use super::Agent;
-use crate::access::reload::{Files, authorize, invalid, review};
+use crate::access::reload::{Files, authorize, check_unused, invalid, review};
 use crate::config::AgentConfig;
 use crate::model::NotDone;
 use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
@@ -80,6 +80,10 @@ impl Reloader {
         else {
             return Ok(change);
         };
+        check_unused(
+            &applied,
+            self.0.applied.borrow().iter().flat_map(|earlier| &earlier.sign_off),
+        )?;
         tracing::info!("reloaded {}", visible(&applied.to_string()));
         self.0.credentials.repin(new.allowlist.pins());
         self.0.running.send_replace(Arc::new(AgentConfig {

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Caller, Plane, Request};
-use crate::access::reload::{authorize, invalid};
+use crate::access::reload::{authorize, check_unused, invalid};
 use crate::config::sources::{self, Texts};
+use crate::model::plan::Approval;
 use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
 use crate::model::{NodeId, NotDone, WallTime};
 use crate::os;
@@ -23,6 +24,8 @@ const APPLIED: &str = "configuration";
 const AGENT_RELOADS: &str = "agent_reloads";
 /// The store's document with the `plane.yaml` of each of several planes, which differ.
 const PLANE_FILES: &str = "plane_files";
+/// The store's document with the sign-offs that were used and have not expired.
+const USED_SIGN_OFFS: &str = "used_sign_offs";
 /// Requests that may wait.
 const WAITING_MAX: usize = 8;
 
@@ -128,11 +131,18 @@ impl Plane {
         let Some(applied) = authorize(&change, (&job.who, &job.request), allowlist, wall)? else {
             return Ok(change);
         };
+        let mut used: Vec<Approval> =
+            self.stored(USED_SIGN_OFFS).map_err(invalid)?.unwrap_or_default();
+        check_unused(&applied, &used)?;
+        used.retain(|signature| signature.expires >= wall);
+        used.extend(applied.sign_off.iter().cloned());
         let decision = self.controller.reconfigure(self.now(), wall, &new.setup, &applied)?;
-        if !self.settle_with(
-            decision,
-            [document(APPLIED, new.sources.texts()), document(MANAGED, &wall)],
-        ) {
+        let documents = [
+            document(APPLIED, new.sources.texts()),
+            document(MANAGED, &wall),
+            document(USED_SIGN_OFFS, &used),
+        ];
+        if !self.settle_with(decision, documents) {
             return Err(NotDone::new("store", self.trouble.clone()));
         }
         self.credentials.repin(new.setup.allowlist.pins());

@@ -131,12 +131,39 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         if !named && change.is_ok() && report.failure().is_none() && !request.dry_run {
             let _ = rescan(&identity, &request, false).await;
         }
-        match Format::or_default(arguments.output) {
-            Format::Json => output::json(&report.json()),
-            Format::Table => report.table(&identity.name, arguments.dry_run),
-        }
+        let left_out = if named { left_out(&identity).await } else { vec![] };
+match Format::or_default(arguments.output) {
+Format::Json => {
+let mut json = report.json();
+json["clusters_left_out"] = json!(left_out);
+output::json(&json);
+}
+Format::Table => report.table(&identity.name, arguments.dry_run),
+}
+if !left_out.is_empty() {
+eprintln!(
+"quorate: warning: the files of other clusters have changed too, and this reload leaves them out: {}. \
+                 Hint: reload without --cluster, and without cluster in identity.yaml",
+left_out.join(", ")
+);
+}
         report.outcome()
     })
+}
+
+/// The other clusters whose plane would apply a change, as it would after an edit of a shared file.
+async fn left_out(identity: &Identity) -> Vec<String> {
+    let mut found = vec![];
+    for listed in clusters::list(identity).await.unwrap_or_default() {
+        let Ok(plane) = Client::of(&identity.for_cluster(listed.cluster.clone())) else { continue };
+        let request = ReloadRequest { dry_run: true, ..ReloadRequest::default() };
+        if identity.cluster.as_ref() != Some(&listed.cluster)
+            && ask(&plane, request).await.is_ok_and(|change| !change.files.is_empty())
+        {
+            found.push(listed.cluster.to_string());
+        }
+    }
+    found
 }
 
 /// Adds and removes clusters. The error is `None` if the plane did not answer.

@@ -98,6 +98,9 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
         "roles: [auditor, viewer]",
         "roles: [operator], clusters: [lab-2]",
     );
+    let (_, _, warning) =
+        cluster.quorate(&["reload", "--cluster", "lab", "--reason", "a new team"]);
+    assert!(warning.contains("leaves them out: lab-2, lab-3"), "{warning}");
     cluster.runs(&["reload", "--reason", "a new team"]);
     comes_true("only lab-2 is listed", 60, || cluster.listed("auditor") == ["lab-2 healthy"]);
     for (id, code) in [("lab-2", 0), ("lab-3", 3)] {

@@ -117,7 +117,21 @@ impl Controller {
                 signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
                 engine.would_take_history(order).and_then(|()| engine.no_lease_runs())
             }
-            PersonOrder::Drain { node, reason } => engine.would_drain(node, reason.is_some()),
+            PersonOrder::Drain { node, reason } => {
+                engine.would_drain(node, reason.is_some())?;
+                let needs_approval =
+                    reason.is_some() && self.allowlist.rbac().workflow_for(false).is_some();
+                match engine.reserve_replacing(node).filter(|_| needs_approval) {
+                    Some(reserve) => refused(
+                        "approval",
+                        format!(
+                            "draining {node} would move traffic to the reserve {reserve}, which needs an approval. \
+                         Hint: run `quorate plan --away {node}` first"
+                        ),
+                    ),
+                    None => Ok(()),
+                }
+            }
             PersonOrder::Restart { .. } if engine.cluster().service.is_some() => {
                 refused("service", "agents do not start or stop a service")
             }

@@ -79,6 +79,20 @@ impl Engine {
         }
     }
 
+    /// The reserve node that would get more traffic if this node of a service were drained.
+    pub(crate) fn reserve_replacing(&self, drained: &NodeId) -> Option<&NodeId> {
+        let after = (self.is_service() && self.units(drained) > 0)
+            .then(|| self.without(std::slice::from_ref(drained)))?;
+        let gains = |node: &&Node| {
+            self.declared(node) == 0
+                && after
+                    .of
+                    .get(&node.node_id)
+                    .is_some_and(|units| *units > self.units(&node.node_id))
+        };
+        self.cluster.nodes.iter().find(gains).map(|node| &node.node_id)
+    }
+
     /// Has a service's share returned to a node that has recovered. At weight 0 it would be of no use to
     /// HAProxy when the next node fails.
     fn return_shares(&mut self) {

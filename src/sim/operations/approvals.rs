@@ -307,3 +307,17 @@ fn relayed_signatures_pass_the_same_checks_as_their_signers_own_requests() {
     assert_eq!((&*authority.requested_by, &*authority.executed_by), ("pat", "ann"));
     assert_eq!(site.records(crate::engine::rules::RELAYED).len(), 3);
 }
+
+#[test]
+fn a_drain_moves_no_traffic_to_the_reserve_without_an_approval() {
+    let cluster = "{cluster_id: c, name: C, regions: [eu-central-1], engine: service, pattern: hybrid,
+        routes: [{name: web, nodes: [a], client: {address: 'h:80'}, haproxy: {socket: /s, backend: web}}],
+        nodes: [
+          {node_id: a, hostname: a, region: eu-central-1, role: primary, share: 50, service_port: 80},
+          {node_id: b, hostname: b, region: eu-central-1, role: primary, share: 50, capacity: 50, service_port: 80},
+          {node_id: c, hostname: c, region: eu-central-1, role: secondary, service_port: 80}]}";
+    let mut site = Site::of(cluster, MANUAL, RBAC, Library::default());
+    let drain = |node: &str| PersonOrder::Drain { node: node.into(), reason: Some("r".into()) };
+    assert_refused(site.order("olga", drain("a")), "to the reserve c, which needs an approval");
+    site.order("olga", drain("b")).unwrap();
+}

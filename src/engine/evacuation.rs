@@ -278,13 +278,12 @@ pub fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
 /// Whether a waiting part may begin, given the other clusters' parts. The error is why it never will.
 ///
 /// # Errors
-/// If an operator stopped the evacuation, or too many of the earlier role changes failed.
+/// If too many of the earlier role changes failed. A part that an operator stopped ends no other,
+/// because that operator may have no role in the other clusters.
 pub fn is_due(part: &EvacuationPart, others: &[&EvacuationPart]) -> Result<bool, String> {
     let others = || others.iter().filter(|other| other.belongs_with(part));
     let earlier = || others().filter(|other| other.wave < part.wave);
-    if let Some(why) = earlier().find_map(|other| other.stopped.clone()) {
-        return Err(why);
-    }
+
     let failed =
         earlier().filter(|other| matches!(other.standing, Standing::Failed { .. })).count();
     let has_turn = earlier().filter(|other| other.standing.has_ended()).count() >= part.after;
@@ -502,6 +501,8 @@ mod tests {
         assert_eq!(is_due(&parts[2], &[&parts[0]]), Ok(false), "a cluster is missing");
         let foreign = EvacuationPart { requested_by: "other".into(), ..parts[0].clone() };
         assert_eq!(is_due(&parts[2], &[&parts[0], &foreign]), Ok(false));
+        (parts[1].standing, parts[1].stopped) = (Standing::NotBegun, Some("by its team".into()));
+        assert_eq!(due(&parts, 2), Ok(true));
         parts[1].standing = moved();
         assert_eq!([2, 4].map(|at| due(&parts, at)), [Ok(true), Ok(false)]);
         (parts[2].standing, parts[3].standing) = (moved(), parts[0].standing.clone());

@@ -159,7 +159,8 @@ impl Client {
         Ok(())
     }
 
-    /// Cancels the parts that have not begun, the earliest first. Running role changes continue.
+    /// Cancels the parts that have not begun, the latest first, so that none begins because an
+    /// earlier one has ended. Running role changes continue.
     ///
     /// # Errors
     /// The first failure.
@@ -168,7 +169,7 @@ impl Client {
         parts: &[EvacuationPart],
         reason: &str,
     ) -> Result<(), Failure> {
-        for part in parts.iter().filter(|part| part.standing == Standing::Waiting) {
+        for part in parts.iter().rev().filter(|part| part.standing == Standing::Waiting) {
             let stop = EvacuationRequest::Stop { id: part.id.clone(), reason: reason.to_owned() };
             self.ask(&part.change.cluster, CallRequest::Evacuation(stop)).await?;
         }

@@ -1,13 +1,15 @@
 //! The one check that every request passes: permission, then signatures and approvals, then
 //! preconditions. It changes nothing.
 
+use serde_json::Value;
+
 use super::Controller;
 use crate::access::{self, workflow};
 use crate::config::Allowlist;
 use crate::config::rbac::Privilege;
 use crate::engine::PersonOrder;
 use crate::model::approval::{ApprovalRequest, break_glass_digest, rejection_digest};
-use crate::model::drill::DrillRequest;
+
 use crate::model::evacuation::EvacuationRequest;
 use crate::model::incident::IncidentRequest;
 use crate::model::plan::{Approval, Plan};
@@ -18,8 +20,8 @@ use crate::wire::message::CallRequest;
 
 /// The most actions in an incident's review.
 const ACTIONS_MAX: usize = 20;
-/// The largest message of a drill's runner, as JSON.
-const DRILL_BYTES_MAX: usize = 256 << 10;
+/// The largest request, as JSON.
+const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// Why a request is not admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +53,7 @@ impl Controller {
     /// The first check that fails.
     pub fn admit(&self, who: &str, request: &CallRequest, wall: WallTime) -> Result<(), Rejection> {
         permit(&self.allowlist, who, request).map_err(Rejection::Denied)?;
+        admit_size(request)?;
         match request {
             CallRequest::Order(order) => self.admit_order(who, order, wall)?,
             CallRequest::Approval(request) => self.admit_approval(who, request, wall)?,
@@ -62,7 +65,6 @@ impl Controller {
             }
             CallRequest::Incident(request) => admit_incident_texts(request)?,
             CallRequest::Drill(request) => {
-                admit_drill_texts(request)?;
                 self.admit_drill(who, request)?;
             }
             CallRequest::Evacuation(EvacuationRequest::Join { part, signature }) => {
@@ -89,7 +91,6 @@ impl Controller {
         }
         match order {
             PersonOrder::Propose(proposal) => {
-                within_limit("the reason", &proposal.reason)?;
                 self.approvals.protect()?;
                 engine.would_propose(who, proposal)?;
                 proposal.rollout.iter().try_for_each(|schedule| self.admit_schedule(schedule))?;
@@ -139,9 +140,7 @@ impl Controller {
             PersonOrder::Backup { task, node } => {
                 engine.backup_node(*task, node.as_ref()).map(drop)
             }
-            PersonOrder::AbortRollout { reason } => {
-                within_limit("the reason", reason).and_then(|()| engine.would_abort_rollout())
-            }
+            PersonOrder::AbortRollout { .. } => engine.would_abort_rollout(),
             PersonOrder::Hold { lasts, .. } => engine.would_hold(*lasts),
             PersonOrder::Acknowledge { .. } | PersonOrder::Verify { .. } => Ok(()),
         }
@@ -401,19 +400,15 @@ fn require(allowlist: &Allowlist, who: &str, any_of: &[Privilege]) -> Result<(),
     Err(format!("{who} lacks the permission {} in the plane's allowlist", needed.join(" or ")))
 }
 
-/// The limits on a runbook request's text. Whether it fits the run is the run's own check.
+/// The texts that a runbook request must have. Whether it fits the run is the run's own check.
 fn admit_texts(request: &RunbookRequest) -> Result<(), NotDone> {
     match request {
-        RunbookRequest::Start { params, .. } => params.iter().try_for_each(|(name, value)| {
-            within_limit("a parameter's name", name)?;
-            within_limit(name, value)
-        }),
         RunbookRequest::Step {
             input: StepInput::Skip { reason } | StepInput::Waive { reason },
             ..
         }
         | RunbookRequest::Abort { reason, .. } => required("a reason", reason),
-        RunbookRequest::Step { input, .. } => within_limit("the text", input.text()),
+        RunbookRequest::Start { .. } | RunbookRequest::Step { .. } => Ok(()),
         RunbookRequest::Note { text, .. } => required("a note", text),
     }
 }
@@ -428,20 +423,34 @@ fn admit_incident_texts(request: &IncidentRequest) -> Result<(), NotDone> {
         }
         IncidentRequest::Close { findings, .. } => {
             required("a cause", &findings.cause)?;
-            within_limit("the compliance impact", &findings.compliance_impact)?;
+
             let mut texts = findings.actions.iter().flat_map(|a| [&a.owner, &a.action]);
             texts.try_for_each(|text| required("an action with its owner", text))
         }
     }
 }
 
-fn admit_drill_texts(request: &DrillRequest) -> Result<(), NotDone> {
-    match serde_json::to_string(request).map_or(0, |json| json.len()) {
-        ..=DRILL_BYTES_MAX => Ok(()),
-        _ => refused(
-            "input",
-            format!("a drill's report is limited to {} KiB", DRILL_BYTES_MAX >> 10),
-        ),
+/// The limits on every request, and on every text in it.
+fn admit_size(request: &CallRequest) -> Result<(), NotDone> {
+    fn texts(key: &str, value: &Value) -> Result<(), NotDone> {
+        match value {
+            Value::String(text) => within_limit(&format!("the {}", key.replace('_', " ")), text),
+            Value::Array(items) => items.iter().try_for_each(|item| texts(key, item)),
+            Value::Object(fields) => fields.iter().try_for_each(|(key, field)| {
+                within_limit("a name", key).and_then(|()| texts(key, field))
+            }),
+            _ => Ok(()),
+        }
+    }
+    let json = serde_json::to_value(request).unwrap_or_default();
+    match request {
+        // These carry reports that quorate wrote.
+        CallRequest::Drill(_) | CallRequest::Evacuation(EvacuationRequest::Join { .. }) => {}
+        _ => texts("text", &json)?,
+    }
+    match json.to_string().len() {
+        ..=REQUEST_BYTES_MAX => Ok(()),
+        _ => refused("input", format!("a request is limited to {} KiB", REQUEST_BYTES_MAX >> 10)),
     }
 }
 

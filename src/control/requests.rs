@@ -2,6 +2,7 @@
 
 use super::{Controller, Rejection, Transaction};
 use crate::engine::{Decision, Input, PersonOrder, RefusedRequest};
+use crate::model::text::{TEXT_MAX, shortened};
 use crate::model::{Digest, NodeId, NotDone, Timestamp, WallTime};
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -125,7 +126,9 @@ impl Controller {
             }
         };
         let stranger = !self.allowlist.is_member(who);
-        let refused = RefusedRequest { who: who.to_owned(), stranger, asked: request.words(), why };
+        let [who, asked, why] =
+            [who, &request.words(), &why].map(|text| shortened(text, 2 * TEXT_MAX));
+        let refused = RefusedRequest { who, stranger, asked, why };
         self.feed(transaction, Input::Refused(refused));
         answer
     }

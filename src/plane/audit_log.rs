@@ -15,11 +15,13 @@ use crate::audit::{Broken, Verifier};
 use crate::model::NotDone;
 use crate::model::record::{ChainVerdict, ChainedRecord};
 use crate::model::seal::{ExportRequest, Head};
+use crate::model::text::{TEXT_MAX, shortened};
 use crate::store::{self, Sqlite, Store, StoreError};
 use crate::wire::message::CallReply;
 
 /// Records in the view.
 const RECORDS_SHOWN: usize = 100;
+const TEXT_BYTES_SHOWN: usize = 16 << 10;
 /// The most records in one reply.
 const PAGE_MAX: usize = 10_000;
 /// Pages that may wait to be read.
@@ -124,7 +126,7 @@ impl AuditLog {
         let added = store.records(self.count() + 1, usize::MAX)?;
         self.chain.check(&mut self.verifier, &added);
         self.chain.lock().last = self.count();
-        self.recent.extend(added);
+        self.recent.extend(added.into_iter().map(abridged));
         self.recent.drain(..self.recent.len().saturating_sub(RECORDS_SHOWN));
         Ok(())
     }
@@ -193,6 +195,16 @@ impl AuditLog {
             (request.reply)(CallReply::Refused(NotDone::new("store", why)));
         }
     }
+}
+
+/// A record as the view shows it. Earlier releases stored texts of any length, and a hundred of those
+/// would not fit in a view. Pages and exports have them whole.
+fn abridged(mut chained: ChainedRecord) -> ChainedRecord {
+    if chained.record.text.len() > TEXT_BYTES_SHOWN {
+        chained.record.text = shortened(&chained.record.text, TEXT_MAX);
+        chained.record.data = serde_json::Value::Null;
+    }
+    chained
 }
 
 /// A verifier for records that were asked for from number `first` on.
@@ -338,5 +350,17 @@ mod tests {
         append(&mut store, 1);
         restarted.catch_up(&store).unwrap();
         assert_eq!(restarted.count(), 303, "new records are still shown");
+    }
+
+    #[test]
+    fn the_view_abridges_the_long_records_of_earlier_releases() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = Sqlite::open(&directory.path().join("plane.sqlite")).unwrap();
+        let mut record = crate::audit::sample_chain(1).remove(0).record;
+        (record.text, record.data) = ("x".repeat(100_000), "x".repeat(100_000).into());
+        store.append(&Batch { records: &vec![record; 3], ..Batch::default() }).unwrap();
+        let log = open(&store).unwrap();
+        assert!(serde_json::to_string(&Vec::from_iter(log.recent())).unwrap().len() < 6_000);
+        assert!(settled(&log).holds());
     }
 }

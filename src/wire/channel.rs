@@ -136,6 +136,8 @@ pub const PEER_TIMEOUT: Duration = Duration::from_millis(900);
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a message, in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// The largest reply to a user. A page of the audit log may hold very long records of earlier releases.
+const REPLY_BYTES_MAX: usize = 512 << 20;
 
 impl Client {
     /// A client of the server `name` at `address`.
@@ -278,7 +280,7 @@ impl Client {
         // A failure is reported by the connection attempt below.
         let _ = resolver::system().resolve(self.address(), CALL_LOOKUP_TIMEOUT).await;
         let mut client =
-            ConsoleClient::new(self.channel()).max_decoding_message_size(DOCUMENT_BYTES_MAX);
+            ConsoleClient::new(self.channel()).max_decoding_message_size(REPLY_BYTES_MAX);
         let answer =
             self.bounded(CALL_TIMEOUT, client.call(self.request(seal("call", request)))).await?;
         open("call", &answer).map_err(|s| self.refused(&s))

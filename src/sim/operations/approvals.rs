@@ -321,3 +321,22 @@ fn a_drain_moves_no_traffic_to_the_reserve_without_an_approval() {
     assert_refused(site.order("olga", drain("a")), "to the reserve c, which needs an approval");
     site.order("olga", drain("b")).unwrap();
 }
+
+#[test]
+fn no_request_puts_a_long_text_in_the_audit_log() {
+    let (mut site, reason) = (Site::manual(), "x".repeat(100_000));
+    for order in [
+        PersonOrder::Hold { lasts: Some(Span::secs(60)), reason: reason.clone() },
+        PersonOrder::Drain { node: "node-2".into(), reason: Some(reason.clone()) },
+        PersonOrder::Drain { node: reason.as_str().into(), reason: None },
+    ] {
+        assert_refused(
+            site.order("cat", order.clone()),
+            "has 100000 characters; the limit is 1000",
+        );
+        assert!(site.order("vic", order).is_err());
+    }
+    let refusals = site.records(rules::REQUEST_REFUSED);
+    let longest = refusals.iter().map(|record| serde_json::to_string(record).unwrap().len()).max();
+    assert!(refusals.len() == 6 && longest < Some(10_000), "{longest:?}");
+}

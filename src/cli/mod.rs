@@ -421,12 +421,26 @@ pub fn main() -> ExitCode {
 }
 
 fn log() {
+    log_to(std::io::stderr);
+}
+
+/// Each event is one line, whatever text of a user or a server it contains.
+fn log_to(writer: impl for<'a> tracing_subscriber::fmt::MakeWriter<'a> + Send + Sync + 'static) {
+    use tracing_subscriber::field::MakeExt as _;
+    let fields = tracing_subscriber::fmt::format::debug_fn(|line, field, value| {
+        let value = format!("{value:?}");
+        match (field.name(), crate::model::text::visible(&value)) {
+            ("message", message) => write!(line, "{message}"),
+            (name, value) => write!(line, "{name}={value}"),
+        }
+    });
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| "info".into());
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(writer)
         .with_ansi(false)
+        .fmt_fields(fields.delimited(" "))
         .init();
 }
 
@@ -443,13 +457,7 @@ fn log_to_file(name: &str) {
     });
     // Without a log the console still works.
     if let Ok(file) = file {
-        let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
-            .unwrap_or_else(|_| "info".into());
-        tracing_subscriber::fmt()
-            .with_env_filter(filter)
-            .with_writer(std::sync::Mutex::new(file))
-            .with_ansi(false)
-            .init();
+        log_to(std::sync::Mutex::new(file));
     }
 }
 

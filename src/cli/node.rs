@@ -217,11 +217,11 @@ fn change(one: &Change, what: NodeChange) -> Result<Outcome> {
 pub(super) fn said(ended: Changed) -> Result<Outcome> {
     Ok(match ended {
         Changed::Done(words) => {
-            say!("{words}");
+            say!("{}", super::output::text(&words));
             Outcome::Done
         }
         Changed::Refused(refused) => {
-            eprintln!("quorate: {refused}");
+            eprintln!("quorate: {}", super::output::text(&refused.to_string()));
             Outcome::Refused
         }
         Changed::NotAsked(why) => return Err(eyre!(why)),
@@ -344,11 +344,11 @@ fn send_signed_request(identity: &Identity, order: PersonOrder, words: &str) -> 
     })?;
     match reply {
         CallReply::Accepted { .. } => {
-            say!("sent to every voter: {words}. Check `quorate why`");
+            say!("sent to every voter: {}. Check `quorate why`", super::output::text(words));
             Ok(Outcome::Done)
         }
         CallReply::Refused(refused) => {
-            eprintln!("quorate: {refused}");
+            eprintln!("quorate: {}", super::output::text(&refused.to_string()));
             Ok(Outcome::Refused)
         }
         other => Err(eyre!("unexpected answer: {other:?}")),

@@ -184,7 +184,7 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
                 Ok(Outcome::Done)
             }
             CallReply::Refused(refused) => {
-                eprintln!("quorate: {refused}");
+                eprintln!("quorate: {}", output::text(&refused.to_string()));
                 Ok(Outcome::Refused)
             }
             other => Err(eyre!("unexpected answer: {other:?}")),

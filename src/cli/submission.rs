@@ -176,7 +176,7 @@ pub(super) async fn propose(
     match IdentityArguments::call(client, request).await? {
         CallReply::Plan { plan, digest } => Ok(Ok((*plan, digest))),
         CallReply::Refused(refused) => {
-            eprintln!("quorate: {refused}");
+            eprintln!("quorate: {}", output::text(&refused.to_string()));
             Ok(Err(Outcome::Refused))
         }
         other => Err(eyre!("unexpected answer: {other:?}")),
@@ -247,7 +247,7 @@ pub(super) async fn confirm_and_run(
     match client.call(&request).await {
         Ok(CallReply::Accepted { .. }) => follow(client, &digest, format).await,
         Ok(CallReply::Refused(refused)) => {
-            eprintln!("quorate: {refused}");
+            eprintln!("quorate: {}", output::text(&refused.to_string()));
             Ok(Outcome::Refused)
         }
         Ok(other) => Err(eyre!("unexpected answer: {other:?}")),

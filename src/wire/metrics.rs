@@ -75,13 +75,20 @@ impl Metrics {
 
     /// The pages of several clusters as one, in which each metric has one heading.
     pub fn merge(pages: &[Self]) -> Self {
-        let mut families: BTreeMap<&str, String> = BTreeMap::new();
-        for family in pages.iter().flat_map(|page| page.text.split("# HELP ").skip(1)) {
-            let heading: usize = family.split_inclusive('\n').take(2).map(str::len).sum();
-            let (heading, samples) = family.split_at(heading);
-            families.entry(heading).or_default().push_str(samples);
+        let mut families: BTreeMap<[&str; 2], String> = BTreeMap::new();
+        for page in pages {
+            let (mut lines, mut heading) = (page.text.split_inclusive('\n'), ["", ""]);
+            while let Some(line) = lines.next() {
+                let sample = if line.starts_with("# HELP ") {
+                    heading = [line, lines.next().unwrap_or_default()];
+                    ""
+                } else {
+                    line
+                };
+                families.entry(heading).or_default().push_str(sample);
+            }
         }
-        let text = families.iter().map(|(heading, samples)| format!("# HELP {heading}{samples}"));
+        let text = families.iter().map(|([help, kind], samples)| format!("{help}{kind}{samples}"));
         Self { text: text.collect(), ..Self::new("") }
     }
 
@@ -101,5 +108,16 @@ mod tests {
         page.flag("up", "Help.", &[("node", "a\"} 0\nup\\")], true);
         let sample = r#"up{cluster="c",node="a\"} 0\nup\\"} 1"#;
         assert_eq!(page.into_text(), format!("# HELP up Help.\n# TYPE up gauge\n{sample}\n"));
+    }
+
+    #[test]
+    fn a_label_cannot_begin_a_metric_when_pages_are_merged() {
+        let page = || {
+            let mut page = Metrics::new("c");
+            page.flag("a", "Help.", &[("region", "# HELP z")], true);
+            page.flag("b", "Help.", &[], true);
+            page
+        };
+        assert_eq!(Metrics::merge(&[page()]).into_text(), page().into_text());
     }
 }

@@ -105,10 +105,14 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     comes_true("only lab-2 is listed", 60, || cluster.listed("auditor") == ["lab-2 healthy"]);
     for (id, code) in [("lab-2", 0), ("lab-3", 3)] {
         assert_eq!(
-            cluster.quorate_as("auditor", &["acknowledge", "--cluster", id, "--reason", "r"]).0,
+            cluster
+                .quorate_as("auditor", &["acknowledge", "--cluster", id, "--reason", "r\nforged"])
+                .0,
             code
         );
     }
+    let log = std::fs::read_to_string(dir.join("plane.log")).unwrap();
+    assert!(log.contains(r"r\nforged") && !log.contains("\nforged"), "{log}");
 
     // Both clusters have a node-1, and one's certificate is refused by the other's agents.
     let agents = &cluster.identity.clusters;

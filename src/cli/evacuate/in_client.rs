@@ -33,7 +33,11 @@ pub(super) async fn carry_out(
             match begin(door, &m, identity, key, reason).await {
                 Ok(digest) => running.push((m.cluster.clone(), digest, Instant::now())),
                 Err(why) => {
-                    eprintln!("quorate: {}: {why}", m.cluster);
+                    eprintln!(
+                        "quorate: {}: {}",
+                        m.cluster,
+                        crate::cli::output::text(&why.to_string())
+                    );
                     run.failed(&m.cluster, why);
                 }
             }

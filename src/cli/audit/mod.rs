@@ -91,7 +91,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             Some(Command::Export(arguments)) => return export::run(&client, arguments).await,
             Some(Command::Pack(arguments)) => return pack::run(&client, arguments).await,
             Some(Command::Verify { .. }) => {
-                let is_older = |error: &Refused| error.why.contains("version mismatch");
+                // The first release says "unknown variant", and later ones "version mismatch".
+                let is_older = |error: &Refused| error.unreadable;
                 return match verify::plane(&client, &identity).await {
                     Err(error) if error.downcast_ref().is_some_and(is_older) => {
                         verify_older_plane(page).await

@@ -238,6 +238,7 @@ pub(super) fn report(node: &str) -> NodeReport {
         rooms: vec![],
         certificates: vec![],
         beside: String::new(),
+        other_manager: None,
         unguarded: String::new(),
         copies: vec![],
         stale: vec![],

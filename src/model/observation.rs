@@ -47,6 +47,9 @@ pub struct NodeReport {
     /// empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub beside: String,
+    /// Until the server is adopted: another tool that manages it, and how to stop that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_manager: Option<String>,
     /// Why the guard cannot be started; empty if it is running. The lease is not renewed without
     /// it.
     #[serde(default, skip_serializing_if = "String::is_empty")]

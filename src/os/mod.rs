@@ -11,6 +11,7 @@ mod alarm;
 pub mod confined;
 mod hangup;
 pub mod listeners;
+pub(crate) mod managers;
 pub mod memory;
 pub mod mounts;
 pub mod processes;

@@ -113,6 +113,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         rooms: vec![],
         certificates: vec![],
         beside: String::new(),
+        other_manager: None,
         unguarded: String::new(),
         copies: vec![],
         stale: vec![],

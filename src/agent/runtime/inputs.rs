@@ -208,6 +208,12 @@ impl Agent {
                 all
             },
             beside: self.beside.as_ref().map_or(String::new(), |b| b.role().to_owned()),
+            other_manager: self
+                .beside
+                .as_ref()
+                .and(self.config.postgres.as_ref())
+                .and_then(|postgres| os::managers::of(&postgres.data_dir))
+                .map(Into::into),
             activity: self.machine.activity(),
             complaint,
             data: self.machine.data().clone(),

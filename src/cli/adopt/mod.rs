@@ -193,6 +193,8 @@ async fn look(config: &AgentConfig, postgres: &PostgresConfig) -> Preflight {
                     }
                     Role::Witness => true,
                 };
+                let other = report.other_manager.iter().filter(|_| !own);
+                missing.extend(other.map(|advice| format!("{}: {advice}", node.node_id)));
                 for file in &report.stale {
                     missing.push(format!(
                         "{file} on {} has changed since the agent started: restart that agent to \

@@ -125,6 +125,9 @@ pub(super) async fn look(config: &AgentConfig) -> Vec<Finding> {
         database(config, postgres, &mut findings).await;
         unreadable(&postgres.data_dir, &mut findings);
         check_autostart(Path::new("/etc"), &postgres.data_dir, &mut findings);
+        findings.extend(os::managers::of(&postgres.data_dir).map(|advice| {
+            Finding::new("starters", "another manager", "is running").but(Verdict::Wrong, advice)
+        }));
     }
     findings.extend(config.redis.as_ref().map(redis));
     room(config, &mut findings);

@@ -174,6 +174,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         rooms: vec![],
         certificates: vec![],
         beside: String::new(),
+        other_manager: None,
         unguarded: String::new(),
         copies: vec![],
         stale: vec![],

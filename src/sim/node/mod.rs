@@ -733,6 +733,7 @@ impl World {
             rooms: vec![],
             certificates: vec![],
             beside: String::new(),
+            other_manager: None,
             unguarded: if here.can_guard {
                 String::new()
             } else {

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::audit::role_changes::RoleChanges;
 use crate::audit::stored::Contents;
 use crate::engine::rules;
 use crate::model::WallTime;
+use crate::model::backup::BackupTask;
 use crate::model::drill::DrillReport;
 use crate::model::history::{History, Newest, Refusal, Reliability, RoleChange};
 use crate::model::incident::{Incident, Outage};
@@ -35,6 +37,8 @@ pub struct Ledger {
     refused: Vec<WallTime>,
     restarts: Vec<WallTime>,
     runbook_runs: Vec<WallTime>,
+    runbooks_completed: Vec<WallTime>,
+    backups_verified: Vec<WallTime>,
     accepted_losses: Vec<(WallTime, String)>,
 }
 
@@ -47,6 +51,21 @@ impl Ledger {
         match record.rule {
             rules::RESTORED => self.restarts.push(record.wall),
             rules::RUNBOOK_STARTED => self.runbook_runs.push(record.wall),
+            rules::RUNBOOK_ENDED
+                if record.evidence::<Value>().is_some_and(|data| data["state"] == "completed") =>
+            {
+                self.runbooks_completed.push(record.wall)
+            }
+            // The record of a request has no result, and is the user's.
+            rules::BACKUP
+                if record.text.starts_with(&format!(
+                    "{} completed {}",
+                    record.actor,
+                    BackupTask::Verify.words()
+                )) =>
+            {
+                self.backups_verified.push(record.wall)
+            }
             rules::REQUEST_REFUSED => {
                 self.refused.push(record.wall);
                 self.refusals.truncate(REFUSALS_MAX - 1);
@@ -116,6 +135,8 @@ impl Ledger {
             refusals: Newest { count: count(&self.refused), ..newest(refusals) },
             drills: newest(self.drills.iter().filter(|drill| within(&drill.started))),
             runbook_runs: count(&self.runbook_runs),
+            runbooks_completed: count(&self.runbooks_completed),
+            backups_verified: count(&self.backups_verified),
             accepted_losses: self.accepted_losses.iter().rev().take(LISTED_MAX).cloned().collect(),
         }
     }

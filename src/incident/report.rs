@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use super::postmortem::{escaped, table};
+use crate::model::backup::BackupStatus;
 use crate::model::history::{Configuration, History, Reliability, RoleHolder};
 use crate::model::plan::PlanKind;
 use crate::model::text::counted;
@@ -172,6 +173,21 @@ pub fn access_row(holder: &RoleHolder) -> [String; 3] {
     [holder.name.clone(), holder.roles.join(", "), signs.to_owned()]
 }
 
+/// Whether the data could be recovered without any node, and the evidence. Only a restore proves that.
+fn recovery_from_backups(status: Option<&BackupStatus>, verified: usize) -> (Option<bool>, String) {
+    let Some(status) = status else { return (None, "quorate manages no backups".into()) };
+    match status.problem.as_ref().or(status.failures.first()) {
+        _ if status.is_current().is_none() => {
+            (None, "now the state of the backups is unknown".into())
+        }
+        Some(problem) => (Some(false), format!("now {problem}")),
+        None => (
+            (verified > 0).then_some(true),
+            format!("now the backups are current; {} passed", counted(verified, "restore test")),
+        ),
+    }
+}
+
 fn checklist(
     report: &Report,
     history: &History,
@@ -214,6 +230,7 @@ fn checklist(
     let automatic = policy.strategy != Strategy::Manual;
     let held = if view.automation_off.is_some() { ", on hold" } else { "" };
     let runbooks = view.runbooks.available.len();
+    let (recovers, backups) = recovery_from_backups(view.backup.as_ref(), history.backups_verified);
     vec![
         item(
             "consensus",
@@ -232,11 +249,8 @@ fn checklist(
         ),
         item(
             "disaster recovery",
-            Some(regions.len() > 1),
-            format!(
-                "data nodes are in {}; backups are not measured",
-                counted(regions.len(), "region")
-            ),
+            recovers,
+            format!("{backups}; data nodes are in {}", counted(regions.len(), "region")),
         ),
         item(
             "chaos tests",
@@ -246,8 +260,12 @@ fn checklist(
         unmeasured("resilience tests", "tests of the application are outside quorate"),
         item(
             "runbooks",
-            Some(runbooks > 0),
-            format!("{runbooks} available; {} started", counted(history.runbook_runs, "run")),
+            (history.runbooks_completed > 0).then_some(true),
+            format!(
+                "{runbooks} available; {} started, {} completed",
+                counted(history.runbook_runs, "run"),
+                history.runbooks_completed
+            ),
         ),
         item(
             "recovery tests",
@@ -296,7 +314,7 @@ fn checklist(
         unmeasured("alert thresholds", "alerts are configured outside quorate"),
         item(
             "procedures",
-            if config.workflows.is_empty() { Some(false) } else { Some(reviewed == resolved) },
+            if config.workflows.is_empty() { Some(false) } else { all(reviewed, resolved) },
             format!(
                 "{}; {reviewed} of {resolved} resolved incidents reviewed",
                 counted(config.workflows.len(), "approval workflow")
@@ -317,4 +335,21 @@ fn checklist(
             format!("now {} could take over", counted(eligible, "standby")),
         ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disaster_recovery_needs_current_backups_and_a_tested_restore() {
+        let current = BackupStatus { node: Some("a".into()), ..BackupStatus::default() };
+        let old = BackupStatus { problem: Some("too old".into()), ..current.clone() };
+        let failed = BackupStatus { failures: vec!["a gap".into()], ..current.clone() };
+        let met = |status, verified| recovery_from_backups(status, verified).0;
+        let unknown = BackupStatus::default();
+        assert_eq!([met(None, 1), met(Some(&unknown), 1), met(Some(&current), 0)], [None; 3]);
+        assert_eq!([met(Some(&old), 1), met(Some(&failed), 1)], [Some(false); 2]);
+        assert_eq!(met(Some(&current), 1), Some(true));
+    }
 }

@@ -102,6 +102,12 @@ pub struct History {
     pub drills: Newest<DrillReport>,
     /// How many runbook runs were started.
     pub runbook_runs: usize,
+    /// How many runs reached their end.
+    #[serde(default)]
+    pub runbooks_completed: usize,
+    /// How many backups were restored as a test, with success.
+    #[serde(default)]
+    pub backups_verified: usize,
     /// When and why operators accepted that records were lost, at any time. The lost records may be
     /// of any period.
     #[serde(default)]

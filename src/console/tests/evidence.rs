@@ -95,6 +95,8 @@ fn an_auditor_starts_at_home_opens_an_incident_and_is_offered_no_action() {
         refusals: none(),
         drills: none(),
         runbook_runs: 0,
+        runbooks_completed: 0,
+        backups_verified: 0,
         accepted_losses: vec![(
             night::NOW,
             "ann accepted the loss of audit records: restored".into(),

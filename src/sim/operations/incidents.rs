@@ -135,6 +135,7 @@ fn an_automatic_failover_is_one_incident_from_first_sign_to_review() {
         ["recovery tests", "chaos tests", "error budget"].map(state),
         [Readiness::Met, Readiness::NotMeasured, Readiness::NotMet]
     );
+    assert_eq!(["runbooks", "disaster recovery"].map(state), [Readiness::NotMeasured; 2]);
     assert_eq!(report.readiness.len(), 20);
     let midway = closed.outages[0].from + Span::secs(1);
     assert_eq!(ledger.summary(None, Some(midway), now).reliability.downtime_ms, 1_000);

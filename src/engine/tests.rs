@@ -239,6 +239,7 @@ pub(super) fn report(node: &str) -> NodeReport {
         certificates: vec![],
         beside: String::new(),
         other_manager: None,
+        sentinel: None,
         unguarded: String::new(),
         copies: vec![],
         stale: vec![],

@@ -50,6 +50,9 @@ pub struct NodeReport {
     /// Until the server is adopted: another tool that manages it, and how to stop that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_manager: Option<String>,
+    /// The `host:port` at which the agent answers Sentinel clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel: Option<String>,
     /// Why the guard cannot be started; empty if it is running. The lease is not renewed without
     /// it.
     #[serde(default, skip_serializing_if = "String::is_empty")]

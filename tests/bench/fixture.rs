@@ -114,6 +114,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         certificates: vec![],
         beside: String::new(),
         other_manager: None,
+        sentinel: None,
         unguarded: String::new(),
         copies: vec![],
         stale: vec![],

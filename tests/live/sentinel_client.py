@@ -11,6 +11,8 @@ from redis.sentinel import Sentinel
 ports = [("127.0.0.1", int(port)) for port in sys.argv[1].split(",")]
 login = {"password": sys.argv[2]} if len(sys.argv) > 2 else {}
 sentinel = Sentinel(ports, sentinel_kwargs={"socket_timeout": 2, **login}, socket_timeout=2)
+others = sentinel.sentinels[0].sentinel_sentinels("lab")
+assert sorted((s["ip"], s["port"]) for s in others) == sorted(ports[1:]), others
 master = sentinel.master_for("lab")
 acknowledged, n, last = set(), 0, None
 while not select.select([sys.stdin], [], [], 0.002)[0]:

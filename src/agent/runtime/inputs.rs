@@ -214,6 +214,7 @@ impl Agent {
                 .and(self.config.postgres.as_ref())
                 .and_then(|postgres| os::managers::of(&postgres.data_dir))
                 .map(Into::into),
+            sentinel: self.config.sentinel.as_ref().map(|sentinel| sentinel.listen.clone()),
             activity: self.machine.activity(),
             complaint,
             data: self.machine.data().clone(),

@@ -1,6 +1,7 @@
 //! Answers one client's commands from a snapshot of the cluster. No I/O.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use sha2::{Digest as _, Sha256};
 
@@ -26,6 +27,17 @@ pub(super) struct Topology {
     pub(super) replicas: Vec<(Address, bool)>,
     pub(super) epoch: u64,
     pub(super) agents: usize,
+    /// This agent's node.
+    pub(super) node: String,
+    /// How many agents have reported recently, including this one.
+    pub(super) reachable: usize,
+    /// The other agents' nodes and endpoints, and whether each has reported recently.
+    pub(super) sentinels: Vec<(String, Address, bool)>,
+}
+
+/// A Sentinel's id has 40 hex digits.
+fn id_of(node: &str) -> String {
+    hex::encode(&Sha256::digest(node)[..20])
 }
 
 impl Topology {
@@ -66,6 +78,16 @@ impl Topology {
         Reply::Map(fields)
     }
 
+    fn sentinel((node, (host, port), is_up): &(String, Address, bool)) -> Reply {
+        Reply::Map(vec![
+            ("name", text(id_of(node))),
+            ("ip", text(host)),
+            ("port", text(port)),
+            ("runid", text(id_of(node))),
+            ("flags", text(if *is_up { "sentinel" } else { "sentinel,s_down,disconnected" })),
+        ])
+    }
+
     fn answer(&self, command: &str, name: Option<&String>) -> Reply {
         let is_ours = name == Some(&self.name);
         let unknown = || Reply::Error("ERR No such master with that name".into());
@@ -77,13 +99,20 @@ impl Topology {
                     None => Reply::Null,
                 }
             }
-            "MASTER" | "REPLICAS" | "SLAVES" | "SENTINELS" if !is_ours => unknown(),
+            "MASTER" | "REPLICAS" | "SLAVES" | "SENTINELS" | "CKQUORUM" if !is_ours => unknown(),
             "MASTER" => self.master().unwrap_or_else(unknown),
             "REPLICAS" | "SLAVES" => {
                 Reply::List(self.replicas.iter().map(|r| self.replica(r)).collect())
             }
-            // Clients keep to the addresses that they were given.
-            "SENTINELS" => Reply::List(vec![]),
+            "SENTINELS" => Reply::List(self.sentinels.iter().map(Self::sentinel).collect()),
+            "MYID" => text(id_of(&self.node)),
+            "CKQUORUM" if self.reachable > self.agents / 2 => {
+                Reply::Status("OK A majority of the agents is reachable")
+            }
+            "CKQUORUM" => Reply::Error(format!(
+                "NOQUORUM {} of {} agents are reachable",
+                self.reachable, self.agents
+            )),
             _ => Reply::Error(format!(
                 "ERR SENTINEL {command:.32} is not supported: this is a quorate agent, and roles are changed with quorate switchover"
             )),
@@ -96,6 +125,7 @@ impl Topology {
 pub(super) struct Session {
     /// The hash of the password that the client has yet to send.
     locked_by: Option<[u8; 32]>,
+    id: usize,
     pub(super) resp3: bool,
     channels: BTreeSet<String>,
     patterns: BTreeSet<String>,
@@ -103,7 +133,9 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(password: Option<&str>) -> Self {
+        static NEXT_ID: AtomicUsize = AtomicUsize::new(1);
         Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             locked_by: password.map(|password| Sha256::digest(password).into()),
             ..Self::default()
         }
@@ -138,6 +170,8 @@ impl Session {
         let is_subscribed = !self.channels.is_empty() || !self.patterns.is_empty();
         vec![match &*command {
             "" => return vec![],
+            "CLIENT" if upper(1) == "ID" => Reply::Number(self.id),
+            "CLIENT" if upper(1) == "GETNAME" => Reply::Null,
             "AUTH" | "CLIENT" | "QUIT" => Reply::Status("OK"),
             "PING" if is_subscribed && !self.resp3 => {
                 Reply::List(vec![text("pong"), text(words.get(1).map_or("", |w| w))])
@@ -164,7 +198,7 @@ impl Session {
             ("server", text("redis")),
             ("version", text("7.0.0")),
             ("proto", Reply::Number(if self.resp3 { 3 } else { 2 })),
-            ("id", Reply::Number(1)),
+            ("id", Reply::Number(self.id)),
             ("mode", text("sentinel")),
             ("modules", Reply::List(vec![])),
         ])
@@ -222,8 +256,17 @@ mod tests {
 
     fn ask(session: &mut Session, is_serving: bool, command: &str) -> String {
         let primary = Some(("a".into(), 1));
-        let topology =
-            Topology { name: "m".into(), primary, is_serving, agents: 3, ..Topology::default() };
+        let (sentinels, reachable) =
+            (vec![("b".into(), ("host-b".into(), 26379), is_serving)], 1 + usize::from(is_serving));
+        let topology = Topology {
+            name: "m".into(),
+            primary,
+            is_serving,
+            agents: 3,
+            sentinels,
+            reachable,
+            ..Topology::default()
+        };
         let words: Vec<String> = command.split(' ').map(str::to_owned).collect();
         let replies = session.answer(&words, &topology);
         replies
@@ -257,5 +300,23 @@ mod tests {
         }
         let event = session.announce("m", &("a".into(), 1), &("b".into(), 2));
         assert_eq!(event, [Reply::Push(vec![text("message"), text(SWITCH), text("m a 1 b 2")])]);
+    }
+
+    #[test]
+    fn clients_learn_of_the_other_agents_and_of_the_quorum() {
+        let session = &mut Session::new(None);
+        let listed = ask(session, true, "SENTINEL SENTINELS m");
+        assert!(
+            listed.contains("ip $6 host-b $4 port $5 26379") && listed.ends_with("$8 sentinel "),
+            "{listed}"
+        );
+        assert!(ask(session, false, "SENTINEL SENTINELS m").contains("s_down"));
+        assert!(ask(session, true, "SENTINEL CKQUORUM m").starts_with("+OK"));
+        assert!(ask(session, false, "SENTINEL CKQUORUM m").starts_with("-NOQUORUM"));
+        assert!(ask(session, true, "SENTINEL MYID").starts_with("$40 "));
+        assert_ne!(
+            ask(session, true, "CLIENT ID"),
+            ask(&mut Session::new(None), true, "CLIENT ID")
+        );
     }
 }

@@ -37,7 +37,9 @@ struct Endpoint {
     name: String,
     password: Option<SecretString>,
     servers: BTreeMap<NodeId, Address>,
-    agents: usize,
+    node: NodeId,
+    /// The host name of every node.
+    hosts: BTreeMap<NodeId, String>,
     facts: watch::Receiver<RouterFacts>,
     shown: watch::Receiver<Shown>,
     /// The last primary that was serving.
@@ -65,7 +67,27 @@ impl Endpoint {
             is_serving: facts.primary.as_ref().is_some_and(|(_, until)| now < *until),
             replicas: others.map(|(node, address)| (address.clone(), is_linked(node))).collect(),
             epoch: facts.epoch.0,
-            agents: self.agents,
+            agents: self.hosts.len(),
+            node: self.node.to_string(),
+            reachable: reports.len(),
+            sentinels: shown
+                .peers
+                .values()
+                .filter_map(|(report, at)| {
+                    let (node, (host, port)) =
+                        (&report.member.node, report.sentinel.as_ref()?.rsplit_once(':')?);
+                    let host = host.trim_matches(['[', ']']);
+                    let is_any = host
+                        .parse::<std::net::IpAddr>()
+                        .is_ok_and(|address| address.is_unspecified());
+                    let host = if is_any { self.hosts.get(node)? } else { host };
+                    Some((
+                        node.to_string(),
+                        (host.to_owned(), port.parse().ok()?),
+                        now.since(*at) < REPORT_AGE_MAX,
+                    ))
+                })
+                .collect(),
         }
     }
 
@@ -144,7 +166,13 @@ pub(super) fn start(
         name: config.name.clone().unwrap_or_else(|| agent.cluster.cluster_id.to_string()),
         password: config.password_file.as_ref().and_then(read).transpose()?,
         servers: servers.collect(),
-        agents: agent.cluster.nodes.len(),
+        node: agent.node.node_id.clone(),
+        hosts: agent
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| (node.node_id.clone(), node.hostname.clone()))
+            .collect(),
         facts,
         shown,
         primary: watch::Sender::default(),

@@ -734,6 +734,7 @@ impl World {
             certificates: vec![],
             beside: String::new(),
             other_manager: None,
+            sentinel: None,
             unguarded: if here.can_guard {
                 String::new()
             } else {

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::Outcome;
 use super::output::{self, Format, say};
+use crate::config::Problem;
 use crate::model::text::counted;
 use crate::setup::check;
 
@@ -23,7 +24,7 @@ enum Command {
     /// Validate configuration files and certificates without starting anything.
     ///
     /// An agent.yaml or plane.yaml is checked together with every file that it names. Exits 1 if a
-    /// file has an error.
+    /// file has an error; warnings do not change the exit code.
     Check {
         /// Files, or directories to search for files with the standard names.
         #[arg(default_value = "/etc/quorate")]
@@ -50,21 +51,25 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         if files.is_empty() {
             return Err(eyre!("{} contains no configuration files", path.display()));
         }
-        results.extend(files.into_iter().map(|file| (check::check(&file), file)));
+        results.extend(
+            files.into_iter().map(|file| (Problem::warnings_of(|| check::check(&file)), file)),
+        );
     }
-    let invalid = results.iter().filter(|(result, _)| result.is_err()).count();
+    let invalid = results.iter().filter(|((result, _), _)| result.is_err()).count();
     if Format::or_default(*output) == Format::Json {
-        let files = results.iter().map(|(result, file)| {
+        let files = results.iter().map(|((result, warnings), file)| {
+let warnings: Vec<String> = warnings.iter().map(ToString::to_string).collect();
             let error = result.as_ref().err().map(ToString::to_string);
-            json!({"file": file.to_string_lossy(), "kind": result.as_ref().ok(), "error": error})
+            json!({"file": file.to_string_lossy(), "kind": result.as_ref().ok(), "error": error, "warnings": warnings})
         });
         output::json(&json!({"valid": invalid == 0, "files": files.collect::<Vec<_>>()}));
     } else {
-        for (result, file) in &results {
+        for ((result, warnings), file) in &results {
             match result {
                 Ok(_) => say!("ok     {}", file.display()),
                 Err(problem) => say!("error  {}\n       {problem}", file.display()),
             }
+            warnings.iter().for_each(|warning| say!("       warning: {warning}"));
         }
     }
     match invalid {

@@ -202,7 +202,15 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     for (i, node) in nodes.iter().enumerate() {
         names::node_id(path, &node.node_id, nodes[..i].iter().map(|n| &n.node_id))?;
         names::hostname(path, &node.hostname)?;
-        if [node.agent_port, node.postgres_port, node.redis_port, node.service_port].contains(&0) {
+        let has_zero = [node.postgres_port, node.redis_port, node.service_port].contains(&0);
+        if has_zero && node.role.value == Role::Witness {
+            let what = format!(
+                "{} has port 0; a witness has no server, so remove the key",
+                node.node_id.value
+            );
+            Problem::at(path, &node.node_id, what).warn();
+        }
+        if node.agent_port == 0 || has_zero && node.role.value != Role::Witness {
             let what = format!("{} has port 0: expected 1 to 65535", node.node_id.value);
             return Err(Problem::at(path, &node.node_id, what));
         }

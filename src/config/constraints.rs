@@ -25,8 +25,8 @@ pub(super) struct Sections {
     /// The health scores at which quorate acts. They must satisfy `immediate_below` ≤
     /// `graceful_below` ≤ `target_at_least`.
     decision: Option<Spanned<DecisionEntry>>,
-    /// Rules that prefer, avoid or exclude nodes as candidates; at most one per node. Default:
-    /// none.
+    /// Rules that prefer, avoid or exclude nodes as candidates. A node's rules apply in the order in
+    /// which they expire. Default: none.
     #[serde(default)]
     promotion: Vec<PromotionEntry>,
     /// Suspends automatic role changes until a given time. Default: not suspended.
@@ -223,9 +223,7 @@ impl Sections {
             ready: h.ready_ms.map_or(plain.health.ready, Millis::span),
             deep: h.deep_ms.map_or(plain.health.deep, Millis::span),
         });
-        one_rule_per_node(path, &self.promotion)?;
-        let promotion =
-            self.promotion.iter().map(|p| promotion(path, p, cluster)).collect::<Result<_, _>>()?;
+        let promotion = promotions(path, &self.promotion, cluster)?;
         let automation_off =
             self.automation_off.as_ref().map(|a| automation(path, a)).transpose()?;
         let windows =
@@ -318,18 +316,38 @@ fn decision(
     Ok(classes)
 }
 
-fn one_rule_per_node(path: &Path, entries: &[PromotionEntry]) -> Result<(), Problem> {
-    let mut lines = BTreeMap::new();
-    for PromotionEntry { node, .. } in entries {
-        if let Some(first) = lines.insert(&node.value, node.referenced.line()) {
-            let what = format!(
-                "{} has a second promotion rule; the first is on line {first}. Keep one",
-                node.value
-            );
-            return Err(Problem::at(path, node, what));
+/// A node's rules apply one after the other, in the order in which they expire.
+fn promotions(
+    path: &Path,
+    entries: &[PromotionEntry],
+    cluster: &Cluster,
+) -> Result<BTreeMap<NodeId, PromotionRule>, Problem> {
+    let (mut read, mut lines) = (vec![], BTreeMap::new());
+    for entry in entries {
+        let (node, rule) = promotion(path, entry, cluster)?;
+        let earlier: &mut Vec<_> = lines.entry(node.clone()).or_default();
+        let second = |line, then| {
+            Problem::at(
+                path,
+                &entry.node,
+                format!("{node} has a second promotion rule; the first is on line {line}. {then}"),
+            )
+        };
+        if let Some((_, line)) = earlier.iter().find(|(until, _)| *until == rule.until) {
+            return Err(second(*line, "Keep one"));
+        } else if let Some((_, line)) = earlier.first() {
+            second(*line, "The one that expires first applies until it does").warn();
         }
+        earlier.push((rule.until, entry.node.referenced.line()));
+        read.push((node, rule));
     }
-    Ok(())
+    read.sort_by_key(|(_, rule)| std::cmp::Reverse(rule.until.unwrap_or(WallTime(i64::MAX))));
+    let mut rules = BTreeMap::new();
+    for (node, rule) in read {
+        let then = rules.remove(&node).map(Box::new);
+        rules.insert(node, PromotionRule { then, ..rule });
+    }
+    Ok(rules)
 }
 
 fn promotion(
@@ -349,7 +367,7 @@ fn promotion(
     let until = entry.until.as_ref().map(|u| parse_time(path, u)).transpose()?;
     Ok((
         node.node_id.clone(),
-        PromotionRule { rule: entry.rule, until, reason: entry.reason.clone() },
+        PromotionRule { rule: entry.rule, until, reason: entry.reason.clone(), then: None },
     ))
 }
 

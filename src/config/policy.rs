@@ -36,7 +36,7 @@ struct File {
     /// `cluster.yaml`. Default: no preference.
     #[serde(default)]
     region_priority: Vec<Spanned<String>>,
-    /// The preferred sites for the primary, best first. Each must be the `site` of a node. Sites
+    /// The preferred sites for the primary, best first. One that no node has gets a warning. Sites
     /// rank after regions. Default: no preference.
     #[serde(default)]
     site_priority: Vec<Spanned<String>>,
@@ -220,7 +220,7 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
     // If no node names a site, the list cannot change any choice.
     if let Some(site) = unknown.filter(|_| sites().next().is_some()) {
         let what = format!("site {:?} is not the site of any node in the cluster", site.value);
-        return Err(Problem::at(path, site, what).nearest(&site.value, sites()));
+        Problem::at(path, site, what).nearest(&site.value, sites()).warn();
     }
     if file.max_failover_time_s.value.0 == 0 {
         return Err(Problem::at(

@@ -1,9 +1,16 @@
 //! What is wrong with a file, where, and what was probably meant.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use serde_saphyr::{Location, Spanned};
+
+thread_local! {
+    static WARNINGS: RefCell<Option<Vec<Problem>>> = const { RefCell::new(None) };
+}
 
 /// An error in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +38,26 @@ impl Problem {
     pub(crate) fn line(file: &Path, line: u64, column: u64, what: impl Into<String>) -> Self {
         Self { place: Some((line, column)), ..Self::file(file, what) }
     }
+    /// Reports a problem that does not keep the file from loading: to [`Problem::warnings_of`], or else
+    /// to the log, once for each process.
+    pub(crate) fn warn(self) {
+        static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        WARNINGS.with_borrow_mut(|collected| match collected {
+            Some(collected) if collected.contains(&self) => {}
+            Some(collected) => collected.push(self),
+            None if LOGGED.lock().is_ok_and(|mut logged| logged.insert(self.to_string())) => {
+                tracing::warn!("{self}")
+            }
+            None => {}
+        });
+    }
+
+    /// Reads files with `read`, and returns their warnings too.
+    pub(crate) fn warnings_of<T>(read: impl FnOnce() -> T) -> (T, Vec<Self>) {
+        let outer = WARNINGS.replace(Some(vec![]));
+        (read(), WARNINGS.replace(outer).unwrap_or_default())
+    }
+
     /// Adds the valid word nearest to `wrong` as a hint.
     pub(crate) fn nearest<'a>(
         mut self,

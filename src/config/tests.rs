@@ -223,9 +223,33 @@ fn a_policy_that_would_be_misread_is_refused() {
                  - {node: node-2, rule: prefer}\n";
     let refused = policy_with(twice).unwrap_err();
     assert!(refused.starts_with("policy.yaml:11:") && refused.contains("line 10"), "{refused}");
-    let refused = policy_error("site-c]", "Site-C]");
-    assert!(refused.starts_with("policy.yaml:7:33: site \"Site-C\""), "{refused}");
-    assert!(refused.ends_with("(did you mean \"site-c\"?)"), "{refused}");
+}
+
+#[test]
+fn what_the_first_release_ran_with_loads_with_a_warning() {
+    let rules = "constraints:\n  promotion:\n    - {node: node-2, rule: prefer}\n    \
+                 - {node: node-2, rule: must_not, until: 2020-01-01T00:00:00Z}\n";
+    let (policy, warnings) = Problem::warnings_of(|| policy_with(rules).unwrap());
+    let rule_at =
+        |now| policy.constraints.promotion[&"node-2".into()].at(crate::model::WallTime(now)).rule;
+    use crate::model::constraints::Promotion::{MustNot, Prefer};
+    assert_eq!(([0, i64::MAX].map(rule_at), warnings.len()), ([MustNot, Prefer], 1));
+
+    let nodes = format!(
+        "{CLUSTER}  - {{node_id: w, hostname: w, region: region-1, role: witness, postgres_port: 0}}\n"
+    );
+    let nodes = nodes.replace("quorum_size: 2", "quorum_size: 3");
+    let (cluster, warnings) =
+        Problem::warnings_of(|| cluster::parse(Path::new("c"), &nodes).unwrap());
+    assert!(warnings[0].what.starts_with("w has port 0"));
+
+    let text = POLICY.replace("site-c]", "Site-C]");
+    let (_, warnings) =
+        Problem::warnings_of(|| policy::parse(Path::new("p"), &text, &cluster).unwrap());
+    assert_eq!(
+        warnings[0].to_string(),
+        "p:7:33: site \"Site-C\" is not the site of any node in the cluster (did you mean \"site-c\"?)"
+    );
 }
 
 #[test]

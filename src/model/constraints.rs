@@ -159,6 +159,17 @@ pub struct PromotionRule {
     pub until: Option<WallTime>,
     /// The operator's reason; may be empty.
     pub reason: String,
+    /// The node's next rule, which applies once this one has expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub then: Option<Box<PromotionRule>>,
+}
+
+impl PromotionRule {
+    /// The rule that applies at this time, or else the one that expired last.
+    pub(crate) fn at(&self, now: WallTime) -> &Self {
+        let next = self.then.as_ref().filter(|_| self.until.is_some_and(|until| until <= now));
+        next.map_or(self, |next| next.at(now))
+    }
 }
 
 /// A suspension of automatic role changes.

@@ -102,7 +102,7 @@ pub fn declared(
     let mut policy = policy.clone();
     for node in with(DeclaredStatus::Degraded) {
         let reason = "status: degraded in cluster.yaml".into();
-        let last = PromotionRule { rule: Promotion::PreferNot, until: None, reason };
+        let last = PromotionRule { rule: Promotion::PreferNot, until: None, reason, then: None };
         policy.constraints.promotion.entry(node.node_id.clone()).or_insert(last);
     }
     // The failover is what the user wants to see planned, so it must not have run already.

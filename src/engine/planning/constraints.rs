@@ -208,12 +208,13 @@ impl Engine {
             .constraints
             .promotion
             .get(node)
+            .map(|rule| rule.at(self.wall))
             .filter(|r| r.until.is_none_or(|until| until > self.wall));
         rule.map_or(Promotion::Neutral, |r| r.rule)
     }
 
     pub(crate) fn promotion_check(&self, node: &NodeId) -> Check {
-        let written = self.policy.constraints.promotion.get(node);
+        let written = self.policy.constraints.promotion.get(node).map(|rule| rule.at(self.wall));
         let reason = written.map(|r| r.reason.clone()).filter(|reason| !reason.is_empty());
         let (rule, until) = (self.promotion_rule(node), written.and_then(|r| r.until));
         Finding::PromotionRule { rule, reason, until }.check(rule != Promotion::MustNot)

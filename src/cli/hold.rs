@@ -18,7 +18,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     person: IdentityArguments,
     /// Duration of the hold, such as 30m or 2h; at most 7 days.
-    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration, required_unless_present = "end")]
+    #[arg(long = "for", value_name = "DURATION", value_parser = crate::model::time::parse_duration, required_unless_present = "end")]
     lasts: Option<Duration>,
     /// End the hold now.
     #[arg(long, conflicts_with = "lasts")]

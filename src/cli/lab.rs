@@ -53,7 +53,7 @@ enum Command {
         #[arg(long = "async", id = "asynchronous")]
         asynchronous: bool,
         /// Duration of the primary's lease.
-        #[arg(long, default_value = "2s", value_parser = humantime::parse_duration)]
+        #[arg(long, default_value = "2s", value_parser = crate::model::time::parse_duration)]
         lease: Duration,
         /// Wait for an operator before a failover.
         #[arg(long)]
@@ -83,7 +83,7 @@ enum Command {
     /// Insert numbered rows, then count the acknowledged rows that are lost.
     Load {
         /// Duration of the load.
-        #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
+        #[arg(long, default_value = "10s", value_parser = crate::model::time::parse_duration)]
         time: Duration,
         /// Output format: `table` or `json`.
         #[arg(long, default_value = "table")]

@@ -78,7 +78,7 @@ struct Start {
     #[arg(long, value_name = "PERCENT:DURATION", value_delimiter = ',', value_parser = stage)]
     stages: Vec<Stage>,
     /// Roll back if a probe is unknown or degraded, or the rate is too low, for this long.
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = crate::model::time::parse_duration)]
     grace: Duration,
     #[command(flatten)]
     submission: Submission,
@@ -116,7 +116,7 @@ fn thousandths(text: &str) -> Result<u32, String> {
 
 fn stage(text: &str) -> Result<Stage, String> {
     let stage = text.split_once(':').and_then(|(percent, lasts)| {
-        let lasts = humantime::parse_duration(lasts).ok()?.into();
+        let lasts = crate::model::time::parse_duration(lasts).ok()?.into();
         Some(Stage { percent: percent.trim().trim_end_matches('%').parse().ok()?, lasts })
     });
     stage.ok_or_else(|| "expected a percentage and a duration, such as 10:5m".into())

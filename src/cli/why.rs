@@ -25,7 +25,7 @@ pub(super) struct WhyArguments {
     #[command(flatten)]
     files: FileArguments,
     /// Show the decisions of this recent period.
-    #[arg(long, default_value = "15m")]
+    #[arg(long, default_value = "15m", value_parser = |text: &str| crate::model::time::parse_duration(text).map(humantime::Duration::from))]
     within: humantime::Duration,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]

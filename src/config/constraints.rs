@@ -256,8 +256,7 @@ impl Sections {
 }
 
 fn parse_time(path: &Path, text: &Spanned<String>) -> Result<WallTime, Problem> {
-    let parsed = chrono::DateTime::parse_from_rfc3339(&text.value);
-    parsed.map(|t| WallTime(t.timestamp_millis())).map_err(|_| {
+    WallTime::parse_moment(&text.value).ok_or_else(|| {
         Problem::at(
             path,
             text,

@@ -66,7 +66,7 @@ impl<const MAX: u64, const UNIT: u8> Limited<MAX, UNIT> {
 
     /// `None` unless the text is an exact multiple of this key's unit.
     fn with_unit(text: &str) -> Option<u64> {
-        let nanos = || Some(humantime::parse_duration(text).ok()?.as_nanos());
+        let nanos = || Some(crate::model::time::parse_duration(text).ok()?.as_nanos());
         let (amount, unit) = match UNIT {
             SECONDS => (nanos()?, 1_000_000_000),
             MILLISECONDS => (nanos()?, 1_000_000),

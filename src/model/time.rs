@@ -98,6 +98,25 @@ impl fmt::Debug for Timestamp {
     }
 }
 
+fn has_year(text: &str) -> bool {
+    text.find(|c: char| !c.is_ascii_digit()) == Some(4)
+}
+
+/// Whether it has the unit `M`, which may mean minutes or months.
+fn is_ambiguous(text: &str) -> bool {
+    text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
+}
+
+/// Parses a duration such as `90s`, `1h 30m` or `2D`, for every file and flag. A bare number is seconds.
+pub(crate) fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
+    if is_ambiguous(text) {
+        return Err(format!("{text:?} is ambiguous: write min for minutes, or months"));
+    }
+    let unit = if text.trim().parse::<f64>().is_ok() { "s" } else { "" };
+    humantime::parse_duration(&format!("{}{unit}", text.trim().to_lowercase()))
+        .map_err(|_| format!("{text:?} is not a duration: write 30s, 5m or 2h"))
+}
+
 /// Milliseconds since 1970 in UTC, for display, the audit log and calendar deadlines. Leases never
 /// depend on it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -110,22 +129,46 @@ impl WallTime {
         let millis = u64::try_from(later.0.saturating_sub(self.0)).unwrap_or(0);
         Span(millis.saturating_mul(1_000_000))
     }
-    /// Parses a date in UTC, an RFC 3339 time, or an age such as `90d` before `now`. A date is its
+    /// Parses a date in UTC, a time with its zone, or an age such as `90d` before `now`. A date is its
     /// first moment, or with `end` the first moment of the next day.
     ///
     /// # Errors
     /// A message with the accepted forms.
     pub fn parse(text: &str, now: WallTime, end: bool) -> Result<Self, String> {
-        let date = text.parse::<chrono::NaiveDate>().ok();
+        let text = text.trim();
+        let date = Some(text)
+            .filter(|text| has_year(text))
+            .and_then(|text| text.parse::<chrono::NaiveDate>().ok());
         let date = date.and_then(|date| if end { date.succ_opt() } else { Some(date) });
-        let date = date.map(|date| date.and_time(chrono::NaiveTime::MIN).and_utc());
-        let time = || text.parse::<chrono::DateTime<chrono::Utc>>().ok();
-        let age = || i64::try_from(humantime::parse_duration(text).ok()?.as_millis()).ok();
-        let millis = date.or_else(time).map(|at| at.timestamp_millis());
-        millis.or_else(|| Some(now.0.saturating_sub(age()?).max(0))).map(Self).ok_or_else(|| {
-            format!("{text:?} is not a time: write 2026-10-01, 2026-10-01T08:00:00Z or 90d")
-        })
+        let date = date
+            .map(|date| Self(date.and_time(chrono::NaiveTime::MIN).and_utc().timestamp_millis()));
+        if let Some(time) = date.or_else(|| Self::parse_moment(text)) {
+            return Ok(time);
+        }
+        match parse_duration(text) {
+            // A bare number may be a year.
+            Ok(age) if text.parse::<f64>().is_err() => Ok(Self(
+                now.0.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX)).max(0),
+            )),
+            Err(why) if is_ambiguous(text) => Err(why),
+            _ => Err(format!(
+                "{text:?} is not a time: write 2026-10-01, 2026-10-01T08:00:00Z or 90d. A time needs its zone, and a year four digits"
+            )),
+        }
     }
+
+    /// Parses a time with its zone, as RFC 3339, ISO 8601 and PostgreSQL write it.
+    pub(crate) fn parse_moment(text: &str) -> Option<Self> {
+        let text = Some(text.trim())
+            .filter(|text| has_year(text))?
+            .to_uppercase()
+            .replace("UTC", "Z")
+            .replacen('T', " ", 1);
+        let forms = ["%Y-%m-%d %H:%M:%S%.f %#z", "%Y-%m-%d %H:%M %#z"];
+        let time = forms.iter().find_map(|form| chrono::DateTime::parse_from_str(&text, form).ok());
+        time.map(|time| Self(time.timestamp_millis()))
+    }
+
     /// The time of day in UTC, such as `03:07:12Z`.
     pub fn clock(self) -> String {
         self.format("%H:%M:%SZ")
@@ -172,5 +215,28 @@ mod tests {
     fn the_span_until_a_past_time_is_zero() {
         assert_eq!(Timestamp(5).until(Timestamp(3)), Span::ZERO);
         assert_eq!(Timestamp(3) - Span(5), Timestamp(0));
+    }
+
+    #[test]
+    fn a_time_is_read_as_people_and_postgresql_write_it_unless_it_is_ambiguous() {
+        let now = WallTime(1_800_000_000_000);
+        for (text, meant) in [
+            ("2026-12-27 20:06:00.749207+00", "2026-12-27T20:06:00.749Z"),
+            ("2026-12-27 19:00:00+01", "2026-12-27T18:00:00.000Z"),
+            ("2026-12-27T19:00Z", "2026-12-27T19:00:00.000Z"),
+            ("2026-12-27t19:00:00-05:30", "2026-12-28T00:30:00.000Z"),
+            ("2026-12-27 19:00:00 UTC", "2026-12-27T19:00:00.000Z"),
+            ("2026-12-27", "2026-12-27T00:00:00.000Z"),
+            ("2H", "2027-01-15T06:00:00.000Z"),
+        ] {
+            assert_eq!(
+                WallTime::parse(text, now, false).map(WallTime::rfc3339).as_deref(),
+                Ok(meant)
+            );
+        }
+        for text in ["15M", "01-11-26", "26-11-01 10:00Z", "2026-12-27 19:00", "2026"] {
+            assert!(WallTime::parse(text, now, false).is_err(), "{text}");
+        }
+        assert_eq!(parse_duration("300"), parse_duration("5 Min"));
     }
 }

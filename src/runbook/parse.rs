@@ -403,10 +403,9 @@ impl<'a> Checker<'a> {
     }
 
     pub(crate) fn duration(&self, text: &Text, least: Span, most: Span) -> Result<Span, Problem> {
-        let span = humantime::parse_duration(&text.value).map(Span::from).map_err(|_| {
-            let what = format!("{:?} is not a duration: write 30s, 5m or 2h", text.value);
-            self.at(text, what)
-        })?;
+        let span = crate::model::time::parse_duration(&text.value)
+            .map(Span::from)
+            .map_err(|what| self.at(text, what))?;
         if span < least || span > most {
             let [least, most] = [least, most].map(|s| humantime::format_duration(s.std()));
             let what = format!("{} is out of range: expected {least} to {most}", text.value);

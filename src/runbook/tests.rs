@@ -41,7 +41,7 @@ fn mistakes_are_refused_with_their_place_and_the_nearest_word() {
         ("  - {id: a, action: {order: drian}}".into(), "5:29", "did you mean \"drain\""),
         ("  - {id: a, action: {order: drain}}".into(), "5:29", "take node"),
         (
-            "  - {id: a, check: {that: quorum.reached, timeout: 10}}".into(),
+            "  - {id: a, check: {that: quorum.reached, timeout: soon}}".into(),
             "5:52",
             "not a duration",
         ),

@@ -186,9 +186,12 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
         }
         Action::Hold => {
             let (first, words) = argument.split_once(' ').unwrap_or((argument, ""));
-            let lasts = match humantime::parse_duration(first) {
+            let lasts = match crate::model::time::parse_duration(first) {
                 _ if first == "end" => None,
-                Ok(lasts) if !words.trim().is_empty() => Some(Span::from(lasts)),
+                // In ":hold 2 hours", the number alone would be seconds.
+                Ok(lasts) if !words.trim().is_empty() && first.parse::<f64>().is_err() => {
+                    Some(Span::from(lasts))
+                }
                 _ => {
                     model.tell(
                         "hold: add a duration and a reason, as in :hold 2h network \

@@ -248,8 +248,7 @@ impl Written {
 /// # Errors
 /// What was expected.
 pub(crate) fn span(text: &str) -> Result<Span, String> {
-    let parsed = humantime::parse_duration(text)
-        .map_err(|e| format!("time {text:?}: {e}; write 250ms, 3s or 2m"))?;
+    let parsed = crate::model::time::parse_duration(text)?;
     u64::try_from(parsed.as_nanos())
         .ok()
         .filter(|ns| *ns <= 86_400_000_000_000)

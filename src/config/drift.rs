@@ -14,7 +14,7 @@ use crate::model::text::counted;
 /// The files that are compared, as `SECTION.yaml`.
 const FILES: [&str; 5] = ["cluster", "policy", "allowlist", "rbac", "agent"];
 /// A key that contains one of these may hold a secret.
-const SECRET: [&str; 8] =
+pub(super) const SECRET: [&str; 8] =
     ["password", "passphrase", "secret", "token", "conninfo", "_command", "_options", "_key"];
 /// The starts of keys that differ between nodes by design.
 const PER_NODE: [&str; 11] = [
@@ -68,7 +68,7 @@ pub fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting {
 pub fn settings(texts: &Texts) -> Settings {
     let section = |name: &str| {
         let (text, mut keys) = (texts.get(&format!("{name}.yaml")), BTreeMap::new());
-        let tree = text.and_then(|text| serde_saphyr::from_str(text).ok());
+        let tree = text.and_then(|text| super::parse("".as_ref(), text).ok());
         tree.inspect(|tree| flatten(String::new(), tree, &mut keys));
         // A node may reach the planes by addresses of its own.
         if let Some(Setting::Text(planes)) = keys.get_mut("plane") {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
-use super::Problem;
+use super::{Problem, yaml};
 use crate::model::topology::{Cluster, Role};
 
 /// One source of values.
@@ -20,8 +20,9 @@ struct Layer {
 impl Layer {
     fn parse(place: &Path, text: String) -> Result<Self, Problem> {
         // `no` may be a region, so only the merged policy's own types decide what it means.
-        let options = serde_saphyr::options! { strict_booleans: true };
-        let tree = serde_saphyr::from_str_with_options(&text, options);
+        let mut options = yaml::options();
+        options.strict_booleans = true;
+        let tree = serde_saphyr::from_str_with_options(yaml::without_last_marker(&text), options);
         match tree.map_err(|error| Problem::from_yaml(place, &error))? {
             Value::Null => Ok(Self { place: place.into(), text, tree: Map::new().into() }),
             tree @ Value::Object(_) => Ok(Self { place: place.into(), text, tree }),

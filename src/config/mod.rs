@@ -33,12 +33,14 @@ pub mod sources;
 pub mod store;
 pub mod supervisor;
 pub mod token;
+mod yaml;
 
 pub use agent::AgentConfig;
 pub use allowlist::Allowlist;
 pub use identity::Identity;
 pub use plane::PlaneConfig;
 pub use problem::Problem;
+pub(crate) use yaml::parse;
 
 use std::path::{Component, Path, PathBuf};
 
@@ -110,10 +112,6 @@ fn rbac_file(file: &Path, named: Option<&Path>, allowlist: &Path) -> Option<Path
 /// Where a process looks for changes: a missing `rbac.yaml` may appear later.
 fn watched_rbac(rbac: Option<&Path>, allowlist: &Path) -> PathBuf {
     rbac.map_or_else(|| allowlist.with_file_name("rbac.yaml"), Path::to_owned)
-}
-
-pub(crate) fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, Problem> {
-    serde_saphyr::from_str(text).map_err(|e| Problem::from_yaml(path, &e))
 }
 
 /// The path with symbolic links resolved. The path itself need not exist.

@@ -116,17 +116,23 @@ impl Problem {
 fn in_users_terms(error: &serde_saphyr::Error) -> String {
     use serde_saphyr::Error;
     match error {
-        Error::NullIntoString { .. } => "a value is missing after this key".into(),
+        Error::NullIntoString { .. } => "expected a value".into(),
+        Error::MultipleDocuments { .. } => {
+            "a second YAML document begins here; expected one".into()
+        }
+        Error::Budget { .. } => {
+            "the file has too many values or aliases, or is nested too deeply".into()
+        }
         Error::DuplicateMappingKey { key: Some(key), .. } => {
             format!("the key {key:?} appears twice; keep one")
         }
         Error::InvalidScalar { ty, .. } => match *ty {
             "u16" => "expected a port number from 1 to 65535",
-            "f32" | "f64" => "expected a number",
+
             ty if ty.starts_with("bool") => "expected true or false",
             ty if ty.starts_with('u') => "expected a whole number, 0 or greater",
             ty if ty.starts_with('i') => "expected a whole number",
-            _ => "this value is not valid here",
+            _ => "expected a number",
         }
         .into(),
         Error::Unexpected { expected, .. } => match *expected {

@@ -87,7 +87,7 @@ fn mistakes_are_refused_with_their_place_and_the_nearest_word() {
         (CONTINUITY.split_inclusive("approval_workflows:\n").next().unwrap().into(), "", "empty"),
         ("rbac:\n".into(), "", "empty"),
         (CONTINUITY.replace("approvers: 1", "approvers: 3"), "38:27", "fewer than the 3"),
-        (CONTINUITY.replace("name: continuity_viewer", "name:"), "4", "a value is missing"),
+        (CONTINUITY.replace("name: continuity_viewer", "name:"), "4", "name is empty"),
     ] {
         let refusal = load(&text, &TEAM).unwrap_err();
         assert!(

@@ -204,17 +204,33 @@ fn numbers_may_be_quoted_and_carry_units() {
 #[test]
 fn syntax_errors_are_in_the_users_terms() {
     for (from, to, expected) in [
-        ("hostname: 10.0.1.10", "hostname:", "7:13: a value is missing after this key"),
+        ("hostname: 10.0.1.10", "hostname:", "7:13: hostname is empty; expected a value"),
         ("quorum_size: 2", "name: Again", "3:1: the key \"name\" appears twice; keep one"),
-        ("quorum_size: 2", "quorum_size: two", "3:14: expected a whole number, 0 or greater"),
-        ("priority: 100", "agent_port: 70000", "12:17: expected a port number from 1 to 65535"),
-        ("[region-1, region-2]", "region-1", "4:10: expected a list, such as [a, b]"),
-        ("site: site-a", "site: [a]", "10:11: expected a single value, not a list or keys"),
+        (
+            "quorum_size: 2",
+            "quorum_size: two",
+            "3:14: quorum_size is two; expected a whole number, 0 or greater",
+        ),
+        (
+            "priority: 100",
+            "agent_port: 70000",
+            "12:17: agent_port is 70000; expected a port number from 1 to 65535",
+        ),
+        (
+            "[region-1, region-2]",
+            "region-1 region-2",
+            "4:10: regions is region-1 region-2; expected a list, such as [a, b]",
+        ),
+        (
+            "site: site-a",
+            "site: [a]",
+            "10:11: site is [a]; expected a single value, not a list or keys",
+        ),
     ] {
         assert_eq!(cluster_error(from, to), format!("cluster.yaml:{expected}"));
     }
     let refused = policy_error("require_quorum: true", "require_quorum: maybe");
-    assert_eq!(refused, "policy.yaml:5:17: expected true or false");
+    assert_eq!(refused, "policy.yaml:5:17: require_quorum is maybe; expected true or false");
 }
 
 #[test]

@@ -186,8 +186,10 @@ impl Merged {
 fn merge(base: &mut Value, over: &Value) {
     match (base, over) {
         (Value::Object(base), Value::Object(over)) => {
-            over.iter()
-                .for_each(|(key, value)| merge(base.entry(key).or_insert(Value::Null), value));
+            // An empty key or section counts as absent.
+            for (key, value) in over.iter().filter(|(_, value)| !value.is_null()) {
+                merge(base.entry(key).or_insert(Value::Null), value);
+            }
         }
         (base, over) => *base = over.clone(),
     }
@@ -264,6 +266,12 @@ mod tests {
         ];
         assert_eq!(times, [20, 3, 14, 5].map(Span::secs));
         assert_eq!((&*policy.name, policy.constraints.max_failovers_per_hour), ("no", 7));
+        write("l/environments/prod.yaml", "stabilise_s:\nconstraints:\n  # cooldown_s: 600\n---\n");
+        let policy = read(&[]).unwrap();
+        assert_eq!(
+            (policy.stabilise, policy.constraints.max_failovers_per_hour),
+            (Span::secs(2), 7)
+        );
 
         assert!(
             read(&[("EU_WEST_1__STRATEGY", "x")])

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde_saphyr::Spanned;
 
-use super::number::Seconds;
+use super::number::SecondsUpTo;
 use super::routes::within;
 use super::{Problem, beside, names};
 use crate::model::backup::BackupSettings;
@@ -22,9 +22,9 @@ pub(super) struct BackupEntry {
     /// pgBackRest's configuration file on every node. Default: pgBackRest's own default.
     config: Option<PathBuf>,
     /// An alert is raised if the last backup is older, in seconds. Default: 93600 (26 hours).
-    max_age_s: Option<Spanned<Seconds>>,
+    max_age_s: Option<Spanned<SecondsUpTo<AGE_S_MAX>>>,
     /// An alert is raised if the archived WAL ends longer ago, in seconds. Default: 3600.
-    max_wal_age_s: Option<Spanned<Seconds>>,
+    max_wal_age_s: Option<Spanned<SecondsUpTo<AGE_S_MAX>>>,
     /// What `quorate backup verify` runs on the restored copy. It must return a row whose first value is
     /// not false or null. Default: a count of `pg_class`.
     verify_query: Option<String>,

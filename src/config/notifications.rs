@@ -8,7 +8,7 @@ use reqwest::Url;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
 
-use super::number::{Seconds, Whole};
+use super::number::{Days, Decimal, Facility, Seconds};
 use super::secret::{Secret, SecretEntry};
 use super::{Problem, beside, names};
 use crate::model::Span;
@@ -114,8 +114,8 @@ struct SyslogEntry {
     server: Spanned<String>,
     /// `tcp`, `tls` or `udp`. Default: `tcp`.
     transport: Option<SyslogTransport>,
-    /// The facility's number, from 0 to 23. Default: 16 (`local0`).
-    facility: Option<Whole<23>>,
+    /// The facility's name, or its number from 0 to 23. Default: `local0`.
+    facility: Option<Facility>,
     /// With `tls`: path of a client certificate (PEM). Default: none.
     cert: Option<Spanned<PathBuf>>,
     /// Path of that certificate's private key (PEM). Required with `cert`.
@@ -137,9 +137,9 @@ struct HeartbeatEntry {
 #[serde(deny_unknown_fields)]
 struct BudgetEntry {
     /// The availability objective in percent, above 0 and below 100, such as 99.99. Required.
-    availability_percent: Spanned<f64>,
+    availability_percent: Spanned<Decimal>,
     /// The length of the sliding window in days, from 1 to 366. Default: 30.
-    window_days: Option<Spanned<Whole<366>>>,
+    window_days: Option<Spanned<Days>>,
 }
 
 /// How a connection to an SMTP server is encrypted.
@@ -367,7 +367,7 @@ impl Notifications {
 }
 
 fn budget(path: &Path, entry: &BudgetEntry) -> Result<ErrorBudget, Problem> {
-    let availability = entry.availability_percent.value;
+    let availability = entry.availability_percent.value.0;
     if !(availability > 0.0 && availability < 100.0) {
         let what = "availability_percent must be above 0 and below 100";
         return Err(Problem::at(path, &entry.availability_percent, what));

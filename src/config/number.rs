@@ -11,13 +11,22 @@ const SECONDS: u8 = 1;
 const MILLISECONDS: u8 = 2;
 const BYTES: u8 = 3;
 const MEBIBYTES: u8 = 4;
+const DAYS: u8 = 5;
+const FACILITY: u8 = 6;
+
+/// The names of the syslog facilities, by number.
+const FACILITIES: &str = "kern user mail daemon auth syslog lpr news uucp cron authpriv ftp ntp audit alert \
+                          clock local0 local1 local2 local3 local4 local5 local6 local7";
 
 /// A whole number from 0 to `MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Whole<const MAX: u64, const UNIT: u8 = COUNT>(pub(super) u64);
 
 /// Seconds, up to 31 days, which is longer than any policy needs.
-pub(super) type Seconds = Whole<2_678_400, SECONDS>;
+pub(super) type Seconds = SecondsUpTo<2_678_400>;
+pub(super) type SecondsUpTo<const MAX: u64> = Whole<MAX, SECONDS>;
+pub(super) type Days = Whole<366, DAYS>;
+pub(super) type Facility = Whole<23, FACILITY>;
 /// Milliseconds, at most an hour.
 pub(super) type Millis = Whole<3_600_000, MILLISECONDS>;
 pub(super) type Percent = Whole<100>;
@@ -50,6 +59,8 @@ impl<const MAX: u64, const UNIT: u8> Limited<MAX, UNIT> {
             MILLISECONDS => {
                 format!("a whole number of milliseconds from 0 to {MAX}, such as 500 or 5s")
             }
+            DAYS => format!("a whole number of days from 0 to {MAX}, such as 30 or 4w"),
+            FACILITY => format!("a facility: a number from 0 to {MAX}, or a name such as local0"),
             BYTES => "a number of bytes, such as 4096 or 16MB".into(),
             MEBIBYTES => "a whole number of megabytes, such as 512 or 10GB".into(),
             _ => format!("a whole number from 0 to {MAX}"),
@@ -70,6 +81,11 @@ impl<const MAX: u64, const UNIT: u8> Limited<MAX, UNIT> {
         let (amount, unit) = match UNIT {
             SECONDS => (nanos()?, 1_000_000_000),
             MILLISECONDS => (nanos()?, 1_000_000),
+            DAYS => (nanos()?, 86_400_000_000_000),
+            FACILITY => {
+                (FACILITIES.split(' ').position(|name| name.eq_ignore_ascii_case(text))? as u128, 1)
+            }
+            COUNT if MAX == 100 => (text.strip_suffix('%')?.trim().parse().ok()?, 1),
             BYTES => (size::bytes(text)?.into(), 1),
             MEBIBYTES => (size::bytes(text)?.into(), 1 << 20),
             _ => return None,
@@ -97,5 +113,21 @@ impl<const MAX: u64, const UNIT: u8> Visitor<'_> for Limited<MAX, UNIT> {
     fn visit_str<E: de::Error>(self, v: &str) -> Result<Self::Value, E> {
         let text = v.trim();
         Self::checked(text.parse().ok().or_else(|| Self::with_unit(text)), v)
+    }
+}
+
+/// A number that may have a fraction, and may be written as `1_000`, `99.9%` or a size such as `16MB`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Decimal(pub(super) f64);
+
+impl<'de> Deserialize<'de> for Decimal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let plain = text.trim().trim_end_matches('%').trim().replace('_', "");
+        let number = plain.parse().ok().or_else(|| Some(size::bytes(&plain)? as f64));
+        let expected = &"a number, such as 0.5, 99.9% or 16MB";
+        number
+            .map(Self)
+            .ok_or_else(|| de::Error::invalid_type(de::Unexpected::Str(&text), expected))
     }
 }

@@ -113,7 +113,11 @@ impl Pins {
             return Ok(());
         }
         let digest = |one: &str| {
-            let digits = one.trim().to_ascii_lowercase().strip_prefix("sha256:")?.replace(':', "");
+            let one = one.trim().to_ascii_lowercase();
+            let digits = one
+                .strip_prefix("sha256:")
+                .or(one.strip_prefix("sha256 fingerprint="))?
+                .replace(':', "");
             hex::decode(digits).ok()?.try_into().ok()
         };
         let digests: Option<Vec<[u8; 32]>> = text.value.split(',').map(digest).collect();

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_saphyr::Spanned;
 
 use super::notifications::http_url;
-use super::number::{Millis, Whole};
+use super::number::{Decimal, Millis, Whole};
 use super::routes::{LoginEntry, within};
 use super::secret::{Secret, SecretEntry};
 use super::{Problem, beside, names};
@@ -52,13 +52,13 @@ struct ProbeEntry {
     /// Any other value has failed. Default: none.
     equals: Option<String>,
     /// A greater value is degraded. Default: none.
-    warn_above: Option<f64>,
+    warn_above: Option<Decimal>,
     /// A greater value has failed. Default: none.
-    fail_above: Option<f64>,
+    fail_above: Option<Decimal>,
     /// A smaller value is degraded. Default: none.
-    warn_below: Option<f64>,
+    warn_below: Option<Decimal>,
     /// A smaller value has failed. Default: none.
-    fail_below: Option<f64>,
+    fail_below: Option<Decimal>,
 }
 
 #[derive(Deserialize)]
@@ -194,7 +194,9 @@ pub fn parse(path: &Path, text: &str, cluster: Option<&Cluster>) -> Result<Vec<P
 
 fn probe(path: &Path, entry: &ProbeEntry) -> Result<Probe, Problem> {
     let check = check(path, entry)?;
-    let ProbeEntry { warn_below, warn_above, fail_below, fail_above, .. } = *entry;
+    let [warn_below, warn_above, fail_below, fail_above] =
+        [entry.warn_below, entry.warn_above, entry.fail_below, entry.fail_above]
+            .map(|limit| Some(limit?.0));
     let limits = Limits {
         equals: entry.equals.clone(),
         warn: (warn_below, warn_above),

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_saphyr::Spanned;
 
 use super::Problem;
-use super::number::Whole;
+use super::number::{SecondsUpTo, Whole};
 use crate::model::Span;
 use crate::model::text::counted;
 
@@ -165,7 +165,7 @@ struct WorkflowEntry {
     allowed_roles: Vec<Spanned<String>>,
     /// How long a plan waits for approval and execution, counted from its creation, in seconds,
     /// from 1 to 604800 (7 days). It takes a plain number without a unit. Required.
-    timeout_sec: Spanned<Whole<604_800>>,
+    timeout_sec: Spanned<SecondsUpTo<604_800>>,
 }
 
 #[derive(Deserialize)]

@@ -65,7 +65,7 @@ struct PoolerEntry {
     file: PathBuf,
     /// Each database's name in PgBouncer, and its settings besides `host` and `port`, such as
     /// `dbname=shop pool_size=20`. The name `*` is the fallback entry. Required.
-    databases: Spanned<BTreeMap<String, String>>,
+    databases: Spanned<BTreeMap<String, Option<String>>>,
     /// Other databases in PgBouncer that lead to a standby on purpose, and need no warning. Default: none.
     #[serde(default)]
     read_only: Vec<String>,
@@ -259,7 +259,13 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
     if entry.databases.value.is_empty() {
         return refused("databases is empty".into());
     }
-    for (name, settings) in &entry.databases.value {
+    let databases = entry
+        .databases
+        .value
+        .iter()
+        .map(|(name, settings)| (name.clone(), settings.clone().unwrap_or_default()));
+    let databases: BTreeMap<String, String> = databases.collect();
+    for (name, settings) in &databases {
         if name != "*" {
             let (referenced, defined) = (entry.databases.referenced, entry.databases.defined);
             names::id(path, &Spanned::new(name.clone(), referenced, defined), "database")?;
@@ -284,7 +290,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
     Ok(Pooler {
         admin,
         file: beside(path, &entry.file),
-        databases: entry.databases.value.clone(),
+        databases,
         read_only: entry.read_only.clone(),
         pause_budget: Span::millis(within(
             path,

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_saphyr::Spanned;
 
 use super::notifications::is_loopback;
-use super::number::Whole;
+use super::number::SecondsUpTo;
 use super::secret::{Secret, SecretEntry};
 use super::{Problem, beside};
 
@@ -32,7 +32,7 @@ struct EtcdEntry {
     /// `/quorate`.
     prefix: Option<String>,
     /// How long a failed leader keeps the lead, in seconds, from 2 to 300. Default: 5.
-    lease_s: Option<Spanned<Whole<300>>>,
+    lease_s: Option<Spanned<SecondsUpTo<300>>>,
     /// Path of the CA certificate (PEM) that issued etcd's. Required with `https`.
     ca: Option<PathBuf>,
     /// Path of the client certificate (PEM) for etcd. Default: none.

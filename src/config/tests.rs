@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{cluster, policy};
+use super::{Allowlist, Problem, cluster, notifications, policy, probes, rbac};
 
 const CLUSTER: &str = "\
 cluster_id: prod-cluster
@@ -345,4 +345,35 @@ fn a_certificate_dn_is_compared_in_any_usual_notation() {
             .unwrap()
             .contains("O=Other, and its certificate_dn is /O=Shop")
     );
+}
+
+#[test]
+fn numbers_may_be_written_with_their_units_and_names() {
+    let path = Path::new("f");
+    let text = "channels: [{name: s, syslog: {server: 'h:514', transport: TCP, facility: local1}}]\n\
+                error_budget: {availability_percent: 99.9%, window_days: 30d}";
+    let read = notifications::Notifications::parse(path, text).unwrap();
+    assert!(matches!(read.channels[0].target, notifications::Target::Syslog(_, _, 17)));
+    assert_eq!(
+        read.error_budget,
+        Some(notifications::ErrorBudget { availability: 99.9, days: 30 })
+    );
+    let text = "probes: [{name: p, prometheus: {url: 'http://h', query: q}, warn_above: 1_000, fail_above: 16MB}]";
+    let limits = &probes::parse(path, text, None).unwrap()[0].limits;
+    assert_eq!((limits.warn.1, limits.fail.1), (Some(1e3), Some(16_777_216.0)));
+    let text = "rbac: {approval_workflows: {manual_failover: {required_approvers: 1, allowed_roles: [admin], timeout_sec: 10m}}}";
+    assert_eq!(
+        rbac::Rbac::parse(path, text).unwrap().workflow_for(false).unwrap().timeout.as_millis(),
+        600_000
+    );
+    let text = format!("{CLUSTER}backup: {{stanza: s, max_age_s: 35d}}");
+    assert_eq!(
+        cluster::parse(path, &text).unwrap().backup.unwrap().max_age.as_millis(),
+        35 * 86_400_000
+    );
+    let text = format!(
+        "identities: [{{name: a, roles: [viewer], fingerprint: 'sha256 Fingerprint=AB{}'}}]",
+        ":AB".repeat(31)
+    );
+    assert!(Allowlist::parse(path, &text).unwrap().pins().is_pinned("a"));
 }

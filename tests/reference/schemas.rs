@@ -47,11 +47,13 @@ fn of_type(sources: &[String], kind: &str) -> Value {
         "String" | "PathBuf" => json!({"type": ["string", "number"]}),
         "Planes" => json!({"type": ["string", "array"], "items": {"type": "string"}}),
         "bool" => json!({"type": "boolean"}),
+        "Decimal" => json!({"type": ["number", "string"]}),
         "f64" => json!({"type": "number"}),
         "i64" => json!({"type": "integer"}),
         "u16" | "u32" | "u64" | "usize" => json!({"type": "integer", "minimum": 0}),
         // These may be quoted, or carry a unit.
-        "Whole" | "Percent" | "Seconds" | "Millis" | "Bytes" | "Mebibytes" => {
+        "Whole" | "SecondsUpTo" | "Days" | "Facility" | "Percent" | "Seconds" | "Millis"
+        | "Bytes" | "Mebibytes" => {
             json!({"type": ["integer", "string"], "minimum": 0})
         }
         _ => match body(sources, name) {

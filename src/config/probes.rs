@@ -49,7 +49,7 @@ struct ProbeEntry {
     failure_threshold: Option<Spanned<Whole<100>>>,
     /// How many consecutive better results change the state, from 1 to 100. Default: 2.
     recovery_threshold: Option<Spanned<Whole<100>>>,
-    /// Any other value has failed. Default: none.
+    /// Any other value has failed. Numbers and booleans are compared by what they mean. Default: none.
     equals: Option<String>,
     /// A greater value is degraded. Default: none.
     warn_above: Option<Decimal>,

@@ -63,6 +63,15 @@ impl Reading {
 /// The longest value that is quoted in a message, in characters.
 const QUOTED_MAX: usize = 60;
 
+/// A boolean as YAML, JSON or PostgreSQL write it.
+fn truth(text: &str) -> Option<bool> {
+    match &*text.to_lowercase() {
+        "true" | "t" | "yes" | "on" => Some(true),
+        "false" | "f" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
 impl Limits {
     /// Whether any limit needs a number.
     pub fn is_numeric(&self) -> bool {
@@ -79,7 +88,9 @@ impl Limits {
             low.or(above.filter(|limit| value > *limit).map(|limit| side("above", limit)))
         };
         let differs = |wanted: &&String| {
-            *wanted != text && value.is_none_or(|value| number(wanted) != Some(value))
+            *wanted != text
+                && value.is_none_or(|value| number(wanted) != Some(value))
+                && truth(wanted).is_none_or(|wanted| truth(text) != Some(wanted))
         };
         let (state, why) = if let Some(wanted) = self.equals.as_ref().filter(differs) {
             (ProbeState::Failed, format!("{quoted:?} is not {wanted:?}"))
@@ -191,6 +202,10 @@ mod tests {
         assert_eq!(
             [equals("green", "green"), equals("green", "red"), equals("1", "1.0")],
             [Healthy, Failed, Healthy]
+        );
+        assert_eq!(
+            [equals("True", "true"), equals("true", "t"), equals("True", "false")],
+            [Healthy, Healthy, Failed]
         );
     }
 

@@ -69,10 +69,11 @@ struct File {
     state_dir: Spanned<PathBuf>,
     /// The `host:port` on which the agent accepts TLS connections from other agents and from
     /// clients, such as `0.0.0.0:7420`. Required.
+    #[serde(deserialize_with = "super::names::listen")]
     listen: String,
     /// The `host:port` of the HTTP endpoint for load balancers' health checks and for monitoring,
     /// such as `0.0.0.0:7421`. Default: disabled.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "super::names::may_listen")]
     http: Option<String>,
     /// The `host:port` of the control plane, or a list of [several](planes.md). Without it the agent
     /// votes and manages its server, but reports to no plane. Default: none.

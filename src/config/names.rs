@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use serde::de::{Error as _, Unexpected};
+use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
 use tokio_rustls::rustls::pki_types::ServerName;
 
@@ -68,6 +70,26 @@ pub(super) fn hostname(path: &Path, value: &Spanned<String>) -> Result<(), Probl
 /// Whether `text` is a host name or an IP address.
 pub(super) fn is_host(text: &str) -> bool {
     ServerName::try_from(text).is_ok()
+}
+
+/// Reads an address to listen on.
+pub(super) fn listen<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    match text.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text),
+        _ => {
+            Err(D::Error::invalid_type(Unexpected::Str(&text), &"host:port, such as 0.0.0.0:7430"))
+        }
+    }
+}
+
+/// The same for an endpoint that is optional.
+pub(super) fn may_listen<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
+    #[derive(Deserialize)]
+    struct Address(#[serde(deserialize_with = "listen")] String);
+    Ok(Option::<Address>::deserialize(deserializer)?.map(|address| address.0))
 }
 
 /// Splits `host:port`, and removes the brackets of an IPv6 address.

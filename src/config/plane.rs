@@ -45,6 +45,7 @@ struct File {
     store: Option<StoreEntry>,
     /// The `host:port` on which the plane accepts TLS connections from agents and users, such as
     /// `0.0.0.0:7430`. Required.
+    #[serde(deserialize_with = "super::names::listen")]
     listen: String,
     /// The plane's HTTP endpoints. Default: disabled.
     #[serde(default)]
@@ -63,11 +64,14 @@ struct File {
 pub struct Http {
     /// The `host:port` for `/metrics` and `/health/live`, `/health/ready` and `/health/deep`, which
     /// need no authentication, such as `0.0.0.0:7431`. Default: disabled.
+    #[serde(default, deserialize_with = "super::names::may_listen")]
     pub monitoring: Option<String>,
     /// The `host:port` of the [HTTP API](api.md) over TLS, such as `0.0.0.0:7432`. Default: disabled.
+    #[serde(default, deserialize_with = "super::names::may_listen")]
     pub api: Option<String>,
     /// The same API without TLS, which is allowed on loopback only, such as `127.0.0.1:7433`.
     /// Default: disabled.
+    #[serde(default, deserialize_with = "super::names::may_listen")]
     pub api_plain: Option<String>,
 }
 

@@ -71,6 +71,7 @@ impl RedisEntry {
 #[serde(deny_unknown_fields)]
 pub struct SentinelConfig {
     /// The `host:port` to listen on, such as `0.0.0.0:26379`. Required.
+    #[serde(deserialize_with = "super::names::listen")]
     pub listen: String,
     /// The master name that clients ask for. Default: the `cluster_id`.
     pub name: Option<String>,

@@ -12,8 +12,10 @@ use crate::config::pins::Pins;
 use crate::config::plane::PlaneFiles;
 use crate::config::rbac::Rbac;
 use crate::config::{self, AgentConfig, Allowlist, Identity, PlaneConfig, Problem, TlsFiles};
-use crate::model::topology::Cluster;
+use crate::model::route::{Method, Route};
+use crate::model::topology::{Cluster, Role};
 use crate::runbook::Library;
+use crate::wire::outbound;
 use crate::wire::tls::Credentials;
 
 /// The kinds of file, each with a top-level key that identifies it when the name does not. The first
@@ -85,6 +87,7 @@ pub fn check(path: &Path) -> Result<&'static str, Problem> {
         "agent" => {
             let agent = AgentConfig::read(path)?;
             check_members(path, &agent.cluster, &agent.allowlist)?;
+            check_logins(path, &agent)?;
             check_certificate(
                 &agent.tls,
                 (agent.node.node_id.as_str(), agent.allowlist.pins()),
@@ -134,6 +137,27 @@ fn check_plane(path: &Path, plane: &PlaneConfig) -> Result<(), Problem> {
     check_members(path, &plane.cluster, &plane.allowlist)?;
     Library::load(plane.runbooks.as_deref())?;
     check_certificate(&plane.tls, ("plane", plane.allowlist.pins()), Credentials::unfit_for_node)
+}
+
+/// Reads the passwords and certificates of the routes that this agent updates.
+fn check_logins(path: &Path, agent: &AgentConfig) -> Result<(), Problem> {
+    let is_own = |route: &&Route| {
+        if route.nodes.is_empty() {
+            agent.node.role != Role::Witness
+        } else {
+            route.nodes.contains(&agent.node.node_id)
+        }
+    };
+    for route in agent.cluster.routes.iter().filter(is_own) {
+        let admin =
+            if let Method::Pgbouncer(pooler) = &route.method { Some(&pooler.admin) } else { None };
+        for login in admin.into_iter().chain([&route.client]) {
+            let read =
+                outbound::password(login).and_then(|_| outbound::tls(login.ca.as_deref(), false));
+            read.map_err(|why| Problem::file(path, format!("route {}: {why}", route.name)))?;
+        }
+    }
+    Ok(())
 }
 
 /// A node that is not in the allowlist starts normally, but all its peers refuse it.

@@ -294,3 +294,24 @@ async fn a_revocation_closes_an_open_connection() {
         assert_eq!(open.read_u8().await.is_ok(), stays_open, "{revoked}");
     }
 }
+
+#[test]
+fn what_would_fail_at_start_or_in_a_failover_fails_the_check() {
+    let route = "routes: [{name: r, command: [x], client: {address: 'h:1', user: u, password_file: gone}}]\nnodes:";
+    for (file, from, to, cause) in [
+        ("plane/plane.yaml", "listen: ", "listen: 7430 #", "listen is 7430; expected host:port"),
+        (
+            "plane/plane.yaml",
+            "# http: {monitoring: ",
+            "http: {monitoring: 7431} #",
+            "monitoring is 7431; expected host:port",
+        ),
+        ("nodes/db1/agent.yaml", "listen: ", "listen: ':7420' #", "expected host:port"),
+        ("nodes/db1/cluster.yaml", "nodes:", route, "gone: cannot be read"),
+    ] {
+        let out = written(&orders());
+        let text = std::fs::read_to_string(out.path().join(file)).unwrap();
+        std::fs::write(out.path().join(file), text.replacen(from, to, 1)).unwrap();
+        assert!(problems(out.path()).concat().contains(cause), "{:?}", problems(out.path()));
+    }
+}

@@ -100,7 +100,7 @@ struct Entry {
     token_hash: Option<Spanned<String>>,
     /// The ids of the clusters in which this entry applies. There it replaces an entry with the same
     /// name and no `clusters`. Default: all.
-    clusters: Option<Vec<String>>,
+    clusters: Option<Vec<Spanned<String>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -119,6 +119,8 @@ pub struct Allowlist {
     pins: Pins,
     /// The identity that each token's hash stands for.
     tokens: BTreeMap<String, String>,
+    /// The clusters that its entries are limited to.
+    pub(super) named_clusters: Vec<Spanned<String>>,
 }
 
 fn add_tokens(
@@ -217,8 +219,14 @@ impl Allowlist {
         // Without a cluster, the approvers may all be among the entries that are left out.
         let is_complete = cluster.is_some() || limited.is_empty();
         let applies = |entry: &Entry| {
-            entry.clusters.iter().flatten().any(|id| cluster.is_some_and(|own| own.as_str() == id))
+            entry
+                .clusters
+                .iter()
+                .flatten()
+                .any(|id| cluster.is_some_and(|own| own.as_str() == id.value))
         };
+        let named_clusters =
+            limited.iter().flat_map(|entry| entry.clusters.clone()).flatten().collect();
         let limited: Vec<Entry> = limited.into_iter().filter(applies).collect();
         entries.retain(|entry| !limited.iter().any(|own| own.name.value == entry.name.value));
         for entry in entries.into_iter().chain(limited) {
@@ -262,7 +270,8 @@ impl Allowlist {
                 ));
             }
         }
-        let mut allowlist = Self { identities, rbac, workflow_digest: String::new(), pins, tokens };
+        let mut allowlist =
+            Self { identities, rbac, workflow_digest: String::new(), pins, tokens, named_clusters };
         if is_complete {
             allowlist.check_satisfiable(path)?;
         }

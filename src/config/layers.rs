@@ -109,8 +109,15 @@ impl Merged {
             [("regions", home(cluster)), ("environments", &cluster.environment.to_lowercase())]
         {
             let file = |extension| directory.join(kind).join(format!("{name}.{extension}"));
-            let present = |extension| super::named_or_present(path, None, file(extension));
-            let Some(file) = present("yaml").or_else(|| present("yml")) else { continue };
+            let short = Some(file("yml"))
+                .filter(|short| short.symlink_metadata().is_ok() && !file("yaml").exists());
+            let Some(file) = short.or_else(|| super::named_or_present(path, None, file("yaml")))
+            else {
+                if !directory.join(kind).exists() {
+                    super::warn_of_misnamed(&directory.join(kind));
+                }
+                continue;
+            };
             let mut layer = Layer::parse(&file, super::read_text(&file)?)?;
             if layer.has(&["layers".into()]) {
                 return Err(wrong(&layer, "layers", "only policy.yaml may have layers".into()));

@@ -100,7 +100,32 @@ fn named_or_present(file: &Path, named: Option<&Path>, default: PathBuf) -> Opti
     let absent = |e: std::io::Error| e.kind() == std::io::ErrorKind::NotFound;
     match named {
         Some(named) => Some(beside(file, named)),
-        None => (!default.symlink_metadata().is_err_and(absent)).then_some(default),
+        None if default.symlink_metadata().is_err_and(absent) => {
+            warn_of_misnamed(&default);
+            None
+        }
+        None => Some(default),
+    }
+}
+
+/// Warns of a file that is not read because its name is almost that of `absent`.
+fn warn_of_misnamed(absent: &Path) {
+    let essence = |path: &Path| {
+        let name = path.file_name()?.to_str()?.to_lowercase().replace('_', "-");
+        Some(
+            name.trim_end_matches(".yaml")
+                .trim_end_matches(".yml")
+                .trim_end_matches('s')
+                .to_owned(),
+        )
+    };
+    let others = absent.parent().and_then(|directory| std::fs::read_dir(directory).ok());
+    let others = others.into_iter().flatten().flatten().map(|entry| entry.path());
+    for other in others.filter(|other| {
+        essence(other) == essence(absent) && other.is_dir() == absent.extension().is_none()
+    }) {
+        let name = absent.file_name().unwrap_or_default().display();
+        Problem::file(&other, format!("is not read; the name has to be {name}")).warn();
     }
 }
 

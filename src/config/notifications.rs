@@ -46,7 +46,7 @@ struct ChannelEntry {
     /// PagerDuty, otherwise `info`.
     min_severity: Option<Spanned<Severity>>,
     /// The ids of the clusters whose events are sent. Default: all.
-    clusters: Option<Vec<String>>,
+    clusters: Option<Vec<Spanned<String>>>,
     /// Path of the CA certificates (PEM) to trust for this channel. Default: the system's.
     ca: Option<PathBuf>,
     /// Posts each event as JSON.
@@ -267,7 +267,7 @@ pub struct Channel {
     pub(crate) certificate: Option<(PathBuf, PathBuf)>,
     events: Option<BTreeSet<EventKind>>,
     min_severity: Severity,
-    clusters: Option<Vec<String>>,
+    pub(super) clusters: Option<Vec<Spanned<String>>>,
 }
 
 impl Channel {
@@ -290,7 +290,8 @@ impl Channel {
             ) => false,
             (None, ..) => true,
         };
-        let in_scope = self.clusters.as_ref().is_none_or(|ids| ids.iter().any(|id| id == cluster));
+        let in_scope =
+            self.clusters.as_ref().is_none_or(|ids| ids.iter().any(|id| id.value == cluster));
         listed && in_scope && severity >= self.min_severity
     }
 }

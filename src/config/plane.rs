@@ -298,7 +298,7 @@ impl File {
         // A file that several clusters share may name the regions of the others.
         let is_own = of.is_none() || own("probes.yaml").is_some();
         let probes = probes.map(|file| super::probes::read(&file, is_own.then_some(&cluster)));
-        Ok(PlaneConfig {
+        let config = PlaneConfig {
             probes: in_regions(&cluster, probes.transpose()?.unwrap_or_default()),
             policy: super::policy::read(&policy, &cluster)?,
             allowlist: Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?,
@@ -317,7 +317,9 @@ impl File {
             cluster,
             sources,
             in_directory: of.is_some(),
-        })
+        };
+        config.warn_of_unknown_clusters(of.map(|(_, directory)| directory));
+        Ok(config)
     }
 }
 
@@ -337,6 +339,32 @@ impl PlaneConfig {
         let file: File = super::read(path)?;
         file.directory(path)?;
         file.config(path, None)
+    }
+
+    /// They are no error, because one file may serve several planes.
+    fn warn_of_unknown_clusters(&self, directory: Option<&Path>) {
+        let own = self.cluster.cluster_id.as_str();
+        let channels = self
+            .notifications
+            .channels
+            .iter()
+            .flat_map(|channel| channel.clusters.iter().flatten());
+        let named = channels
+            .map(|id| ("notifications.yaml", id))
+            .chain(self.allowlist.named_clusters.iter().map(|id| ("allowlist.yaml", id)));
+        for (file, id) in named {
+            if id.value != own
+                && !directory.is_some_and(|directory| directory.join(&id.value).exists())
+            {
+                let known = directory
+                    .and_then(|directory| subdirectories(directory).ok())
+                    .unwrap_or_default();
+                let what = format!("this plane has no cluster {:?}", id.value);
+                Problem::at(self.sources.path(file), id, what)
+                    .nearest(&id.value, known.iter().map(ClusterId::as_str).chain([own]))
+                    .warn();
+            }
+        }
     }
 
     /// With the policy, access rules, channels and probes of these texts instead of its own.

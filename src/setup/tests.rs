@@ -315,3 +315,28 @@ fn what_would_fail_at_start_or_in_a_failover_fails_the_check() {
         assert!(problems(out.path()).concat().contains(cause), "{:?}", problems(out.path()));
     }
 }
+
+#[test]
+fn a_name_that_refers_to_nothing_is_reported() {
+    let out = written(&orders());
+    let plane = out.path().join("plane");
+    let channel = "channels: [{name: a, clusters: [Orders], webhook: {url: 'http://h'}}]";
+    std::fs::write(plane.join("notifications.yaml"), channel).unwrap();
+    std::fs::write(plane.join("Probe.yml"), "").unwrap();
+    let allowlist = std::fs::read_to_string(plane.join("allowlist.yaml")).unwrap();
+    let entry = "  - {name: ann, roles: [viewer], clusters: [orders, ordres]}\n";
+    std::fs::write(plane.join("allowlist.yaml"), allowlist + entry).unwrap();
+    let (checked, warnings) =
+        crate::config::Problem::warnings_of(|| check::check(&plane.join("plane.yaml")));
+    assert_eq!(checked, Ok("plane"));
+    let found: Vec<_> =
+        warnings.iter().map(|warning| format!("{} {}", warning.what, warning.hint)).collect();
+    assert_eq!(
+        found,
+        [
+            "is not read; the name has to be probes.yaml ",
+            "this plane has no cluster \"Orders\" did you mean \"orders\"?",
+            "this plane has no cluster \"ordres\" did you mean \"orders\"?",
+        ]
+    );
+}

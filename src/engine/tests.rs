@@ -1151,3 +1151,20 @@ fn an_abort_says_whether_the_primary_had_stopped() {
         assert_eq!(ended.why.starts_with("n1 had already stopped"), has_stopped, "{}", ended.why);
     }
 }
+
+#[test]
+fn a_restart_of_the_primarys_agent_is_no_outage_while_the_lease_lasts() {
+    let mut world = World::calm(Strategy::Manual);
+    let mut voter = report("n2");
+    voter.vote.lease_left = Span::secs(1);
+    world.hear(voter);
+    let mut restarted = NodeReport { holding: None, process: 99, ..report("n1") };
+    restarted.resource.state = ResourceState::Unknown;
+    world.hear(restarted.clone());
+    assert_eq!(world.engine.view().state, ClusterState::Degraded, "{}", world.engine.view().why);
+    for mut voter in [report("n2"), report("n3"), restarted] {
+        voter.vote.lease_left = Span::ZERO;
+        world.hear(voter);
+    }
+    assert_eq!(world.engine.view().state, ClusterState::Critical);
+}

@@ -441,6 +441,16 @@ impl Engine {
             let because = self.has_fresh_report(&primary).then(|| mind.why.clone());
             return (ClusterState::Degraded, StateReason::Suspect { node: primary, because });
         }
+        // An agent that has just restarted has not checked its server yet, which goes on under the lease.
+        let was_serving = matches!(self.state, ClusterState::Healthy | ClusterState::Degraded);
+        if mind.why == NodeReason::NotLookedAt
+            && was_serving
+            && self.has_fresh_report(&primary)
+            && !self.lease_is_over()
+        {
+            let because = Some(NodeReason::Words("its agent has restarted".into()));
+            return (ClusterState::Degraded, StateReason::Suspect { node: primary, because });
+        }
         let holding = mind
             .report
             .as_ref()

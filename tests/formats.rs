@@ -1,7 +1,10 @@
 //! Data that earlier releases stored opens whole. `tests/formats/v1` was written by commit 5676be2
-//! and `v0` by f6a8d8f; neither is ever regenerated.
+//! and `v0` by f6a8d8f; later directories are named after their commit. None is ever regenerated.
 
 #![allow(clippy::unwrap_used, reason = "a failed expectation is a failed test")]
+
+#[path = "formats/last_release.rs"]
+mod last_release;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -48,12 +48,15 @@ impl Server {
     }
 
     fn without_authentication(flags: &[&str]) -> Self {
+        Self::in_directory(tempfile::tempdir().unwrap(), flags)
+    }
+
+    fn in_directory(directory: tempfile::TempDir, flags: &[&str]) -> Self {
         // An address of its own on loopback, so that no other test can take the ports.
         let [_, a, b, c] = std::process::id().to_be_bytes();
         let free = || TcpListener::bind((std::net::Ipv4Addr::new(127, a + 1, b, c), 0)).unwrap();
         let [url, peer] =
             [free(), free()].map(|port| format!("http://{}", port.local_addr().unwrap()));
-        let directory = tempfile::tempdir().unwrap();
         let process = Command::new("etcd")
             .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
@@ -261,4 +264,31 @@ fn a_compaction_that_is_not_permitted_is_reported_at_once() {
     // Only recent versions reserve compaction for root.
     let denied = term.client.compact(1).is_err_and(|e| e.to_string().contains("permission denied"));
     assert_eq!(term.health().uncompacted.is_some(), denied);
+}
+
+#[test]
+fn the_etcd_data_of_the_last_release_gives_a_new_leader_the_whole_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir(directory.path().join("plane-1")).unwrap();
+    for name in ["snapshot.db", "plane-1/plane.sqlite"] {
+        let packed =
+            format!("tests/formats/0de2d45-etcd/{}.gz", name.trim_start_matches("plane-1/"));
+        let mut from = flate2::read::GzDecoder::new(std::fs::File::open(packed).unwrap());
+        let mut to = std::fs::File::create(directory.path().join(name)).unwrap();
+        std::io::copy(&mut from, &mut to).unwrap();
+    }
+    let mut restore = Command::new("etcdctl");
+    restore.args(["snapshot", "restore", "snapshot.db"]).current_dir(directory.path());
+    assert!(restore.output().unwrap().status.success());
+    let (server, lab) = (Server::in_directory(directory, &[]), ClusterId::new("lab"));
+    let state =
+        StateDir { only: Some(lab.clone()), keys: Keys::default(), ..server.state("plane-1") };
+    let mut standby =
+        Standby::new(&server.client("plane-1", ""), state.clone(), [lab.clone()].into());
+    let term = until("the end of the old leases", || standby.take_over(WallTime(0)).ok());
+    let store = Etcd::open(term, lab.clone(), state.open(&lab).unwrap()).unwrap();
+    assert!(verify(&store).unwrap().is_ok_and(|records| records > 10));
+    let saved: crate::engine::Snapshot =
+        serde_json::from_str(&store.document("engine").unwrap().unwrap()).unwrap();
+    assert!(saved.hold.is_some());
 }

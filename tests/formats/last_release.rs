@@ -1,0 +1,118 @@
+//! What commit 0de2d45 stored and printed. Its etcd data is tested in `store::etcd`.
+
+use quorate::control::Saved;
+use quorate::model::incident::Incident;
+use quorate::model::seal::Seal;
+
+use super::*;
+
+fn samples() -> tempfile::TempDir {
+    unpacked("tests/formats/0de2d45")
+}
+
+fn read(files: &tempfile::TempDir, name: &str) -> String {
+    std::fs::read_to_string(files.path().join(name)).unwrap()
+}
+
+#[test]
+fn the_stores_and_journals_open_whole() {
+    let files = samples();
+    let mut store = Sqlite::open(&files.path().join("plane.sqlite")).unwrap();
+    assert_eq!(store::verify(&store).unwrap(), Ok(100));
+    let snapshot: Snapshot = assert_round_trip(&store.document("engine").unwrap().unwrap());
+    let pending = snapshot.pending.unwrap();
+    assert!(pending.plan.digest() == pending.digest && snapshot.hold.is_some());
+    let saved =
+        Saved::load(|name| Ok(store.document(name).unwrap()), |name, e| format!("{name}: {e}"));
+    assert!(saved.unwrap().is_some());
+    for journal in ["plane.sqlite", "inc-1.journal"] {
+        quorate(files.path(), &["replay", journal]);
+    }
+    let record = store.records(100, 1).unwrap().remove(0).record;
+    store.append(&Batch { records: &[record], ..Batch::default() }).unwrap();
+    assert_eq!(store::verify(&store).unwrap(), Ok(101));
+
+    let agent = Sqlite::open_alone(&files.path().join("agent.sqlite")).unwrap();
+    let vote: VoterRecord = assert_round_trip(&agent.document("voter").unwrap().unwrap());
+    assert_eq!(vote.voters.unwrap().members.len(), 3);
+    read(&files, "audit-heads.jsonl").lines().for_each(|line| _ = assert_round_trip::<Seal>(line));
+}
+
+#[test]
+fn an_encrypted_store_opens_with_its_key() {
+    let files = unpacked("tests/formats/0de2d45-encrypted");
+    let key = store::Key::parse(read(&files, "store.key").trim()).unwrap();
+    let (path, keys) = (files.path().join("plane.sqlite"), store::Keys::new(Some(key), vec![]));
+    let store = Sqlite::open_with_keys(&path, keys).unwrap();
+    assert!(store::verify(&store).unwrap().is_ok_and(|records| records > 10));
+    let snapshot: Snapshot = assert_round_trip(&store.document("engine").unwrap().unwrap());
+    assert!(snapshot.hold.is_some() && user_version(&path) == 3);
+    journal::parse(&path, &store.journal().unwrap().join("\n")).unwrap();
+}
+
+#[test]
+fn exports_keep_their_seals_and_plans_their_digests() {
+    let files = samples();
+    for export in ["sealed.jsonl", "sealed.csv", "extract.jsonl"] {
+        let verified =
+            quorate(files.path(), &["audit", "verify", "--file", export, "--ca", "ca.pem"]);
+        assert!(verified.contains("sealed by the control plane of lab"), "{verified}");
+    }
+    quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl"]);
+    for name in ["plan.json", "plan-live.json"] {
+        let file: Value = serde_json::from_str(&read(&files, name)).unwrap();
+        let plan: Plan = assert_round_trip(&file["plan"].to_string());
+        assert_eq!(plan.digest().as_str(), file["digest"], "{name}");
+    }
+    quorate(files.path(), &["execute", "--plan", "plan.json", "--dry-run"]);
+    assert_round_trip::<ClusterView>(&read(&files, "status.json"));
+    assert!(
+        serde_json::from_str::<Incident>(&read(&files, "incident.json")).unwrap().loss.is_some()
+    );
+}
+
+#[test]
+fn the_configuration_loads() {
+    let files = samples();
+    let below = files.path().join("process");
+    std::fs::create_dir(&below).unwrap();
+    for name in ["agent.yaml", "plane.yaml", "notifications.yaml", "probes.yaml"] {
+        std::fs::rename(files.path().join(name), below.join(name)).unwrap();
+    }
+    let plane = PlaneConfig::read(&below.join("plane.yaml")).unwrap();
+    assert_eq!((plane.probes.len(), plane.notifications.channels.len()), (1, 1));
+    assert!(AgentConfig::read(&below.join("agent.yaml")).unwrap().allowlist.is_approver("second"));
+    quorate(files.path(), &["runbook", "check", "runbook.yaml"]);
+    quorate(files.path(), &["drill", "check", "drill.yaml"]);
+}
+
+/// A flag that has become a hidden alias is no longer in the help, so it is tried.
+#[test]
+fn every_command_and_flag_is_still_accepted() {
+    let files = samples();
+    for page in read(&files, "help.txt").split("==> quorate").skip(1) {
+        let (command, page) = page.split_once('\n').unwrap();
+        let words: Vec<&str> = command.split_whitespace().collect();
+        let help = quorate(files.path(), &[&words[..], &["--help"]].concat());
+        let options = page.lines().map(str::trim).filter(|line| line.starts_with('-'));
+        let flags =
+            options.filter_map(|line| line.split([' ', '[']).find(|word| word.starts_with("--")));
+        for flag in flags.filter(|flag| !help.split([' ', '[', '\n']).any(|word| word == *flag)) {
+            let mut tried = Command::new(env!("CARGO_BIN_EXE_quorate"));
+            let error = tried.args(&words).args([flag, "--help"]).output().unwrap().stderr;
+            assert!(
+                !String::from_utf8_lossy(&error).contains("unexpected argument"),
+                "{command} {flag}"
+            );
+        }
+    }
+}
+
+#[test]
+fn every_metric_is_still_documented() {
+    let manual = std::fs::read_to_string("docs/monitoring.md").unwrap();
+    let page = read(&samples(), "metrics.txt");
+    let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
+    let missing: Vec<_> = names.filter(|name| !manual.contains(name)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}

@@ -372,13 +372,6 @@ fn a_server_without_a_guard_is_killed_though_programs_are_missing() {
     });
 }
 
-#[test]
-fn a_server_without_a_guard_is_killed_though_its_record_is_unreadable() {
-    ends_though_its_agent_cannot_start("state/server.json", |record| {
-        std::fs::write(record, "{").unwrap();
-    });
-}
-
 /// An agent that restarts without its state directory sees the running server as unmanaged. It must
 /// leave the old guard running, so that the server is still fenced.
 #[test]

@@ -46,11 +46,11 @@ privileges! {
     Simulate "simulate",
     /// Request and withdraw plans.
     GeneratePlan "generate_plan",
-    /// Hold, drain, restart, verify and acknowledge.
+    /// Hold, drain, restart, verify and acknowledge; take and verify backups.
     Operate "operate",
     /// Execute plans.
     TriggerManualFailover "trigger_manual_failover",
-    /// Request a plan that accepts unknown data loss.
+    /// Request a restore, or a plan that accepts unknown data loss.
     OverrideConstraints "override_constraints",
     /// Add, remove and readmit voters.
     ManageCluster "manage_cluster",
@@ -137,8 +137,8 @@ struct Workflows {
     /// Default: none.
     #[serde(default, deserialize_with = "present")]
     manual_failover: Option<WorkflowEntry>,
-    /// The workflow that applies instead to plans that accept unknown data loss. It may not require
-    /// fewer approvers than `manual_failover`. Default: `manual_failover` applies.
+    /// The workflow that applies instead to restores, and to plans that accept unknown data loss. It may not
+    /// require fewer approvers than `manual_failover`. Default: `manual_failover` applies.
     #[serde(default, deserialize_with = "present")]
     emergency_override: Option<WorkflowEntry>,
     /// The sign-off that a reload of `policy.yaml`, `allowlist.yaml` or `rbac.yaml` needs. Default:
@@ -198,7 +198,7 @@ pub struct Rbac {
     roles: BTreeMap<String, BTreeSet<Privilege>>,
     /// The workflow for every plan that an operator executes.
     pub manual_failover: Option<Workflow>,
-    /// The workflow that replaces it for plans that accept unknown data loss.
+    /// The workflow that replaces it for restores, and for plans that accept unknown data loss.
     pub emergency_override: Option<Workflow>,
     /// The workflow for reloads of the policy, the allowlist and the roles.
     pub policy_change: Option<Workflow>,

@@ -1,7 +1,7 @@
 //! What each kind of database can do, and the terms that it uses.
 //!
-//! Only the adapters, the configuration and the lab ask which kind of database a cluster has. The
-//! lease protocol, the agent's state machine and the engine ask for a [`Capabilities`] field.
+//! The lease protocol does not know which kind of database a cluster has. Elsewhere, ask for a
+//! [`Capabilities`] field where one fits, and not for the kind.
 
 use serde::{Deserialize, Serialize};
 

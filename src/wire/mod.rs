@@ -6,8 +6,6 @@
 //! `credentials` reloads renewed certificates, and `resolver` caches DNS lookups. `feed` streams
 //! the cluster view to consoles as a snapshot and patches. `signing` seals the audit log. `http`
 //! and `metrics` serve health checks and Prometheus.
-//!
-//! The protobuf definitions are confined to this module.
 
 pub mod channel;
 pub mod credentials;

@@ -12,6 +12,8 @@ use super::variables::{Variables, is_list};
 pub const LENGTH_MAX: usize = 1_000;
 /// The deepest nesting of operators, calls and parentheses.
 pub const DEPTH_MAX: u16 = 32;
+/// Without optimisation, the parser needs more than a thread's usual 2 MiB for that depth.
+const PARSER_STACK_BYTES: usize = 32 << 20;
 
 static ENVIRONMENT: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
 
@@ -70,14 +72,24 @@ impl Expression {
                 "the expression has {length} characters; the limit is {LENGTH_MAX}"
             )));
         }
-        let parser = ENVIRONMENT.parser().max_recursion_depth(DEPTH_MAX);
-        let tree = parser.parse(source).map_err(|errors| {
-            let first = errors.errors.first().map_or("", |error| &error.msg);
-            if first.to_lowercase().contains("recursion") {
-                return Fault::too_deep();
-            }
-            let first = first.split(" expecting {").next().unwrap_or(first);
-            Fault::new(format!("invalid CEL expression: {first}"))
+        let parse = || {
+            ENVIRONMENT.parser().max_recursion_depth(DEPTH_MAX).parse(source).map_err(|errors| {
+                let first = errors.errors.first().map_or("", |error| &error.msg);
+                if first.to_lowercase().contains("recursion") {
+                    return Fault::too_deep();
+                }
+                let first = first.split(" expecting {").next().unwrap_or(first);
+                Fault::new(format!("invalid CEL expression: {first}"))
+            })
+        };
+        let tree = std::thread::scope(|scope| {
+            let parser = std::thread::Builder::new()
+                .stack_size(PARSER_STACK_BYTES)
+                .spawn_scoped(scope, parse);
+            parser
+                .ok()
+                .and_then(|parser| parser.join().ok())
+                .unwrap_or_else(|| Err(Fault::new(String::from("the parser failed"))))
         })?;
         let reads = lint::check(&tree, scope)?;
         Ok(Self { source: source.split_whitespace().collect::<Vec<_>>().join(" "), tree, reads })

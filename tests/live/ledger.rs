@@ -256,9 +256,10 @@ fn is_denied(view: &ClusterView) -> bool {
     let primary = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref());
     let heard = primary.filter(|n| n.heartbeat_age.is_some_and(|age| age <= Span::secs(1)));
     let holding = heard.and_then(|n| n.report.as_ref()?.holding.as_ref());
-    // With a second writer, the primary is known to accept writes.
+    // With a second writer, or an outage of Redis alone, PostgreSQL is known to accept writes.
     view.state == ClusterState::Critical
         && !matches!(view.reason, StateReason::SecondWriter { .. })
+        && !view.why.contains("Redis")
         && holding.is_some_and(|h| h.doubt.why == h.doubt.inherited)
 }
 

@@ -318,9 +318,9 @@ pub fn main_of_commit(commit: &str) -> ExitCode {
 
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
-    if let Err(error) = color_eyre::install() {
-        eprintln!("{error}");
-    }
+    // Only the hook for panics. The one for errors reads all debug symbols if RUST_BACKTRACE is set, for a
+    // backtrace that is never printed.
+    color_eyre::config::HookBuilder::default().into_hooks().0.install();
     let arguments =
         Arguments::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|e| e.exit());
     let result = match arguments.command {

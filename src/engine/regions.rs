@@ -9,6 +9,7 @@ use crate::model::loss::LossAccount;
 use crate::model::outlook::{IfDied, Then};
 use crate::model::probe::{ProbeState, ProbeStatus};
 use crate::model::region::{LossRisk, RegionDecision, RegionHealth, RegionPlan};
+use crate::model::supervised::Tool;
 use crate::model::text::counted;
 use crate::model::view::{ClusterView, NodeView, Verdict};
 
@@ -45,9 +46,14 @@ pub fn loss(view: &ClusterView) -> Option<&LossAccount> {
 }
 
 fn risk(view: &ClusterView) -> LossRisk {
+    // A running primary is stopped cleanly. Patroni does so too, but gives no evidence of it.
+    let runs = |node: &NodeView| {
+        view.primary.as_ref() == Some(&node.node)
+            && matches!(node.verdict, Verdict::Healthy | Verdict::Degraded)
+    };
+    let is_patroni = view.supervisor.as_ref().is_some_and(|by| by.tool == Tool::Patroni);
     match loss(view) {
-        // A running primary is stopped cleanly.
-        _ if view.primary.is_some() => LossRisk::None,
+        _ if view.nodes.iter().any(runs) && !is_patroni => LossRisk::None,
         Some(LossAccount::None { .. }) => LossRisk::None,
         Some(LossAccount::AtMost { bytes, .. }) if *bytes <= view.rpo_bytes => LossRisk::Minimal,
         Some(LossAccount::AtMost { .. }) => LossRisk::Moderate,

@@ -5,6 +5,7 @@ use super::*;
 use crate::engine::regions;
 use crate::model::region::{LossRisk, RegionDecision};
 use crate::model::residency::Violation;
+use crate::model::supervised::{SupervisorView, Tool};
 
 /// Three clusters with their primaries in `east`, whose nodes have these scores. The others are in `west`.
 fn fleet(east: u64, west: u64) -> Vec<ClusterView> {
@@ -44,6 +45,10 @@ fn a_regions_score_leads_to_one_of_four_decisions() {
     }
     let mut views = fleet(0, 1_000);
     assert_eq!(plan(&views, 0).data_loss_risk, LossRisk::None);
+    let mut patroni = views.clone();
+    patroni[0].supervisor = Some(SupervisorView { tool: Tool::Patroni, facts: vec![] });
+    patroni[0].outlook.if_primary_died = Default::default();
+    assert_eq!(plan(&patroni, 0).data_loss_risk, LossRisk::High);
     views[0].last_primary = views[0].primary.take();
     views[0].outlook.if_primary_died = Default::default();
     assert_eq!(

@@ -177,6 +177,9 @@ fn observation(name: &str, views: &[View], own: &[Own]) -> Observation {
             down.join(", ")
         ));
     }
+    if votes < quorum {
+        warnings.push(format!("no failover: {votes} Sentinels are up, and {quorum} are needed"));
+    }
     if voters < 3 {
         warnings.push(format!(
             "{} cannot survive the loss of one",
@@ -366,6 +369,11 @@ mod tests {
         let denied = || Err(Error::Refused("NOAUTH".into()));
         let found = observation("m", &[view], &[denied(), denied()]);
         assert_eq!((found.votes, found.voters, found.quorum), (2, 5, 3));
+        assert!(
+            found
+                .warnings
+                .contains(&"no failover: 2 Sentinels are up, and 3 are needed".to_owned())
+        );
         assert!(found.forecast.starts_with("no failover") && found.obstacles[0].contains("NOAUTH"));
         assert_eq!((found.servers[1].verdict, found.servers[1].lag), (Verdict::Healthy, None));
     }

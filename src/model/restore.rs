@@ -24,6 +24,9 @@ pub struct Restore {
     /// The recovery may end with the archive, before `to_time`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_end: bool,
+    /// It may also end at a segment that the archive lacks, which the plan names.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_gap: bool,
     /// The timeline to recover along.
     pub timeline: u32,
     /// The timeline that the recovery ends on. The new cluster's epochs are higher.

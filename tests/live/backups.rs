@@ -229,3 +229,38 @@ fn a_new_primary_fills_the_archive_and_a_gap_is_shown_until_the_end_is_restored(
     cluster.runs(&["execute", digest.as_str(), "--confirm", &next]);
     cluster.until_sql(&next, "SELECT count(*) FROM orders", "3");
 }
+
+#[test]
+fn a_restore_that_stops_at_a_damaged_segment_replaces_nothing() {
+    let mut cluster = with_backups();
+    let primary = cluster.primary();
+    cluster.ok(&primary, "CREATE TABLE orders AS SELECT 1 AS id");
+    cluster.runs(&["backup", "run"]);
+    let segments = [(); 3].map(|()| {
+        cluster.ok(&primary, "INSERT INTO orders VALUES (2)");
+        cluster.ok(&primary, "SELECT pg_walfile_name(pg_switch_wal())").remove(0)
+    });
+    cluster.until_archived(&primary);
+    let mut damage = std::process::Command::new("find");
+    damage.arg(cluster.lab().dir().join("archive/repo/archive/lab"));
+    damage.args([
+        "-name",
+        &format!("{}-*", segments[1]),
+        "-exec",
+        "truncate",
+        "-s",
+        "20",
+        "{}",
+        ";",
+    ]);
+    assert!(damage.status().unwrap().success());
+
+    comes_true("a plan", 60, || cluster.quorate(&["restore", "--to-latest"]).0 == 0);
+    let digest = cluster.until("the plan", 10, |view| view.plan.is_some()).plan.unwrap().digest();
+    for approver in ["second", "third"] {
+        cluster.runs_as(approver, &["approve", digest.as_str(), "--reason", "checked"]);
+    }
+    let (code, printed, _) = cluster.quorate(&["execute", digest.as_str(), "--confirm", &primary]);
+    assert!(code == 5 && printed.contains("damaged or could not be read"), "{printed}");
+    cluster.until_sql(&primary, "SELECT count(*) FROM orders", "4");
+}

@@ -155,6 +155,7 @@ fn a_restore_is_not_shown_as_a_failover() {
     let restore = Some(crate::model::restore::Restore {
         to_time: WallTime(0),
         accepts_end: false,
+        accepts_gap: false,
         timeline: 41,
         new_timeline: 51,
         members: vec![],

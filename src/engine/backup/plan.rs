@@ -133,7 +133,7 @@ impl Engine {
             supervised: None,
             directed: false,
             rollout: None,
-            restore: Some(Restore { to_time: wanted.to_time, accepts_end, timeline, new_timeline: highest.saturating_add(SPARE_TIMELINES), members }),
+            restore: Some(Restore { to_time: wanted.to_time, accepts_end, accepts_gap: may_end_early && repository.has_gap, timeline, new_timeline: highest.saturating_add(SPARE_TIMELINES), members }),
         })
     }
 

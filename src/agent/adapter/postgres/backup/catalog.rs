@@ -205,6 +205,12 @@ impl Catalog {
         self.segments.iter().rev().find(belongs)
     }
 
+    /// The last segment that a recovery from this backup can reach, if there is a gap after it.
+    pub(super) fn before_gap(&self, backup: &Entry) -> Option<&String> {
+        let missing = self.missing(backup).next()?;
+        self.segments.iter().filter(|name| name[8..] < missing[8..]).max_by_key(|name| &name[8..])
+    }
+
     /// The segments that a recovery from `backup` lacks: those before the last archived one, before the
     /// current timeline, and of the backup itself.
     pub(super) fn missing(&self, backup: &Entry) -> impl Iterator<Item = String> {

@@ -26,6 +26,7 @@ use crate::os;
 /// The private server's configuration file, which also marks its directory.
 pub(crate) const CONFIGURATION: &str = "quorate-recovery.conf";
 const HBA: &str = "quorate-recovery.hba";
+const LOG: &str = "recovery.log";
 /// The suffix of the directory that a restore fills.
 pub(super) const RESTORING: &str = "restoring";
 /// The start of what pgBackRest appends to `postgresql.auto.conf`.
@@ -135,8 +136,7 @@ impl Server {
         tool: &PgBackRest<'_>,
         (directory, tablespaces): (&Path, &Path),
     ) -> Result<Self, String> {
-        let (socket_dir, log) =
-            (tool.state_dir.join("recovery"), tool.state_dir.join("recovery.log"));
+        let (socket_dir, log) = (tool.state_dir.join("recovery"), tool.state_dir.join(LOG));
         private_directory(&socket_dir)?;
         let control = tool
             .programs
@@ -230,13 +230,26 @@ impl Server {
     }
 
     /// The furthest segment that was read from the archive.
-    fn last_segment(&self) -> Option<String> {
-        let log = os::read_text(&self.log).ok()?;
+    fn last_segment(log: &Path) -> Option<String> {
+        let log = os::read_text(log).ok()?;
         let names = log
             .lines()
             .filter_map(|line| line.split_once("restored log file \"")?.1.split('"').next());
         let is_segment = |name: &&str| name.len() == 24 && name.is_ascii();
         names.filter(is_segment).max_by_key(|name| &name[8..]).map(str::to_owned)
+    }
+
+    /// PostgreSQL takes a segment that it cannot read for the end of the archive. This says so if the
+    /// recovery that wrote `log` ended before the segment `end`.
+    fn ended_before(log: &Path, end: Option<&String>) -> Option<String> {
+        let reached = Self::last_segment(log);
+        let end = end.filter(|end| Some(&end[8..]) > reached.as_ref().map(|name| &name[8..]))?;
+        Some(format!(
+            "the recovery ended at WAL segment {}, but the archive reaches {end}; that segment or the next is \
+             damaged or could not be read (see {})",
+            reached.unwrap_or_default(),
+            log.display()
+        ))
     }
 
     fn reached(&self) -> String {
@@ -272,18 +285,9 @@ pub(super) async fn verify(tool: &PgBackRest<'_>) -> Result<String, String> {
     }
     restore(tool, places, backup, vec!["--type=default".into()]).await?;
     let mut server = Server::recover(tool, places).await?;
-    // PostgreSQL takes a segment that it cannot read for the end of the archive.
-    let reached = server.last_segment();
-    if let Some(last) =
-        catalog.last().filter(|last| Some(&last[8..]) > reached.as_ref().map(|name| &name[8..]))
-    {
+    if let Some(why) = Server::ended_before(&server.log, catalog.last()) {
         server.stop().await?;
-        return Err(format!(
-            "the recovery ended at WAL segment {}, but the archive reaches {last}; that segment or the \
-             next is damaged (see {})",
-            reached.unwrap_or_default(),
-            server.log.display()
-        ));
+        return Err(why);
     }
     let PostgresConfig { socket_dir, port, user, database, .. } = &server.config;
     let query = tool.programs.run("psql", |psql| {
@@ -340,8 +344,14 @@ pub(super) async fn recover(tool: &PgBackRest<'_>, marker: &Marker) -> Result<Ma
     let auto = directory.join("postgresql.auto.conf");
     let settings = os::read_text(&auto).map_err(failed)?;
     let mut server = match Server::recover(tool, places).await {
-        // No commit follows the target, so the recovery continues without one.
+        // If the whole archive was read, no commit follows the target, and the recovery continues without one.
         Err(why) if why.contains(ENDED_EARLY) && wanted.accepts_end => {
+            let before_gap = catalog.before_gap(backup).filter(|_| wanted.accepts_gap);
+            if let Some(why) =
+                Server::ended_before(&tool.state_dir.join(LOG), before_gap.or(catalog.last()))
+            {
+                return Err(catalog.gap(backup).unwrap_or(why));
+            }
             let kept = settings.lines().filter(|line| !line.starts_with("recovery_target_time "));
             std::fs::write(&auto, kept.flat_map(|line| [line, "\n"]).collect::<String>())
                 .map_err(failed)?;

@@ -112,7 +112,12 @@ impl<const MAX: u64, const UNIT: u8> Visitor<'_> for Limited<MAX, UNIT> {
     }
     fn visit_str<E: de::Error>(self, v: &str) -> Result<Self::Value, E> {
         let text = v.trim();
-        Self::checked(text.parse().ok().or_else(|| Self::with_unit(text)), v)
+        Self::checked(
+            text.parse()
+                .ok()
+                .or_else(|| Self::with_unit(text).filter(|_| text.parse::<f64>().is_err())),
+            v,
+        )
     }
 }
 
@@ -124,7 +129,11 @@ impl<'de> Deserialize<'de> for Decimal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let plain = text.trim().trim_end_matches('%').trim().replace('_', "");
-        let number = plain.parse().ok().or_else(|| Some(size::bytes(&plain)? as f64));
+        let number = plain
+            .parse()
+            .ok()
+            .filter(|number: &f64| number.is_finite())
+            .or_else(|| Some(size::bytes(&plain)? as f64));
         let expected = &"a number, such as 0.5, 99.9% or 16MB";
         number
             .map(Self)

@@ -194,7 +194,7 @@ fn numbers_may_be_quoted_and_carry_units() {
     );
     let text = CLUSTER.replacen("quorum_size: 2", "quorum_size: \"2\"\nlease_ms: 5s", 1);
     assert_eq!(cluster::parse(Path::new("c"), &text).unwrap().lease.as_millis(), 5_000);
-    for wrong in ["500ms", "-1", "1.5", "18446744073709551615", "soon"] {
+    for wrong in ["500ms", "-1", "1.5", "'2.0'", "18446744073709551615", "soon"] {
         let refused = policy_with(&format!("max_failover_time_s: {wrong}")).unwrap_err();
         assert!(refused.starts_with("policy.yaml:8:"), "{refused}");
         assert!(refused.contains("is not a whole number of seconds from 0 to"), "{refused}");
@@ -219,7 +219,7 @@ fn syntax_errors_are_in_the_users_terms() {
         (
             "[region-1, region-2]",
             "region-1 region-2",
-            "4:10: regions is region-1 region-2; expected a list, such as [a, b]",
+            "4:10: regions: expected a list, such as [a, b]",
         ),
         (
             "site: site-a",
@@ -376,4 +376,15 @@ fn numbers_may_be_written_with_their_units_and_names() {
         ":AB".repeat(31)
     );
     assert!(Allowlist::parse(path, &text).unwrap().pins().is_pinned("a"));
+}
+
+#[test]
+fn an_error_repeats_no_secret_that_was_pasted_in_place_of_a_section() {
+    for entry in
+        ["pagerduty: hunter2", "slack: https://h/hunter2", "min_severity: https://u:hunter2@h"]
+    {
+        let text = format!("channels:\n  - name: a\n    {entry}\n");
+        let refused = notifications::Notifications::parse(Path::new("f"), &text).unwrap_err();
+        assert!(!refused.to_string().contains("hunter2"), "{refused}");
+    }
 }

@@ -101,11 +101,14 @@ fn describe(key: &str, value: Option<&String>, error: &str) -> String {
     let Some(expected) = error.find("expected ").map(|at| &error[at..]) else {
         return format!("{key}: {error}");
     };
-    let is_secret = key.ends_with("_from")
+    // Where a section or a list belongs, people paste URLs, keys and connection strings.
+    let is_secret = expected.contains("key: value")
+        || expected.contains("a list")
+        || key.ends_with("_from")
         || super::drift::SECRET.iter().any(|word| format!("_{key}").contains(word));
     match value {
         None => format!("{key} is empty; {expected}"),
-        Some(_) if is_secret => format!("{key}: {expected}"),
+        Some(value) if is_secret || value.contains(['@', '=', '/']) => format!("{key}: {expected}"),
         Some(value) => format!("{key} is {}; {expected}", crate::model::text::shortened(value, 40)),
     }
 }
@@ -218,7 +221,8 @@ mod tests {
             ("note:\nlimit_s: 1\ncount: two", "f:3:8: count is two; expected a whole number"),
             ("limit_s: 5x", "f:1:1: limit_s: 5x is not a whole number of seconds"),
             ("limit_s: 1\nrole: BOSS", "f:2:7: role is BOSS; expected one of primary"),
-            ("limit_s: 1\nto: a, b", "f:2:5: to is a, b; expected a list"),
+            ("limit_s: 1\nto: a, b", "f:2:5: to: expected a list"),
+            ("limit_s: 1\nmore: [{limit_s: 1, more: a b}]", "more: expected a list"),
             ("limit_s: 1\nnote:\n  a: b", "f:3:3: expected a single value"),
             ("limit_s: 1\n---\nlimit_s: 2", "f:3:1: "),
         ] {

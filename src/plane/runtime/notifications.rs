@@ -91,6 +91,10 @@ impl Plane {
 
     /// Called on a timer. It writes nothing during a role change, so as not to delay it.
     pub(super) fn tend_notifications(&mut self) {
+        // Without etcd no event can be recorded, so the missing heartbeat has to raise the alarm.
+        if self.storage.unwritable().is_some() {
+            return;
+        }
         self.notifications.notifier.mark_alive();
         if self
             .controller
@@ -102,10 +106,7 @@ impl Plane {
         {
             return;
         }
-        // Every failed write makes the plane read its state again.
-        if self.storage.unwritable().is_some() {
-            return;
-        }
+
         self.store_cursors();
         let mut conditions = self.controller.engine().conditions();
         conditions.extend(self.warnings());

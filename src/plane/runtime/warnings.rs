@@ -7,6 +7,7 @@ use super::Plane;
 use crate::model::NodeId;
 use crate::model::leader::PlaneRole;
 use crate::model::notification::{Condition, EventKind};
+use crate::model::outlook::IfDied;
 use crate::model::reason::StateReason;
 use crate::model::view::{ClusterState, ClusterView};
 use crate::plane::drift::Drift;
@@ -63,6 +64,12 @@ impl Plane {
             let trouble =
                 if state == view.state { format!("{trouble}; {}", view.why) } else { trouble };
             view.say(state, StateReason::Plane { trouble });
+            view.outlook.if_primary_died =
+                IfDied::Words("no failover until etcd accepts writes".into());
+            (view.outlook.forecast, view.phase.ways_out) = (None, vec![]);
+            view.planes
+                .iter_mut()
+                .for_each(|plane| plane.problem = Some("etcd refuses writes".into()));
             view.failover_unavailable = Some(why);
         } else if let Some(first) = view.warnings.first().filter(|_| state != view.state) {
             view.say(state, StateReason::Words(first.clone()));

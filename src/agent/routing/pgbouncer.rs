@@ -7,6 +7,7 @@ use std::fs::{File, TryLockError};
 use std::io::Write as _;
 use std::marker::PhantomData;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -153,13 +154,18 @@ async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool,
         names.find(|name| !all.get(*name).is_some_and(is_right))
     };
     let before = databases(&admin).await?;
-    // `SHOW DATABASES` does not list the fallback entry, so only a reload makes sure of it.
+    // `SHOW DATABASES` does not list the fallback entry, so only a reload makes sure of it. One for
+    // each version of the file is enough: other entries may lead elsewhere on purpose.
+    static RELOADED: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
+    let reloaded = || RELOADED.lock().unwrap_or_else(PoisonError::into_inner);
     let may_be_astray = pooler.databases.contains_key(FALLBACK)
+        && reloaded().get(&pooler.file) != Some(&new)
         && before.iter().any(|(name, database)| name != "pgbouncer" && !is_right(database));
     if astray(&before).is_none() && new == old && !may_be_astray {
         return Ok(false);
     }
     admin.rows("RELOAD").await?;
+    reloaded().insert(pooler.file.clone(), new);
     let after = databases(&admin).await?;
     if let Some(name) = astray(&after) {
         return Err(format!(
@@ -261,7 +267,13 @@ pub async fn pause(pooler: &Pooler) -> Result<Paused<'_>, String> {
     let paused = Paused::guarded(paused, budget + pooler.pause_limit).await?;
     let commands: Vec<_> =
         paused.pooler.databases.keys().map(|name| command("PAUSE", name)).collect();
-    let all = try_join_all(each.iter().zip(&commands).map(|(admin, sql)| admin.rows(sql)));
+    // Unlike a database, PgBouncer as a whole cannot be paused twice, and several agents may share it.
+    let all = try_join_all(each.iter().zip(&commands).map(|(admin, sql)| async move {
+        match admin.rows(sql).await {
+            Err(why) if why.contains("already suspended/paused") => Ok(()),
+            done => done.map(drop),
+        }
+    }));
     let why = match timeout(budget.std(), all).await {
         Ok(Ok(_)) => return Ok(paused),
         Ok(Err(why)) => why,

@@ -2,6 +2,7 @@
 //! as degraded, and decide nothing.
 
 use crate::engine::Engine;
+use crate::model::constraints::Promotion;
 use crate::model::observation::NodeReport;
 use crate::model::readiness::Slot;
 use crate::model::words::joined;
@@ -29,9 +30,11 @@ impl Engine {
                 )
             },
         ));
-        all.extend(self.said().filter_map(|report| {
-            Some(format!("{}: {}", report.member.node, report.unfit().next()?))
-        }));
+        let may_be_primary =
+            |node: &NodeId| node == primary || self.promotion_rule(node) != Promotion::MustNot;
+        all.extend(self.said().filter(|report| may_be_primary(&report.member.node)).filter_map(
+            |report| Some(format!("{}: {}", report.member.node, report.unfit().next()?)),
+        ));
         all.extend(self.redis_warnings(primary));
         all.extend(self.route_warning(primary));
         all.extend(self.slot_against_vacuum(primary));

@@ -10,7 +10,7 @@ use crate::control::{Answer, Controller, Saved, Setup};
 use crate::engine::{Decision, Durable, Effect, Engine, Input, PersonOrder};
 use crate::model::command::{CommandReply, HistoryOrder, OverrideOrder, VoterOrder};
 use crate::model::observation::NodeReport;
-use crate::model::plan::{Plan, Proposal};
+use crate::model::plan::{Approval, Plan, Proposal};
 use crate::model::{Digest, Member, NotDone, Span, Timestamp, VoterSet, WallTime};
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -250,7 +250,8 @@ impl World {
             return;
         };
         let demoted = pending.plan.demoted().map_or(String::new(), |n| n.as_str().to_owned());
-        let approval = self.key.approve_with(digest.clone(), OPERATOR, "simulated", expires, nonce);
+        let approval =
+            self.keys[0].approve_with(digest.clone(), OPERATOR, "simulated", expires, nonce);
         let order = PersonOrder::Execute { plan: digest.clone(), demoted, approval };
         let _ = self.operator_sends(plane, order);
     }
@@ -358,12 +359,18 @@ impl World {
             accept_unknown_loss: true,
             reason: "simulated".into(),
         };
+        let approvals = self.signed_by_both(&order.digest());
+        self.person_orders(PersonOrder::Override { order, approvals });
+    }
+
+    /// The signatures of both operators, each with their own key.
+    fn signed_by_both(&self, digest: &Digest) -> Vec<Approval> {
         let (nonce, expires) =
             (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
-        let sign =
-            |who: &str| self.key.approve_with(order.digest(), who, "simulated", expires, nonce);
-        let approvals = vec![sign(OPERATOR), sign(SECOND)];
-        self.person_orders(PersonOrder::Override { order, approvals });
+        let signers = [OPERATOR, SECOND].into_iter().zip(self.keys.iter());
+        signers
+            .map(|(who, key)| key.approve_with(digest.clone(), who, "simulated", expires, nonce))
+            .collect()
     }
 
     /// Two operators sign that this node's data is the cluster's authoritative history.
@@ -378,11 +385,7 @@ impl World {
             over: engine.view().last_epoch(),
             reason: "simulated".into(),
         };
-        let (nonce, expires) =
-            (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
-        let sign =
-            |who: &str| self.key.approve_with(order.digest(), who, "simulated", expires, nonce);
-        let approvals = vec![sign(OPERATOR), sign(SECOND)];
+        let approvals = self.signed_by_both(&order.digest());
         self.person_orders(PersonOrder::History { order, approvals });
     }
 
@@ -410,7 +413,8 @@ impl World {
         };
         let (nonce, expires) =
             (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
-        let approval = self.key.approve_with(order.digest(), OPERATOR, "simulated", expires, nonce);
+        let approval =
+            self.keys[0].approve_with(order.digest(), OPERATOR, "simulated", expires, nonce);
         self.person_orders(PersonOrder::Voters { order, approval });
     }
 

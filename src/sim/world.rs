@@ -77,8 +77,11 @@ const WALL: i64 = 1_767_225_600_000;
 pub(super) const OPERATOR: &str = "operator";
 /// Name of the second operator, for requests that need two signatures.
 pub(super) const SECOND: &str = "second";
-/// Approval key of both operators. It is not a secret.
-const OPERATOR_KEY: &str = "5150515051505150515051505150515051505150515051505150515051505150";
+/// The approval keys of the two operators. They are not secret.
+const OPERATOR_KEYS: [&str; 2] = [
+    "5150515051505150515051505150515051505150515051505150515051505150",
+    "5250525052505250525052505250525052505250525052505250525052505250",
+];
 
 /// A scheduled event.
 #[derive(Clone, Debug)]
@@ -190,7 +193,8 @@ pub struct World {
     pub(super) library: Arc<Library>,
     /// Whether a channel receives the messages of runbooks.
     pub(super) sends_messages: bool,
-    pub(super) key: Rc<ApprovalKey>,
+    /// The approval keys of [`OPERATOR`] and [`SECOND`].
+    pub(super) keys: Rc<[ApprovalKey; 2]>,
     /// How long the operator takes to confirm a plan; `None` if no operator is present.
     pub(super) approve_after: Option<Span>,
     /// Whether the event log is kept. What-if runs need only the outcome.
@@ -350,15 +354,18 @@ impl World {
             (Some(a), Some(b)) if a != b => conditions.delay_far,
             _ => conditions.delay_near,
         });
-        let key = ApprovalKey::from_hex(OPERATOR_KEY)
-            .unwrap_or_else(|_| unreachable!("the constant has 64 hex digits"));
-        let person = |who: &str| {
+        let keys = OPERATOR_KEYS.map(|key| {
+            ApprovalKey::from_hex(key)
+                .unwrap_or_else(|_| unreachable!("the constant has 64 hex digits"))
+        });
+        let person = |who: &str, key: &ApprovalKey| {
             format!(
                 "  - {{name: {who}, roles: [operator, approver], approval_key: \"{}\"}}\n",
                 key.public_hex()
             )
         };
-        let text = format!("identities:\n{}{}", person(OPERATOR), person(SECOND));
+        let text =
+            format!("identities:\n{}{}", person(OPERATOR, &keys[0]), person(SECOND, &keys[1]));
         let allowlist = Allowlist::parse(std::path::Path::new("simulation"), &text)
             .unwrap_or_else(|_| unreachable!("the text above is a valid allowlist"));
         let planes = (0..PLANES).map(|_| Plane::new(&mut random)).collect();
@@ -386,7 +393,7 @@ impl World {
             allowlist: Arc::new(allowlist),
             library: Arc::default(),
             sends_messages: false,
-            key: Rc::new(key),
+            keys: Rc::new(keys),
             approve_after: None,
             keep_facts: true,
             facts: vec![],

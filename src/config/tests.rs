@@ -221,11 +221,7 @@ fn syntax_errors_are_in_the_users_terms() {
             "region-1 region-2",
             "4:10: regions: expected a list, such as [a, b]",
         ),
-        (
-            "site: site-a",
-            "site: [a]",
-            "10:11: site is [a]; expected a single value, not a list or keys",
-        ),
+        ("site: site-a", "site: [a]", "10:11: site: expected a single value, not a list or keys"),
     ] {
         assert_eq!(cluster_error(from, to), format!("cluster.yaml:{expected}"));
     }

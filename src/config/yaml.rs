@@ -219,7 +219,7 @@ mod tests {
             ("note:\nlimit_s:\n", "f:2:1: limit_s is empty; expected a whole number of seconds"),
             ("{limit_s: , count: 1}", "limit_s is empty; expected a whole number of seconds"),
             ("note:\nlimit_s: 1\ncount: two", "f:3:8: count is two; expected a whole number"),
-            ("limit_s: 5x", "f:1:1: limit_s: 5x is not a whole number of seconds"),
+            ("limit_s: 5x", "f:1:10: limit_s: 5x is not a whole number of seconds"),
             ("limit_s: 1\nrole: BOSS", "f:2:7: role is BOSS; expected one of primary"),
             ("limit_s: 1\nto: a, b", "f:2:5: to: expected a list"),
             ("limit_s: 1\nmore: [{limit_s: 1, more: a b}]", "more: expected a list"),

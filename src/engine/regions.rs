@@ -84,7 +84,10 @@ pub fn assess(views: &[&ClusterView]) -> Vec<RegionHealth> {
         let of_nodes = nodes.iter().filter_map(|(_, node)| score(node));
         let known: Vec<u64> =
             of_nodes.chain(probes(region).into_iter().filter_map(ProbeStatus::score)).collect();
-        known.iter().sum::<u64>().checked_div(known.len() as u64)
+        let mean = known.iter().sum::<u64>().checked_div(known.len() as u64)?;
+        // Probes alone can show that a region is unhealthy, but not that its databases run.
+        let has_known_node = nodes.iter().any(|(_, node)| score(node).is_some());
+        (has_known_node || mean < DecisionClasses::default().graceful_below).then_some(mean)
     };
     let scores =
         members.iter().map(|(name, nodes)| (*name, mean(name, nodes))).collect::<Scores<'_>>();

@@ -58,6 +58,27 @@ fn a_regions_score_leads_to_one_of_four_decisions() {
 }
 
 #[test]
+fn a_probe_does_not_make_a_region_of_unknown_nodes_healthy() {
+    use crate::model::probe::{ProbeState, ProbeStatus};
+    let mut view = fleet(1_000, 1_000).remove(0);
+    view.nodes.iter_mut().for_each(|node| node.verdict = crate::model::view::Verdict::Unknown);
+    for (state, score) in [(ProbeState::Healthy, None), (ProbeState::Failed, Some(0.0))] {
+        view.probes = vec![ProbeStatus {
+            name: "shop".into(),
+            kind: "http".into(),
+            region: Some("east".into()),
+            state,
+            value: None,
+            why: String::new(),
+            latency: None,
+            checked: Some(view.made),
+        }];
+        let east = regions::assess(&[&view]).remove(0);
+        assert_eq!((east.healthy, east.score), (false, score));
+    }
+}
+
+#[test]
 fn an_evacuation_is_sent_only_as_shown_and_after_its_region_is_typed() {
     let mut views = fleet(400, 1_000);
     let (node, region, class) = (views[0].nodes[1].node.clone(), "west".into(), "personal".into());

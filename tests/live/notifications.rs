@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate::lab::What;
 use quorate::model::notification::ChannelState;
+use quorate::setup::authority::{Authority, Usage};
 use serde_json::Value;
 
 use crate::fencing::comes_true;
@@ -73,6 +74,12 @@ impl Requests {
     }
 }
 
+fn rsyslog(directory: &Path, config: &str, port: u16) -> Server {
+    let file = directory.join("rsyslog.conf");
+    std::fs::write(&file, config).unwrap();
+    Server::start(Command::new("/usr/sbin/rsyslogd").args(["-n", "-iNONE", "-f"]).arg(file), port)
+}
+
 fn text_in(directory: &Path) -> String {
     let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
     files.filter_map(|file| std::fs::read_to_string(file.path()).ok()).collect()
@@ -92,10 +99,7 @@ fn a_failover_reaches_every_channel_even_if_the_receiver_and_the_plane_were_down
          action(type=\"omfile\" file=\"{}/log\" template=\"t\")\n",
         logs.display()
     );
-    std::fs::write(directory.join("rsyslog.conf"), config).unwrap();
-    let mut rsyslog = Command::new("/usr/sbin/rsyslogd");
-    rsyslog.args(["-n", "-iNONE", "-f"]).arg(directory.join("rsyslog.conf"));
-    let _rsyslog = Server::start(&mut rsyslog, syslog);
+    let _rsyslog = rsyslog(&directory, &config, syslog);
     let url = format!("http://127.0.0.1:{http}");
     let channels = format!(
         "channels:
@@ -160,4 +164,42 @@ error_budget: {{availability_percent: 99.99999, window_days: 1}}
     let output =
         cluster.runs(&["audit"]) + &cluster.runs(&["status"]) + &text_in(cluster.lab().dir());
     assert!(!output.contains("s3cret"));
+}
+
+#[test]
+fn a_syslog_collector_that_requires_a_certificate_receives_only_with_one() {
+    let mut cluster = Cluster::start(quick());
+    let (directory, port) = (cluster.folder.path().to_owned(), free_port());
+    let authority = Authority::new("collector", None).unwrap();
+    let issued = authority.issue("127.0.0.1", Usage::Service, None).unwrap();
+    for (name, text) in
+        [("ca", authority.pem()), ("cert", &issued.certificate), ("key", &issued.key)]
+    {
+        cluster.edit_file(&format!("plane/syslog.{name}"), "", text);
+    }
+    let (files, logs) = (cluster.lab().dir().join("plane/syslog"), directory.join("syslog"));
+    let config = format!(
+        r#"global(DefaultNetstreamDriverCAFile="{0}.ca" DefaultNetstreamDriverCertFile="{0}.cert"
+               DefaultNetstreamDriverKeyFile="{0}.key")
+        module(load="imtcp" StreamDriver.Name="gtls" StreamDriver.Mode="1" StreamDriver.AuthMode="x509/certvalid")
+        input(type="imtcp" address="127.0.0.1" port="{port}")
+        template(name="t" type="string" string="%pri-text%\n")
+        action(type="omfile" file="{1}/log" template="t")"#,
+        files.display(),
+        logs.display()
+    );
+    let _rsyslog = rsyslog(&directory, &config, port);
+    let server = format!("ca: syslog.ca, syslog: {{server: '127.0.0.1:{port}', transport: tls");
+    let channels = format!(
+        "channels:
+  - {{name: without, {server}, facility: local1}}}}
+  - {{name: with, {server}, facility: local2, cert: syslog.cert, key: syslog.key}}}}
+"
+    );
+    cluster.edit_file("plane/notifications.yaml", "", &channels);
+    cluster.runs(&["reload", "--reason", "channels"]);
+    cluster.quorate(&["notify", "test", "without"]);
+    cluster.runs(&["notify", "test", "with"]);
+    comes_true("the message", 30, || text_in(&logs).contains("local2."));
+    assert!(!text_in(&logs).contains("local1."));
 }

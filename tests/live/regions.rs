@@ -125,13 +125,17 @@ fn a_forbidden_standby_is_shown_a_layer_allows_it_and_drift_is_found() {
         rustix::process::Signal::HUP,
     );
     transfer("to region-3; customer_data under explicit consent, until 2999");
-    assert_eq!(cluster.quorate(&["status", "--check"]).0, 0);
+    cluster.until("the difference to be the only problem", 60, |view| {
+        view.residency_violations.is_empty() && view.why.contains("differs between plane and")
+    });
+    assert_eq!(cluster.quorate(&["status", "--check"]).0, 6);
     let (code, found) = cluster.json("config drift");
     assert!(
         code == 7 && found["drift"][0]["key"].as_str().unwrap().contains("residency"),
         "{found}"
     );
     cluster.runs(&["reload", "--reason", "the exception"]);
+    comes_true("the warning to end", 60, || cluster.quorate(&["status", "--check"]).0 == 0);
 
     let own = "work_mem = '9MB'\nlock_timeout = '9s'\narchive_cleanup_command = 'true hunter2'\n";
     cluster.edit_file("node-2/data/postgresql.conf", "#work_mem", &format!("{own}#work_mem"));

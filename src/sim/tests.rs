@@ -39,10 +39,9 @@ fn all() -> Vec<(String, String)> {
     all
 }
 
-/// Also checks that every rule fires in some scenario. `SCENARIO=name,name` runs only those, and
-/// prints the event log of any that fails.
-#[test]
-fn scenarios_end_as_their_files_say() {
+/// Runs the scenarios with one seed, and returns the rules that fired. `SCENARIO=name,name` runs only
+/// those, prints the event log of any that fails, and returns `None`.
+fn run_scenarios(seed: u64) -> Option<BTreeSet<u16>> {
     patient();
     let only = std::env::var("SCENARIO").ok();
     let (mut wrong, mut walked) = (vec![], Walked::default());
@@ -51,32 +50,43 @@ fn scenarios_end_as_their_files_say() {
     for (name, text) in all().iter().filter(|(n, _)| wanted(n)) {
         let (cluster, policy, scenario) = stage(text);
         assert_eq!(scenario.name, *name);
-        for seed in 1..=3 {
-            let outcome = run(&cluster, &policy, &Conditions::default(), &scenario, seed);
-            walked += outcome.walked;
-            fired.extend(outcome.facts.iter().map(|f| f.rule));
-            if !outcome.violations.is_empty() || !outcome.unmet.is_empty() {
-                wrong.push(format!(
-                    "{name} seed {seed}: {:?} {:?}",
-                    outcome.violations, outcome.unmet
-                ));
-                if only.is_some() {
-                    for f in &outcome.facts {
-                        println!(
-                            "{:>10.3} {:>10} {:>4} {}",
-                            f.at.0 as f64 / 1e9,
-                            f.who,
-                            f.rule,
-                            f.text
-                        );
-                    }
-                    break;
+        let outcome = run(&cluster, &policy, &Conditions::default(), &scenario, seed);
+        walked += outcome.walked;
+        fired.extend(outcome.facts.iter().map(|f| f.rule));
+        if !outcome.violations.is_empty() || !outcome.unmet.is_empty() {
+            wrong.push(format!("{name} seed {seed}: {:?} {:?}", outcome.violations, outcome.unmet));
+            if only.is_some() {
+                for f in &outcome.facts {
+                    println!(
+                        "{:>10.3} {:>10} {:>4} {}",
+                        f.at.0 as f64 / 1e9,
+                        f.who,
+                        f.rule,
+                        f.text
+                    );
                 }
             }
         }
     }
     println!("{walked:?}");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    only.is_none().then_some(fired)
+}
+
+#[test]
+fn scenarios_end_as_their_files_say_with_a_second_seed() {
+    run_scenarios(2);
+}
+
+#[test]
+fn scenarios_end_as_their_files_say_with_a_third_seed() {
+    run_scenarios(3);
+}
+
+/// Also checks that every rule fires in some scenario.
+#[test]
+fn scenarios_end_as_their_files_say() {
+    let Some(fired) = run_scenarios(1) else { return };
     // The other rules belong to the layers above the engine, which have their own tests.
     let rules = crate::engine::rules::RULES
         .iter()
@@ -85,7 +95,7 @@ fn scenarios_end_as_their_files_say() {
         .filter(|n| *n != crate::engine::rules::NOT_ROUTED)
         .filter(|n| *n < 600 || *n == crate::engine::rules::RESTORED);
     let never: Vec<u16> = rules.filter(|n| !fired.contains(n)).collect();
-    assert!(only.is_some() || never.is_empty(), "no scenario shows the rules {never:?}");
+    assert!(never.is_empty(), "no scenario shows the rules {never:?}");
 }
 
 /// Four clusters leave a region two at a time; a failure in one stops the rest.

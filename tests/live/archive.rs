@@ -562,7 +562,7 @@ fn a_diverged_former_primary_comes_back_where_passwords_are_asked_for() {
     let primary = cluster.primary();
     // Write WAL that no standby receives: stop the walsenders, then crash the primary.
     let senders = cluster
-        .sql_as(&primary, "app", &["SELECT string_agg(pid::text, ' ') FROM pg_stat_replication"])
+        .sql_as(&primary, "app", &["SELECT string_agg(pid::text, ' ') FROM pg_stat_replication WHERE state <> 'startup'"])
         .unwrap();
     let mut kill = std::process::Command::new("kill");
     assert!(kill.arg("-STOP").args(senders.split(' ')).status().unwrap().success());

@@ -104,7 +104,9 @@ fn diverged_wal_acknowledges_no_commit() {
     cluster.ok("node-1", "create table long as select generate_series(1, 300000) i");
     cluster.ok("node-1", "select pg_switch_wal()");
     // No standby receives the WAL written from here on.
-    for sender in cluster.ok("node-1", "select pid from pg_stat_replication") {
+    for sender in
+        cluster.ok("node-1", "select pid from pg_stat_replication where state <> 'startup'")
+    {
         signal("STOP", &sender);
     }
     let more = "select pg_logical_emit_message(true, 'x', repeat('y', 4000000))";

@@ -268,7 +268,7 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
     // Nothing reaches the standbys any more; the role's commits are acknowledged all the same.
     let port = cluster.lab().postgres_ports()[&primary];
     let senders = cluster
-        .sql(&primary, &["SELECT string_agg(pid::text, ' ') FROM pg_stat_replication"])
+        .sql(&primary, &["SELECT string_agg(pid::text, ' ') FROM pg_stat_replication WHERE state <> 'startup'"])
         .unwrap();
     let stop = |how: &str| {
         let mut kill = std::process::Command::new("kill");
@@ -333,7 +333,7 @@ fn commits_that_waited_for_no_standby_make_data_loss_unknown() {
     cluster.sql(&primary, &["CREATE TABLE acked (n int)"]).unwrap();
     cluster.calm();
     let senders = cluster
-        .sql(&primary, &["SELECT string_agg(pid::text, ' ') FROM pg_stat_replication"])
+        .sql(&primary, &["SELECT string_agg(pid::text, ' ') FROM pg_stat_replication WHERE state <> 'startup'"])
         .unwrap();
     let mut kill = std::process::Command::new("kill");
     assert!(kill.arg("-STOP").args(senders.split(' ')).status().unwrap().success());

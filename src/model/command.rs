@@ -88,6 +88,13 @@ pub enum Order {
         /// Signatures over its digest.
         approvals: Vec<Approval>,
     },
+    /// Commit without a standby until one has caught up. Sent to the lease holder.
+    CommitAlone {
+        /// The state that the request was made for.
+        order: AloneOrder,
+        /// Two operators' signatures over its digest.
+        approvals: Vec<Approval>,
+    },
     /// Remove voters whose hosts are attested to be powered off. Needs no lease holder.
     Override {
         /// The voters to remove and the resulting set.
@@ -134,6 +141,30 @@ impl VoterOrder {
             (None, Some(new)) => format!("add {}", new.node),
             (None, None) => "no change".into(),
         }
+    }
+}
+
+/// Lets a primary whose commits are waiting go on without a standby. It applies once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AloneOrder {
+    /// The cluster that it applies to.
+    pub cluster: ClusterId,
+    /// The primary's epoch.
+    pub epoch: Epoch,
+    /// The number of the primary's synchronous stage.
+    pub stage: u64,
+    /// The operator's reason.
+    pub reason: String,
+}
+
+impl AloneOrder {
+    pub(crate) fn digest(&self) -> Digest {
+        digest_of(self)
+    }
+
+    pub(crate) fn words(&self) -> String {
+        format!("commits without a standby in epoch {}", self.epoch)
     }
 }
 

@@ -147,7 +147,7 @@ pub struct DrillReport {
     pub clock_ms: Option<u64>,
     /// Why it ended; empty while it runs.
     pub ending: String,
-    /// The points earned, less 5 for each hint.
+    /// The points earned, less the penalties and 5 for each hint.
     pub score: u32,
     /// The score needed to pass.
     pub pass: u32,
@@ -159,6 +159,9 @@ pub struct DrillReport {
     pub objectives: Vec<ObjectiveResult>,
     /// The hints that were shown.
     pub hints: Vec<String>,
+    /// The mistakes that cost points, each with its cost.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub penalties: Vec<String>,
     /// The faults so far. The participant sees them only at the end.
     pub injects: Vec<Injected>,
     /// What the write load counted; `None` without a lab, or until the end.

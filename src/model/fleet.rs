@@ -25,6 +25,9 @@ pub struct ClusterSummary {
     /// Its violations of data residency, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub violation: Option<String>,
+    /// Whether its database accepts writes, but no route leads to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unrouted: bool,
 }
 
 impl ClusterSummary {
@@ -43,6 +46,7 @@ impl ClusterSummary {
                 .count(),
             total_nodes: view.nodes.len(),
             violation: super::residency::describe(&view.residency_violations),
+            unrouted: view.has_failed_every_route(),
         }
     }
 
@@ -58,6 +62,7 @@ impl ClusterSummary {
             healthy_nodes: 0,
             total_nodes: 0,
             violation: None,
+            unrouted: false,
         }
     }
 }

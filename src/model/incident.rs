@@ -197,6 +197,13 @@ pub struct Incident {
     pub resolved: Option<WallTime>,
     /// The periods without writes, oldest first.
     pub outages: Vec<Outage>,
+    /// The periods in which applications could not write, oldest first. Each lasts until a write through a
+    /// route succeeds, so they include `outages`. Empty in an incident from an earlier release.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub application_outages: Vec<Outage>,
+    /// The diverged WAL that each node had when it returned.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diverged: Vec<(String, super::observation::Diverged)>,
     /// The data loss of its role changes; `None` if there was no role change to assess.
     pub loss: Option<LossAccount>,
     /// The plans that were executed, oldest first.
@@ -216,6 +223,16 @@ impl Incident {
     /// The total time without writes at `now`.
     pub fn outage(&self, now: WallTime) -> Span {
         Span(self.outages.iter().map(|outage| outage.length(now).0).sum())
+    }
+
+    /// The periods in which applications could not write.
+    pub(crate) fn outages_of_applications(&self) -> &[Outage] {
+        if self.application_outages.is_empty() { &self.outages } else { &self.application_outages }
+    }
+
+    /// Their total length at `now`.
+    pub(crate) fn application_outage(&self, now: WallTime) -> Span {
+        Span(self.outages_of_applications().iter().map(|outage| outage.length(now).0).sum())
     }
 
     /// The data loss in a few words.

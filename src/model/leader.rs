@@ -46,6 +46,9 @@ pub struct PlaneStatus {
     pub behind: u64,
     /// Why it cannot take over; `None` if it can.
     pub problem: Option<String>,
+    /// The region that it runs in; `None` if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 /// What a plane is doing.

@@ -18,6 +18,7 @@ pub mod drift;
 pub mod drill;
 pub mod epoch_history;
 pub mod evacuation;
+pub(crate) mod exposure;
 pub mod fleet;
 pub mod history;
 pub mod id;
@@ -32,6 +33,7 @@ pub mod outlook;
 pub mod plan;
 pub mod position;
 pub mod probe;
+pub mod protection;
 pub mod readiness;
 pub mod reason;
 pub mod record;
@@ -39,6 +41,7 @@ pub mod recovery;
 pub mod region;
 pub mod reload;
 pub mod residency;
+pub mod resilience;
 pub mod restore;
 pub mod rollout;
 pub mod route;
@@ -53,6 +56,7 @@ pub mod time;
 pub mod topology;
 pub mod view;
 pub mod words;
+pub(crate) mod writes;
 
 // Paths of earlier releases.
 #[doc(hidden)]

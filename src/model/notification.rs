@@ -56,6 +56,8 @@ pub enum EventKind {
     ResidencyViolation,
     /// A probe is degraded, has failed or does not answer.
     ProbeFailing,
+    /// The database accepts writes, but failed routes keep some or all applications from it.
+    WritesFailing,
     /// The last backup or the archived WAL is too old, or the repository cannot be read.
     BackupTooOld,
     /// A backup or its verification has failed.
@@ -64,6 +66,12 @@ pub enum EventKind {
     PlaneProblem,
     /// Processes differ in a critical setting, or a certificate differs from its `certificate_dn`.
     ConfigurationDrift,
+    /// The cluster would not survive a loss that its policy demands it to survive.
+    ResilienceLost,
+    /// A failover would lose more time than the policy's target, or an unknown time.
+    RpoExceeded,
+    /// A minute after a failover between regions, a route or a probe fails.
+    RegionalFailoverUnhealthy,
     /// A rollout began, advanced, was promoted or is rolled back.
     Rollout,
     /// An evacuation began, or the cluster's part of it ended.

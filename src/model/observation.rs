@@ -91,6 +91,14 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    /// The synchronous sets of the lease that this node holds.
+    pub(crate) fn sync_stage(&self) -> Option<&super::SyncStage> {
+        let epoch = self.holding.as_ref()?.epoch;
+        let own =
+            self.vote.history.iter().find(|won| won.epoch == epoch && won.holder == self.member);
+        own.map(|won| &won.sync)
+    }
+
     /// WAL on `primary` that this node has not replayed, in bytes; `None` if unknown.
     pub fn replay_lag_behind(&self, primary: &NodeReport) -> Option<u64> {
         let (end, here) = (primary.resource.position, &self.resource);
@@ -214,6 +222,13 @@ pub struct VoteFacts {
     /// The highest timeline created by a manual promotion, which no epoch may use; 0 if none.
     #[serde(default)]
     pub taken: Epoch,
+    /// The version of the protocol that its agent supports; 0 without synchronous fallback.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub protocol: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// The lease from the holder's side.
@@ -582,6 +597,28 @@ pub struct Found {
     pub what: String,
     /// What was done about it.
     pub done: String,
+    /// What the saved WAL holds, if the finding is diverged WAL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diverged: Option<Diverged>,
+}
+
+/// WAL that a node had beyond the point at which the next timeline began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Diverged {
+    /// Its length.
+    pub bytes: u64,
+    /// Its commit records, whether or not a client got an answer.
+    pub commits: u64,
+    /// The time from the first of them to the last.
+    pub span: Span,
+}
+
+impl std::fmt::Display for Diverged {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let commits = super::text::counted(self.commits as usize, "commit");
+        write!(f, "{commits} over {}, in {} B of WAL", self.span, self.bytes)
+    }
 }
 
 /// How long the health checks took; `None` for a check that failed or did not run.

@@ -15,6 +15,9 @@ pub struct Route {
     pub name: String,
     /// The nodes whose agents update it; empty if the primary's agent does.
     pub nodes: Vec<NodeId>,
+    /// The region of the server that it depends on; `None` if that is unknown, or `nodes` tells it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
     /// What is updated.
     pub method: Method,
     /// How the test write connects through the route.

@@ -171,10 +171,25 @@ pub struct RunbookSummary {
     pub steps: usize,
     /// The parameters that have no default.
     pub required: Vec<String>,
+    /// Every parameter, with its default as of now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub params: Vec<ParamSummary>,
     /// Whether it ships with quorate.
     pub built_in: bool,
     /// Whether its `when` condition holds now.
     pub suggested: bool,
+}
+
+/// A parameter of a runbook.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ParamSummary {
+    /// Its name.
+    pub name: String,
+    /// Whether its value has to be a node of the cluster.
+    pub is_node: bool,
+    /// Its default; `None` if it has none, or that is unknown now.
+    pub default: Option<String>,
 }
 
 /// One run of a runbook.

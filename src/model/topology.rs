@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::protection::Protection;
 use super::share::{ConflictPolicy, Pattern, Shares};
 use super::{ClusterId, DatabaseKind, Epoch, NodeId, Span};
 
@@ -75,6 +76,12 @@ pub struct Node {
     /// The port of its service; `None` in a cluster of databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_port: Option<u16>,
+    /// It is a read replica or a proxy host: it has no vote, and is never promoted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub non_voting: bool,
+    /// The standby that this replica prefers to stream from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicate_from: Option<NodeId>,
 }
 
 impl Node {
@@ -94,6 +101,8 @@ impl Node {
             postgres_port: 5432,
             redis_port: None,
             service_port: None,
+            non_voting: false,
+            replicate_from: None,
         }
     }
 
@@ -136,6 +145,9 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// How many standbys must acknowledge each commit; 0 is asynchronous.
     pub synchronous_standbys: usize,
+    /// Which standbys those are, and what happens without them.
+    #[serde(default, skip_serializing_if = "Protection::is_default")]
+    pub protection: Protection,
     /// Which nodes accept writes.
     #[serde(default)]
     pub pattern: Pattern,
@@ -173,6 +185,17 @@ impl Cluster {
     pub fn declared_shares(&self) -> Option<Shares> {
         let of = self.data_nodes().map(|n| (n.node_id.clone(), n.share)).collect();
         self.pattern.has_several_writers().then_some(Shares { epoch: Epoch(0), plan: None, of })
+    }
+    /// The nodes that are declared to vote.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|n| !n.non_voting)
+    }
+    /// The data nodes that may be promoted and may acknowledge commits.
+    pub(crate) fn voting_data_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.data_nodes().filter(|n| !n.non_voting)
+    }
+    pub(crate) fn is_non_voting(&self, node: &NodeId) -> bool {
+        self.node(node).is_some_and(|n| n.non_voting)
     }
     /// Nodes that hold data.
     pub fn data_nodes(&self) -> impl Iterator<Item = &Node> {
@@ -282,6 +305,12 @@ pub struct Policy {
     /// Roles and databases that may commit asynchronously.
     #[serde(default)]
     pub unsynchronised: Unsynchronised,
+    /// The kind of loss after which writes must return automatically.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survive: Option<super::protection::Domain>,
+    /// The most that an asynchronous failover should lose, in time. It decides nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rpo_target: Option<Span>,
     /// Whether drills may run on this cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drills: bool,

@@ -258,6 +258,9 @@ pub struct NodeView {
     pub heartbeat_age: Option<Span>,
     /// Each observer, and whether it can reach this node.
     pub votes: Vec<(NodeId, bool)>,
+    /// It is a read replica or a proxy host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub non_voting: bool,
     /// Observers that can reach its host but find no agent listening.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub closed: Vec<NodeId>,
@@ -634,6 +637,15 @@ pub struct ClusterView {
     /// Problems of the plane, of its etcd and of the configuration. Empty in an agent's view.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// What the loss of each node, site and region would do. Empty if that cannot be assessed now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<super::resilience::DomainLoss>,
+    /// An estimate of the time that a failover would lose; `None` if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposure: Option<Span>,
+    /// The policy's target for that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rpo_target: Option<Span>,
     /// Why no plane can fail over: none leads, or the leader cannot write to etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover_unavailable: Option<String>,
@@ -646,7 +658,7 @@ pub struct ClusterView {
     /// The preferred node, if it is a standby and has been healthy long enough for a failback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failback_ready: Option<NodeId>,
-    /// Each route, once for every agent that updates it. Empty in an agent's view.
+    /// Each route, once for every agent that updates it. In an agent's view each appears once, as unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<super::route::RouteStatus>,
     /// The state of each probe. Empty in an agent's view.

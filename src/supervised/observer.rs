@@ -44,6 +44,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
         regions: nodes.iter().take(1).map(|node| node.region.clone()).collect(),
         nodes,
         synchronous_standbys: 0,
+        protection: Default::default(),
         lease: Span::secs(5),
         data_classes: vec![],
         pattern: Default::default(),

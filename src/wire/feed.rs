@@ -15,6 +15,8 @@ use crate::model::view::ClusterView;
 
 /// The metadata key in a watch response that lists the caller's permissions.
 pub const MAY: &str = "quorate-may";
+/// The response header that lists the user's permissions, separated by commas.
+pub(crate) const PERMISSIONS: &str = "quorate-permissions";
 /// The metadata key that is present if the user is an auditor who can only read.
 pub const AUDITOR: &str = "quorate-auditor";
 

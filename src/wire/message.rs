@@ -116,6 +116,12 @@ pub struct Hello {
     /// An unmanaged server accepts writes on this node, although another is the bootstrap node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub contests: bool,
+    /// The timeline of its server, if that is a standby of the current primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relays: Option<u32>,
+    /// The version of the protocol that it supports; 0 from an agent without synchronous fallback.
+    #[serde(default)]
+    pub protocol: u32,
     /// Its latest report, used to build a cluster view without a plane.
     pub report: Option<Box<NodeReport>>,
 }

@@ -7,8 +7,9 @@ use super::channel::{Client, Refused};
 use super::message::{CallReply, CallRequest};
 use crate::access::ApprovalKey;
 use crate::engine::{PersonOrder, rules};
-use crate::model::command::VoterOrder;
+use crate::model::command::{AloneOrder, VoterOrder};
 use crate::model::observation::NodeReport;
+use crate::model::plan::Approval;
 use crate::model::record::ChainedRecord;
 use crate::model::view::ClusterView;
 use crate::model::{Member, NodeId, NotDone, Span, WallTime};
@@ -175,6 +176,28 @@ impl Client {
             Err(why) => return Ok(Changed::Unknown(why)),
         };
         self.found((holds, before.record_count), VOTERS_WITHIN, done, unknown).await
+    }
+
+    /// Sends the request, and waits until the primary's commits need no standby.
+    pub(crate) async fn commit_alone(
+        &self,
+        order: AloneOrder,
+        approvals: Vec<Approval>,
+    ) -> Result<Changed, Refused> {
+        let before = self.now().await?;
+        if let Err(ended) = self.order(PersonOrder::CommitAlone { order, approvals }).await? {
+            return Ok(ended);
+        }
+        let primary = match holder(&before) {
+            Ok(report) => &report.member.node,
+            Err(why) => return Ok(Changed::Unknown(why)),
+        };
+        let done = |now: &ClusterView| {
+            let is_alone = holder(now).ok()?.sync_stage()?.sets.iter().all(|set| set.k == 0);
+            is_alone.then(|| format!("{primary} commits without a standby until one has caught up"))
+        };
+        let unknown = format!("{primary} has not confirmed that it commits alone");
+        self.found((primary, before.record_count), VOTERS_WITHIN, done, unknown).await
     }
 
     /// Polls until `done` returns a message, the agent `asked` refuses (in an audit record numbered

@@ -1,0 +1,107 @@
+//! Which standbys may acknowledge commits, and what a primary does when they are gone.
+
+use serde::{Deserialize, Serialize};
+
+use super::topology::{Cluster, Node};
+use super::{NodeId, Span, SyncSet};
+
+/// The version of the agents' protocol that has synchronous failure domains and fallback.
+pub(crate) const PROTOCOL: u32 = 1;
+
+/// How long a standby may owe an acknowledgement before its primary falls back.
+pub(crate) fn stall_limit(lease: Span) -> Span {
+    Span(lease.0 / 2).min(Span::secs(3))
+}
+
+/// A failure domain: a group of nodes that may be lost together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Domain {
+    /// One node.
+    #[default]
+    Node,
+    /// The nodes with the same `region` and `site`.
+    Site,
+    /// The nodes with the same `region`.
+    Region,
+}
+
+impl Domain {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Site => "site",
+            Self::Region => "region",
+        }
+    }
+
+    /// The name of the domain that `node` is in.
+    pub(crate) fn of(self, node: &Node) -> String {
+        match self {
+            Self::Node => node.node_id.to_string(),
+            Self::Site => format!("{}/{}", node.region, node.site),
+            Self::Region => node.region.clone(),
+        }
+    }
+}
+
+/// What a primary does when too few standbys outside its failure domain acknowledge commits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Fallback {
+    /// It uses the standbys in its own domain.
+    #[default]
+    Local,
+    /// As `Local`, and without those it commits alone.
+    Alone,
+    /// Commits wait.
+    None,
+}
+
+/// `synchronous_across` and `synchronous_fallback` of `cluster.yaml`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Protection {
+    /// Commits wait for standbys outside the primary's domain of this kind.
+    pub across: Domain,
+    /// What happens when those standbys are gone.
+    pub fallback: Fallback,
+}
+
+impl Protection {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether a primary ever leaves the wanted synchronous set on its own.
+    pub(crate) fn falls_back(self) -> bool {
+        self.allows_fallback_to(1)
+    }
+
+    /// Whether a primary falls back if this many standbys are left.
+    pub(crate) fn allows_fallback_to(self, standbys: usize) -> bool {
+        match self.fallback {
+            Fallback::Alone => true,
+            Fallback::Local => self.across != Domain::Node && standbys > 0,
+            Fallback::None => false,
+        }
+    }
+}
+
+impl Cluster {
+    /// The other data nodes in the domain of `node` that `synchronous_across` names.
+    pub(crate) fn neighbours(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        let across = self.protection.across;
+        let own = self.node(node).map(|node| across.of(node));
+        let near = move |other: &&Node| other.node_id != *node && Some(across.of(other)) == own;
+        self.voting_data_nodes().filter(near).map(|other| &other.node_id)
+    }
+
+    /// Whether `set` could acknowledge a commit of `primary` without a standby outside its domain.
+    pub(crate) fn is_local(&self, primary: &NodeId, set: &SyncSet) -> bool {
+        let is_member = |node: &&NodeId| set.members.iter().any(|member| member.node == **node);
+        self.neighbours(primary).filter(is_member).count() >= set.k
+    }
+}

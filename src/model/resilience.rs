@@ -1,0 +1,223 @@
+//! What happens if a node, a site or a region is lost. The engine judges the databases, and `place` adds
+//! what runs beside them: planes, etcd and routes.
+
+use serde::{Deserialize, Serialize};
+
+use super::protection::Domain;
+use super::route::Route;
+use super::topology::Cluster;
+use super::{NodeId, Span};
+
+/// The forecast for the loss of one failure domain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DomainLoss {
+    /// What is lost.
+    pub kind: Domain,
+    /// Its name; `REGION/SITE` for a site.
+    pub name: String,
+    /// The nodes in it.
+    pub nodes: Vec<NodeId>,
+    /// Whether writes return.
+    pub writes: Returns,
+    /// An estimate of the time without writes; `None` unless they return automatically.
+    pub downtime_ms: Option<u64>,
+    /// The acknowledged commits that are lost.
+    pub loss: Lost,
+    /// What would improve the outcome.
+    pub hint: Option<Hint>,
+    /// What the outcome depends on, but has no known location, such as `the plane`.
+    #[serde(default)]
+    pub unlocated: Vec<String>,
+    /// Whether a new primary is needed.
+    #[serde(default)]
+    pub fails_over: bool,
+}
+
+/// Whether writes return after a loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Returns {
+    /// Without an operator.
+    Automatic,
+    /// Once an operator has acted.
+    Operator,
+    /// Only from a backup, or when the lost nodes return.
+    Never,
+}
+
+/// The acknowledged commits that a loss takes with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Lost {
+    /// It can be proved that there are none.
+    None,
+    /// The latest may be lost.
+    Unknown,
+    /// No copy remains, except in backups.
+    All,
+}
+
+macro_rules! hints {
+    ($($name:ident = $text:literal,)*) => {
+        /// Why a loss is not survived, and what would change that.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        #[non_exhaustive]
+        pub enum Hint {
+            $(#[doc = $text] $name,)*
+            /// A hint of a later release.
+            #[serde(other)]
+            Other,
+        }
+
+        impl Hint {
+            pub(crate) fn words(self) -> &'static str {
+                match self {
+                    $(Self::$name => $text,)*
+                    Self::Other => "upgrade this program to see the reason",
+                }
+            }
+        }
+    };
+}
+
+hints! {
+    NoCopy = "no other copy of the data is running; add a standby elsewhere",
+    NoQuorum = "too few voters would remain; add a witness in a third place",
+    VotersDown = "too few voters would remain; bring back those that are down or partitioned",
+    NoCandidate = "no remaining standby may be promoted; see `quorate why`",
+    Asynchronous = "commits are asynchronous; set synchronous_standbys",
+    SynchronousAcross = "commits may be acknowledged there alone; set synchronous_across",
+    InFallback = "commits are in fallback; bring back the wanted standbys",
+    Unproved = "zero loss could not be proved now; see `quorate why`",
+    Redis = "Redis may lose writes; see redis.accept_unknown_loss",
+    CommitsWait = "commits would wait for a standby; set synchronous_fallback: alone",
+    Manual = "the policy's strategy is manual",
+    Policy = "a hold or a limit of the policy blocks failover; see `quorate why`",
+    Plane = "no plane would remain; run one in another region",
+    Etcd = "etcd would lose its majority; spread it over three regions",
+    Route = "a route would be lost; run it in another place too",
+}
+
+/// The regions of what runs beside the nodes; `None` where it is not configured.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Places {
+    /// The planes that lead or could take over.
+    pub(crate) planes: Vec<Option<String>>,
+    /// The members of etcd; empty without it.
+    pub(crate) etcd: Vec<Option<String>>,
+}
+
+impl DomainLoss {
+    /// A loss that interrupts nothing.
+    pub(crate) fn harmless(kind: Domain, name: String, nodes: Vec<NodeId>) -> Self {
+        let (writes, loss, downtime_ms) = (Returns::Automatic, Lost::None, Some(0));
+        let (hint, unlocated, fails_over) = (None, vec![], false);
+        Self { kind, name, nodes, writes, downtime_ms, loss, hint, unlocated, fails_over }
+    }
+
+    /// Records an obstacle. The hint is that of the first among the worst.
+    pub(crate) fn needs(&mut self, writes: Returns, hint: Hint) {
+        if writes > self.writes || self.hint.is_none() {
+            (self.writes, self.hint) = (writes.max(self.writes), Some(hint));
+        }
+        self.downtime_ms = self.downtime_ms.filter(|_| self.writes == Returns::Automatic);
+    }
+
+    pub(crate) fn takes(&mut self, downtime: Span) {
+        self.downtime_ms = self.downtime_ms.map(|_| downtime.as_millis());
+    }
+
+    /// Whether writes return automatically; `None` if that depends on an unknown location.
+    pub(crate) fn is_survived(&self) -> Option<bool> {
+        let is_automatic = self.writes == Returns::Automatic;
+        (!is_automatic || self.unlocated.is_empty()).then_some(is_automatic)
+    }
+
+    /// The outcome in one clause.
+    pub(crate) fn outcome(&self) -> String {
+        let writes = match (self.writes, self.downtime_ms) {
+            (Returns::Automatic, Some(0)) => "writes continue".into(),
+            (Returns::Automatic, ms) => {
+                format!("writes return in about {}", Span::millis(ms.unwrap_or_default()))
+            }
+            (Returns::Operator, _) => "writes need an operator".into(),
+            (Returns::Never, _) => "writes do not return".into(),
+        };
+        let loss = match self.loss {
+            Lost::None => "no data lost",
+            Lost::Unknown => "data loss unknown",
+            Lost::All => "all data lost",
+        };
+        let advice = self.advice().map(|advice| format!(" ({advice})")).unwrap_or_default();
+        format!("{writes}, {loss}{advice}")
+    }
+
+    /// The hint, or else what has no known location.
+    pub(crate) fn advice(&self) -> Option<String> {
+        if self.is_survived().is_some() {
+            return self.hint.map(|hint| hint.words().to_owned());
+        }
+        let key = if self.kind == Domain::Region { "; set its region" } else { "" };
+        Some(format!(
+            "unless {} is there: its location is unknown{key}",
+            self.unlocated.join(" or ")
+        ))
+    }
+
+    /// The domain and its outcome.
+    pub(crate) fn sentence(&self) -> String {
+        format!("if {} {} is lost, {}", self.kind.word(), self.name, self.outcome())
+    }
+
+    /// Adds the planes, etcd and the routes.
+    pub(crate) fn place(&mut self, cluster: &Cluster, places: &Places) {
+        let region =
+            self.nodes.first().and_then(|node| cluster.node(node)).map(|node| &node.region);
+        let Some(region) = region else { return };
+        let in_region = || cluster.nodes.iter().filter(|node| node.region == *region);
+        let kind = self.kind;
+        let is_whole = kind != Domain::Node && in_region().count() == self.nodes.len();
+        // Only regions are configured, so within one, the site is unknown. A node is one host alone.
+        let is_lost = |place: Option<&String>| match place {
+            _ if kind == Domain::Node => Some(false),
+            Some(place) if place != region => Some(false),
+            Some(_) => (kind == Domain::Region || is_whole).then_some(true),
+            None => (is_whole && cluster.regions.len() == 1).then_some(true),
+        };
+        for (name, all, needed, hint) in [
+            ("the plane", &places.planes, 1, Hint::Plane),
+            ("etcd", &places.etcd, places.etcd.len() / 2 + 1, Hint::Etcd),
+        ] {
+            let count = |fate| all.iter().filter(|place| is_lost(place.as_ref()) == fate).count();
+            if !self.fails_over || all.is_empty() || count(Some(false)) >= needed {
+                continue;
+            }
+            match count(Some(false)) + count(None) >= needed {
+                true => self.unlocated.push(name.into()),
+                false => self.needs(Returns::Operator, hint),
+            }
+        }
+        let is_route_lost = |route: &Route| match &route.nodes[..] {
+            [] => is_lost(route.region.as_ref()),
+            hosts => Some(hosts.iter().all(|host| self.nodes.contains(host))),
+        };
+        let fates: Vec<_> =
+            cluster.routes.iter().map(|route| (route, is_route_lost(route))).collect();
+        let unknown = fates.iter().filter(|(_, fate)| fate.is_none());
+        self.unlocated.extend(unknown.map(|(route, _)| format!("route {}", route.name)));
+        if fates.iter().any(|(_, fate)| *fate == Some(true)) {
+            self.needs(Returns::Operator, Hint::Route);
+        }
+    }
+}
+
+/// The first loss of this kind that is not known to be survived.
+pub(crate) fn first_unsurvived(losses: &[DomainLoss], kind: Domain) -> Option<&DomainLoss> {
+    let of_kind =
+        losses.iter().filter(|loss| loss.kind == kind && loss.is_survived() != Some(true));
+    of_kind.min_by_key(|loss| std::cmp::Reverse(loss.writes))
+}

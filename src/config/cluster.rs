@@ -9,6 +9,7 @@ use super::backup::BackupEntry;
 use super::number::Millis;
 use super::routes::RouteEntry;
 use super::{Problem, names};
+use crate::model::protection::{Domain, Fallback, Protection};
 use crate::model::service::Service;
 use crate::model::share::{ConflictPolicy, Pattern};
 use crate::model::supervised::{Supervisor, Tool};
@@ -35,8 +36,8 @@ struct File {
     #[serde(default = "environment")]
     environment: String,
     /// The number of nodes that the control plane needs as a quorum to declare a failure and start
-    /// a role change, from a majority to the number of nodes. The lease itself always needs a
-    /// majority. Default: a majority of the nodes.
+    /// a role change, from a majority to the number of voting nodes. The lease itself always
+    /// needs a majority. Default: a majority of the voting nodes.
     quorum_size: Option<Spanned<usize>>,
     /// The names of the regions that the nodes are in. Required.
     regions: Vec<String>,
@@ -47,6 +48,13 @@ struct File {
     /// Default: 1, or 0 in those cases or if the cluster has no standby.
     #[serde(default)]
     synchronous_standbys: Option<Spanned<usize>>,
+    /// Commits wait only for standbys outside the primary's `node`, `site` or `region`. See [choosing a
+    /// layout](layouts.md). Default: `node`.
+    synchronous_across: Option<Spanned<Domain>>,
+    /// What the primary does when too few of those standbys acknowledge: `local` (use the standbys in its
+    /// own site or region), `alone` (the same, then commit without a standby) or `none` (commits wait).
+    /// Default: `local`, which has no effect with `synchronous_across: node`.
+    synchronous_fallback: Option<Spanned<Fallback>>,
     /// The duration of the primary's lease, in milliseconds, from 1000 to 300000. If the primary's
     /// host is lost, failover waits for the lease to expire. Default: 5000.
     #[serde(default)]
@@ -96,6 +104,11 @@ struct NodeEntry {
     /// has no database). An `active_passive` cluster has exactly one `primary`, the bootstrap node.
     /// It does not need updating after a role change. Required.
     role: Spanned<Role>,
+    /// `false` makes a `secondary` an asynchronous [read replica](layouts.md#replicas-and-proxy-hosts) that
+    /// is never promoted, and a `witness` a host that only applies routes. Default: `true`.
+    voting: Option<bool>,
+    /// The standby that a non-voting replica streams from while that works. Default: the primary.
+    replicate_from: Option<String>,
     /// The node's region, which must be listed in `regions`. Required.
     region: Spanned<String>,
     /// The node's site within its region, such as a data centre, for `site_priority` in
@@ -248,20 +261,20 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
             "no node has role: primary; set it on the node that starts as the primary",
         ));
     }
-    let majority = nodes.len() / 2 + 1;
+    let voting = || nodes.iter().filter(|node| node.voting != Some(false));
+    let voters = voting().count();
+    let majority = voters / 2 + 1;
     if let Some(quorum) =
-        file.quorum_size.as_ref().filter(|q| q.value < majority || q.value > nodes.len())
+        file.quorum_size.as_ref().filter(|q| q.value < majority || q.value > voters)
     {
         let what = format!(
             "quorum_size {} is out of range: with {} nodes it must be at least {majority} (or \
              both sides of a partition could have a quorum) and at most {}",
-            quorum.value,
-            nodes.len(),
-            nodes.len()
+            quorum.value, voters, voters
         );
         return Err(Problem::at(path, quorum, what));
     }
-    let standbys = nodes.iter().filter(|n| n.role.value == Role::Secondary).count();
+    let standbys = voting().filter(|n| n.role.value == Role::Secondary).count();
     if let Some(k) = file.synchronous_standbys.as_ref().filter(|k| k.value > standbys) {
         return Err(Problem::at(
             path,
@@ -306,10 +319,14 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         environment: file.environment,
         quorum_size: file.quorum_size.map_or(majority, |q| q.value),
         regions: file.regions,
-        nodes: file.nodes.value.into_iter().map(|entry| node(entry, engine)).collect(),
+        nodes: nodes.iter().map(|entry| node(entry, engine)).collect(),
         synchronous_standbys: match file.synchronous_standbys {
             Some(k) => k.value,
             None => usize::from(waits && standbys > 0 && !file.pattern.value.has_several_writers()),
+        },
+        protection: Protection {
+            across: file.synchronous_across.as_ref().map(|key| key.value).unwrap_or_default(),
+            fallback: file.synchronous_fallback.as_ref().map(|key| key.value).unwrap_or_default(),
         },
         lease: Span::millis(lease_ms),
         data_classes: file.data_classes,
@@ -321,6 +338,16 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         service,
         backup: None,
     };
+    for (entry, node) in nodes.iter().zip(&cluster.nodes) {
+        super::layout::check_non_voting(&cluster, node)
+            .map_err(|what| Problem::at(path, &entry.node_id, what))?;
+    }
+    if let Some(key) = &file.synchronous_across {
+        super::layout::check_across(&cluster).map_err(|what| Problem::at(path, key, what))?;
+    }
+    if let Some(key) = &file.synchronous_fallback {
+        super::layout::check_fallback(&cluster).map_err(|what| Problem::at(path, key, what))?;
+    }
     let backup = file.backup.map(|entry| entry.check(path, &cluster)).transpose()?;
     Ok(Cluster { routes: super::routes::check(path, &file.routes, &cluster)?, backup, ..cluster })
 }
@@ -446,9 +473,9 @@ fn check_shares(path: &Path, file: &File) -> Result<(), Problem> {
     Ok(())
 }
 
-fn node(entry: NodeEntry, engine: DatabaseKind) -> Node {
+fn node(entry: &NodeEntry, engine: DatabaseKind) -> Node {
     // An IPv6 address needs brackets when a port follows it.
-    let hostname = entry.hostname.value;
+    let hostname = entry.hostname.value.clone();
     let bare = hostname.parse::<std::net::Ipv6Addr>().is_ok();
     let host = if bare { format!("[{hostname}]") } else { hostname.clone() };
     Node {
@@ -456,12 +483,14 @@ fn node(entry: NodeEntry, engine: DatabaseKind) -> Node {
         agent_address: format!("{host}:{}", entry.agent_port),
         hostname,
         role: entry.role.value,
-        region: entry.region.value,
-        site: entry.site,
+        region: entry.region.value.clone(),
+        site: entry.site.clone(),
+        non_voting: entry.voting == Some(false),
+        replicate_from: entry.replicate_from.as_deref().map(NodeId::new),
         status: entry.status,
         priority: entry.priority,
         capacity: entry.capacity,
-        share: entry.share.map_or(0, |s| s.value),
+        share: entry.share.as_ref().map_or(0, |s| s.value),
         postgres_port: entry.postgres_port,
         redis_port: engine.has_redis().then_some(entry.redis_port),
         service_port: (engine == DatabaseKind::Service).then_some(entry.service_port),

@@ -16,6 +16,7 @@ mod constraints;
 pub mod drift;
 pub mod identity;
 mod layers;
+mod layout;
 mod names;
 pub mod notifications;
 mod number;

@@ -41,6 +41,9 @@ struct File {
     probes: Option<PathBuf>,
     /// The directory for the plane's durable state: the audit log, the journal and plans. Required.
     state_dir: PathBuf,
+    /// The region that this plane runs in, for [`quorate resilience`](layouts.md#what-a-cluster-survives).
+    /// Default: unknown.
+    region: Option<String>,
     /// How the state is stored. Default: in SQLite, unencrypted.
     store: Option<StoreEntry>,
     /// The `host:port` on which the plane accepts TLS connections from agents and users, such as
@@ -94,6 +97,8 @@ pub struct PlaneConfig {
     pub state_dir: PathBuf,
     /// How they are stored.
     pub store: StoreConfig,
+    /// The region that it runs in; `None` if that is unknown.
+    pub region: Option<String>,
     /// `host:port` to listen on.
     pub listen: String,
     /// Its HTTP endpoints.
@@ -192,7 +197,7 @@ impl PlaneFiles {
         Ok(Self {
             file: super::whole(path),
             state_dir: beside(path, &file.state_dir),
-            store: StoreConfig::check(path, file.store.as_ref())?,
+            store: StoreConfig::check(path, file.store.as_ref(), file.region.as_ref())?,
             clusters: subdirectories(&directory)?.into_iter().map(read).collect(),
             directory: Some(Directory {
                 file: super::whole(path),
@@ -309,7 +314,8 @@ impl File {
                 .transpose()?
                 .unwrap_or_default(),
             state_dir,
-            store: StoreConfig::check(path, self.store.as_ref())?,
+            store: StoreConfig::check(path, self.store.as_ref(), self.region.as_ref())?,
+            region: self.region.clone(),
             listen: self.listen.clone(),
             http: check_http(path, self.http.as_ref())?,
             tls: self.tls.clone().beside(path),
@@ -339,6 +345,15 @@ impl PlaneConfig {
         let file: File = super::read(path)?;
         file.directory(path)?;
         file.config(path, None)
+    }
+
+    /// Where this plane and its etcd run.
+    pub(crate) fn places(&self) -> crate::model::resilience::Places {
+        let etcd = self.store.etcd.iter().flat_map(|etcd| {
+            (0..etcd.endpoints.len())
+                .map(|member| etcd.regions.get(member).or(etcd.regions.first()).cloned())
+        });
+        crate::model::resilience::Places { planes: vec![self.region.clone()], etcd: etcd.collect() }
     }
 
     /// They are no error, because one file may serve several planes.

@@ -9,6 +9,7 @@ use super::Problem;
 use super::constraints::Sections;
 use super::number::{Bytes, Millis, Percent, Seconds, Whole};
 use crate::model::Span;
+use crate::model::protection::Domain;
 use crate::model::topology::{Cluster, Detection, Policy, RedisPolicy, Strategy, Unsynchronised};
 
 #[derive(Deserialize)]
@@ -49,6 +50,9 @@ struct File {
     /// or is unknown, an operator decides. Default: 0.
     #[serde(default = "no_bytes")]
     max_loss_bytes: Bytes,
+    /// The most that a failover should lose, in milliseconds. While the [estimate](layouts.md#data-loss-in-seconds)
+    /// is higher or unknown, the cluster is DEGRADED. It never permits a failover. Default: none.
+    rpo_target_ms: Option<Millis>,
     /// The replication lag above which a standby is not a candidate for promotion, in bytes. It is
     /// also the lag limit in the health score. Default: 16MB.
     #[serde(default = "sixteen_mib")]
@@ -82,6 +86,9 @@ struct File {
     /// `PROD`. Default: `false`.
     #[serde(default)]
     drills: bool,
+    /// The loss of any one `node`, `site` or `region` that the cluster must [survive without an
+    /// operator](layouts.md#what-a-cluster-survives). It is DEGRADED while it would not. Default: none.
+    survive: Option<Spanned<Domain>>,
     /// Settings that apply only to [Redis](redis.md).
     #[serde(default)]
     redis: RedisPolicy,
@@ -237,6 +244,10 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
         );
         return Err(Problem::at(path, &file.min_healthy_nodes, what));
     }
+    if let Some(key) = &file.survive {
+        super::layout::check_survive(cluster, key.value, file.strategy)
+            .map_err(|what| Problem::at(path, key, what))?;
+    }
     let place = file.detection.unwrap_or_else(|| without_location(DetectionEntry::default()));
     let detection = match place.value {
         DetectionEntry::Phi { suspect_phi, failed_phi, min_deviation_ms, acceptable_pause_ms } => {
@@ -295,6 +306,8 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
         stabilise: file.stabilise_s.span(),
         constraints: file.constraints.check(path, cluster)?,
         unsynchronised: file.unsynchronised,
+        survive: file.survive.map(|key| key.value),
+        rpo_target: file.rpo_target_ms.map(|target| target.span()),
         drills: file.drills,
         redis: file.redis,
     })

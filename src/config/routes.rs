@@ -26,6 +26,9 @@ pub(super) struct RouteEntry {
     /// routes are updated by the primary's agent.
     #[serde(default)]
     nodes: Vec<Spanned<String>>,
+    /// For a route without `nodes`: the region of the server that it depends on, such as the name server,
+    /// for [`quorate resilience`](layouts.md#what-a-cluster-survives). Default: unknown.
+    region: Option<String>,
     /// How a client connects through the route, for the test write. Required.
     client: LoginEntry,
     /// The limit for an update and its test write, in seconds, from 1 to 3600. Default: 10, plus `ttl_s`
@@ -251,7 +254,14 @@ fn route(path: &Path, entry: &RouteEntry, cluster: &Cluster) -> Result<Route, Pr
     }
     let ttl = if let Method::Dns(name) = &method { name.ttl_s } else { 0 };
     let timeout = Span::secs(within(path, ("timeout_s", &entry.timeout_s), (10 + ttl, 3_600))?);
-    Ok(Route { name: entry.name.value.clone(), nodes, method, client, timeout })
+    Ok(Route {
+        name: entry.name.value.clone(),
+        nodes,
+        region: entry.region.clone(),
+        method,
+        client,
+        timeout,
+    })
 }
 
 fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Problem> {

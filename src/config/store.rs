@@ -26,6 +26,9 @@ struct EtcdEntry {
     /// The client URLs of etcd's members, such as `https://10.0.0.1:2379`. `http` is allowed on
     /// loopback only. Required.
     endpoints: Vec<Spanned<String>>,
+    /// The region of all members, or a list with that of each endpoint, for [`quorate
+    /// resilience`](layouts.md#what-a-cluster-survives). Default: unknown.
+    region: Option<Regions>,
     /// This plane's name, which must differ from the others'. Required.
     name: String,
     /// The start of all keys. Installations that share an etcd need different ones. Default:
@@ -58,6 +61,13 @@ struct EncryptionEntry {
     previous_keys: Vec<Spanned<SecretEntry>>,
 }
 
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "a region, or a list of them")]
+enum Regions {
+    All(String),
+    Each(Vec<String>),
+}
+
 /// How a plane stores its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreConfig {
@@ -74,8 +84,12 @@ pub struct StoreConfig {
 pub struct EtcdConfig {
     /// The members' URLs; at least one.
     pub endpoints: Vec<String>,
+    /// The region of each endpoint, or one for all; empty if unknown.
+    pub regions: Vec<String>,
     /// This plane's name.
     pub name: String,
+    /// This plane's region, which the other planes learn through etcd.
+    pub plane_region: Option<String>,
     /// The start of all keys, without a slash at its end.
     pub prefix: String,
     /// The leader's lease.
@@ -91,12 +105,16 @@ pub struct EtcdConfig {
 }
 
 impl StoreConfig {
-    pub(super) fn check(path: &Path, entry: Option<&StoreEntry>) -> Result<Self, Problem> {
+    pub(super) fn check(
+        path: &Path,
+        entry: Option<&StoreEntry>,
+        region: Option<&String>,
+    ) -> Result<Self, Problem> {
         let Some(StoreEntry { etcd, encryption }) = entry else { return Ok(Self::default()) };
         let secret = |entry| Secret::check(path, entry);
         let previous = encryption.iter().flat_map(|entry| &entry.previous_keys);
         Ok(Self {
-            etcd: etcd.as_ref().map(|entry| check_etcd(path, entry)).transpose()?,
+            etcd: etcd.as_ref().map(|entry| check_etcd(path, entry, region)).transpose()?,
             key: encryption
                 .as_ref()
                 .and_then(|entry| entry.key.as_ref())
@@ -118,7 +136,11 @@ fn check_endpoint(path: &Path, url: &Spanned<String>, has_ca: bool) -> Result<St
     Err(Problem::at(path, url, why))
 }
 
-fn check_etcd(path: &Path, spanned: &Spanned<EtcdEntry>) -> Result<EtcdConfig, Problem> {
+fn check_etcd(
+    path: &Path,
+    spanned: &Spanned<EtcdEntry>,
+    region: Option<&String>,
+) -> Result<EtcdConfig, Problem> {
     let (entry, wrong) = (&spanned.value, |why| Err(Problem::at(path, spanned, why)));
     let name = entry.name.clone();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -137,12 +159,22 @@ fn check_etcd(path: &Path, spanned: &Spanned<EtcdEntry>) -> Result<EtcdConfig, P
     if let Some(lease) = entry.lease_s.as_ref().filter(|lease| lease.value.0 < 2) {
         return Err(Problem::at(path, lease, "lease_s must be at least 2"));
     }
+    let regions = match &entry.region {
+        Some(Regions::Each(each)) if each.len() != entry.endpoints.len() => {
+            return wrong("region must be one name, or a list with one for each endpoint");
+        }
+        Some(Regions::Each(each)) => each.clone(),
+        Some(Regions::All(all)) => vec![all.clone()],
+        None => vec![],
+    };
     let file = |name: &Option<PathBuf>| name.as_ref().map(|name| beside(path, name));
     let endpoints = entry.endpoints.iter().map(|url| check_endpoint(path, url, entry.ca.is_some()));
     let password = entry.password.as_ref().map(|entry| Secret::check(path, entry)).transpose()?;
     Ok(EtcdConfig {
         endpoints: endpoints.collect::<Result<_, _>>()?,
+        regions,
         name,
+        plane_region: region.cloned(),
         prefix: entry.prefix.as_deref().unwrap_or("/quorate").trim_end_matches('/').to_owned(),
         lease: Duration::from_secs(entry.lease_s.as_ref().map_or(5, |lease| lease.value.0)),
         ca: file(&entry.ca),

@@ -82,6 +82,8 @@ pub struct Deployment {
     pub nodes: Vec<Member>,
     /// The control plane's address.
     pub plane: Address,
+    /// Each region with the names in it, among them `plane`; empty for one region.
+    pub regions: Vec<(String, Vec<String>)>,
     /// The port of each host's first agent. Its HTTP endpoint uses the next port.
     pub agent_port: u16,
     /// The users' names and kinds.
@@ -112,7 +114,27 @@ impl Deployment {
         self.plane.port.unwrap_or(PLANE_PORT)
     }
 
+    fn region_of(&self, name: &str) -> Option<&str> {
+        let listed = self.regions.iter().find(|(_, names)| names.iter().any(|other| other == name));
+        listed.map(|(region, _)| region.as_str()).or(self.regions.is_empty().then_some("region-1"))
+    }
+
+    fn check_regions(&self) -> Result<(), String> {
+        let listed = || self.regions.iter().flat_map(|(_, names)| names);
+        for name in listed() {
+            if name != "plane" && self.nodes.iter().all(|node| node.name != *name) {
+                return Err(format!("--region names {name:?}, which is neither a node nor plane"));
+            }
+            if listed().filter(|other| *other == name).count() > 1 {
+                return Err(format!("--region names {name} twice"));
+            }
+        }
+        let unplaced = self.nodes.iter().find(|node| self.region_of(&node.name).is_none());
+        unplaced.map_or(Ok(()), |node| Err(format!("{} is in no --region", node.name)))
+    }
+
     fn check(&self) -> Result<(), SetupError> {
+        self.check_regions().map_err(SetupError::Invalid)?;
         let invalid = |why: String| Err(SetupError::Invalid(why));
         let (mut names, mut servers, mut hosts) = (BTreeSet::new(), vec![], BTreeSet::new());
         let nodes = self.nodes.iter().map(|node| (&node.name, Kind::Node));
@@ -158,13 +180,19 @@ impl Deployment {
 
     fn cluster_yaml(&self, agent_ports: &[u16]) -> String {
         let standbys = self.nodes.iter().skip(1).filter(|node| node.server.is_some()).count();
+        let regions = |has_data: bool| -> BTreeSet<String> {
+            let nodes = self.nodes.iter().filter(|node| node.server.is_some() || !has_data);
+            nodes.filter_map(|node| self.region_of(&node.name)).map(quoted).collect()
+        };
         let mut text = format!(
             "# The same file on every host.\ncluster_id: {0}\nname: {0}\nenvironment: {1}\n\
-             regions: [region-1]\n# The number of standbys that must acknowledge each commit.\n\
-             synchronous_standbys: {2}\nlease_ms: 5000\nnodes:\n",
+             regions: [{3}]\n# The number of standbys that must acknowledge each commit.\n\
+             synchronous_standbys: {2}\n{4}lease_ms: 5000\nnodes:\n",
             quoted(&self.cluster),
             if self.is_local() { "LOCAL" } else { "PROD" },
             standbys.min(1),
+            Vec::from_iter(regions(false)).join(", "),
+            if regions(true).len() > 1 { "synchronous_across: region\n" } else { "" },
         );
         for (index, (node, agent_port)) in self.nodes.iter().zip(agent_ports).enumerate() {
             let role = match (&node.server, index) {
@@ -174,10 +202,11 @@ impl Deployment {
             };
             let _ = writeln!(
                 text,
-                "  - node_id: {}\n    hostname: {}\n    role: {role}\n    region: region-1\n    \
+                "  - node_id: {}\n    hostname: {}\n    role: {role}\n    region: {}\n    \
                  agent_port: {agent_port}",
                 quoted(&node.name),
                 quoted(&node.address.host),
+                quoted(self.region_of(&node.name).unwrap_or_default()),
             );
             if node.server.is_some() {
                 let port = node.address.port.unwrap_or(POSTGRES_PORT);
@@ -218,6 +247,9 @@ impl Deployment {
     }
 
     fn plane_yaml(&self) -> String {
+        let beside =
+            self.nodes.iter().find(|node| node.address.host == self.plane.host && !self.is_local());
+        let region = self.region_of("plane").or_else(|| self.region_of(&beside?.name));
         format!(
             "{SHARED}state_dir: {}\nlisten: {}\n\
              tls: {{ca: plane/ca.pem, cert: plane/cert.pem, key: plane/key.pem}}\n\
@@ -225,7 +257,7 @@ impl Deployment {
              # http: {{monitoring: \"127.0.0.1:7431\", api: \"0.0.0.0:7432\"}}\n",
             if self.is_local() { "state" } else { "/var/lib/quorate-plane" },
             quoted(&self.plane.listen(self.plane_port())),
-        )
+        ) + &region.map(|region| format!("region: {}\n", quoted(region))).unwrap_or_default()
     }
 
     fn addresses_yaml(&self, agent_ports: &[u16]) -> String {

@@ -25,6 +25,7 @@ fn orders() -> Deployment {
             member("vote", "vote.example", ""),
         ],
         plane: "10.0.0.9".parse().unwrap(),
+        regions: vec![],
         agent_port: 7420,
         users: vec![("oncall".into(), Kind::Operator), ("zoë@example".into(), Kind::Auditor)],
         superuser: "postgres".into(),
@@ -339,4 +340,24 @@ fn a_name_that_refers_to_nothing_is_reported() {
             "this plane has no cluster \"ordres\" did you mean \"orders\"?",
         ]
     );
+}
+
+#[test]
+fn regions_are_written_and_checked() {
+    let placed = |regions: &[(&str, &str)]| {
+        let names = |list: &str| list.split(',').map(String::from).collect();
+        let regions =
+            regions.iter().map(|(region, list)| ((*region).into(), names(list))).collect();
+        Deployment { regions, ..orders() }.files()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let out = dir.path().join("out");
+    placed(&[("east", "db1"), ("no", "no"), ("third", "vote,plane")]).unwrap().write(&out).unwrap();
+    let plane = crate::config::PlaneConfig::read(&out.join("plane/plane.yaml")).unwrap();
+    assert_eq!(plane.region.as_deref(), Some("third"));
+    assert_eq!(plane.cluster.protection.across, crate::model::protection::Domain::Region);
+    assert_eq!(plane.cluster.nodes[1].region, "no");
+    for wrong in ["db1,no", "db1,no,vote,db1", "db1,no,vote,db9"] {
+        assert!(placed(&[("east", wrong)]).is_err(), "{wrong}");
+    }
 }

@@ -7,8 +7,14 @@ use serde_json::{Map, Value, json};
 use crate::{FILES, Item, body, items, source, sources};
 
 /// The modules with enums that the files use.
-const ENUMS: [&str; 5] =
-    ["model/database", "model/notification", "model/constraints", "model/share", "config/agent"];
+const ENUMS: [&str; 6] = [
+    "model/database",
+    "model/notification",
+    "model/constraints",
+    "model/protection",
+    "model/share",
+    "config/agent",
+];
 
 fn snake_case(name: &str) -> String {
     let words = name.chars().map(|c| if c.is_uppercase() { format!("_{c}") } else { c.into() });
@@ -45,7 +51,7 @@ fn of_type(sources: &[String], kind: &str) -> Value {
         }
         // YAML reads `1.3` as a number, and quorate takes it as text where it expects text.
         "String" | "PathBuf" => json!({"type": ["string", "number"]}),
-        "Planes" => json!({"type": ["string", "array"], "items": {"type": "string"}}),
+        "Planes" | "Regions" => json!({"type": ["string", "array"], "items": {"type": "string"}}),
         "bool" => json!({"type": "boolean"}),
         "Decimal" => json!({"type": ["number", "string"]}),
         "f64" => json!({"type": "number"}),

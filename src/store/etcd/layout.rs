@@ -107,6 +107,9 @@ pub(super) struct Progress {
     pub(super) needs_backfill: BTreeSet<ClusterId>,
     /// Why it cannot take over some cluster.
     pub(super) problem: Option<String>,
+    /// The region in its `plane.yaml`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) region: Option<String>,
 }
 
 impl Progress {
@@ -248,6 +251,7 @@ impl Overview {
                 .map(|id| self.count(id).saturating_sub(progress.of(id)))
                 .sum(),
             problem: progress.problem.clone(),
+            region: progress.region.clone(),
         };
         self.planes.iter().map(status).collect()
     }

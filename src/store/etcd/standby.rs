@@ -167,6 +167,7 @@ impl Standby {
             .as_ref()
             .and_then(|listed| self.managed.iter().find(|id| !listed.contains(id)));
         let missing = missing.map(|id| format!("its directory of clusters has no {id}"));
+        self.progress.region.clone_from(&self.client.config().plane_region);
         self.progress.problem =
             self.checked.values().find_map(|checked| checked.copy.clone().err()).or(missing);
         let name = &self.client.config().name;

@@ -90,6 +90,8 @@ impl Server {
         let config = EtcdConfig {
             // The first member is down.
             endpoints: vec!["http://127.0.0.1:1".into(), self.url.clone()],
+            regions: vec![],
+            plane_region: None,
             name: name.into(),
             prefix: "/quorate".into(),
             lease: Duration::from_secs(100),

@@ -433,33 +433,24 @@ impl Voter {
         }
     }
 
-    /// Handles a renewal. It is granted to this voter's own holder, or to the holder of a newer
-    /// epoch (only a winner renews) if no grant to another holder is running.
-    pub fn renew(&mut self, now: Timestamp, renew: &Renew) -> DurableReply<Result<Ack, Refusal>> {
-        let own =
-            renew.epoch == self.record.epoch && self.record.holder.as_ref() == Some(&renew.holder);
-        // While its own holder changes the set, versions may differ.
-        let mine = self.record.voters.as_ref().map_or(0, |v| v.version);
-        let next = renew.next_version == Some(mine);
-        let version = if own || next { mine } else { renew.voters_version };
-        if let Err(refusal) = self.knows(version, &renew.holder) {
-            return refuse(refusal);
-        }
-        if self.record.released_by(renew.epoch, &renew.holder).is_some() {
-            return refuse(Refusal::Released { epoch: renew.epoch });
-        }
-        let newer = renew.epoch > self.record.epoch;
-        if !own && !newer {
-            return refuse(self.newer_epoch_refusal());
-        }
-        if newer && let Err(refusal) = self.check_no_other_grant(now, &renew.holder) {
-            return refuse(refusal);
-        }
-        let patience = self.terms.promise();
-        if !self.speakers.hear(now, &renew.holder, renew.process, patience) {
-            return refuse(Refusal::Twice { who: renew.holder.node.clone() });
-        }
+    /// Records a renewal on a node that has no vote, so that it can follow the holder. It grants nothing.
+    /// Returns whether the renewal is of the newest epoch.
+    pub(crate) fn observe(&mut self, now: Timestamp, renew: &Renew) -> DurableReply<bool> {
         let before = self.record.clone();
+        let is_same = (renew.epoch, Some(&renew.holder)) == (before.epoch, before.holder.as_ref());
+        let is_current = (is_same || renew.epoch > before.epoch)
+            && before.released_by(renew.epoch, &renew.holder).is_none();
+        if is_current {
+            self.record_renewal(now, renew);
+        }
+        DurableReply {
+            persist: (self.record != before).then(|| self.record.clone()),
+            reply: is_current,
+        }
+    }
+
+    fn record_renewal(&mut self, now: Timestamp, renew: &Renew) {
+        let newer = renew.epoch > self.record.epoch;
         // A majority granted the winner's claim, so its data defines the cluster's system
         // identifier. Data that replaces it later in the epoch does not.
         if newer || self.record.data.system.is_none() {
@@ -490,6 +481,36 @@ impl Voter {
             self.record.record_epoch(renew.won());
         }
         self.promise(now, renew.duration, newer);
+    }
+
+    /// Handles a renewal. It is granted to this voter's own holder, or to the holder of a newer
+    /// epoch (only a winner renews) if no grant to another holder is running.
+    pub fn renew(&mut self, now: Timestamp, renew: &Renew) -> DurableReply<Result<Ack, Refusal>> {
+        let own =
+            renew.epoch == self.record.epoch && self.record.holder.as_ref() == Some(&renew.holder);
+        // While its own holder changes the set, versions may differ.
+        let mine = self.record.voters.as_ref().map_or(0, |v| v.version);
+        let next = renew.next_version == Some(mine);
+        let version = if own || next { mine } else { renew.voters_version };
+        if let Err(refusal) = self.knows(version, &renew.holder) {
+            return refuse(refusal);
+        }
+        if self.record.released_by(renew.epoch, &renew.holder).is_some() {
+            return refuse(Refusal::Released { epoch: renew.epoch });
+        }
+        let newer = renew.epoch > self.record.epoch;
+        if !own && !newer {
+            return refuse(self.newer_epoch_refusal());
+        }
+        if newer && let Err(refusal) = self.check_no_other_grant(now, &renew.holder) {
+            return refuse(refusal);
+        }
+        let patience = self.terms.promise();
+        if !self.speakers.hear(now, &renew.holder, renew.process, patience) {
+            return refuse(Refusal::Twice { who: renew.holder.node.clone() });
+        }
+        let before = self.record.clone();
+        self.record_renewal(now, renew);
         let ack = Ack {
             voter: self.record.me.clone(),
             holder: renew.holder.clone(),

@@ -31,6 +31,8 @@ pub enum Mutant {
     OverrideKnowsAll,
     /// The joint stage ends before the new set has what the old one acknowledged.
     LeavesJointEarly,
+    /// The database uses a fallback before a majority has stored it.
+    FallsBackEarly,
     /// A primary without a guard renews its lease.
     UnguardedForEver,
     /// A restarted agent keeps its server running but stops updating the guard.
@@ -79,6 +81,9 @@ pub struct Bounds {
     pub gone: usize,
     /// Changes may also set how many standbys a commit waits for.
     pub resizes: bool,
+    /// A change of the synchronous set is a fallback instead: to the other standbys, to none, or back. A
+    /// candidate starts without the first primary in its set.
+    pub falls_back: bool,
     /// Require that an epoch bump for a stranded voter is reachable.
     pub strands: bool,
     /// Agent crashes or restarts while the server keeps running.
@@ -111,6 +116,7 @@ pub const QUIET: Bounds = Bounds {
     hears: 0,
     gone: 0,
     resizes: false,
+    falls_back: false,
     strands: false,
     agent_crashes: 0,
     guard_deaths: 0,

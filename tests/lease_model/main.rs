@@ -215,6 +215,7 @@ fn manual() {
             "store_failures" => bounds.store_failures = number,
             "gone" => bounds.gone = number.into(),
             "resizes" => bounds.resizes = number > 0,
+            "falls_back" => bounds.falls_back = number > 0,
             _ => panic!("{key:?} is not a bound"),
         }
     }
@@ -303,6 +304,26 @@ fn the_synchronous_set_changes() {
     holds(Bounds { sync_changes: 1, resizes: true, releases: 1, time: 0, renewals: 0, ..QUIET });
     holds(Bounds { sync_changes: 1, crashes: 1, time: 0, renewals: 0, ..QUIET });
     holds(Bounds { confirming: 1, sync_changes: 1, releases: 1, time: 0, renewals: 0, ..QUIET });
+}
+
+const FALLBACK: Bounds = Bounds {
+    falls_back: true,
+    confirming: 1,
+    sync_changes: 1,
+    releases: 1,
+    time: 0,
+    renewals: 0,
+    ..QUIET
+};
+
+#[test]
+fn the_primary_falls_back() {
+    holds(FALLBACK);
+}
+
+#[test]
+fn mutant_falls_back_early_is_caught() {
+    fails(Bounds { mutant: Mutant::FallsBackEarly, ..FALLBACK }, NO_LOSS);
 }
 
 #[test]

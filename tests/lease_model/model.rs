@@ -62,6 +62,9 @@ impl Bounds {
                 actions.push(Action::Write(n, m, true));
                 actions.push(Action::Write(n, m, false));
             }
+            if world.nodes[n].confirms.k == 0 {
+                actions.push(Action::Write(n, n, true));
+            }
         }
     }
 
@@ -103,7 +106,15 @@ impl Bounds {
         {
             actions.push(Action::TakeBack(n));
         }
-        if world.left[9] > 0 && node.target.is_none() && holder.next_voters().is_none() {
+        let may_resync =
+            world.left[9] > 0 && node.target.is_none() && holder.next_voters().is_none();
+        if may_resync && self.falls_back {
+            let (sync, mut others) = (holder.sync_set(), sync_of(n, holder.voters()));
+            others.members.retain(|m| !sync.members.contains(m));
+            let targets = [others, SyncSet::default()].into_iter();
+            let targets = targets.filter(|set| *set != sync && set.members.len() >= set.k);
+            actions.extend(targets.map(|set| Action::Resync(n, set)));
+        } else if may_resync {
             let sync = holder.sync_set();
             for (m, other) in world.nodes.iter().enumerate().filter(|(m, _)| *m != n) {
                 let mut target = sync.clone();
@@ -122,7 +133,8 @@ impl Bounds {
             }
         }
         if let Some(target) = &node.target {
-            if node.confirms != *target && holder.stage_is_durable() {
+            let is_stored = holder.stage_is_durable() || self.mutant == Mutant::FallsBackEarly;
+            if node.confirms != *target && is_stored {
                 actions.push(Action::UseSync(n));
             }
             // A write acknowledged by the new set proves that the set has all earlier writes.
@@ -386,7 +398,7 @@ impl Model for Bounds {
                     .receivers(n)
                     .filter(|o| *o != m && confirms.members.contains(&world.nodes[*o].member));
                 let to: Vec<usize> = std::iter::once(m)
-                    .chain(more.take(if acknowledged { confirms.k - 1 } else { 0 }))
+                    .chain(more.take(if acknowledged { confirms.k.saturating_sub(1) } else { 0 }))
                     .collect();
                 world.nodes[n].log.push(id);
                 let (log, timeline) = (world.nodes[n].log.clone(), world.nodes[n].timeline);

@@ -252,7 +252,11 @@ impl World {
         // An epoch bump keeps both the current and the target synchronous set.
         let sync = match &self.nodes[n].holder {
             Some(holder) if climbing => SyncStage { number: 0, sets: holder.sync().sets.clone() },
-            _ => sync_of(n, &set).into(),
+            _ => {
+                let mut sync = sync_of(n, &set);
+                sync.members.retain(|m| !bounds.falls_back || number(m) != 0);
+                sync.into()
+            }
         };
         let request = ClaimRequest {
             doubt: Default::default(),

@@ -17,6 +17,7 @@ pub mod postgres;
 pub mod redis;
 pub mod service;
 pub mod sim;
+pub(crate) mod stalls;
 
 pub use idle::Rest;
 

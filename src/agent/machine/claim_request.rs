@@ -63,7 +63,7 @@ impl Machine {
         {
             return holder.sync().clone();
         }
-        let set = self.sync_set();
+        let set = self.first_sync_set();
         let before = self.voter.record().last_held().and_then(|w| w.sync.sets.last()).map(|s| s.k);
         match before.filter(|k| *k != set.k && *k > 0) {
             Some(k) => SyncStage {

@@ -135,6 +135,10 @@ impl Machine {
                 authority?;
                 self.remove_attested(now, &order, turn)
             }
+            Order::CommitAlone { order, .. } => {
+                authority?;
+                self.commit_alone(now, &order, turn)
+            }
             Order::History { order, .. } => {
                 authority?;
                 self.take_history(now, &order, turn)

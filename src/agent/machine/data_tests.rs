@@ -120,6 +120,8 @@ fn hello(node: &str, writes: u64, known: &[(&str, u64)]) -> PeerReply {
         known: known.iter().map(|(n, w)| (member(n), *w)).collect(),
         taken: Epoch(0),
         contests: false,
+        protocol: 0,
+        relays: None,
         report: None,
     })
 }

@@ -111,6 +111,11 @@ impl Machine {
         {
             return Err(format!("{} is not in the cluster file", add.node));
         }
+        if let Some(add) =
+            order.add.as_ref().filter(|add| self.setup.non_voting.contains(&add.node))
+        {
+            return Err(format!("{} has voting: false in the cluster file", add.node));
+        }
         if let (None, Some(add)) = (&order.remove, &order.add)
             && !holder.voters().contains(add)
         {
@@ -176,7 +181,11 @@ impl Machine {
                 self.drive_voters(now, |set| _ = set.members.insert(new.clone()), turn);
                 return;
             }
-            let confirms = !self.setup.witnesses.contains(&new.node) && *new != self.setup.me;
+            // In a fallback, a new standby is added once it streams.
+            let replaces = order.remove.as_ref().is_some_and(|gone| sync.members.contains(gone));
+            let is_standby = !self.setup.witnesses.contains(&new.node) && *new != self.setup.me;
+            let is_wanted = self.sync_set().members.contains(new) && !self.is_fallback(&sync);
+            let confirms = is_standby && (replaces || is_wanted);
             if confirms && (joint || !sync.members.contains(new)) {
                 let mut target = sync.clone();
                 target.members.insert(new.clone());

@@ -19,6 +19,8 @@ fn hello(of: Member) -> PeerReply {
         known: vec![],
         taken: Epoch(0),
         contests: false,
+        protocol: PROTOCOL,
+        relays: None,
         report: None,
     })
 }
@@ -225,4 +227,20 @@ fn the_synchronous_count_does_not_depend_on_the_current_voters() {
     assert_eq!(machine.desired_sync_set(at(10), &sync), sync);
     machine.setup.synchronous_standbys = 0;
     assert_eq!(machine.desired_sync_set(at(11), &sync).k, 0, "as the file says");
+}
+
+/// n2 is the primary's neighbour, and n3 is in another region.
+#[test]
+fn the_failure_domain_applies_once_no_voter_is_too_old() {
+    let mut machine = holding();
+    machine.setup.protection.across = crate::model::protection::Domain::Region;
+    machine.setup.neighbours.insert("n2".into());
+    for (protocol, standbys) in [(0, 2), (PROTOCOL, 1)] {
+        let PeerReply::Hello(new) = hello(member("n2")) else { unreachable!() };
+        let _ = machine.reply(at(10), &"n2".into(), PeerReply::Hello(Hello { protocol, ..new }));
+        assert_eq!(
+            (machine.sync_set().members.len(), machine.falls_back()),
+            (standbys, protocol > 0)
+        );
+    }
 }

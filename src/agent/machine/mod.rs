@@ -17,10 +17,12 @@ mod attempt;
 mod claim_request;
 mod commands;
 mod data;
+mod fallback;
 mod fetching;
 mod lease_state;
 mod membership;
 mod reclaim;
+mod replica;
 mod sharing;
 mod stalemate;
 mod synchronous_set;
@@ -40,6 +42,7 @@ mod tests;
 use attempt::fine;
 pub use attempt::{Attempt, Reason, Stage};
 pub use data::MARK_INTERVAL;
+
 pub use lease_state::LeaseState;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +50,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::lease::{Cut, Local, ReleaseNotice, Terms, Voter, VoterRecord};
 use crate::model::loss::Suspicion;
 use crate::model::observation::{ArmedFacts, HoldingFacts, StopEvidence, VoteFacts};
+use crate::model::protection::{PROTOCOL, Protection};
 use crate::model::share::Shares;
 use crate::model::topology::Strategy;
 use crate::model::{
@@ -162,6 +166,8 @@ pub struct Resource {
     pub backed: bool,
     /// As primary: the standbys that are streaming and have caught up.
     pub followers: Vec<NodeId>,
+    /// As primary: the standbys that owe an acknowledgement, and for how long.
+    pub stalls: Vec<(NodeId, Span)>,
     /// The final position of a primary that was made a read-only standby without a restart; `None`
     /// once it follows another node.
     pub demoted: Option<Position>,
@@ -218,12 +224,20 @@ pub struct Setup {
     pub nodes: BTreeSet<NodeId>,
     /// Nodes without data.
     pub witnesses: BTreeSet<NodeId>,
+    /// Nodes that are declared without a vote.
+    pub non_voting: BTreeSet<NodeId>,
+    /// The standby that this replica prefers to stream from.
+    pub replicate_from: Option<NodeId>,
     /// This is the bootstrap node: it creates the first voter set and makes the first claim.
     pub founder: bool,
     /// The lease duration, and the grace period that voters add to it.
     pub terms: Terms,
     /// How many standbys must acknowledge a commit.
     pub synchronous_standbys: usize,
+    /// Which standbys those are, and what happens without them.
+    pub protection: Protection,
+    /// The other data nodes in this node's failure domain.
+    pub neighbours: BTreeSet<NodeId>,
     /// The shares in the cluster file if several nodes accept writes; `None` with a single primary.
     pub declared_shares: Option<Shares>,
     /// The policy's failover strategy.
@@ -299,6 +313,7 @@ pub struct Machine {
     /// Consecutive claims that too few voters answered in time.
     unanswered: u32,
     stalemate: stalemate::Stalemate,
+    cascade: replica::Cascade,
     /// The high-water mark is being written. `mark_took` is how long the last write took.
     marking: bool,
     mark_took: Span,
@@ -320,6 +335,12 @@ struct Met {
     version: u64,
     /// The peer runs a writable unmanaged server and is not the bootstrap node.
     contests: bool,
+    /// Its database is running.
+    runs: bool,
+    /// The timeline that its server has as a standby.
+    relays: Option<u32>,
+    /// The version of the protocol that its agent supports.
+    protocol: u32,
     at: Timestamp,
 }
 
@@ -371,6 +392,7 @@ impl Machine {
             marked_at: now,
             unanswered: 0,
             stalemate: stalemate::Stalemate::default(),
+            cascade: replica::Cascade::default(),
             marking: false,
             mark_took: Span::ZERO,
             rebuilt: 0,
@@ -665,6 +687,7 @@ impl Machine {
             members: record.voters.as_ref().map_or(vec![], |v| v.members.iter().cloned().collect()),
             writes: record.writes,
             taken: record.taken,
+            protocol: PROTOCOL,
         }
     }
 
@@ -718,15 +741,5 @@ impl Machine {
         Self::persist(turn, said.persist);
         self.broadcast(&PeerMessage::Release(notice), turn);
         turn.effects.push(Effect::Report);
-    }
-
-    fn sync_set(&self) -> SyncSet {
-        let Some(voters) = &self.voter.record().voters else { return SyncSet::default() };
-        let others =
-            |m: &&Member| m.node != self.setup.me.node && !self.setup.witnesses.contains(&m.node);
-        let members: crate::model::Members =
-            voters.members.iter().filter(others).cloned().collect();
-        let k = self.setup.synchronous_standbys.min(members.len());
-        SyncSet { members, k }
     }
 }

@@ -44,15 +44,16 @@ impl Machine {
         // Do not limit k by the current voters: while a standby is readmitted there may be none.
         let k = if more { all.k } else { sync.k.min(self.setup.synchronous_standbys) };
         let members = if k > 0 && left.len() >= k { left } else { sync.members.clone() };
-        SyncSet { members, k }
+        self.fallback_target(now, sync).unwrap_or(SyncSet { members, k })
     }
 
-    /// Whether `member` is streaming. Its name alone is not enough, because another incarnation may
-    /// use it.
-    fn receives(&self, now: Timestamp, member: &Member) -> bool {
+    /// Whether `member` is streaming and has not stalled. Its name alone is not enough, because another
+    /// incarnation may use it.
+    pub(super) fn receives(&self, now: Timestamp, member: &Member) -> bool {
         let met = self.met.get(&member.node);
         met.is_some_and(|met| met.member == *member && now.since(met.at) <= REACHABLE_WITHIN)
             && self.resource.followers.contains(&member.node)
+            && !(self.falls_back() && self.is_stalled(now, member))
     }
 
     /// How many members of `set` are streaming from this node.
@@ -76,6 +77,19 @@ impl Machine {
         left.k == set.k && self.confirmed(now, &left)
     }
 
+    /// Begins a stage in which `target` applies too, as its newest set.
+    pub(super) fn add_sync_set(&mut self, now: Timestamp, target: SyncSet, turn: &mut Output) {
+        let LeaseState::Holding { holder, renew_at, .. } = &mut self.tenure else { return };
+        let (before, after) = (describe_sync_set(&holder.sync_set()), describe_sync_set(&target));
+        turn.effects
+            .push(Effect::Note(format!("commits will wait for {after} instead of {before}")));
+        let mut sets = holder.sync().sets.clone();
+        sets.retain(|set| *set != target);
+        sets.push(target);
+        holder.begin_stage(sets);
+        *renew_at = now;
+    }
+
     /// One step towards `target` as the synchronous set.
     pub(super) fn drive_sync(&mut self, now: Timestamp, target: &SyncSet, turn: &mut Output) {
         let settled = self.is_settled() && self.resource.writable;
@@ -95,16 +109,7 @@ impl Machine {
             return;
         }
         if !sets.contains(target) && (sets.len() == 1 || lost()) {
-            let before = sets.last().map(describe_sync_set).unwrap_or_default();
-            let text =
-                format!("commits will wait for {} instead of {before}", describe_sync_set(target));
-            turn.effects.push(Effect::Note(text));
-            let stage = sets.into_iter().chain([target.clone()]).collect();
-            if let LeaseState::Holding { holder, renew_at, .. } = &mut self.tenure {
-                holder.begin_stage(stage);
-                *renew_at = now;
-            }
-            return;
+            return self.add_sync_set(now, target.clone(), turn);
         }
         if sets.len() == 1 || !durable {
             return;
@@ -138,6 +143,9 @@ pub(super) fn without(set: &SyncSet, gone: &Member) -> SyncSet {
 }
 
 fn describe_sync_set(set: &SyncSet) -> String {
+    if set.k == 0 {
+        return "no standby".into();
+    }
     let nodes: Vec<&str> = set.members.iter().map(|m| m.node.as_str()).collect();
     format!("{} of {}", set.k, nodes.join(", "))
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::lease::{Ack, EpochSync, Holder, Refusal, Renew};
-use crate::model::command::{HistoryOrder, Order, OverrideOrder, VoterOrder};
+use crate::model::command::{AloneOrder, HistoryOrder, Order, OverrideOrder, VoterOrder};
 use crate::model::injected_bugs::Bug;
 use crate::model::plan::Plan;
 use crate::model::share::Shares;
@@ -25,6 +25,10 @@ pub(super) fn setup(node: &str) -> Setup {
         founder: node == "n1",
         terms: Terms::for_duration(Span::secs(2)),
         synchronous_standbys: 1,
+        protection: Protection::default(),
+        neighbours: BTreeSet::new(),
+        non_voting: BTreeSet::new(),
+        replicate_from: None,
         declared_shares: None,
         strategy: Strategy::Automatic,
         reclaim_after: Span::secs(10),
@@ -492,6 +496,15 @@ fn every_command_is_answered_in_every_state() {
             Order::Voters { order: change.clone(), approvals: vec![] },
             Order::Override { order: gone.clone(), approvals: vec![] },
             Order::History { order: history.clone(), approvals: vec![] },
+            Order::CommitAlone {
+                order: AloneOrder {
+                    cluster: "c".into(),
+                    epoch: Epoch(2),
+                    stage: 0,
+                    reason: String::new(),
+                },
+                approvals: vec![],
+            },
         ]
     };
     for order in orders() {
@@ -508,6 +521,7 @@ fn every_command_is_answered_in_every_state() {
             | Order::Restart
             | Order::Voters { .. }
             | Order::Override { .. }
+            | Order::CommitAlone { .. }
             | Order::History { .. } => {}
             // The runtime handles these.
             Order::Backup { .. } | Order::Restore { .. } | Order::CancelRestore { .. } => {}

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::lease::{Ack, Refusal, ReleaseNotice, Renew};
 use crate::model::injected_bugs::{Bug, planted};
+use crate::model::protection::PROTOCOL;
 use crate::model::{Epoch, NodeId, Position, Timestamp, VoterSet};
 use crate::wire::message::{Hello, PeerMessage, PeerReply};
 
@@ -45,6 +46,15 @@ impl Machine {
         }
         let refused = |why| PeerReply::Refused { by: me.clone(), why };
         match message {
+            PeerMessage::Renew(renew) if self.only_observes() => {
+                let said = self.voter.observe(now, &renew);
+                Self::persist(turn, said.persist);
+                if said.reply {
+                    self.follow(&renew, turn);
+                }
+                PeerReply::Noted
+            }
+            PeerMessage::Ask(_) | PeerMessage::Claim(_) if self.only_observes() => PeerReply::Noted,
             PeerMessage::Renew(renew) => {
                 let said = self.voter.renew(now, &renew);
                 Self::persist(turn, said.persist);
@@ -153,6 +163,8 @@ impl Machine {
             known: self.voter.record().known.clone(),
             taken: self.voter.record().taken,
             contests: self.contests,
+            relays: self.relayed_timeline(),
+            protocol: PROTOCOL,
             report: None,
         }
     }
@@ -213,7 +225,7 @@ impl Machine {
             self.complaint.clear();
         }
         let upstream = Upstream {
-            node: renew.holder.node.clone(),
+            node: self.source(renew),
             epoch: renew.epoch,
             history: renew.promoted.clone(),
             system: renew.system,
@@ -277,7 +289,16 @@ impl Machine {
                 machine.note_taken(hello.taken, turn);
                 machine.on_write_counts(&hello.member, hello.writes, &hello.known, turn);
                 let (version, contests) = (hello.voters_version, hello.contests);
-                let met = Met { member: hello.member, version, contests, at: now };
+                let (runs, relays, protocol) = (hello.resource_runs, hello.relays, hello.protocol);
+                let met = Met {
+                    member: hello.member,
+                    version,
+                    contests,
+                    runs,
+                    relays,
+                    protocol,
+                    at: now,
+                };
                 machine.met.insert(from.clone(), met);
             }
             PeerReply::Changed { voter, version } => machine.voter_changed(now, &voter, version),
@@ -366,11 +387,13 @@ impl Machine {
             let all_blank = self.met.values().all(|met| met.version == 0);
             // Ignore old hellos: that node may have been promoted and partitioned since.
             let here = |met: &Met| now.since(met.at) <= REACHABLE_WITHIN;
-            let everybody =
-                self.met.values().filter(|met| here(met)).count() + 1 == self.setup.nodes.len();
+            let votes = |node: &NodeId| !self.setup.non_voting.contains(node);
+            let voters = || self.met.values().filter(|met| votes(&met.member.node));
+            let everybody = voters().filter(|met| here(met)).count() + 1
+                == self.setup.nodes.iter().filter(|node| votes(node)).count();
             if everybody && all_blank && contested.is_none() {
                 let mut members: crate::model::Members =
-                    self.met.values().map(|met| met.member.clone()).collect();
+                    voters().map(|met| met.member.clone()).collect();
                 members.insert(self.setup.me.clone());
                 let said = self.voter.install(VoterSet { version: FIRST_VERSION, members });
                 Self::persist(turn, said.persist);

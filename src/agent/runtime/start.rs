@@ -131,6 +131,15 @@ pub(super) fn setup(config: &AgentConfig, record: &VoterRecord) -> Setup {
         founder: config.node.role == Role::Primary,
         terms: Terms::for_duration(cluster.lease),
         synchronous_standbys: cluster.synchronous_standbys,
+        protection: cluster.protection,
+        non_voting: cluster
+            .nodes
+            .iter()
+            .filter(|n| n.non_voting)
+            .map(|n| n.node_id.clone())
+            .collect(),
+        replicate_from: config.node.replicate_from.clone(),
+        neighbours: cluster.neighbours(&record.me.node).cloned().collect(),
         declared_shares: cluster.declared_shares(),
         strategy: config.policy.strategy,
         reclaim_after: config.policy.reclaim_after,

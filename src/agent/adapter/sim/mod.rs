@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use super::background::Proving;
 use super::catch_up::{CatchUp, followers};
+use super::stalls::{Stalls, streaming};
 use super::{Asked, ONE_WRITER, Port, Seen};
 use crate::agent::machine::{Goal, Manner, Resource, Upstream};
 use crate::config::agent::{PostgresConfig, Route};
@@ -51,6 +52,7 @@ struct Driver {
     /// The synchronous set last applied as primary, which acknowledges every write.
     sync: SyncSet,
     backing: CatchUp,
+    stalls: Stalls,
     discarded: usize,
 }
 
@@ -79,6 +81,7 @@ pub async fn run(
         following: None,
         sync: SyncSet::default(),
         backing: CatchUp::default(),
+        stalls: Stalls::default(),
         discarded: 0,
     };
     // After an agent restart, the database may still be running under its guard.
@@ -239,6 +242,7 @@ impl Driver {
         if status.discarded > self.discarded {
             let rows = status.discarded - self.discarded;
             self.facts.found.push(Found {
+                diverged: None,
                 at: os::wall(),
                 what: format!("local WAL had diverged from {}", upstream.node),
                 done: format!("discarded {rows} local writes and now follows that node"),
@@ -414,12 +418,15 @@ impl Driver {
         };
         self.facts.standbys = status.standbys.iter().map(standby).collect();
         if !status.primary {
-            self.backing = CatchUp::default();
+            (self.backing, self.stalls) = Default::default();
         }
         let (sync, standbys) = (&self.sync, &self.facts.standbys);
         self.resource.backed =
             status.primary && self.backing.see(began, sync, standbys, position.lsn);
         self.resource.followers = followers(standbys);
+        let members =
+            sync.members.iter().map(|member| member.node.clone()).filter(|_| status.primary);
+        self.resource.stalls = self.stalls.see(began, members, streaming(standbys), position.lsn);
     }
 }
 

@@ -251,6 +251,7 @@ impl Driver {
         self.facts.refuses.clear();
         self.upstream.following = None;
         (self.resource.backed, self.resource.followers) = (false, vec![]);
+        self.resource.stalls.clear();
         self.facts.standbys.clear();
         self.facts.receiving_from = None;
         self.facts.check = CheckTimes::default();

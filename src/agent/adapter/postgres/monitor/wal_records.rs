@@ -8,7 +8,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use super::wal_fingerprint::{Segment, segments};
-use crate::model::{Lsn, Position};
+use crate::model::observation::Diverged;
+use crate::model::{Lsn, Position, Span};
 
 /// Sizes in bytes of a WAL page, of a segment's first page header, and of the other page headers
 /// (PostgreSQL, `xlog_internal.h`).
@@ -22,6 +23,8 @@ const CONTINUES: u16 = 1;
 const RECORD: u64 = 24;
 /// The record after which the rest of its segment is empty (`pg_control.h`, `rmgrlist.h`).
 const SWITCH: (u8, u8) = (0, 0x40);
+/// The records of `COMMIT` and `COMMIT PREPARED` (`xact.h`).
+const COMMITS: [(u8, u8); 2] = [(1, 0x00), (1, 0x30)];
 /// The maximum number of bytes read per call; the next poll continues from there.
 const MOST: u64 = 64 << 20;
 
@@ -65,19 +68,47 @@ impl Log {
         Some(())
     }
 
-    /// Reads a record header, which may span two pages.
-    fn record(&mut self, at: u64) -> Option<Vec<u8>> {
+    /// Reads the start of a record, which may span two pages.
+    fn record(&mut self, at: u64, bytes: u64) -> Option<Vec<u8>> {
         let page = at - at % PAGE;
         self.load(page)?;
-        let room = (PAGE - at % PAGE).min(RECORD);
+        let room = (PAGE - at % PAGE).min(bytes);
         let from = (at - page) as usize;
         let mut head = self.page.1.get(from..from + room as usize)?.to_vec();
-        if room < RECORD {
+        if room < bytes {
             self.load(page + PAGE)?;
             let from = self.header(page + PAGE) as usize;
-            head.extend(self.page.1.get(from..from + (RECORD - room) as usize)?);
+            head.extend(self.page.1.get(from..from + (bytes - room) as usize)?);
         }
         Some(head)
+    }
+
+    /// Where the first record after `after` begins.
+    fn start(&self, after: u64) -> u64 {
+        let at = after.next_multiple_of(8);
+        if at.is_multiple_of(PAGE) { at + self.header(at) } else { at }
+    }
+
+    /// The time of the first record after `after`, in microseconds, if it is a commit.
+    fn commit_time(&mut self, after: u64) -> Option<i64> {
+        let at = self.start(after);
+        let head = self.record(at, RECORD)?;
+        if !COMMITS.contains(&(head[17], head[16] & 0x70)) {
+            return None;
+        }
+        let length = u64::from(u32::from_ne_bytes(number(&head, 0)?));
+        let (record, mut next) = (self.record(at, length.min(64))?, RECORD as usize);
+        // The main data begins with the time. Before it come a replication origin and a top-level
+        // transaction id, both optional, and its own length (`xlogrecord.h`).
+        loop {
+            match record.get(next)? {
+                252 => next += 5,
+                253 => next += 3,
+                254 => break number(&record, next + 5).map(i64::from_ne_bytes),
+                255 => break number(&record, next + 2).map(i64::from_ne_bytes),
+                _ => break None,
+            }
+        }
     }
 
     /// The end of a record of that length; `None` if the record is incomplete.
@@ -99,11 +130,8 @@ impl Log {
 
     /// The end of the first record after `after`.
     fn next(&mut self, after: u64) -> Option<u64> {
-        let mut at = after.next_multiple_of(8);
-        if at.is_multiple_of(PAGE) {
-            at += self.header(at);
-        }
-        let head = self.record(at)?;
+        let at = self.start(after);
+        let head = self.record(at, RECORD)?;
         let length = u64::from(u32::from_ne_bytes(number(&head, 0)?));
         if length < RECORD {
             return None;
@@ -126,6 +154,25 @@ pub(crate) fn last_end(data_dir: &Path, from: Position, flushed: Lsn) -> Positio
         at.lsn = Lsn(end);
     }
     at
+}
+
+/// Measures the WAL after the record boundary `from`. `None` if its start is gone, or it is too long to read
+/// before a rebuild.
+pub(crate) fn commits(data_dir: &Path, from: Position) -> Option<Diverged> {
+    let (size, all) = segments(data_dir)?;
+    let mut log = Log { size, all, timeline: from.timeline, file: None, page: (0, vec![]) };
+    let (mut at, mut times) = (from.lsn.0, vec![]);
+    while let Some(end) = log.next(at) {
+        if end - from.lsn.0 > 8 * MOST {
+            return None;
+        }
+        times.extend(log.commit_time(at));
+        at = end;
+    }
+    let micros =
+        times.iter().max().zip(times.iter().min()).map_or(0, |(last, first)| last.abs_diff(*first));
+    let (bytes, commits) = (at - from.lsn.0, times.len() as u64);
+    (bytes > 0).then_some(Diverged { bytes, commits, span: Span(micros.saturating_mul(1_000)) })
 }
 
 /// The LSN from which received but unreplayed WAL is missing, because a segment was removed or

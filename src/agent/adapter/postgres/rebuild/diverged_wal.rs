@@ -180,7 +180,15 @@ impl Driver {
              {range}; {segments} WAL file(s) in {}, quorate fork show)",
             folder.display()
         );
-        self.note_found_once(what, done);
+        self.note_found_once(what, done.clone());
+        let start = crate::model::Position { timeline, lsn: from };
+        let diverged = crate::agent::adapter::postgres::monitor::wal_records::commits(
+            &self.setup.config.data_dir,
+            start,
+        );
+        if let Some(found) = self.facts.found.iter_mut().rfind(|found| found.done == done) {
+            found.diverged = diverged;
+        }
     }
 
     /// Chooses the directory for `log` bytes of diverged WAL: in the state directory if that leaves

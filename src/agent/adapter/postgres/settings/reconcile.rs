@@ -20,6 +20,7 @@ use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{PrimaryLook, StandbyLook};
 use crate::agent::adapter::postgres::{Done, Driver, archive, files, sql};
+use crate::agent::adapter::stalls::{Stalls, streaming};
 use crate::agent::machine::{Goal, Upstream};
 use crate::model::loss::Suspicion;
 use crate::model::observation::{Blocked, StandbyFacts};
@@ -71,6 +72,7 @@ pub(crate) struct SettingsMonitor {
     taken_up: SyncActivation,
     /// Whether enough standbys have the WAL that predates the synchronous set.
     backing: CatchUp,
+    stalls: Stalls,
     /// Unsafe values that sessions started with on this standby. The sessions survive a promotion.
     standing: Doubt,
     /// The commits that the policy excludes from the data-loss assessment.
@@ -196,6 +198,7 @@ impl Driver {
         self.settings.monitor.unseen = None;
         self.settings.monitor.sampled = Sampled::default();
         self.settings.monitor.backing = CatchUp::default();
+        self.settings.monitor.stalls = Stalls::default();
         self.resource.backed = false;
         self.settings.monitor.log = ServerLog::default();
         (self.settings.monitor.counted, self.settings.monitor.whole) = (0, true);
@@ -449,6 +452,13 @@ impl Driver {
                 look.end,
             );
         self.resource.followers = followers(&look.standbys);
+        let members = self.downstream.sync.members.iter().map(|member| member.node.clone());
+        self.resource.stalls = self.settings.monitor.stalls.see(
+            os::now(),
+            members,
+            streaming(&look.standbys),
+            look.flushed,
+        );
         self.check_blocked_writes(look);
         self.count_cancelled(look).await;
         self.run_periodic_checks().await;

@@ -1,0 +1,165 @@
+//! Which standbys a primary wants in its synchronous set, and what it falls back to without them.
+//!
+//! The wanted standbys are those outside the primary's failure domain. A fallback is an ordinary change of
+//! the set. It is therefore stored at a majority before the database uses it, and every later claim knows
+//! that the wanted standbys may lack commits.
+
+use super::{Attempt, Goal, LeaseState, Machine, Output, Reason};
+use crate::model::command::AloneOrder;
+use crate::model::protection::{Domain, PROTOCOL, Protection, stall_limit};
+use crate::model::{Member, Members, Span, SyncSet, Timestamp};
+
+/// A claim counts on a standby whose agent answered within this. It exceeds the interval of hellos in an
+/// idle cluster.
+const ANSWERED_WITHIN: Span = Span::secs(5);
+
+impl Machine {
+    fn voter_members(&self) -> impl Iterator<Item = &Member> {
+        self.voter.record().voters.iter().flat_map(|voters| voters.members.iter())
+    }
+
+    /// The other voters that have a database.
+    fn standbys(&self) -> impl Iterator<Item = &Member> {
+        self.voter_members().filter(|member| {
+            let (node, setup) = (&member.node, &self.setup);
+            *node != setup.me.node
+                && !setup.witnesses.contains(node)
+                && !setup.non_voting.contains(node)
+        })
+    }
+
+    /// The configured protection, unless a voter's agent is known to be too old for it. A silent voter
+    /// must not turn it off, because that is when it is needed.
+    fn protection(&self) -> Protection {
+        let is_old =
+            |voter: &Member| self.met.get(&voter.node).is_some_and(|met| met.protocol < PROTOCOL);
+        if self.voter_members().any(is_old) { Protection::default() } else { self.setup.protection }
+    }
+
+    /// The wanted synchronous set. If no voter outside this node's domain is left, as after an override,
+    /// that is all standbys. It stays empty while the only one is being replaced.
+    pub(super) fn sync_set(&self) -> SyncSet {
+        let is_remote = |member: &&Member| !self.setup.neighbours.contains(&member.node);
+        let mut members: Members = self.standbys().filter(is_remote).cloned().collect();
+        if self.protection().across == Domain::Node || members.is_empty() && self.wish.is_none() {
+            members = self.standbys().cloned().collect();
+        }
+        let k = self.setup.synchronous_standbys.min(members.len());
+        SyncSet { members, k }
+    }
+
+    /// Whether `set` protects less than the wanted set.
+    pub(super) fn is_fallback(&self, set: &SyncSet) -> bool {
+        let wanted = self.sync_set();
+        let has_neighbour = set.members.iter().any(|m| self.setup.neighbours.contains(&m.node));
+        let is_short = self.protection().falls_back() && set.k < wanted.k;
+        is_short || has_neighbour && self.protection().across != Domain::Node
+    }
+
+    fn stall(&self, member: &Member) -> Option<Span> {
+        self.resource.stalls.iter().find(|(node, _)| *node == member.node).map(|(_, stall)| *stall)
+    }
+
+    /// Whether `member` has owed an acknowledgement for too long. Without its agent, less is too long.
+    pub(super) fn is_stalled(&self, now: Timestamp, member: &Member) -> bool {
+        let grants = self.tenure.held(now).is_some_and(|holder| holder.is_promised_by(member, now));
+        let limit = stall_limit(self.setup.terms.duration);
+        let limit = if grants { limit } else { Span(limit.0 / 2) };
+        self.stall(member).is_some_and(|stall| stall >= limit)
+    }
+
+    pub(super) fn falls_back(&self) -> bool {
+        self.setup.synchronous_standbys > 0 && self.protection().falls_back()
+    }
+
+    /// The set of all usable standbys; `None` if the configuration does not allow it.
+    fn fallback_set(&self, is_usable: impl Fn(&&Member) -> bool) -> Option<SyncSet> {
+        let members: Members = self.standbys().filter(is_usable).cloned().collect();
+        let k = self.setup.synchronous_standbys.min(members.len());
+        self.protection().allows_fallback_to(k).then_some(SyncSet { members, k })
+    }
+
+    /// The set to change to if `current` needs a fallback or is one; otherwise `None`.
+    pub(super) fn fallback_target(&self, now: Timestamp, current: &SyncSet) -> Option<SyncSet> {
+        if !self.falls_back() {
+            return None;
+        }
+        // If this server has written nothing since, the fault may be its own. A fallback would then
+        // only make the loss of the coming failover unknown.
+        let wrote_during =
+            |stall: Span| self.resource.write_ok.is_some_and(|at| now.since(at) < stall);
+        // During a change, the database may use another set than the newest. A standby that is in neither
+        // must owe nothing, but one in either keeps its place through a short delay, or the change would
+        // turn back at every write.
+        let is_in_use = |member: &Member| matches!(&self.goal, Goal::Primary { sync, .. } if sync.members.contains(member));
+        let is_usable = |member: &&Member| {
+            if is_in_use(member) {
+                !(self.is_stalled(now, member) && self.stall(member).is_some_and(wrote_during))
+            } else {
+                self.receives(now, member)
+                    && (current.members.contains(member) || self.stall(member).is_none())
+            }
+        };
+        let wanted = self.sync_set();
+        let members: Members = wanted.members.iter().filter(is_usable).cloned().collect();
+        if wanted.k > 0 && members.len() >= wanted.k {
+            return self.is_fallback(current).then_some(SyncSet { members, ..wanted });
+        }
+        Some(self.fallback_set(is_usable).unwrap_or_else(|| current.clone()))
+    }
+
+    /// The synchronous set to claim an epoch with: a fallback if the wanted standbys are gone.
+    pub(super) fn first_sync_set(&self) -> SyncSet {
+        let wanted = self.sync_set();
+        let attempt = self.attempt.as_ref();
+        if !self.falls_back() || attempt.is_some_and(|attempt| attempt.reason == Reason::Found) {
+            return wanted;
+        }
+        let plan = attempt.and_then(Attempt::plan).map(|(plan, _)| plan);
+        let is_planned = plan.is_some_and(|plan| plan.kind.is_planned());
+        // A host that was lost with the primary has been silent since the renewal before its last.
+        let terms = self.setup.terms;
+        let within = Span(terms.duration.0 - terms.renew_interval().0).min(ANSWERED_WITHIN);
+        let is_usable = |member: &&Member| {
+            let met = self.met.get(&member.node).filter(|met| met.member == **member);
+            met.is_some_and(|met| match is_planned {
+                true => self.now.since(met.at) <= ANSWERED_WITHIN,
+                false => {
+                    let has_failed = plan.is_some_and(|plan| plan.from.as_ref() == Some(member));
+                    met.runs && !has_failed && self.now.since(met.at) <= within
+                }
+            })
+        };
+        if wanted.members.iter().filter(is_usable).count() >= wanted.k {
+            return wanted;
+        }
+        self.fallback_set(is_usable).unwrap_or(wanted)
+    }
+
+    /// Lets commits go on without a standby, until the wanted ones stream again.
+    pub(super) fn commit_alone(
+        &mut self,
+        now: Timestamp,
+        order: &AloneOrder,
+        turn: &mut Output,
+    ) -> Result<(), String> {
+        let LeaseState::Holding { holder, promoted: Some(_), stopping: None, .. } = &self.tenure
+        else {
+            return Err("this node is not the primary".into());
+        };
+        let (stage, alone) = (holder.sync(), SyncSet::default());
+        if stage.sets.contains(&alone) && self.resource.stalls.is_empty() {
+            return Ok(());
+        }
+        if (&order.cluster, order.epoch, order.stage)
+            != (&self.setup.cluster, holder.epoch(), stage.number)
+        {
+            return Err("the request is out of date: the synchronous set has changed since".into());
+        }
+        if stage.sets.iter().any(|set| set.k > 0 && self.confirmed(now, set)) {
+            return Err("commits are not waiting: enough standbys acknowledge them".into());
+        }
+        self.add_sync_set(now, alone, turn);
+        Ok(())
+    }
+}

@@ -76,6 +76,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} is {{ $value | humanizeDuration }} behind the primary."
+      - alert: QuorateRpoExceeded
+        expr: quorate_rpo_target_seconds unless quorate_rpo_estimate_seconds <= quorate_rpo_target_seconds
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A failover of {{ $labels.cluster }} could lose more than its RPO target."
       - alert: QuorateDiskSpaceLow
         expr: quorate_disk_free_ratio < 0.1
         for: 5m

@@ -5,6 +5,7 @@
 //! voter that grants a claim (`check_claim`) verifies them against its own `Allowlist`. The
 //! `workflow` module enforces the number of approvers and their roles.
 
+pub(crate) mod permissions;
 pub mod reload;
 pub mod workflow;
 
@@ -269,6 +270,9 @@ pub fn check_order(
             check_signers(&order.digest(), approvals, (1, Privilege::ManageCluster), allowlist, now)
         }
         Order::Override { order, approvals } => {
+            check_signed(&order.digest(), approvals, 2, allowlist, now)
+        }
+        Order::CommitAlone { order, approvals } => {
             check_signed(&order.digest(), approvals, 2, allowlist, now)
         }
         Order::History { order, approvals } => {

@@ -114,6 +114,10 @@ impl Controller {
                 signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
                 engine.would_override(order)
             }
+            PersonOrder::CommitAlone { order, approvals } => {
+                signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
+                engine.would_commit_alone(order)
+            }
             PersonOrder::History { order, approvals } => {
                 signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
                 engine.would_take_history(order).and_then(|()| engine.no_lease_runs())
@@ -379,7 +383,9 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
             PersonOrder::Execute { .. } if allowlist.may_sign(who) => return Ok(()),
             PersonOrder::Execute { .. } => &[TriggerManualFailover],
             PersonOrder::Voters { .. } => &[ManageCluster],
-            PersonOrder::Override { .. } | PersonOrder::History { .. } => &[EmergencyOverride],
+            PersonOrder::Override { .. }
+            | PersonOrder::History { .. }
+            | PersonOrder::CommitAlone { .. } => &[EmergencyOverride],
             PersonOrder::AbortRollout { .. } => &[Operate, GeneratePlan],
             PersonOrder::Verify { .. }
             | PersonOrder::Backup { .. }

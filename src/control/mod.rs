@@ -395,6 +395,11 @@ impl Controller {
             available: self.library.summaries(Some(&view)),
             runs: self.runs.view(surroundings.facts(&self.engine, view.made)),
         };
+        // Choosing the runbook is part of a drill.
+        view.runbooks
+            .available
+            .iter_mut()
+            .for_each(|runbook| runbook.suggested &= self.drill.is_none());
         view.approvals = surroundings.approvals;
         (view.incidents, view.drill) = (self.incidents.view(), self.drill.clone());
         view.evacuation = self.evacuation.as_ref().map(|evacuation| evacuation.part.clone());

@@ -144,6 +144,7 @@ impl Controller {
             PersonOrder::Voters { order, .. } => order.digest(),
             PersonOrder::Override { order, .. } => order.digest(),
             PersonOrder::History { order, .. } => order.digest(),
+            PersonOrder::CommitAlone { order, .. } => order.digest(),
             _ => Digest::new(""),
         };
         let person = |order| Input::Person { who: who.to_owned(), order };

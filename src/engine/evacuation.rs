@@ -113,13 +113,14 @@ pub fn plan<'a>(
             Considered::Stays(why) => stay.push((view.cluster.clone(), why)),
             Considered::Cannot(why) => cannot.push((view.cluster.clone(), why)),
         }
-        let there = view.nodes.iter().filter(|n| region(&n.place) == terms.leave).count();
-        if there > 0 && view.nodes.len() - there < view.quorum {
+        let voters = || view.nodes.iter().filter(|n| !n.non_voting);
+        let there = voters().filter(|n| region(&n.place) == terms.leave).count();
+        if there > 0 && voters().count() - there < view.quorum {
             warnings.push(format!(
                 "{}: {there} of {} agents are in {} and quorum needs {}: without them no primary \
                  can be elected and no shares changed, unless other nodes are added first",
                 view.cluster,
-                view.nodes.len(),
+                voters().count(),
                 terms.leave,
                 view.quorum
             ));

@@ -92,6 +92,7 @@ impl PersonOrder {
             PersonOrder::Voters { order, .. } => order.words(),
             PersonOrder::Override { order, .. } => order.words(),
             PersonOrder::History { order, .. } => order.words(),
+            PersonOrder::CommitAlone { order, .. } => order.words(),
             PersonOrder::Acknowledge { .. } => "an acknowledgement".into(),
             PersonOrder::Hold { lasts: Some(lasts), .. } => format!("a hold for {lasts}"),
             PersonOrder::Hold { lasts: None, .. } => "the release of a hold".into(),
@@ -131,6 +132,13 @@ pub enum PersonOrder {
         order: VoterOrder,
         /// The operator's signature over the change.
         approval: Approval,
+    },
+    /// Let the primary commit without a standby until one has caught up.
+    CommitAlone {
+        /// The state that the request was made for.
+        order: crate::model::command::AloneOrder,
+        /// The signatures of two operators.
+        approvals: Vec<Approval>,
     },
     /// Remove voters that are attested to be powered off.
     Override {

@@ -3,18 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::NodeId;
 use crate::model::constraints::{DecisionClass, DecisionClasses, Failback};
 use crate::model::loss::LossAccount;
 use crate::model::outlook::{IfDied, Then};
+use crate::model::plan::{PlanKind, Proposal};
 use crate::model::probe::{ProbeState, ProbeStatus};
+use crate::model::recovery::{Act, Ground, WayOut};
 use crate::model::region::{LossRisk, RegionDecision, RegionHealth, RegionPlan};
 use crate::model::supervised::Tool;
 use crate::model::text::counted;
 use crate::model::view::{ClusterView, NodeView, Verdict};
+use crate::model::{NodeId, Span};
 
 /// How many clusters an evacuation moves at a time, unless the operator chooses otherwise.
 pub const WAVE: usize = 2;
+
+/// When the applications are checked after a failover between regions.
+pub(crate) const WATCHED: std::ops::Range<Span> = Span::secs(60)..Span::secs(900);
 
 /// A node's health score in thousandths; `None` if it is unknown.
 pub fn score(node: &NodeView) -> Option<u64> {
@@ -43,6 +48,45 @@ pub fn loss(view: &ClusterView) -> Option<&LossAccount> {
         Then::Promotes { loss, .. } | Then::TooMuch { loss, .. } => Some(loss),
         _ => None,
     }
+}
+
+/// After a failover between regions: what fails for applications, and
+/// the switchover that leads back if the former region has an eligible standby.
+pub(crate) fn after_regional_failover(view: &ClusterView) -> Option<(String, Option<WayOut>)> {
+    let run = view.run.as_ref().filter(|run| run.body.kind == PlanKind::Failover)?;
+    let to = view.primary.as_ref().filter(|primary| **primary == run.body.to.node)?;
+    let (left, here) = (region_of(view, run.body.demoted())?, region_of(view, Some(to))?);
+    let age = run.ended?.until(view.made);
+    if left == here || !WATCHED.contains(&age) {
+        return None;
+    }
+    let probe = view.probes.iter().find(|probe| {
+        probe.state == ProbeState::Failed
+            && probe.region.as_deref().is_none_or(|region| region != left)
+    });
+    let route = view.failed_routes().next().map(|route| format!("route {}", route.name));
+    let failing = route.or(probe.map(|probe| format!("probe {}", probe.name)))?;
+    let back = view
+        .outlook
+        .candidates
+        .iter()
+        .find(|c| c.eligible && region_of(view, Some(&c.node)) == Some(left));
+    let offer = back.map_or(format!("{left} has no standby to return to"), |back| {
+        format!("to return, run quorate plan --to {}", back.node)
+    });
+    let way = back.map(|back| {
+        let ground = Ground::Moves {
+            kind: PlanKind::Switchover,
+            to: back.node.clone(),
+            from: Some(to.clone()),
+            loses: false,
+        };
+        WayOut::new(
+            Act::Propose(Proposal { to: Some(back.node.clone()), ..Proposal::default() }),
+            ground,
+        )
+    });
+    Some((format!("{failing} fails after the failover to {here}; {offer}"), way))
 }
 
 fn risk(view: &ClusterView) -> LossRisk {

@@ -142,6 +142,7 @@ impl World {
             Order::Voters { .. } => "voters",
             Order::Override { .. } => "override",
             Order::History { .. } => "history",
+            Order::CommitAlone { .. } => "alone",
             Order::Shift { .. } => "shift",
             Order::Backup { .. } => "backup",
             Order::Restore { .. } => "restore",

@@ -17,7 +17,7 @@ use crate::config::rbac::Privilege;
 use crate::config::{Allowlist, pins};
 use crate::model::NodeId;
 use crate::model::fleet::ClusterSummary;
-use crate::wire::feed::{AUDITOR, EventStream, MAY};
+use crate::wire::feed::{AUDITOR, EventStream, MAY, PERMISSIONS};
 use crate::wire::message::{CallReply, CallRequest, FromAgent};
 use crate::wire::proto::attach_server::{Attach, AttachServer};
 use crate::wire::proto::console_server::{Console, ConsoleServer};
@@ -239,6 +239,10 @@ impl Console for Service {
         let stream = cluster.feed.stream(request.get_ref()).take_while(move |_| allowed());
         let mut answer = Response::new(Box::pin(stream) as EventStream);
         answer.metadata_mut().insert(MAY, MetadataValue::from_static(Self::offers(&list, &name)));
+        if let Ok(words) = crate::access::permissions::Permissions::of(&list, &name).words().parse()
+        {
+            answer.metadata_mut().insert(PERMISSIONS, words);
+        }
         if Self::offers(&list, &name) == "look" && list.allows(&name, &[Permission::Auditor]) {
             answer.metadata_mut().insert(AUDITOR, MetadataValue::from_static("1"));
         }

@@ -14,5 +14,6 @@ pub(super) mod duplicate_agents;
 pub(super) mod health;
 pub(super) mod node;
 pub(super) mod observers;
+mod protection;
 pub(super) mod state;
 pub(super) mod warnings;

@@ -46,7 +46,7 @@ pub(crate) fn votes(
         Silence::Suspect | Silence::Failed => false,
     };
     let mut votes = vec![(NodeId::new("plane"), plane_sees)];
-    for observer in cluster.nodes.iter().filter(|n| n.node_id != *node) {
+    for observer in cluster.voters().filter(|n| n.node_id != *node) {
         let mind = &nodes[&observer.node_id];
         let Some((report, age)) = mind.report.as_ref().zip(mind.age(now)) else { continue };
         if age > OBSERVER_STALE.max(Span(mind.detector.interval().unwrap_or_default().0 * 3)) {

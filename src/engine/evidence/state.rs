@@ -557,6 +557,16 @@ impl Engine {
         if let Some(why) = self.storage_problem() {
             return (ClusterState::Degraded, why);
         }
+        if let Some(lost) = self.lost_protection(report) {
+            let own = doubts.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
+            let nodes = self.unhealthy_nodes().map(|node| node.to_string());
+            let all =
+                [lost].into_iter().chain(own.map(|why| unaccounted(why).to_string())).chain(nodes);
+            return (
+                ClusterState::Degraded,
+                StateReason::Words(crate::model::words::joined(all, "; ")),
+            );
+        }
         if let Some(why) = doubt {
             return (ClusterState::Degraded, StateReason::Unaccounted(unaccounted(why)));
         }

@@ -35,6 +35,10 @@ impl Engine {
         all.extend(self.said().filter(|report| may_be_primary(&report.member.node)).filter_map(
             |report| Some(format!("{}: {}", report.member.node, report.unfit().next()?)),
         ));
+        let voters = self.report(primary).into_iter().flat_map(|report| &report.vote.members);
+        all.extend(voters.map(|voter| &voter.node).find(|node| self.cluster.is_non_voting(node)).map(|node| {
+format!("{node} has voting: false, but is still a voter (hint: quorate node remove {node})")
+}));
         all.extend(self.redis_warnings(primary));
         all.extend(self.route_warning(primary));
         all.extend(self.slot_against_vacuum(primary));
@@ -100,7 +104,7 @@ impl Engine {
         primary: &NodeId,
         successor: &NodeId,
     ) -> Option<String> {
-        let others = self.cluster.data_nodes().map(|n| &n.node_id);
+        let others = self.cluster.voting_data_nodes().map(|n| &n.node_id);
         let others = others.filter(|node| *node != primary && *node != successor);
         let (delayed, prompt): (Vec<_>, Vec<_>) =
             others.map(|node| (node, self.apply_delay(node))).partition(|(_, d)| d.is_some());

@@ -124,15 +124,18 @@ impl Engine {
                         .resource
                         .standbys
                         .iter()
-                        .filter(|s| s.streams())
+                        .filter(|s| s.streams() && !self.cluster.is_non_voting(&s.node))
                         .map(|s| s.node.clone())
                         .collect();
-                    if streaming.len() >= self.cluster.synchronous_standbys {
+                    // The new primary may have started in fallback.
+                    let own = r.holding.as_ref().filter(|_| self.cluster.protection.falls_back());
+                    let needed = own.map_or(self.cluster.synchronous_standbys, |own| own.sync.k);
+                    if streaming.len() >= needed {
                         StepStatus::Done(Progress::Stream { nodes: streaming })
                     } else {
                         StepStatus::Running(Progress::TooFewStream {
                             count: streaming.len(),
-                            needed: self.cluster.synchronous_standbys,
+                            needed,
                         })
                     }
                 }

@@ -43,7 +43,7 @@ impl Engine {
     /// The highest WAL position reported by any node except `from`.
     pub(crate) fn furthest(&self, from: Option<&NodeId>) -> Option<Position> {
         self.cluster
-            .data_nodes()
+            .voting_data_nodes()
             .filter(|n| Some(&n.node_id) != from)
             .filter_map(|n| self.nodes[&n.node_id].report.as_ref())
             .filter(|r| !matches!(r.resource.state, ResourceState::Stopped(_)))
@@ -202,7 +202,9 @@ impl Engine {
         checks.extend(self.drained_check(&node.node_id));
         checks.push(self.promotion_check(&node.node_id));
         checks.extend(self.residency(node).0);
-        let Some(report) = report.filter(|_| node.role != Role::Witness) else { return checks };
+        let Some(report) = report.filter(|_| node.role != Role::Witness && !node.non_voting) else {
+            return checks;
+        };
         let resource = &report.resource;
         let mut measured = |check: Check| checks.push(check.reported(age));
         let shares = self.shares_traffic();

@@ -81,10 +81,12 @@ impl Engine {
             .nodes
             .iter()
             .filter(|(n, m)| {
-                *n != from && matches!(m.verdict, Verdict::Healthy | Verdict::Degraded)
+                *n != from
+                    && !self.cluster.is_non_voting(n)
+                    && matches!(m.verdict, Verdict::Healthy | Verdict::Degraded)
             })
             .count();
-        let least = self.policy.min_healthy_nodes.min(self.cluster.nodes.len() - 1);
+        let least = self.policy.min_healthy_nodes.min(self.cluster.voters().count() - 1);
         Finding::MinHealthy { well, besides: from.clone(), least }.check(well >= least)
     }
 
@@ -168,7 +170,7 @@ impl Engine {
     /// The number of voters; the number of declared nodes if no agent reports a voter set.
     pub(crate) fn voters(&self) -> usize {
         match self.voter_set().1 {
-            0 => self.cluster.nodes.len(),
+            0 => self.cluster.voters().count(),
             voters => voters,
         }
     }
@@ -179,7 +181,7 @@ impl Engine {
         match self.voter_set() {
             _ if self.shares_traffic() => self.cluster.quorum_size,
             (_, 0) => self.cluster.quorum_size,
-            (_, voters) if voters == self.cluster.nodes.len() => self.cluster.quorum_size,
+            (_, voters) if voters == self.cluster.voters().count() => self.cluster.quorum_size,
             (_, voters) => voters / 2 + 1,
         }
     }
@@ -203,6 +205,9 @@ impl Engine {
 
     /// The policy's promotion rule for a node, unless it has expired.
     pub(crate) fn promotion_rule(&self, node: &NodeId) -> Promotion {
+        if self.cluster.is_non_voting(node) {
+            return Promotion::MustNot;
+        }
         let rule = self
             .policy
             .constraints
@@ -216,6 +221,11 @@ impl Engine {
     pub(crate) fn promotion_check(&self, node: &NodeId) -> Check {
         let written = self.policy.constraints.promotion.get(node).map(|rule| rule.at(self.wall));
         let reason = written.map(|r| r.reason.clone()).filter(|reason| !reason.is_empty());
+        let reason = self
+            .cluster
+            .is_non_voting(node)
+            .then(|| "voting: false in cluster.yaml".into())
+            .or(reason);
         let (rule, until) = (self.promotion_rule(node), written.and_then(|r| r.until));
         Finding::PromotionRule { rule, reason, until }.check(rule != Promotion::MustNot)
     }

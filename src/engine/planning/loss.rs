@@ -10,7 +10,7 @@ use crate::model::loss::LossAccount;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Candidate, PlanKind};
 use crate::model::words::{Basis, Excluded};
-use crate::model::{Member, SyncStage, VoterSet};
+use crate::model::{Member, NodeId, SyncStage, VoterSet};
 
 impl Engine {
     /// The expected data loss. The candidate computes it again from the grants, and refuses to
@@ -37,7 +37,7 @@ impl Engine {
         }
         let source = self.nodes.get(&from.node).and_then(|m| m.report.as_ref());
         let cancelled = source.and_then(|r| r.resource.unsynchronised_sessions);
-        match self.account_of(to, gone) {
+        match self.account_of(to, gone, &[]) {
             Some(account) => account.counting(cancelled).loss(),
             None => Basis::NoVoterHeard.unknown(),
         }
@@ -60,7 +60,20 @@ impl Engine {
         }
     }
 
-    fn account_of(&self, candidate: &Member, gone: Option<&Member>) -> Option<Account> {
+    /// The data loss of a failover to `to` if the hosts of these nodes were lost now.
+    pub(crate) fn loss_without_nodes(&self, lost: &[NodeId], to: &Member) -> LossAccount {
+        let account = self.account_of(to, None, lost);
+        self.found_unknown()
+            .or(account.map(|account| account.loss()))
+            .unwrap_or_else(|| Basis::NoVoterHeard.unknown())
+    }
+
+    fn account_of(
+        &self,
+        candidate: &Member,
+        gone: Option<&Member>,
+        lost: &[NodeId],
+    ) -> Option<Account> {
         let (version, _) = self.voter_set();
         let reports = || self.nodes.values().filter_map(|m| m.report.as_ref());
         let set = reports().map(|r| &r.vote).find(|v| v.voters_version == version)?;
@@ -74,7 +87,8 @@ impl Engine {
             .of_database(self.database());
         for report in self.nodes.values().filter(|m| self.could_grant(m, version)) {
             let Some(report) = report.report.as_ref() else { continue };
-            if report.member != *candidate && self.withholds(&report.member.node) {
+            let node = &report.member.node;
+            if lost.contains(node) || report.member != *candidate && self.withholds(node) {
                 continue;
             }
             let mut said = testimony(report);

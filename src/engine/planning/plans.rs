@@ -258,7 +258,7 @@ impl Engine {
     /// The node with data that regions, sites, priorities and capacity put first.
     pub(crate) fn preferred(&self) -> Option<NodeId> {
         self.cluster
-            .data_nodes()
+            .voting_data_nodes()
             .min_by(|a, b| self.preference(a, b).then_with(|| a.node_id.cmp(&b.node_id)))
             .map(|n| n.node_id.clone())
     }

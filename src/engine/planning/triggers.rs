@@ -489,7 +489,7 @@ impl Engine {
             return false;
         }
         let primary = self.primary();
-        self.cluster.data_nodes().filter(|n| Some(&n.node_id) != primary.as_ref()).any(|n| {
+        self.cluster.voting_data_nodes().filter(|n| Some(&n.node_id) != primary.as_ref()).any(|n| {
             let mind = &self.nodes[&n.node_id];
             let reachable = mind.verdict <= Verdict::Degraded
                 && mind.age(self.now).is_some_and(|age| age < Span::secs(1));

@@ -88,7 +88,11 @@ impl Engine {
             report.resource.standbys.iter().any(streams) && !gone(n)
         };
         let confirming = holding.sync.members.iter().filter(|m| confirms(&m.node)).count();
-        if confirming < holding.sync.k {
+        let left =
+            self.cluster.voting_data_nodes().filter(|other| confirms(&other.node_id)).count();
+        let falls_back =
+            self.cluster.protection.allows_fallback_to(left) && self.outdated_voters().is_none();
+        if confirming < holding.sync.k && !falls_back {
             return Err(Refusal::TooFewConfirm {
                 node: node.clone(),
                 left: confirming,

@@ -5,6 +5,7 @@
 //! `PersonOrder`, and `orders` dispatches it and writes the audit record. A refusal is audited as a
 //! `RefusedRequest`.
 
+mod alone;
 pub(super) mod authorized;
 pub(super) mod dismiss;
 pub(super) mod drain;

@@ -417,6 +417,9 @@ impl Engine {
                     making.command(node.clone(), Command { id, order });
                 }
             }
+            PersonOrder::CommitAlone { order, approvals } => {
+                self.commit_alone(making, who, order, approvals)
+            }
             PersonOrder::Acknowledge { reason } => {
                 self.durable.acknowledged = self.wall;
                 self.note(

@@ -7,5 +7,6 @@
 
 pub(super) mod explain;
 pub(super) mod recovery_options;
+mod resilience;
 pub(super) mod view;
 pub mod without_plane;

@@ -64,6 +64,7 @@ impl Engine {
         // that only prolong an outage.
         ways.sort_by_key(|w| match &w.act {
             Act::Propose(what) if what.accept_unknown_loss => 1,
+            _ if matches!(w.ground, Ground::Alone { .. }) => 1,
             Act::Dismiss { .. } if self.said().all(|r| r.holding.is_none()) => 2,
             _ => 0,
         });
@@ -186,7 +187,11 @@ impl Engine {
         self.override_option(ways);
         let mut empty = vec![];
         for candidate in table.iter().filter(|c| !c.eligible && self.reports_normally(&c.node)) {
-            if self.cluster.node(&candidate.node).is_some_and(|n| n.role == Role::Witness) {
+            if self
+                .cluster
+                .node(&candidate.node)
+                .is_some_and(|n| n.role == Role::Witness || n.non_voting)
+            {
                 continue;
             }
             // An empty node needs no action.
@@ -357,8 +362,11 @@ impl Engine {
             ways.push(manual_fix(Some(&report.member.node), Ground::NoVote { why }));
         }
         if ways.is_empty() {
-            let strangers: Vec<NodeId> =
-                self.said().filter(|r| !r.vote.votes).map(|r| r.member.node.clone()).collect();
+            let strangers: Vec<NodeId> = self
+                .said()
+                .filter(|r| !r.vote.votes && !self.cluster.is_non_voting(&r.member.node))
+                .map(|r| r.member.node.clone())
+                .collect();
             ways.push(manual_fix(
                 strangers.first(),
                 Ground::StateLost { nodes: strangers.clone() },
@@ -473,7 +481,10 @@ impl Engine {
     fn readmission(&self, report: &NodeReport) -> Option<VoterOrder> {
         let holder = self.said().find(|r| r.holding.is_some())?;
         let now = &report.member;
-        if report.vote.votes || holder.vote.members.contains(now) {
+        if report.vote.votes
+            || self.cluster.is_non_voting(&now.node)
+            || holder.vote.members.contains(now)
+        {
             return None;
         }
         let former = holder.vote.members.iter().find(|m| m.node == now.node).cloned();

@@ -8,6 +8,7 @@ use crate::model::reason::{Chore, NodeReason, StateReason};
 use crate::model::record::ChainVerdict;
 use crate::model::recovery::{Act, Brings, Ground, Keeps, WayOut};
 use crate::model::residency;
+use crate::model::route::{Route, RouteState, RouteStatus};
 use crate::model::topology::{Cluster, Policy, Role, Strategy};
 use crate::model::view::{ClusterState, ClusterView, Maker, NodeView, Owner, PhaseView, Verdict};
 use crate::model::{Epoch, NodeId, Span, WallTime};
@@ -23,6 +24,17 @@ pub struct Heard {
 
 /// Reports older than this do not describe the current state.
 pub const STALE: Span = Span::secs(3);
+
+/// Only a plane compares the routes with the primary.
+fn unknown_route(route: &Route) -> RouteStatus {
+    RouteStatus {
+        name: route.name.clone(),
+        kind: route.kind().into(),
+        node: None,
+        state: RouteState::Unknown,
+        why: "not known without a plane".into(),
+    }
+}
 
 /// Builds the view of the agent on node `me`.
 pub fn from_agents(
@@ -64,6 +76,7 @@ pub fn from_agents(
             NodeView {
                 node: node.node_id.clone(),
                 declared: node.role,
+                non_voting: node.non_voting,
                 role,
                 place: format!("{}/{}", node.region, node.site),
                 address: node.address_for(cluster.engine),
@@ -122,7 +135,7 @@ pub fn from_agents(
         last_primary: last_holder(heard),
         nobody_for: None,
         votes: primary.and_then(|p| p.holding.as_ref()).map_or(0, |h| h.promised_by.len()),
-        voters: cluster.nodes.len(),
+        voters: cluster.voters().count(),
         quorum: cluster.quorum_size,
         strategy: Some(policy.strategy),
         automation_off: None,
@@ -161,12 +174,15 @@ pub fn from_agents(
         runbooks: Default::default(),
         witnessed: Default::default(),
         channels: vec![],
-        routes: vec![],
+        routes: cluster.routes.iter().map(unknown_route).collect(),
         probes: vec![],
         backup: None,
         rollout: None,
         planes: vec![],
         warnings: vec![],
+        losses: vec![],
+        exposure: None,
+        rpo_target: None,
         failover_unavailable: None,
         evacuation: None,
         residency_violations: residency::violations(cluster, policy, made),

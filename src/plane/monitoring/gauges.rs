@@ -35,6 +35,14 @@ fn cluster(view: &ClusterView, page: &mut Metrics) {
     page.flag("continuity_quorum_reached", help, &[], super::health::has_quorum(view));
     let last = view.incidents.last_failover.as_ref().map(|last| last.at.0 / 1_000);
     page.gauge("failover_last_timestamp", "When a failover last succeeded.", &[], last);
+    let help = "An estimate of the time that a failover would lose now.";
+    page.gauge("quorate_rpo_estimate_seconds", help, &[], view.exposure.map(seconds));
+    page.gauge(
+        "quorate_rpo_target_seconds",
+        "The policy's rpo_target_ms.",
+        &[],
+        view.rpo_target.map(seconds),
+    );
     page.gauge("quorate_epoch", "The highest known epoch.", &[], Some(view.epoch.0));
     for (name, help, value) in [
         ("quorate_has_primary", "1 if the cluster has a primary.", view.primary.is_some()),

@@ -8,6 +8,7 @@ mod notifications;
 mod probes;
 mod regions;
 mod reload;
+mod resilience;
 mod supervision;
 mod warnings;
 mod witnessing;
@@ -380,6 +381,7 @@ impl Plane {
     fn tick(&mut self, clusters: &Clusters) {
         self.observe();
         self.tend_probes();
+        self.watch_resilience();
         if let Some(decision) = self.controller.observe_gates(self.now(), os::wall()) {
             self.settle(decision);
         }
@@ -567,6 +569,10 @@ impl Plane {
             };
             view.say(state, StateReason::Plane { trouble: self.trouble.clone() });
         }
+        (view.losses, view.exposure) = (self.domain_losses(), self.warnings.resilience.exposure);
+        let way_back =
+            crate::engine::regions::after_regional_failover(&view).and_then(|(_, way)| way);
+        view.phase.ways_out.extend(way_back);
         self.show_warnings(&mut view);
         view
     }

@@ -112,6 +112,7 @@ impl Plane {
         conditions.extend(self.warnings());
         conditions.extend(alerts::audit_log(&self.audit_log.verdict()));
         conditions.extend(self.error_budget());
+        conditions.extend(alerts::writes(self.controller.engine().view()));
         conditions.extend(
             self.probe_conditions(self.notifications.alerts.subjects(EventKind::ProbeFailing)),
         );

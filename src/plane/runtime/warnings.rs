@@ -12,10 +12,11 @@ use crate::model::reason::StateReason;
 use crate::model::view::{ClusterState, ClusterView};
 use crate::plane::drift::Drift;
 
-/// What the agents have shown of their configuration.
+/// The findings that the warnings rest on.
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
     pub(super) drift: Drift,
+    pub(super) resilience: super::resilience::Resilience,
     /// The subject of the certificate with which each node last connected.
     pub(super) subjects: BTreeMap<NodeId, String>,
 }
@@ -29,6 +30,7 @@ impl Plane {
     pub(super) fn warnings(&self) -> Vec<Condition> {
         let mut found =
             Vec::from_iter(self.warnings.drift.condition(&self.config.cluster, self.now()));
+        found.extend(self.resilience_conditions());
         let running = self.running();
         found.extend(self.warnings.subjects.iter().map(|(node, subject)| Condition {
             kind: EventKind::ConfigurationDrift,

@@ -1,0 +1,49 @@
+//! Whether the primary's commits have the protection that `cluster.yaml` asks for.
+
+use crate::engine::Engine;
+use crate::model::observation::NodeReport;
+use crate::model::protection::{Domain, PROTOCOL};
+use crate::model::words::joined;
+
+impl Engine {
+    /// Why synchronous failure domains and fallback are off; `None` if no voter is known to lack them.
+    pub(crate) fn outdated_voters(&self) -> Option<String> {
+        let reports = self.nodes.values().filter_map(|node| node.report.as_ref());
+        let old = reports.filter(|report| report.vote.votes && report.vote.protocol < PROTOCOL);
+        let nodes = joined(old.map(|report| &report.member.node), ", ");
+        (!nodes.is_empty()).then(|| {
+            format!("synchronous_across and fallback are off until quorate is upgraded on {nodes}")
+        })
+    }
+
+    /// The protection that the primary's commits have lost. Every set of a change counts, because
+    /// the newest lacks earlier commits until its standbys have caught up.
+    pub(crate) fn lost_protection(&self, report: &NodeReport) -> Option<String> {
+        let (cluster, primary) = (&self.cluster, &report.member.node);
+        let (protection, needed) = (cluster.protection, cluster.synchronous_standbys);
+        if protection.across != Domain::Node || protection.falls_back() {
+            if let Some(why) = self.outdated_voters() {
+                return Some(why);
+            }
+        } else if report.vote.protocol < PROTOCOL || needed == 0 {
+            return None;
+        }
+        let sets = &report.sync_stage()?.sets;
+        let least = sets.iter().map(|set| set.k).min()?;
+        let home = protection.across.of(cluster.node(primary)?);
+        if least == 0 {
+            Some(format!(
+                "no standby is known to have the commits of {primary}; losing its host may lose \
+                 them, and a paused host is not fenced"
+            ))
+        } else if sets.iter().any(|set| cluster.is_local(primary, set)) {
+            Some(format!(
+                "commits are acknowledged inside {home}; losing that {} may lose them",
+                protection.across.word()
+            ))
+        } else {
+            (least < needed && protection.falls_back())
+                .then(|| format!("commits wait for only {least} of {needed} standbys"))
+        }
+    }
+}

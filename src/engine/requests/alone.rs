@@ -1,0 +1,47 @@
+//! The request to let a primary commit without a standby.
+
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::{Engine, rules};
+use crate::model::NotDone;
+use crate::model::command::{AloneOrder, Command, Order};
+use crate::model::plan::Approval;
+use crate::model::reason::StateReason;
+
+impl Engine {
+    /// Checks that commits are waiting for standbys, as when the request was signed.
+    pub(crate) fn would_commit_alone(&self, order: &AloneOrder) -> Result<(), NotDone> {
+        let refused = |why: &str| Err(NotDone::new("synchronous standbys", why));
+        self.needs_agents(&order.words())?;
+        let Some(stage) = self.said().find_map(|report| report.sync_stage()) else {
+            return refused("no reachable node is the primary");
+        };
+        if let Some(why) = self.outdated_voters() {
+            return refused(&why);
+        }
+        if !matches!(self.state_why, StateReason::CommitsWait { .. }) {
+            return refused("commits are not waiting for a standby that has stopped streaming");
+        }
+        if (&order.cluster, order.epoch, order.stage)
+            != (&self.cluster.cluster_id, self.durable.epoch, stage.number)
+        {
+            return refused("the synchronous set has changed since the request was signed");
+        }
+        Ok(())
+    }
+
+    pub(crate) fn commit_alone(
+        &mut self,
+        making: &mut DecisionBuilder,
+        who: &str,
+        order: AloneOrder,
+        approvals: Vec<Approval>,
+    ) {
+        let Some(primary) = self.primary() else { return };
+        let by: Vec<&str> = approvals.iter().map(|approval| approval.by.as_str()).collect();
+        let text = format!("{} allowed {}: {}", by.join(" and "), order.words(), order.reason);
+        let data = serde_json::json!({"order": order, "approvals": approvals});
+        self.note(making, rules::VOTERS_CHANGE, who, "command", text, data);
+        let id = format!("{}/{}/alone/{}", order.cluster, order.epoch, self.now.0);
+        making.command(primary, Command { id, order: Order::CommitAlone { order, approvals } });
+    }
+}

@@ -1,0 +1,162 @@
+//! Forecasts the loss of each node, site and region from the current evidence, with the checks and the
+//! data-loss assessment of a real failover.
+
+use std::collections::BTreeMap;
+
+use crate::engine::Engine;
+use crate::lease::Terms;
+use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::plan::PlanKind;
+use crate::model::protection::Domain;
+use crate::model::resilience::{DomainLoss, Hint, Lost, Places, Returns};
+use crate::model::topology::Strategy;
+use crate::model::words::CheckName;
+use crate::model::{NodeId, Span};
+
+/// The time allowed for a promotion, or for a change of the synchronous set.
+const CHANGE_TAKES: Span = Span::millis(500);
+
+impl Engine {
+    /// One row for each node, site and region. Empty without a primary, during a plan, and for clusters
+    /// that agents do not fail over by lease.
+    pub(crate) fn domain_losses(&self, places: &Places) -> Vec<DomainLoss> {
+        let is_assessed =
+            self.supervisor().is_none() && !self.shares_traffic() && self.durable.run.is_none();
+        let is_primary = |report: &&NodeReport| {
+            report.holding.is_some() && Some(&report.member) == self.durable.holder.as_ref()
+        };
+        let Some(primary) = self.said().find(is_primary).filter(|_| is_assessed) else {
+            return vec![];
+        };
+        let mut domains: BTreeMap<(Domain, String), Vec<NodeId>> = BTreeMap::new();
+        for node in &self.cluster.nodes {
+            let site = (!node.site.is_empty()).then_some(Domain::Site);
+            for kind in [Domain::Node, Domain::Region].into_iter().chain(site) {
+                domains.entry((kind, kind.of(node))).or_default().push(node.node_id.clone());
+            }
+        }
+        let row = |((kind, name), nodes)| {
+            let mut row = DomainLoss::harmless(kind, name, nodes);
+            self.judge_loss(primary, &mut row);
+            row.place(&self.cluster, places);
+            row
+        };
+        domains.into_iter().map(row).collect()
+    }
+
+    fn judge_loss(&self, primary: &NodeReport, row: &mut DomainLoss) {
+        let lost = row.nodes.clone();
+        let is_left = |node: &NodeId| !lost.contains(node) && self.is_reachable(node);
+        let left = || self.said().filter(|report| is_left(&report.member.node));
+        let has_copy = |report: &NodeReport| {
+            matches!(report.resource.state, ResourceState::Standby | ResourceState::Primary)
+                && report.data_fault.is_none()
+        };
+        row.fails_over = lost.contains(&primary.member.node);
+        if !left().any(has_copy) {
+            row.loss = Lost::All;
+            return row.needs(Returns::Never, Hint::NoCopy);
+        }
+        let voters = &primary.vote.members;
+        // Keeping a lease takes a majority, whatever the plane's quorum for a role change is.
+        let needed = if row.fails_over { self.quorum() } else { voters.len() / 2 + 1 };
+        // A primary that stays needs voters that it reaches, which the plane's own links do not show.
+        let granting = primary
+            .holding
+            .as_ref()
+            .map(|holding| &holding.promised_by)
+            .filter(|_| !row.fails_over);
+        let counts = |report: &&NodeReport| {
+            report.vote.votes && granting.is_none_or(|nodes| nodes.contains(&report.member.node))
+        };
+        if left().filter(counts).count() < needed {
+            let outside = voters.iter().filter(|voter| !lost.contains(&voter.node)).count();
+            // An override cannot know what the removed voters acknowledged.
+            row.loss = Lost::Unknown;
+            let hint = if outside < needed { Hint::NoQuorum } else { Hint::VotersDown };
+            return row.needs(Returns::Operator, hint);
+        }
+        let writer = if row.fails_over {
+            let Some(successor) = self.judge_failover(primary, row) else { return };
+            successor
+        } else {
+            primary.member.node.clone()
+        };
+        let streams = |node: &&NodeId| {
+            primary
+                .resource
+                .standbys
+                .iter()
+                .any(|standby| standby.node == **node && standby.streams())
+        };
+        let standbys = voters.iter().map(|voter| &voter.node).filter(streams);
+        let standbys: Vec<&NodeId> =
+            standbys.filter(|node| is_left(node) && **node != writer).collect();
+        let current =
+            primary.holding.as_ref().map(|holding| &holding.sync).filter(|_| !row.fails_over);
+        let acknowledges = |node: &&&NodeId| match current {
+            Some(set) => set.members.iter().any(|member| member.node == ***node),
+            None => !self.cluster.neighbours(&writer).any(|near| near == **node),
+        };
+        let k = current.map_or(self.cluster.synchronous_standbys, |set| set.k);
+        if standbys.iter().filter(acknowledges).count() >= k {
+            return;
+        }
+        if !self.cluster.protection.allows_fallback_to(standbys.len())
+            || self.outdated_voters().is_some()
+        {
+            row.needs(Returns::Operator, Hint::CommitsWait);
+        } else if !row.fails_over {
+            row.takes(crate::model::protection::stall_limit(self.cluster.lease) + CHANGE_TAKES);
+        }
+    }
+
+    /// Returns the node that would be promoted.
+    fn judge_failover(&self, primary: &NodeReport, row: &mut DomainLoss) -> Option<NodeId> {
+        let (from, cluster) = (&primary.member, &self.cluster);
+        let best = |table: Vec<crate::model::plan::Candidate>| {
+            table.into_iter().find(|c| c.eligible && !row.nodes.contains(&c.node))
+        };
+        let waived = crate::engine::planning::candidates::is_waived_in_outage;
+        let found = best(self.candidates_unless(Some(&from.node), waived));
+        let Some(to) = found.and_then(|found| Some(&self.report(&found.node)?.member)) else {
+            row.loss = Lost::Unknown;
+            row.needs(Returns::Operator, Hint::NoCandidate);
+            return None;
+        };
+        row.takes(Terms::for_duration(cluster.lease).promise() + CHANGE_TAKES);
+        let loss = self.loss_without_nodes(&row.nodes, to);
+        let has_redis = cluster.engine.has_redis();
+        if !loss.within(0) || has_redis {
+            row.loss = Lost::Unknown;
+        }
+        if self.database().durable_writes && !loss.within(self.policy.max_loss_bytes) {
+            let hint = match cluster.synchronous_standbys {
+                0 => Hint::Asynchronous,
+                _ if self.lost_protection(primary).is_some() => Hint::InFallback,
+                _ if cluster.protection.across < row.kind && row.nodes.len() > 1 => {
+                    Hint::SynchronousAcross
+                }
+                _ => Hint::Unproved,
+            };
+            row.needs(Returns::Operator, hint);
+        }
+        if self.policy.strategy == Strategy::Manual {
+            row.needs(Returns::Operator, Hint::Manual);
+        }
+        if has_redis && !self.policy.redis.accept_unknown_loss {
+            row.needs(Returns::Operator, Hint::Redis);
+        }
+        let healthy = cluster
+            .voters()
+            .map(|node| &node.node_id)
+            .filter(|node| !row.nodes.contains(node) && self.is_reachable(node));
+        let mut checks = self.constraints(from, PlanKind::Failover, true).into_iter();
+        if healthy.count() < self.policy.min_healthy_nodes.min(cluster.voters().count() - 1)
+            || checks.any(|check| !check.passed && check.name != CheckName::Incumbent)
+        {
+            row.needs(Returns::Operator, Hint::Policy);
+        }
+        Some(to.node.clone())
+    }
+}

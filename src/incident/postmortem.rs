@@ -54,6 +54,18 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
         ("Commander", incident.commander.clone().unwrap_or_else(|| "none".into())),
         ("Opened", incident.opened.seconds()),
     ];
+    if !incident.diverged.is_empty() {
+        let each = incident.diverged.iter().map(|(node, wal)| format!("{node} had {wal}"));
+        let note = "that did not reach the new primary, including the agent's test writes and commits that no client saw acknowledged";
+        facts
+            .insert(4, ("Measured", format!("{} {note}", crate::model::words::joined(each, "; "))));
+    }
+    if incident.application_outage(now) > incident.outage(now) {
+        let lasts = incident.application_outages.last().is_some_and(|last| last.until.is_none());
+        let (length, so_far) =
+            (number::span(incident.application_outage(now)), if lasts { " so far" } else { "" });
+        facts.insert(3, ("Applications", format!("could not write for {length}{so_far}")));
+    }
     facts.extend(incident.acknowledged.map(|at| ("Acknowledged", after(at))));
     facts.extend(incident.resolved.map(|at| ("Resolved", after(at))));
     facts.extend(incident.drill.clone().map(|drill| ("Drill", drill)));

@@ -7,8 +7,10 @@ use super::postmortem::{escaped, table};
 use crate::model::backup::BackupStatus;
 use crate::model::history::{Configuration, History, Reliability, RoleHolder};
 use crate::model::plan::PlanKind;
+use crate::model::protection::Domain;
+use crate::model::resilience::first_unsurvived;
 use crate::model::text::counted;
-use crate::model::topology::{Role, Strategy};
+use crate::model::topology::Strategy;
 use crate::model::view::{ClusterState, ClusterView, Outcome};
 use crate::model::{ClusterId, Span};
 use crate::presentation::number;
@@ -217,8 +219,6 @@ fn checklist(
         (promoted.clone().count(), promoted.filter(|p| p.fence.is_some()).count());
     let drills = &history.drills.items;
     let passed = drills.iter().filter(|drill| drill.passed).count();
-    let data_nodes = config.cluster.nodes.iter().filter(|node| node.role != Role::Witness);
-    let regions = data_nodes.map(|node| &node.region).collect::<std::collections::BTreeSet<_>>();
     let heard =
         view.nodes.iter().filter(|n| n.heartbeat_age.is_some_and(|a| a < Span::secs(5))).count();
     let eligible = view.outlook.candidates.iter().filter(|candidate| candidate.eligible).count();
@@ -231,6 +231,13 @@ fn checklist(
     let held = if view.automation_off.is_some() { ", on hold" } else { "" };
     let runbooks = view.runbooks.available.len();
     let (recovers, backups) = recovery_from_backups(view.backup.as_ref(), history.backups_verified);
+    let (survives, regions) = match first_unsurvived(&view.losses, Domain::Region) {
+        Some(loss) => (loss.is_survived(), loss.sentence()),
+        None if view.losses.is_empty() => {
+            (None, "the loss of a region cannot be assessed now".into())
+        }
+        None => (Some(true), "writes return automatically after the loss of any region".into()),
+    };
     vec![
         item(
             "consensus",
@@ -249,8 +256,11 @@ fn checklist(
         ),
         item(
             "disaster recovery",
-            recovers,
-            format!("{backups}; data nodes are in {}", counted(regions.len(), "region")),
+            [recovers, survives]
+                .into_iter()
+                .min_by_key(|met| (*met != Some(false), met.is_some()))
+                .flatten(),
+            format!("{backups}; {regions}"),
         ),
         item(
             "chaos tests",

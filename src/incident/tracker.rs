@@ -7,9 +7,10 @@ use crate::model::incident::{
     ExecutedPlan, Incident, IncidentRecords, IncidentStatus, IncidentsView, LastFailover, Outage,
 };
 use crate::model::loss::LossAccount;
-use crate::model::plan::PlanKind;
+use crate::model::plan::{PlanKind, StepKind};
 use crate::model::record::{ChainedRecord, Record};
 use crate::model::view::{ClusterState, ClusterView, Outcome, Phase, RunView, Verdict};
+use crate::model::writes::Writes;
 use crate::model::{Digest, Span, WallTime};
 
 /// A cluster that is critical without a known cause, as after a start of the plane, gets this long.
@@ -70,6 +71,9 @@ pub struct Watch {
     /// The cluster's state, since when, and the last record before that.
     #[serde(skip)]
     state: Option<(ClusterState, WallTime, u64)>,
+    /// Since when failed routes have kept every application from a writable database.
+    #[serde(skip)]
+    unrouted: Option<WallTime>,
 }
 
 /// The incidents of one cluster.
@@ -139,6 +143,7 @@ impl Incidents {
             let records = &mut self.begin(now, title(&view.why)).records;
             records.first = records.first.min(began + 1);
         }
+        self.watch_routes(now);
         if let Some(run) = ended {
             self.count_run(now, run);
         }
@@ -147,6 +152,7 @@ impl Incidents {
         if let Some(open) = &mut self.watch.open {
             (open.records.last, open.records.last_hash) = (newest, hash);
             open.follow(now);
+            open.follow_applications(now);
             if !was_open {
                 let text = format!("{} opened: {}", open.id, open.title);
                 events.push(Event::of(rules::INCIDENT_OPENED, "plane", text, open));
@@ -167,6 +173,17 @@ impl Incidents {
         events
     }
 
+    /// Opens an incident if the database accepts writes, but no route leads to it.
+    fn watch_routes(&mut self, now: Observation<'_>) {
+        let failed = now.view.failed_routes().next().filter(|_| now.view.writes() == Writes::No);
+        self.watch.unrouted = failed.map(|_| self.watch.unrouted.unwrap_or(now.wall));
+        let lasting = self.watch.unrouted.filter(|from| from.until(now.wall) >= CRITICAL_FOR);
+        if let Some((route, from)) = failed.zip(lasting).filter(|_| self.watch.open.is_none()) {
+            let title = format!("applications cannot write through route {}", route.name);
+            self.begin(now, title).application_outages.push(Outage { from, until: None });
+        }
+    }
+
     /// Records show what is over before the next observation.
     fn read(&mut self, now: Observation<'_>, record: &Record) {
         let state = |key: &str| record.data[key].as_str().unwrap_or_default();
@@ -184,6 +201,13 @@ impl Incidents {
         let writable = is("to", ClusterState::Healthy) || is("to", ClusterState::Degraded);
         if record.rule == rules::CLUSTER_STATE && writable {
             open.resume_writes(record.wall);
+        }
+        if record.rule == rules::FOUND
+            && open.diverged.len() < LISTED_MAX
+            && let Ok(diverged) = serde_json::from_value(record.data["found"]["diverged"].clone())
+        {
+            let node = record.text.split(": ").next().unwrap_or_default();
+            open.diverged.push((node.to_owned(), diverged));
         }
         if record.rule == rules::ROLE_TAKEN {
             let why = format!("{} became primary without a plan of this plane", record.actor);
@@ -222,6 +246,8 @@ impl Incidents {
                 acknowledged: None,
                 resolved: None,
                 outages: vec![],
+                application_outages: vec![],
+                diverged: vec![],
                 loss: None,
                 plans: vec![],
                 runs: vec![],
@@ -243,7 +269,14 @@ impl Incidents {
             let began = WallTime(at.0.saturating_sub_unsigned(rto.as_millis()));
             let last = open.outages.last().filter(|last| last.until.is_none_or(|end| end >= began));
             let until = last.and_then(|last| last.until).map_or(at, |until| until.min(at));
-            let from = WallTime(until.0.saturating_sub_unsigned(rto.as_millis()));
+            // It also includes the wait for the routes, when the database already accepted writes.
+            let routing = run
+                .steps
+                .iter()
+                .find(|step| step.kind == StepKind::Route)
+                .and_then(|step| step.took);
+            let lasted = rto.as_millis().saturating_sub(routing.unwrap_or_default().as_millis());
+            let from = WallTime(until.0.saturating_sub_unsigned(lasted));
             open.add_outage(Outage { from, until: Some(until) });
         }
         if outcome.is_promoted() || outcome == Outcome::Unknown {
@@ -275,6 +308,16 @@ impl Incidents {
         }
         self.past.push(incident);
         Some(event)
+    }
+}
+
+/// Joins outages that overlap, and keeps their number within the limit.
+fn tidy(outages: &mut Vec<Outage>) {
+    Outage::merge(outages);
+    // Joining the oldest two overstates the outage, but never understates it.
+    while outages.len() > LISTED_MAX {
+        outages[1].from = outages[0].from;
+        outages.remove(0);
     }
 }
 
@@ -322,6 +365,28 @@ impl Incident {
         }
     }
 
+    /// Extends the database's outages until a write through a route succeeds. While that is unknown, an
+    /// outage neither begins nor ends.
+    fn follow_applications(&mut self, now: Observation<'_>) {
+        let (writes, all) = (now.view.writes(), &mut self.application_outages);
+        let counted = all.last().and_then(|last| last.until);
+        let database =
+            self.outages.last().filter(|last| last.until.is_none() || last.until > counted);
+        if writes.is_possible() {
+            // Without routes, the database's own end is more exact than this observation.
+            let end = database.and_then(|last| last.until).filter(|_| now.view.routes.is_empty());
+            if let Some(last) = all.last_mut() {
+                last.until.get_or_insert(end.unwrap_or(now.wall).max(last.from));
+            }
+        } else {
+            let from =
+                database.map(|last| last.from).or((writes == Writes::No).then_some(now.wall));
+            all.extend(from.map(|from| Outage { from, until: None }));
+        }
+        all.extend(self.outages.iter().filter(|outage| outage.until.is_some()));
+        tidy(all);
+    }
+
     fn stop_writes(&mut self, from: WallTime) {
         self.severity = ClusterState::Critical;
         self.add_outage(Outage { from, until: None });
@@ -335,12 +400,7 @@ impl Incident {
 
     fn add_outage(&mut self, outage: Outage) {
         self.outages.push(outage);
-        Outage::merge(&mut self.outages);
-        // Joining the oldest two overstates the outage, but never understates it.
-        if self.outages.len() > LISTED_MAX {
-            self.outages[1].from = self.outages[0].from;
-            self.outages.remove(0);
-        }
+        tidy(&mut self.outages);
     }
 
     fn add_loss(&mut self, loss: LossAccount) {

@@ -10,6 +10,8 @@ use crate::config::notifications::ErrorBudget;
 use crate::engine::{RuleId, rules};
 use crate::model::notification::{Condition, EventKind};
 use crate::model::record::ChainVerdict;
+use crate::model::view::ClusterView;
+use crate::model::writes::Writes;
 use crate::model::{Span, WallTime};
 
 /// A problem counts as gone after this long, so that a value near its limit pages only once.
@@ -57,6 +59,27 @@ pub fn audit_log(chain: &ChainVerdict) -> Option<Condition> {
         subject: "plane".into(),
         problem: chain.is_broken().then(|| format!("the audit log does not verify: {chain}")),
     })
+}
+
+/// The subject of the `writes_failing` alert while no application can write.
+pub(super) const ALL_APPLICATIONS: &str = "all applications";
+
+/// Whether failed routes keep all or some applications from writing. Nothing is known about that while the
+/// database itself accepts no writes.
+pub(crate) fn writes(view: &ClusterView) -> Vec<Condition> {
+    let writes = view.writes();
+    if !view.database_writes().is_possible() || writes == Writes::Unknown {
+        return vec![];
+    }
+    let failed = view.failed_routes().next();
+    let condition = |(subject, answer): (&str, Writes)| Condition {
+        kind: EventKind::WritesFailing,
+        subject: subject.into(),
+        problem: failed
+            .filter(|_| writes == answer)
+            .map(|route| format!("{}: route {route}", answer.sentence())),
+    };
+    [(ALL_APPLICATIONS, Writes::No), ("some applications", Writes::Partly)].map(condition).into()
 }
 
 /// Whether any node has a copy of data in a forbidden region.

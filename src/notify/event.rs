@@ -188,6 +188,12 @@ impl Context {
             rules::RUNBOOK_NOTICE | rules::RUNBOOK_PAUSED => (RunbookWaiting, Warning),
             rules::BREAK_GLASS => (BreakGlass, Critical),
             rules::ALERT_RAISED if alert() == AuditBroken => (AuditBroken, Critical),
+            rules::ALERT_RAISED
+                if data["subject"] == super::alerts::ALL_APPLICATIONS
+                    || alert() == EventKind::RegionalFailoverUnhealthy =>
+            {
+                (alert(), Critical)
+            }
             rules::ALERT_RAISED => (alert(), Warning),
             rules::ALERT_CLEARED => (alert(), Info),
             rules::RESIDENCY_REFUSED => (ResidencyRefusal, Warning),

@@ -24,6 +24,11 @@ impl Run {
     }
 
     fn transition(&mut self, facts: Facts<'_>) {
+        // A step that would change the primary again has to be read again, so it still pauses.
+        if self.awaits_primary && self.role_change().is_none() {
+            self.epoch = facts.view.epoch;
+        }
+        self.awaits_primary &= !facts.view.database_writes().is_possible();
         if self.follow_execution(facts) || self.jump_if_resolved(facts) {
             return;
         }

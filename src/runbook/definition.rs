@@ -5,9 +5,9 @@ use std::path::Path;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::expression::{Expression, Template};
-use crate::model::Span;
 use crate::model::plan::PlanKind;
 use crate::model::runbook::StepType;
+use crate::model::{DatabaseKind, Span};
 
 /// A runbook. Targets are indexes into `steps`; `steps.len()` is the end.
 #[derive(Clone, Debug)]
@@ -20,6 +20,8 @@ pub struct Runbook {
     pub description: String,
     /// While this holds, the console suggests the runbook. It never starts a run.
     pub when: Option<Expression>,
+    /// The engines for which it is listed and suggested; empty for all.
+    pub engines: Vec<DatabaseKind>,
     /// Whom to call.
     pub contacts: Vec<String>,
     /// When and how to escalate.
@@ -73,6 +75,8 @@ pub struct Step {
     pub on_failure: Option<usize>,
     /// How often a reminder is recorded while it waits for an operator.
     pub remind: Option<Span>,
+    /// For a task: what has to be true before it can be marked done.
+    pub expect: Option<Expression>,
 }
 
 /// What a step does.
@@ -126,6 +130,8 @@ pub enum Action {
     Drain(Template),
     /// End this node's drain.
     Undrain(Template),
+    /// Restart this standby's server.
+    Restart(Template),
     /// Reset the failover cooldown, rate limit and crash-loop counters.
     Acknowledge,
 }

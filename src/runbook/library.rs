@@ -10,7 +10,7 @@ use super::variables::Variables;
 use crate::config::Problem;
 use crate::config::problem::nearest;
 use crate::model::NotDone;
-use crate::model::runbook::RunbookSummary;
+use crate::model::runbook::{ParamSummary, RunbookSummary};
 use crate::model::view::ClusterView;
 
 /// The most runbook files in a directory.
@@ -140,13 +140,27 @@ impl Library {
         })
     }
 
-    /// Every runbook. With a view, those whose `when` holds are marked as suggested.
+    /// Every runbook. With a view, only those for its engine, and those whose `when` holds are marked as
+    /// suggested.
     pub fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
         let now = view.map(|view| Evaluator::new(Variables::of(view, &BTreeMap::new(), None)));
         // The built-in runbooks are about databases, and a restore stops those on purpose.
         let only_own = view.is_some_and(|view| {
             view.engine == crate::model::DatabaseKind::Service || view.is_restoring()
         });
+        let param = |param: &super::definition::Param| ParamSummary {
+            name: param.name.clone(),
+            is_node: param.is_node,
+            default: param
+                .default
+                .as_ref()
+                .zip(now.as_ref())
+                .and_then(|(text, now)| text.resolve(now)),
+        };
+        let applies = |Entry { runbook, .. }: &&Entry| {
+            runbook.engines.is_empty()
+                || view.is_none_or(|view| runbook.engines.contains(&view.engine))
+        };
         let summary = |Entry { runbook, file }: &Entry| {
             let required = runbook.params.iter().filter(|param| param.default.is_none());
             let when =
@@ -157,10 +171,11 @@ impl Library {
                 description: runbook.description.clone(),
                 steps: runbook.steps.len(),
                 required: required.map(|param| param.name.clone()).collect(),
+                params: runbook.params.iter().map(param).collect(),
                 built_in: file.is_none(),
                 suggested: when.is_some_and(|(when, now)| when.holds(now) == Some(true)),
             }
         };
-        self.0.iter().map(summary).collect()
+        self.0.iter().filter(applies).map(summary).collect()
     }
 }

@@ -12,8 +12,8 @@ use super::expression::{Expression, Template};
 use super::lint::{Fault, Scope};
 use crate::config::{self, Problem};
 use crate::engine::requests::hold::HOLD_MAX;
-use crate::model::Span;
 use crate::model::plan::PlanKind;
+use crate::model::{DatabaseKind, Span};
 
 /// The largest runbook file, in bytes.
 pub const FILE_MAX: u64 = 64 * 1024;
@@ -34,6 +34,8 @@ struct File {
     #[serde(default)]
     description: String,
     when: Option<Text>,
+    #[serde(default)]
+    engines: Vec<DatabaseKind>,
     #[serde(default)]
     contacts: Vec<String>,
     #[serde(default)]
@@ -73,6 +75,7 @@ struct StepEntry {
     title: Option<Text>,
     help: Option<Text>,
     task: Option<Text>,
+    expect: Option<Text>,
     ask: Option<AskEntry>,
     check: Option<CheckEntry>,
     notify: Option<Text>,
@@ -125,6 +128,7 @@ enum OrderName {
     EndHold,
     Drain,
     Undrain,
+    Restart,
     Acknowledge,
 }
 
@@ -183,6 +187,7 @@ impl Runbook {
             title: file.title.trim().to_owned(),
             description: file.description.trim().to_owned(),
             when: file.when.as_ref().map(|when| before.condition(when)).transpose()?,
+            engines: file.engines.clone(),
             contacts: file.contacts.clone(),
             escalation: file.escalation.trim().to_owned(),
             params: params.collect::<Result<_, _>>()?,
@@ -288,6 +293,10 @@ impl<'a> Checker<'a> {
                 entry.on_failure.as_ref().filter(|_| manual),
                 "on_failure applies only to check, action and move steps",
             ),
+            (
+                entry.expect.as_ref().filter(|_| entry.task.is_none()),
+                "expect applies only to task steps",
+            ),
             (remind.filter(|_| !manual), "remind applies only to task, ask and notify steps"),
         ] {
             if let Some(key) = misplaced {
@@ -310,6 +319,7 @@ impl<'a> Checker<'a> {
             body,
             next: entry.next.as_ref().map_or(Ok(at + 1), forward)?,
             on_failure: entry.on_failure.as_ref().map(forward).transpose()?,
+            expect: entry.expect.as_ref().map(|text| self.condition(text)).transpose()?,
             remind: remind.map(|r| self.duration(r, REMIND_MIN, DURATION_MAX)).transpose()?,
         })
     }
@@ -367,9 +377,10 @@ impl<'a> Checker<'a> {
                 Action::Hold(self.duration(lasting, Span::secs(1), HOLD_MAX)?)
             }
             (OrderName::Drain, Some(node), None) => Action::Drain(self.template(node)?),
+            (OrderName::Restart, Some(node), None) => Action::Restart(self.template(node)?),
             (OrderName::Undrain, Some(node), None) => Action::Undrain(self.template(node)?),
             _ => {
-                let what = "drain and undrain take node, hold takes for, and the other orders \
+                let what = "drain, undrain and restart take node, hold takes for, and the other orders \
                             take neither";
                 return Err(self.at(&entry.order, what));
             }

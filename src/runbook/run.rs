@@ -112,6 +112,9 @@ pub(super) struct Run {
     pub(super) participants: Vec<String>,
     /// The epoch that the operators have seen. Any other pauses the run.
     pub(super) epoch: Epoch,
+    /// Whether writes have not returned since the run began. The epoch in which they do is expected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) awaits_primary: bool,
     pub(super) steps: Vec<StepRecord>,
     pub(super) at: usize,
     pub(super) attempt: Attempt,
@@ -139,6 +142,7 @@ impl Run {
             started: facts.wall,
             participants: vec![who.to_owned()],
             epoch: facts.view.epoch,
+            awaits_primary: !facts.view.database_writes().is_possible(),
             at: 0,
             attempt: Attempt::default(),
             notes: vec![],
@@ -277,6 +281,7 @@ impl Run {
             Action::Hold(lasts) => PersonOrder::Hold { lasts: Some(*lasts), reason },
             Action::EndHold => PersonOrder::Hold { lasts: None, reason },
             Action::Drain(name) => PersonOrder::Drain { node: node(name)?, reason: Some(reason) },
+            Action::Restart(name) => PersonOrder::Restart { node: node(name)?, reason },
             Action::Undrain(name) => PersonOrder::Drain { node: node(name)?, reason: None },
         })
     }

@@ -53,6 +53,9 @@ pub struct Runs {
     events: Vec<Event>,
 }
 
+/// Part of the refusal of a task whose `expect` condition is not true.
+pub(crate) const NOT_DONE_YET: &str = "is not done yet";
+
 fn refused<T>(why: impl Into<String>) -> Result<T, NotDone> {
     Err(NotDone::new("runbook", why))
 }
@@ -227,6 +230,19 @@ impl Runs {
         }
         match (input, &step.body) {
             (StepInput::Done { .. }, StepBody::Task(_) | StepBody::Notify(_)) => {
+                let now = run.evaluator(facts);
+                if let Some(expect) =
+                    step.expect.as_ref().filter(|expect| expect.holds(&now) != Some(true))
+                {
+                    let values = expect
+                        .values(&now)
+                        .into_iter()
+                        .map(|(name, value)| format!("{name} is {value}"));
+                    let values = crate::model::words::joined(values, ", ");
+                    return refused(format!(
+                        "step {id} {NOT_DONE_YET}: {values}. Hint: finish it, or skip it with a reason"
+                    ));
+                }
                 run.join(who);
                 run.succeed(who, text, facts);
             }

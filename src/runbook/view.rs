@@ -59,7 +59,8 @@ impl Run {
         };
         match &step.body {
             StepBody::Task(text) => {
-                (current.awaits, current.text) = (Awaits::Done, text.render(now))
+                (current.awaits, current.text) = (Awaits::Done, text.render(now));
+                current.check = step.expect.as_ref().map(|expect| check(expect, None, now));
             }
             StepBody::Notify(message) => {
                 current.awaits = Awaits::Done;
@@ -219,6 +220,7 @@ impl Action {
             }
             Action::EndHold => "quorate hold --end".to_owned(),
             Action::Drain(name) => format!("quorate node drain {}", node(name)),
+            Action::Restart(name) => format!("quorate node restart {}", node(name)),
             Action::Undrain(name) => format!("quorate node undrain {}", node(name)),
         }
     }

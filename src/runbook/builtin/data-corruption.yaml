@@ -1,6 +1,7 @@
 id: data-corruption
 title: Data corruption
 description: An integrity check failed. Stop writes, then promote a clean standby or restore a backup.
+engines: [postgres, postgres+redis]
 contacts: [database lead, application owner, compliance]
 escalation: Page the database lead at once. Tell compliance if customer data is affected.
 steps:

@@ -19,6 +19,7 @@ steps:
   - id: backup
     title: Confirm the backup
     task: Confirm that a recent backup exists and that the disk on ${params.target} has free space.
+    expect: "!has(cluster.backup_current) || cluster.backup_current"
   - id: announce
     title: Tell the application teams
     notify: >-

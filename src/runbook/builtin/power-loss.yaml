@@ -4,6 +4,8 @@ description: Every host went down at once. Bring the cluster back without losing
 when: >-
   !cluster.writable && has(cluster.last_primary)
   && nodes.all(n, n.verdict != 'healthy' && n.verdict != 'degraded')
+  && nodes.filter(n, has(n.heartbeat_age_ms) && n.heartbeat_age_ms < 2000).size() in [0, nodes.size()]
+engines: [postgres, postgres+redis]
 contacts: [database on-call, data centre operations]
 escalation: Page the database lead if the last primary's host or disk does not come back.
 resolved: {when: cluster.writable, goto: verify}

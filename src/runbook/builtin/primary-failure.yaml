@@ -2,6 +2,7 @@ id: primary-failure
 title: Primary failure
 description: The primary has failed and clients cannot write. Assess, fail over, verify.
 when: "!cluster.writable && quorum.reached && failover.possible"
+engines: [postgres, postgres+redis]
 contacts: [database on-call, database lead]
 escalation: Page the database lead after 10 minutes without writes.
 resolved: {when: cluster.writable, goto: verify}
@@ -73,6 +74,7 @@ steps:
     task: |
       Confirm that the application writes to ${cluster.primary} and that response times are normal.
       Then start the failed host and its agent. It rejoins as a standby; do not copy data manually.
+    expect: cluster.applications == 'yes'
   - id: redundancy
     title: Wait for full redundancy
     check: {that: "cluster.state == 'healthy'", for: 30s, timeout: 30m}

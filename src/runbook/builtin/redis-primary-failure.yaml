@@ -3,6 +3,7 @@ title: Redis primary failure
 description: The Redis primary has failed. Decide whether to accept the loss of its last writes.
 when: >-
   cluster.engine == 'redis' && cluster.supervisor == 'none' && !cluster.writable && quorum.reached
+engines: [redis]
 contacts: [database on-call, application owner]
 escalation: Page the application owner after 10 minutes without writes.
 resolved: {when: cluster.writable, goto: verify}
@@ -43,6 +44,7 @@ steps:
     task: |
       Confirm that the application writes to ${cluster.primary}, and tell its owner that the last
       writes before the failure may be missing. Then start the failed host and its agent.
+    expect: cluster.applications == 'yes'
   - id: redundancy
     title: Wait for full redundancy
     check: {that: "cluster.state == 'healthy'", for: 30s, timeout: 30m}

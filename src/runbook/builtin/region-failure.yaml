@@ -43,12 +43,30 @@ steps:
     next: routing
     on_failure: wait
   - id: wait
-    title: Bring voters back
+    title: Bring voters back, or give the region up
     ask:
-      question: Restore hosts or network links. Without a quorum, follow quorum-not-achieved.
+      question: Restore hosts or network links if you can. Without a quorum, no node can be promoted.
       options:
         - {label: Reassess, goto: quorum}
+        - {label: Give the region up; its last commits may be lost, goto: power-off}
     remind: 5m
+  - id: power-off
+    title: Make sure that the region is off
+    task: |
+      Power off or isolate every host there, and its control plane, so that none can restart.
+      A host that you merely cannot reach may still accept writes.
+      If the plane was there too, keep this replacement: see docs/layouts.md.
+  - id: override
+    title: Remove the region's voters
+    task: |
+      One operator runs `quorate node override --remove NODES --attest TEXT --sign FILE`, naming
+      ${nodes.filter(n, n.verdict != 'healthy' && n.verdict != 'degraded').map(n, n.id)}.
+      A second runs `quorate node override --with FILE`.
+    expect: quorum.reached
+  - id: promote
+    title: Promote a standby, with unknown data loss
+    move: {kind: failover, accept_unknown_loss: true}
+    help: The removed nodes may have acknowledged commits that no remaining node has.
   - id: routing
     title: Update the routing
     task: |
@@ -76,6 +94,29 @@ steps:
   - id: communicate
     title: Update the status page and stakeholders
     notify: "${cluster.id} accepts writes on ${cluster.primary}. Redundancy may still be reduced."
+  - id: traffic
+    title: Watch the routes and probes for 60 s
+    check:
+      that: cluster.applications == 'yes' && probes.all(p, p.state != 'failed')
+      for: 60s
+      timeout: 2m
+    next: watch
+    on_failure: page
+  - id: page
+    title: Page the on-call
+    notify: "Routes or probes of ${cluster.id} fail after the failover to ${cluster.primary}."
+  - id: way-back
+    title: Repair, or go back
+    ask:
+      question: A route or a probe fails. Going back needs a healthy standby in the former region.
+      options:
+        - {label: Repaired; watch again, goto: traffic}
+        - {label: Plan the way back, goto: back}
+        - {label: Continue, goto: watch}
+    remind: 5m
+  - id: back
+    title: Switch back
+    move: {kind: switchover, to: "${last_move.from}"}
   - id: watch
     title: Watch for 30 minutes
     check: {that: cluster.writable, for: 30m, timeout: 2h}
@@ -83,6 +124,8 @@ steps:
     title: Restore the region
     task: |
       Start the region's hosts and agents, or rebuild them. The nodes resynchronise automatically.
+      After an override, keep the old plane off. On each removed node, move its state_dir aside before
+      the agent starts, then run `quorate node readmit NODE`.
       On a former primary, `quorate fork list` shows the commits that were not replicated.
   - id: resync
     title: Wait for the nodes to resynchronise

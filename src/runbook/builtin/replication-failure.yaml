@@ -4,6 +4,7 @@ description: A standby is more than 1 s behind, so commits may slow down and fai
 when: >-
   cluster.writable && nodes.exists(n, has(n.lag_ms) && n.lag_ms > 1000
   || has(n.lag_bytes) && n.lag_bytes > cluster.max_lag_bytes)
+engines: [postgres, postgres+redis]
 contacts: [database on-call, storage on-call]
 escalation: Page the database lead if lag grows for 30 minutes or pg_wal is filling the disk.
 steps:

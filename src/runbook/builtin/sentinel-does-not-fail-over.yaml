@@ -2,6 +2,7 @@ id: sentinel-does-not-fail-over
 title: Sentinel does not fail over
 description: The Redis master is down, and Sentinel has not noticed it or has promoted no replica.
 when: cluster.supervisor == 'sentinel' && !cluster.writable
+engines: [redis]
 contacts: [database on-call, application owner]
 escalation: Page the application owner after 10 minutes without writes.
 resolved: {when: cluster.writable, goto: clients}

@@ -13,6 +13,7 @@ mod debrief;
 mod definition;
 pub mod faults;
 mod parse;
+mod penalties;
 mod runner;
 mod score;
 mod script;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::debrief;
 use super::definition::{Drill, Fault, Goal, Objective, Trigger};
+use super::penalties::Penalties;
 use super::score::{self, Attempt, HINT_COST};
 use crate::engine::rules;
 use crate::model::drill::{DrillInput, DrillProgress, DrillReport, Injected, LoadResult};
@@ -73,6 +74,7 @@ pub struct Session {
     answers: BTreeMap<usize, (usize, Span)>,
     /// The longest gap between acknowledged writes so far; `None` without a load.
     gap: Option<Span>,
+    penalties: Penalties,
     ending: Option<Ending>,
     /// Whether the cluster accepted writes when the drill ended.
     ended_writable: bool,
@@ -108,6 +110,7 @@ impl Session {
             completed: vec![None; drill.runbook.steps.len()],
             answers: BTreeMap::new(),
             gap: None,
+            penalties: Penalties::default(),
             ending: None,
             ended_writable: false,
             drill,
@@ -201,8 +204,12 @@ impl Session {
             *completed = completed.or(clock.filter(|_| step.state == Progress::Done));
         }
         let new = view.records.iter().filter(|r| r.number > self.before.2).map(|r| &r.record);
-        let refused =
-            new.filter(|r| r.rule == rules::REQUEST_REFUSED && r.actor == self.report.participant);
+        let own = new.filter(|record| record.actor == self.report.participant);
+        own.clone().for_each(|record| self.penalties.see_request(&self.drill, record));
+        for run in view.runbooks.runs.iter().filter(|run| run.run > self.before.1) {
+            self.penalties.see_run(&self.drill, run);
+        }
+        let refused = own.filter(|record| record.rule == rules::REQUEST_REFUSED);
         self.report.refusals.extend(refused.map(|record| format!("{:.300}", record.text)));
         self.report.refusals.truncate(REFUSALS_MAX);
         self.before.2 = self.before.2.max(view.record_count);
@@ -256,9 +263,13 @@ impl Session {
     pub fn input(&mut self, input: DrillInput) {
         match (input, self.question()) {
             _ if self.ending.is_some() => {}
-            (DrillInput::Pick(option), Some((at, _, options, _)))
+            (DrillInput::Pick(option), Some((at, _, options, answer)))
                 if (1..=options.len()).contains(&option) =>
             {
+                if option - 1 != answer {
+                    let Objective { title, points, .. } = &self.drill.objectives[at];
+                    self.penalties.wrong_answer(title, *points);
+                }
                 self.answers.insert(at, (option - 1, self.clock().unwrap_or_default()));
             }
             (DrillInput::Pick(_), _) => {}
@@ -341,11 +352,12 @@ impl Session {
         let result = |(at, objective)| score::result(objective, self.attempt(at, objective, end));
         let objectives: Vec<_> = self.drill.objectives.iter().enumerate().map(result).collect();
         let hints = u32::try_from(self.report.hints.len()).unwrap_or(u32::MAX / HINT_COST);
-        let score =
-            objectives.iter().map(|o| o.earned).sum::<u32>().saturating_sub(HINT_COST * hints);
+        let earned: u32 = objectives.iter().map(|objective| objective.earned).sum();
+        let score = earned.saturating_sub(HINT_COST * hints + self.penalties.total());
         DrillReport {
             objectives,
             score,
+            penalties: self.penalties.lines(),
             clock_ms: self.clock().map(Span::as_millis),
             ..self.report.clone()
         }
@@ -361,7 +373,7 @@ impl Session {
             _ if self.began.is_none() => "Read the briefing. A fault is coming".into(),
             _ if !self.ready => "A fault was injected; watch the cluster".into(),
             _ if question.is_some() => "Look at :cluster, then answer the :drill question".into(),
-            (_, None) => format!("Type :start {}", self.drill.runbook.id),
+            (_, None) => "Choose the :runbook that fits".into(),
             (_, Some(Awaits::Approval)) => "Wait for the approver".into(),
             (_, Some(_)) => "Follow the :runbook".into(),
         };

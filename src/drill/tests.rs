@@ -217,3 +217,41 @@ fn the_clock_of_a_cue_starts_when_the_leader_confirms_it() {
     game.at(95);
     assert_eq!(game.0.progress().report.clock_ms, Some(5_000));
 }
+
+#[test]
+fn a_participant_who_takes_the_first_option_fails_every_built_in_drill() {
+    let library = Library::load(None).unwrap();
+    for (name, drill) in built_in(&library) {
+        let mut game = Game::new(&drill.unwrap().source);
+        game.at(60);
+        game.at(70);
+        game.0.input(DrillInput::Pick(1));
+        // Everything else earns its full points.
+        let report = game.0.progress().report;
+        let missed = report.objectives.iter().find(|o| o.state == ObjectiveState::Missed).unwrap();
+        assert_eq!(
+            report.penalties,
+            [format!("Wrong answer: {} (-{})", missed.title, missed.points)]
+        );
+        assert!(100 - 2 * missed.points < report.pass, "{name}");
+    }
+}
+
+#[test]
+fn a_wrong_runbook_and_a_wrong_branch_cost_points_once() {
+    let mut game = Game::begun(FILE);
+    game.0.input(DrillInput::Pick(2));
+    assert!(!game.0.progress().instruction.contains("primary-failure"));
+    game.run(RunState::Running, &[]);
+    game.1.runbooks.runs[0].runbook = "power-loss".into();
+    game.at(31);
+    game.at(32);
+    assert_eq!(game.0.progress().report.score, 20 - 15);
+
+    game.run(RunState::Running, &[("decide", Progress::Done), ("accept-loss", Progress::Active)]);
+    let answer =
+        crate::model::approval::Remark { by: "ann".into(), at: WallTime(1), text: String::new() };
+    game.1.runbooks.runs[0].steps[3].result = Some(answer);
+    game.at(33);
+    assert_eq!(game.0.progress().report.penalties[0], "Wrong answer: decide (-10)");
+}

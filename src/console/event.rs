@@ -33,6 +33,8 @@ pub enum Event {
     Link(usize, Link),
     /// The access level that a plane grants this user.
     May(usize, Access),
+    /// The permissions that a plane reports for this user, separated by commas.
+    Permissions(usize, String),
     /// A new cluster view arrived.
     View(usize, Box<ClusterView>),
     /// A cluster view arrived late, by the given delay.

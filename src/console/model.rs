@@ -15,6 +15,7 @@ use super::settings::Settings;
 use super::state::history::Trace;
 use super::theme::Theme;
 use super::view::Glyphs;
+use crate::access::permissions::Permissions;
 use crate::config::Identity;
 use crate::config::identity::Context;
 use crate::model::record::ChainedRecord;
@@ -136,11 +137,11 @@ pub enum Overlay {
         /// The search text.
         filter: String,
     },
-    /// The command palette.
+    /// The command prompt.
     Palette {
         /// The text typed so far.
         input: Input,
-        /// Which suggestion is selected.
+        /// How far back in the history the line is; 0 for a new one.
         selected: usize,
     },
     /// The filter input line.
@@ -162,6 +163,10 @@ pub enum Overlay {
     Confirm(Box<Confirm>),
     /// The confirmation dialog for removing a voter.
     Sure(Box<Sure>),
+    /// A list of actions or answers.
+    Menu(Box<super::input::menu::Menu>),
+    /// The arguments of a command.
+    Form(Box<super::input::form::Form>),
 }
 
 /// The result of `:verify`.
@@ -220,6 +225,8 @@ pub struct Door {
     pub own_access: Access,
     /// The effective access level: `own_access`, limited by what the plane grants.
     pub access: Access,
+    /// What the plane allows this user.
+    pub(super) permissions: Permissions,
     /// The state of the connection.
     pub link: Link,
     /// Recent connection attempts, newest last.
@@ -235,6 +242,7 @@ impl Door {
             context: Context::default(),
             own_access: access,
             access,
+            permissions: Permissions::ALL,
             link: Link::Idle,
             tries: VecDeque::new(),
         }
@@ -341,8 +349,10 @@ pub struct Model {
     pub(super) evidence: super::state::evidence::Evidence,
     /// The incident that `frozen` shows a moment of.
     pub(super) replay: Option<super::state::replay::Replay>,
-    /// Whether the War room screen shows users' names.
-    pub(super) names_shown: bool,
+    /// The state of the War room screen.
+    pub(super) war_room: super::view::WarRoom,
+    /// The prompt's history, and the cursor of a dialog.
+    pub(super) typing: super::input::line::Typing,
     /// Progress messages from a lab that is starting.
     pub starting: Vec<String>,
     /// The keys of an incomplete sequence, and when it began.
@@ -407,7 +417,8 @@ impl Model {
             drill: None,
             evidence: Default::default(),
             replay: None,
-            names_shown: false,
+            war_room: Default::default(),
+            typing: Default::default(),
             starting: vec![],
             prefix: None,
             settings: Settings::default(),

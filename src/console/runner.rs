@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossterm::event::{Event as TerminalEvent, EventStream, MouseButton, MouseEventKind};
+use crossterm::event::{Event as TerminalEvent, MouseButton, MouseEventKind};
 use ratatui::Terminal;
 use ratatui::backend::Backend as _;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,7 +19,7 @@ use super::input::keymap::Keymap;
 use super::model::{Access, Door, Model, Screen};
 use super::output::paint::Paint;
 use super::output::ticker::Alarm;
-use super::output::{clipboard, export, terminal};
+use super::output::{clipboard, export, keyboard, terminal};
 use super::theme::background::{Ground, Taken};
 use super::theme::reload::Watched;
 use super::theme::{Depth, Theme};
@@ -100,6 +100,8 @@ struct Runner {
     ways: Vec<PlaneConnection>,
     read_only: bool,
     events: mpsc::Sender<Event>,
+    /// Receives the clusters that each plane lists.
+    discoveries: mpsc::Sender<(Identity, Vec<ClusterId>)>,
     depth: Depth,
     /// The theme and keymap files, reloaded when they change.
     theme_file: Option<Watched>,
@@ -131,8 +133,9 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     let theme_file = file(&options.theme, super::theme::BUILT_IN);
     let keymap_file = file(&options.keymap, super::input::keymap::BUILT_IN);
     let keymap = keymap(options.keymap, &settings.keymap)?;
-    let size = crossterm::terminal::size().unwrap_or((80, 24));
+    let size = terminal::size();
     let (events, mut inbox) = mpsc::channel(256);
+    let (discoveries, mut discovered) = mpsc::channel(8);
     let mut model = Model::new(String::new(), Access::ReadOnly, theme, keymap, size);
     model.moment = moment();
     model.glyphs = match (options.ascii, view::Glyphs::by_name(&settings.glyphs)) {
@@ -163,6 +166,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
         ways: vec![],
         read_only: options.read_only,
         events,
+        discoveries,
         depth,
         theme_file,
         keymap_file,
@@ -186,17 +190,18 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     }
     let over_ssh = std::env::var_os("SSH_CONNECTION").is_some();
     let mut frame = FRAME;
-    let mut keys = EventStream::new();
+    let mut keys = keyboard::read().map_err(|e| format!("cannot read the terminal: {e}"))?;
     let alarm = Alarm::new().map_err(|e| format!("timer failed: {e}"))?;
     let mut dirty = false;
     let mut drawn = tokio::time::Instant::now();
     while !runner.quit {
         alarm.set(wake(&runner.model)).map_err(|e| format!("timer failed: {e}"))?;
+        let mut together = false;
         // Unbiased, so that a held key cannot starve signals or views.
         let event = tokio::select! {
             _ = end.recv() => break,
             _ = hangup.recv() => break,
-            key = keys.next() => match key {
+            key = keys.next() => match key.map(|(key, with_last)| { together = with_last; key }) {
                 Some(Ok(TerminalEvent::Key(key))) => match ground.take(&key) {
                     Taken::Key => Some(Event::Key(key)),
                     Taken::KeyAfterEsc => {
@@ -214,7 +219,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
                     }
                 },
                 Some(Ok(TerminalEvent::Paste(text))) => Some(Event::Paste(text)),
-                Some(Ok(TerminalEvent::Resize(width, height))) => Some(Event::Resize(width, height)),
+                Some(Ok(TerminalEvent::Resize(..))) => { let (width, height) = terminal::size(); Some(Event::Resize(width, height)) }
                 Some(Ok(TerminalEvent::Mouse(turn))) => match turn.kind {
                     MouseEventKind::ScrollDown => Some(Event::Wheel(true)),
                     MouseEventKind::ScrollUp => Some(Event::Wheel(false)),
@@ -228,6 +233,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
                 Some(Err(_)) | None => break,
             },
             Some(event) = inbox.recv() => Some(event),
+            Some((identity, clusters)) = discovered.recv() => { runner.add_clusters(&identity, clusters); None }
             step = next_step(&mut starting) => match step {
                 Some(Ok(Step::Said(text))) => Some(Event::Progress(text)),
                 Some(Ok(Step::Ready(identity))) => { runner.connect(vec![*identity]); None }
@@ -237,6 +243,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
                 None => { starting = None; None }
             },
             rung = alarm.rings() => match rung {
+                Ok(()) if keyboard::is_closed() => break,
                 Ok(()) => Some(Event::Tick),
                 Err(e) => return Err(format!("timer failed: {e}")),
             },
@@ -251,15 +258,20 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
                     runner.escape();
                 }
             }
-            for command in update(&mut runner.model, moment(), event) {
+            let moment = moment();
+            if matches!(event, Event::Key(_)) {
+                // The keyboard thread knows when the key arrived; this loop may be late.
+                runner.model.burst.0 = if together { moment.now } else { Timestamp(0) };
+            }
+            for command in update(&mut runner.model, moment, event) {
                 if command == Command::Suspend {
-                    ground.settle(&mut keys).await;
+                    ground.settle(&mut (&mut keys).map(|(key, _)| key)).await;
                 }
                 runner.act(command);
             }
         }
         // Redraw at once after a key. Other events are batched into the next frame.
-        if dirty && (typed || drawn.elapsed() >= frame) {
+        if dirty && (typed && keys.as_ref().is_empty() || drawn.elapsed() >= frame) {
             runner.draw();
             let sent = std::mem::take(&mut runner.terminal.backend_mut().sent);
             if over_ssh {
@@ -275,7 +287,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
             tokio::task::yield_now().await;
         }
     }
-    ground.settle(&mut keys).await;
+    ground.settle(&mut keys.map(|(key, _)| key)).await;
     terminal::mouse(false);
     drop(guard);
     for seen in runner.model.clusters.values() {
@@ -389,13 +401,36 @@ pub(super) fn moment() -> Moment {
 
 impl Runner {
     fn connect(&mut self, identities: Vec<Identity>) {
-        self.model.doors = identities.iter().map(|of| Door::of(of, self.read_only)).collect();
-        for (door, identity) in identities.into_iter().enumerate() {
-            let hands = (!self.read_only)
-                .then(|| CommandExecutor::of(door, &identity, self.events.clone()));
-            let (identity, now) = (Arc::new(identity), Arc::new(Notify::new()));
-            tokio::spawn(link::run(door, identity.clone(), self.events.clone(), now.clone()));
-            self.ways.push(PlaneConnection { identity, hands, now });
+        self.model.doors.clear();
+        for identity in identities {
+            // An identity that lists `agents` belongs to one cluster.
+            let has_several = identity.agents.is_empty() || !identity.clusters.is_empty();
+            if has_several && self.ways.iter().all(|way| way.identity.plane != identity.plane) {
+                tokio::spawn(link::discover(identity.clone(), self.discoveries.clone()));
+            }
+            self.add(identity);
+        }
+    }
+
+    fn add(&mut self, identity: Identity) {
+        let door = self.model.doors.len();
+        self.model.doors.push(Door::of(&identity, self.read_only));
+        let hands =
+            (!self.read_only).then(|| CommandExecutor::of(door, &identity, self.events.clone()));
+        let (identity, now) = (Arc::new(identity), Arc::new(Notify::new()));
+        tokio::spawn(link::run(door, identity.clone(), self.events.clone(), now.clone()));
+        self.ways.push(PlaneConnection { identity, hands, now });
+    }
+
+    /// Connects to those of a plane's clusters that have no connection yet.
+    fn add_clusters(&mut self, identity: &Identity, clusters: Vec<ClusterId>) {
+        let is_only = clusters.len() == 1;
+        for id in clusters {
+            let mut of_plane = self.ways.iter().filter(|way| way.identity.plane == identity.plane);
+            if !of_plane.any(|way| way.identity.cluster.as_ref().map_or(is_only, |own| *own == id))
+            {
+                self.add(identity.for_cluster(id));
+            }
         }
     }
 
@@ -599,14 +634,16 @@ impl Runner {
     fn suspend(&mut self) {
         terminal::restore();
         eprintln!("quorate: console suspended; any run continues. Type `fg` to return.");
-        if let Some(me) = os::pid(std::process::id()) {
-            let _ = rustix::process::kill_process(me, rustix::process::Signal::STOP);
-        }
+        // As the terminal would: a wrapper script stops too, and without a shell the signal is discarded.
+        let _ = rustix::process::kill_current_process_group(rustix::process::Signal::TSTP);
         // Resumed by SIGCONT.
         let _ = terminal::enter();
         terminal::mouse(self.model.settings.mouse);
         self.terminal.backend_mut().forget();
         let _ = self.terminal.clear();
-        self.model.moment = Moment { now: os::now().max(Timestamp(0)), wall: os::wall() };
+        let (width, height) = terminal::size();
+        for command in update(&mut self.model, moment(), Event::Resize(width, height)) {
+            self.act(command);
+        }
     }
 }

@@ -2,15 +2,14 @@
 
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use tui_input::Input;
-use tui_input::backend::crossterm::EventHandler as _;
 
 use super::event::{Change, Command, Event, Moment};
 use super::input::command::Action;
 use super::input::confirm::{Confirm, Entered, Field};
 use super::input::confirm_removal::Sure;
 use super::input::keymap::{Found, Key};
-use super::input::palette::{TOGETHER, TYPED_MAX, act, on_palette};
-use super::input::{navigation, runbook_commands};
+use super::input::palette::{TOGETHER, act};
+use super::input::{form, line, menu, navigation, prompt, runbook_commands};
 use super::model::{Model, Overlay, Screen, Seen};
 use super::state::arrivals::{on_changed, on_drill, on_reply, on_view};
 use super::state::planes;
@@ -21,7 +20,7 @@ use crate::wire::node_changes::NodeChange;
 /// More keys than this, each within [`BURST_GAP`] of the previous one, count as an unbracketed
 /// paste.
 const BURST_KEYS: u32 = 20;
-const BURST_GAP: Span = Span::millis(3);
+pub(super) const BURST_GAP: Span = Span::millis(3);
 /// How long a success message is shown. An error stays until a key is pressed.
 const MESSAGE_DURATION: Span = Span::secs(4);
 
@@ -32,7 +31,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
     if model.told.as_ref().is_some_and(|t| !t.bad && moment.now.since(t.at) > MESSAGE_DURATION) {
         model.told = None;
     }
-    let was_typing = matches!(model.overlay, Some(Overlay::Palette { .. }));
+    let was_choosing = is_choosing(model);
     let mut commands = match event {
         Event::Key(key) => on_key(model, &key),
         Event::Paste(text) => {
@@ -69,6 +68,10 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
         Event::May(door, granted) => {
             let door = &mut model.doors[door];
             door.access = door.own_access.min(granted);
+            vec![]
+        }
+        Event::Permissions(door, words) => {
+            model.doors[door].permissions = crate::access::permissions::Permissions::parse(&words);
             vec![]
         }
         Event::View(door, view) => {
@@ -129,8 +132,11 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
             vec![]
         }
     };
-    if !was_typing && matches!(model.overlay, Some(Overlay::Palette { .. })) {
+    if !was_choosing && is_choosing(model) {
         runbook_commands::pin(model);
+    }
+    if model.overlay.is_none() {
+        model.typing.behind = 0;
     }
     invalidate_confirmation(model);
     // Unfreezing the display ends a replay.
@@ -139,6 +145,20 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
     commands.extend(model.request_older_records());
     commands.extend(model.request_daily_lag());
     commands
+}
+
+/// Whether the user is putting a command together.
+fn is_choosing(model: &Model) -> bool {
+    matches!(model.overlay, Some(Overlay::Palette { .. } | Overlay::Menu(_) | Overlay::Form(_)))
+}
+
+/// Whether keys go into a text field.
+fn is_typing(model: &Model) -> bool {
+    use Overlay::{Confirm, Evacuation, Filter, Form, Palette, Sure};
+    matches!(
+        model.overlay,
+        Some(Confirm(_) | Sure(_) | Evacuation(_) | Palette { .. } | Filter(_) | Form(_))
+    )
 }
 
 fn is_small(model: &Model) -> bool {
@@ -162,9 +182,9 @@ fn invalidate_confirmation(model: &mut Model) {
 fn on_paste(model: &mut Model, text: &str) {
     match &mut model.overlay {
         Some(Overlay::Confirm(confirm)) if confirm.field == Field::Reason => {
-            let room = TYPED_MAX.saturating_sub(confirm.typed.chars().count());
-            confirm.typed.extend(text.chars().filter(|c| !c.is_control()).take(room));
+            model.typing.change(&mut confirm.typed, |input| line::paste(input, text));
         }
+        Some(Overlay::Form(form)) => form.paste(text),
         Some(Overlay::Confirm(confirm)) => {
             confirm.typed.clear();
             "pasting is not accepted here: type the name".clone_into(&mut confirm.hint);
@@ -177,11 +197,8 @@ fn on_paste(model: &mut Model, text: &str) {
             dialog.typed.clear();
             "pasting is not accepted here: type the name".clone_into(&mut dialog.hint);
         }
-        // Pasting into a filter or the palette inserts text, without control characters.
         Some(Overlay::Palette { input, .. } | Overlay::Filter(input)) => {
-            for c in text.chars().filter(|c| !c.is_control()).take(TYPED_MAX) {
-                input.handle(tui_input::InputRequest::InsertChar(c));
-            }
+            line::paste(input, text);
             let text = input.value().to_owned();
             if matches!(model.overlay, Some(Overlay::Filter(_))) {
                 let place = model.place();
@@ -203,36 +220,34 @@ fn on_key(model: &mut Model, key: &KeyEvent) -> Vec<Command> {
     // Ignore keys while the terminal is too small to show their effect.
     if is_small(model) {
         // While an input line is open, `q` is text and must not quit.
-        let leaves = key.code == KeyCode::Char('q')
-            && !matches!(
-                model.overlay,
-                Some(
-                    Overlay::Confirm(_)
-                        | Overlay::Sure(_)
-                        | Overlay::Evacuation(_)
-                        | Overlay::Palette { .. }
-                        | Overlay::Filter(_)
-                )
-            );
+        let leaves = key.code == KeyCode::Char('q') && !is_typing(model);
         return if leaves { vec![Command::Quit] } else { vec![] };
     }
     let (last, count) = model.burst;
     model.burst =
         (model.moment.now, if model.moment.now.since(last) > BURST_GAP { 1 } else { count + 1 });
     // A burst of characters is harmless in a free-text field.
-    let line = match &model.overlay {
+    let is_free_text = match &model.overlay {
         Some(Overlay::Confirm(confirm)) => confirm.field == Field::Reason,
-        other => matches!(other, Some(Overlay::Palette { .. } | Overlay::Filter(_))),
+        other => {
+            matches!(other, Some(Overlay::Palette { .. } | Overlay::Filter(_) | Overlay::Form(_)))
+        }
     };
-    if model.burst.1 > BURST_KEYS && !(line && matches!(key.code, KeyCode::Char(_))) {
-        on_paste(model, "");
+    if model.burst.1 > BURST_KEYS && !(is_free_text && matches!(key.code, KeyCode::Char(_))) {
+        // The line break of a paste separates words. A slow link batches keys too, so say what happened.
+        let is_enter = key.code == KeyCode::Enter;
+        on_paste(model, if is_enter { " " } else { "" });
+        if is_free_text && is_enter {
+            model.tell(TOGETHER, true);
+        }
         return vec![];
     }
     // A key press dismisses the error message.
     if model.told.as_ref().is_some_and(|t| t.bad) && model.overlay.is_none() {
         model.told = None;
     }
-    let escape = key.code == KeyCode::Esc || key.modifiers.contains(KeyModifiers::ALT);
+    let edits = is_typing(model) && line::alt_edit(key).is_some();
+    let escape = key.code == KeyCode::Esc || key.modifiers.contains(KeyModifiers::ALT) && !edits;
     match model.overlay.take() {
         None => on_page(model, key),
         Some(Overlay::Filter(_)) if escape => {
@@ -255,7 +270,9 @@ fn on_key(model: &mut Model, key: &KeyEvent) -> Vec<Command> {
             on_answer(model, key, Overlay::Verified(proof), text)
         }
         Some(Overlay::Filter(input)) => on_filter(model, key, input),
-        Some(Overlay::Palette { input, selected }) => on_palette(model, key, input, selected),
+        Some(Overlay::Palette { input, selected }) => prompt::on_key(model, key, input, selected),
+        Some(Overlay::Menu(open)) => menu::on_key(model, key, open),
+        Some(Overlay::Form(open)) => form::on_key(model, key, open),
         Some(Overlay::Confirm(confirm)) => on_confirm(model, key, confirm),
         Some(Overlay::Sure(sure)) => on_confirm_removal(model, key, sure),
         Some(Overlay::Evacuation(dialog)) => super::input::evacuation::on_key(model, key, dialog),
@@ -311,15 +328,10 @@ fn on_help(model: &mut Model, key: &KeyEvent, scroll: usize, mut filter: String)
     }
     match key.code {
         KeyCode::Char('?') | KeyCode::Enter => model.overlay = None,
-        KeyCode::Backspace => {
-            filter.pop();
+        _ => {
+            model.typing.change(&mut filter, |input| line::edit(input, key));
             model.overlay = Some(Overlay::Help { scroll: 0, filter });
         }
-        KeyCode::Char(c) if !key.modifiers.contains(KeyModifiers::CONTROL) && filter.len() < 40 => {
-            filter.push(c);
-            model.overlay = Some(Overlay::Help { scroll: 0, filter });
-        }
-        _ => {}
     }
     vec![]
 }
@@ -371,9 +383,7 @@ fn on_filter(model: &mut Model, key: &KeyEvent, mut input: Input) -> Vec<Command
     if key.code == KeyCode::Enter {
         return vec![];
     }
-    if input.value().len() < 128 || key.code == KeyCode::Backspace {
-        input.handle_event(&crossterm::event::Event::Key(*key));
-    }
+    line::edit(&mut input, key);
     model.filters.insert(place, input.value().to_owned());
     model.overlay = Some(Overlay::Filter(input));
     vec![]
@@ -416,20 +426,12 @@ fn on_confirm(model: &mut Model, key: &KeyEvent, mut confirm: Box<Confirm>) -> V
             }
         },
         _ if confirm.broken.is_some() => {}
-        KeyCode::Backspace => {
-            confirm.typed.pop();
-        }
+
         // Key repeat is not typing.
         KeyCode::Char(_) if key.kind == KeyEventKind::Repeat => {
             "key repeat is not accepted".clone_into(&mut confirm.hint);
         }
-        KeyCode::Char(c)
-            if !key.modifiers.contains(KeyModifiers::CONTROL)
-                && confirm.typed.len() < TYPED_MAX =>
-        {
-            confirm.typed.push(c);
-        }
-        _ => {}
+        _ => model.typing.change(&mut confirm.typed, |input| line::edit(input, key)),
     }
     model.overlay = Some(Overlay::Confirm(confirm));
     vec![]
@@ -454,17 +456,8 @@ fn on_confirm_removal(model: &mut Model, key: &KeyEvent, mut sure: Box<Sure>) ->
                 }
             },
         },
-        KeyCode::Backspace => {
-            sure.typed.pop();
-        }
-        KeyCode::Char(c)
-            if key.kind != KeyEventKind::Repeat
-                && !key.modifiers.contains(KeyModifiers::CONTROL)
-                && sure.typed.len() < 256 =>
-        {
-            sure.typed.push(c);
-        }
-        _ => {}
+        KeyCode::Char(_) if key.kind == KeyEventKind::Repeat => {}
+        _ => model.typing.change(&mut sure.typed, |input| line::edit(input, key)),
     }
     model.overlay = Some(Overlay::Sure(sure));
     vec![]

@@ -84,6 +84,7 @@ pub fn report(report: &DrillReport) -> Vec<String> {
     };
     let head = format!("{:<42} {:>10} {:>10} {:>9}", "Objectives", "limit", "took", "points");
     section(&head, report.objectives.iter().map(objective).collect());
+    section("Penalties", report.penalties.iter().map(|text| format!("  {text}")).collect());
     let injects = report.injects.iter().map(|i| format!("  {:>5}  {}", clock(i.at_ms), i.what));
     section("Faults", injects.collect());
     let steps = report.debrief.iter().map(|step| {

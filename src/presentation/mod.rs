@@ -3,8 +3,9 @@
 //! The output is a `Said`: a sentence of ranked clauses, each styled by an `Ink`. On a narrow
 //! screen the least important clauses are dropped whole and counted; words are never truncated.
 //!
-//! `headline` builds the summary (what is wrong, what happens next, what it costs) with the
-//! forecasts from `outlook`. `recovery_options` lists what an operator can do, and
+//! `answers` and `next_step` build the summary. `headline` has the longer sentences, with the
+//! forecasts from `outlook`, and `events` shortens audit records.
+//! `recovery_options` lists what an operator can do, and
 //! `recovery_reasons` explains each option. `phases` tracks a role change, `votes` counts the
 //! quorum, `summary` is a cluster's row in the fleet list, `check` formats checks and candidates,
 //! `nodes` fills the node table, and `number` formats durations and sizes.
@@ -12,13 +13,16 @@
 //! This module knows nothing of colours, keys or terminals, and draws no conclusions of its own:
 //! what the engine does not know is shown as unknown.
 
+pub(crate) mod answers;
 pub mod applications;
 pub mod approval;
 pub mod channels;
 pub mod check;
 pub mod drill;
+pub(crate) mod events;
 pub mod headline;
 pub mod incident;
+pub(crate) mod next_step;
 pub mod nodes;
 pub mod number;
 pub mod outlook;
@@ -35,6 +39,7 @@ pub mod votes;
 #[doc(hidden)]
 pub use {headline as band, phases as rail, recovery_options as ways, recovery_reasons as ground};
 
+pub(crate) use text::SPARE;
 pub use text::{Gauge, Ink, Said, line_of, wrap_words};
 
 /// The notice shown wherever databases are simulated, with how to get real ones.

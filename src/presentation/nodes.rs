@@ -37,6 +37,8 @@ pub fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
         _ if node.verdict == Verdict::Failed && (replaced || last_reported_primary) => "ex-primary",
         _ if run.is_some_and(|run| run.body.to.node == node.node) => "candidate",
         Role::Primary => "primary",
+        Role::Secondary if node.non_voting => "replica",
+        Role::Witness if node.non_voting => "proxy",
         Role::Secondary => view.engine.vocabulary().standby,
         Role::Witness => "witness",
     }
@@ -67,6 +69,17 @@ pub fn state(node: &NodeView, since: Span) -> &str {
         (_, ResourceState::Primary) => "running",
         _ => "healthy",
     }
+}
+
+/// Whether the node works, and has stopped its server only because it has no quorum.
+pub(crate) fn awaits_quorum(view: &ClusterView, node: &NodeView, since: Span) -> bool {
+    let stepped_down = view.last_primary.as_ref() == Some(&node.node) && view.primary.is_none();
+    stepped_down && heard(node, since) && super::votes::lacks_quorum(view)
+}
+
+/// Like [`state`], but a node that only waits for a quorum is not called failed.
+pub(crate) fn state_in<'a>(view: &ClusterView, node: &'a NodeView, since: Span) -> &'a str {
+    if awaits_quorum(view, node, since) { "waiting" } else { state(node, since) }
 }
 
 /// The end of the node's WAL; `None` if it is unknown or the node has no data.

@@ -5,7 +5,9 @@ use super::{number, recovery_reasons};
 use crate::model::loss::LossAccount;
 use crate::model::outlook::{IfDied, Then};
 use crate::model::plan::Plan;
+use crate::model::reason::NodeReason;
 use crate::model::recovery::{Act, Ground, Keeps, WayOut};
+use crate::model::topology::Role;
 use crate::model::view::ClusterView;
 use crate::model::{Member, NodeId, Span};
 
@@ -66,6 +68,16 @@ fn command(act: &Act) -> Option<String> {
     })
 }
 
+/// The standby that `act` is to fix, if it reports but does not stream. A restart usually helps.
+pub(super) fn stuck_standby<'a>(view: &ClusterView, act: &'a Act) -> Option<&'a NodeId> {
+    let Act::Mend { node: Some(id) } = act else { return None };
+    let node = view.nodes.iter().find(|node| node.node == *id)?;
+    let is_stuck = node.role == Role::Secondary
+        && super::nodes::current(node, Span::ZERO).is_some()
+        && matches!(node.reason, NodeReason::FollowsNobody { .. });
+    is_stuck.then_some(id)
+}
+
 /// A short label for an action.
 fn short(act: &Act) -> String {
     let any = |nodes: &[NodeId]| nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" or ");
@@ -91,7 +103,7 @@ fn short(act: &Act) -> String {
         Act::History { member, .. } => format!("declare {} authoritative", member.node),
         Act::Start { nodes } => format!("bring {} back", any(nodes)),
         Act::Mend { node: Some(node) } => format!("fix {node}"),
-        Act::Mend { node: None } => "fix the problem below".into(),
+        Act::Mend { node: None } => "see the details".into(),
         Act::StartPlane => "start a plane".into(),
         Act::Wait => "wait".into(),
     }
@@ -125,12 +137,15 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
             // The forecast is for a primary failure, and would overstate a switchover.
             let moves =
                 matches!(way.act, Act::Propose(_) | Act::Execute { .. }) && view.primary.is_none();
-            let command = command(&way.act);
+            let stuck = stuck_standby(view, &way.act);
+            let command =
+                stuck.map(|node| format!(":restart {node}")).or_else(|| command(&way.act));
             let name =
                 || crate::model::record::shape(&recovery_reasons::words(way).to_string()).join(" ");
             Way {
                 name: command.clone().unwrap_or_else(name),
                 short: match &way.ground {
+                    _ if let Some(node) = stuck => format!("restart the server of {node}"),
                     Ground::TakesBack { node, .. } => {
                         let loses = matches!(&way.act, Act::Propose(p) if p.accept_unknown_loss);
                         let loss = if loses { ", accept loss" } else { "" };

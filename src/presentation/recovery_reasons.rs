@@ -180,16 +180,10 @@ pub fn words(way: &WayOut) -> Said {
             "; ",
             "after a switchover the same clients would exhaust the new primary",
         ),
-        (Ground::Alone { node, standbys }, _) => because(
-            format!(
-                "if no standby returns soon, set synchronous_standbys: {standbys} in cluster.yaml \
-                 on every host, and restart the agents and the plane"
-            ),
+        (Ground::Alone { node, .. }, _) => because(
+            "if no standby returns soon, two operators run `quorate node commit-alone`".to_owned(),
             "; ",
-            &match standbys {
-                0 => format!("commits then resume, but the latest exist only on {node}"),
-                n => format!("commits then resume, acknowledged by {n} of the standbys"),
-            },
+            &format!("commits then resume, but the latest exist only on {node}"),
         ),
         (Ground::LetsNobodyIn { what }, act) => because(
             format!("fix {}: it {what}", affected_nodes(act)),

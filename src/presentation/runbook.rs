@@ -31,6 +31,9 @@ pub fn outcome(step: &RunbookStep) -> String {
 /// What the current step waits for.
 pub fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
     let text = match current.awaits {
+        Awaits::Done if current.check.as_ref().is_some_and(|check| check.holds != Some(true)) => {
+            "an operator to make the condition true, and mark it done"
+        }
         Awaits::Done => "an operator to do this and mark it done",
         Awaits::Answer => "an operator's answer; there is no default",
         Awaits::Request if current.command.is_some() => "an operator to send the command",

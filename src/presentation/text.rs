@@ -83,7 +83,7 @@ pub struct Said {
 }
 
 /// The rank of an optional clause: it is dropped first and not counted in `+n more`.
-pub(super) const SPARE: u8 = u8::MAX - 1;
+pub(crate) const SPARE: u8 = u8::MAX - 1;
 
 /// A non-breaking space, used between a number and its unit.
 pub(super) const HARD_SPACE: char = '\u{a0}';

@@ -55,3 +55,13 @@ pub(super) fn bound_for(view: &ClusterView, epoch: Epoch, since: Span) -> Option
     };
     view.nodes.iter().filter(|n| heard(n, since)).filter_map(left).max()
 }
+
+/// Whether the plane reaches too few voters for any node to be primary.
+pub(crate) fn lacks_quorum(view: &ClusterView) -> bool {
+    view.source == crate::model::view::Maker::Plane
+        && view.supervisor.is_none()
+        && view.last_primary.is_some()
+        && view.state != crate::model::view::ClusterState::Healthy
+        // During a claim, the votes are still arriving.
+&& matches!(votes(view, Span::ZERO), (count, word) if count < view.quorum && word != "voted")
+}

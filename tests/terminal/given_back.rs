@@ -97,6 +97,19 @@ fn control_z_restores_the_terminal_and_fg_resumes() {
 }
 
 #[test]
+fn without_a_shell_control_z_does_not_hang_and_no_size_means_80_by_24() {
+    let home = tempfile::tempdir().unwrap();
+    let identity = stranger(home.path(), &server::absent());
+    let script = format!("stty rows 0 cols 0; exec {PROGRAM} {}", console(&identity).join(" "));
+    let mut terminal = Pty::start((80, 24), home.path(), "/bin/sh", &["-c", &script]);
+    terminal.wait("UNKNOWN");
+    terminal.write(b"\x1a?");
+    terminal.wait("HELP");
+    terminal.write(b"\x03");
+    assert!(terminal.left().success());
+}
+
+#[test]
 fn a_paste_of_a_megabyte_is_ignored() {
     let mut shell = Shell::with_console();
     let bomb = "q\r:quit\r\x03".repeat(125_000);

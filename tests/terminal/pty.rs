@@ -130,15 +130,12 @@ impl Pty {
         let mut input = self.input.lock().expect("the lock is not poisoned");
         let _ = input.write_all(bytes.as_ref()).and_then(|()| input.flush());
     }
-    /// Presses Enter in the palette, twice if needed: a test types so fast that an Enter right
-    /// after the text may count as pasted.
+    /// Presses Enter. Call it once the typed text is on the screen.
     pub fn enter(&mut self) {
+        // The pause is part of the input: an Enter within 3 ms of the last key counts as pasted. That key
+        // was timed before it was shown, so a slow machine can only lengthen the gap.
+        std::thread::sleep(Duration::from_millis(20));
         self.write("\r");
-        let pasted = "press Enter again";
-        let taken = |screen: &str| !screen.contains("COMMAND ·") || screen.contains(pasted);
-        if self.until("Enter to be taken", taken).contains(pasted) {
-            self.write("\r");
-        }
     }
     /// Resizes the terminal, up to its initial size. Output appears at the top left.
     pub fn resize(&self, to: (u16, u16)) {

@@ -129,7 +129,7 @@ fn a_stopped_plane_is_unknown_until_it_resumes() {
     assert!(screen.contains("last state HEALTHY"), "{screen}");
     // A stale view cannot start an action.
     terminal.write(":switchover node-2");
-    terminal.wait(":switchover node-2");
+    terminal.wait(":switchover node-2_");
     terminal.enter();
     terminal.wait("✗");
     terminal.write("\x1b\x1b");
@@ -146,7 +146,7 @@ fn a_plane_that_stops_during_a_call_leaves_the_outcome_unknown() {
     let watched = Watched::start();
     let mut terminal = watched.console();
     terminal.write(":switchover node-2");
-    terminal.wait(":switchover node-2");
+    terminal.wait(":switchover node-2_");
     watched.plane(Signal::STOP);
     terminal.enter();
     // If the call had no connection yet, or the console had already noticed the disconnect, no
@@ -170,7 +170,7 @@ fn views_queued_on_a_slow_connection_are_shown_as_stale() {
     terminal.write("?");
     terminal.wait("HELP · ");
     watched.way.slow(0);
-    terminal.wait("● HEALTHY");
+    terminal.wait("✓ WRITES");
     terminal.write("\x03");
     assert!(terminal.left().success());
 }

@@ -17,7 +17,7 @@ use crate::model::{ClusterId, NodeId, Span};
 use crate::os;
 use crate::wire::Client;
 use crate::wire::channel::{DOCUMENT_BYTES_MAX, NotConnected, not_connected};
-use crate::wire::feed::{AUDITOR, MAY, Picture};
+use crate::wire::feed::{AUDITOR, MAY, PERMISSIONS, Picture};
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::proto::console_client::ConsoleClient;
 use crate::wire::proto::{WatchEvent, watch_event::Body};
@@ -29,6 +29,7 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How often to retry the plane while connected to an agent.
 const PLANE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 /// A view with up to this many nodes is decoded inline, which takes less than a millisecond.
 const INLINE_DECODE_NODES_MAX: usize = 16;
@@ -166,6 +167,11 @@ async fn watch(
     if target.plane && events.send(Event::May(door, may)).await.is_err() {
         return Ended::Gone;
     }
+    if let Some(words) = answer.metadata().get(PERMISSIONS).and_then(|words| words.to_str().ok())
+        && events.send(Event::Permissions(door, words.to_owned())).await.is_err()
+    {
+        return Ended::Gone;
+    }
     if answer.metadata().contains_key(AUDITOR) && events.send(Event::Auditor).await.is_err() {
         return Ended::Gone;
     }
@@ -289,5 +295,21 @@ fn words(status: &tonic::Status) -> String {
         Some(NotConnected::Failed(_) | NotConnected::Closed(_)) => "cannot be reached".into(),
         None if status.code() == tonic::Code::Unavailable => "cannot be reached".into(),
         None => status.message().to_owned(),
+    }
+}
+
+/// Reports the plane's clusters every few seconds, so that one that is added appears.
+pub(crate) async fn discover(identity: Identity, found: mpsc::Sender<(Identity, Vec<ClusterId>)>) {
+    let Ok(client) = Client::of(&identity) else { return };
+    loop {
+        tokio::time::sleep(DISCOVERY_INTERVAL).await;
+        // A plane that does not answer is reported by its connections.
+        let Ok(CallReply::Clusters(listed)) = client.call(&CallRequest::Clusters).await else {
+            continue;
+        };
+        let ids = listed.into_iter().map(|listed| listed.cluster).collect();
+        if found.send((identity.clone(), ids)).await.is_err() {
+            return;
+        }
     }
 }

@@ -1,9 +1,9 @@
-//! The list of console commands, shared by the keymap, key bar, help and palette. A command that
+//! The list of console commands, shared by the keymap, key bar, help, menus and prompt. A command that
 //! changes production has no key, and a keymap that binds one is rejected.
 
 use crate::console::event::Link;
 use crate::console::model::{Access, Model, Screen};
-use crate::model::text::counted;
+
 use crate::wire::node_changes::NodeChange;
 
 macro_rules! actions {
@@ -15,7 +15,7 @@ macro_rules! actions {
         impl Action {
             /// All commands, in display order.
             pub const ALL: &[Action] = &[$(Action::$name),*];
-            /// The name used in keymaps and in the palette.
+            /// The name used in keymaps and at the prompt.
             pub fn name(self) -> &'static str {
                 match self { $(Action::$name => $text),* }
             }
@@ -23,7 +23,7 @@ macro_rules! actions {
             pub fn short(self) -> &'static str {
                 match self { $(Action::$name => $short),* }
             }
-            /// The description shown in the help and the palette.
+            /// The description shown in the help and at the prompt.
             pub fn doc(self) -> &'static str {
                 match self { $(Action::$name => $doc),* }
             }
@@ -31,7 +31,7 @@ macro_rules! actions {
     };
 }
 actions! {
-    Open "open" "open" "open the selected item; never changes production";
+    Open "open" "open" "open the next step or the selection; never changes production";
     Back "back" "back" "go back or close the dialog; never confirms anything";
     Next "next" "down" "select the next row, or scroll down";
     Previous "previous" "up" "select the previous row, or scroll up";
@@ -42,7 +42,7 @@ actions! {
     PageUp "page-up" "page" "scroll one page up";
     First "first" "first" "select the first row";
     Last "last" "last" "select the last row";
-    Filter "filter" "filter" "filter this list: TEXT state:critical lag>4k region:eu-*";
+    Filter "filter" "filter" "filter the lists on this screen";
     Earlier "earlier" "history" "select the previous audit record";
     Later "later" "history" "select the next audit record";
     NextTrouble "next-trouble" "next problem" "open the next unhealthy cluster";
@@ -120,6 +120,8 @@ actions! {
     Evacuate "evacuate" "evacuate" "start or resume an evacuation: evacuate REGION REASON";
     ApproveEvacuation "approve-region" "approve" "approve an evacuation: approve-region REGION REASON";
     StopEvacuation "cancel-region" "cancel" "stop an evacuation: cancel-region REGION REASON";
+    Menu "menu" "menu" "list the actions of the selected node, plan, route or cluster";
+    Restore "restore" "restore" "plan a restore from the backups: restore TIME REASON";
 }
 
 impl Action {
@@ -139,13 +141,14 @@ impl Action {
                 | Action::Verify
                 | Action::BreakGlass
                 | Action::Take
+                | Action::Restore
         ) || self.of_a_node().is_some()
             || self.is_guided()
             || self.is_of_region()
     }
 
     /// Whether the command acts on all clusters of a region.
-    fn is_of_region(self) -> bool {
+    pub(super) fn is_of_region(self) -> bool {
         matches!(self, Action::Evacuate | Action::ApproveEvacuation | Action::StopEvacuation)
     }
 
@@ -230,6 +233,7 @@ impl Action {
             Action::Reject => "quorate reject DIGEST --reason TEXT",
             Action::BreakGlass => "quorate execute DIGEST --break-glass --reason TEXT",
             Action::CloseReview => "quorate close-review DIGEST --reason TEXT",
+            Action::Restore => "quorate restore --to-time TIME",
             Action::Take => "quorate incident take ID",
             Action::Incident => "quorate incident show ID",
             Action::Region => "quorate regions",
@@ -244,13 +248,13 @@ impl Action {
     }
 
     /// Whether the command must be signed with an approval key.
-    fn is_signed(self) -> bool {
+    pub(super) fn is_signed(self) -> bool {
         matches!(self, Action::Execute | Action::Add | Action::Remove | Action::Readmit)
             || matches!(self, Action::Approve | Action::Reject | Action::BreakGlass)
             || matches!(self, Action::Evacuate | Action::ApproveEvacuation)
     }
 
-    /// Whether the help and the palette list the command. A read-only user is offered no change.
+    /// Whether the help and the prompt list the command. A read-only user is offered no change.
     pub(crate) fn is_offered(self, model: &Model) -> bool {
         !self.is_mutating() || model.door().access != Access::ReadOnly
     }
@@ -263,11 +267,7 @@ impl Action {
         if self.is_mutating() {
             return self.refused(model);
         }
-        let rows = model.place() == Screen::Fleet || model.place() == Screen::Audit;
         match self {
-            Action::Filter if !rows => {
-                Some("only the fleet and audit screens can be filtered".into())
-            }
             Action::Export if model.place() != Screen::Audit => {
                 Some("only the audit screen can be exported".into())
             }
@@ -293,20 +293,11 @@ impl Action {
     }
 
     fn refused(self, model: &Model) -> Option<String> {
-        if model.door().access == Access::ReadOnly {
-            return Some("this session is read-only".into());
+        if let Some(why) = self.forbidden(model) {
+            return Some(why);
         }
         if model.place() == Screen::WarRoom {
             return Some("the war room sends no requests; leave it first".into());
-        }
-        if model.replay.is_some() {
-            return Some("this is a replay; press Esc to leave it".into());
-        }
-        if model.door().access == Access::Operator && self.is_signed() {
-            return Some(
-                "needs an approver: this identity has no approval key or is not allowed to approve"
-                    .into(),
-            );
         }
         if model.place() == Screen::Fleet && model.clusters.len() > 1 && !self.is_of_region() {
             return Some("open a cluster first".into());
@@ -332,12 +323,6 @@ impl Action {
             }
             Action::Execute | Action::BreakGlass | Action::Dismiss if view.plan.is_none() => {
                 Some("no plan is pending; create one with :switchover NODE".into())
-            }
-            Action::Execute => {
-                let missing = view.approvals.request.as_ref()?.missing_for(&model.door().who);
-                let needed = counted(missing, "more approval");
-                (missing > 0)
-                    .then(|| format!("the plan needs {needed} from another user; see :approvals"))
             }
             Action::BreakGlass if !view.approvals.break_glass.contains(&model.door().who) => {
                 Some("break_glass in rbac.yaml does not allow any of your roles".into())

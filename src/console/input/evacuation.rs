@@ -1,11 +1,12 @@
 //! The Region screen's commands, and the dialog that confirms an evacuation or its approval.
 
-use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
+use crossterm::event::{KeyCode, KeyEvent, KeyEventKind};
 
 use super::command::Action;
 use super::confirm::{READ_FIRST, READ_FOR};
+use super::line;
 use super::navigation;
-use super::palette::{TOGETHER, TYPED_MAX};
+use super::palette::TOGETHER;
 use crate::console::event::{Change, Command, EvacuationChange};
 use crate::console::model::{Model, Overlay, Screen};
 use crate::engine::evacuation::{self, FleetKind, FleetPlan, Standing, Terms};
@@ -36,6 +37,11 @@ impl Model {
         let own =
             self.clusters.values().filter(|seen| self.doors[seen.door].plane == self.door().plane);
         own.map(|seen| &*seen.view).collect()
+    }
+
+    /// The regions of the current plane's clusters.
+    pub(crate) fn regions(&self) -> Vec<String> {
+        evacuation::regions(self.plane_views()).into_iter().collect()
     }
 
     /// The region on the Region screen: the chosen one, or that of the current cluster's primary.
@@ -204,15 +210,8 @@ pub(crate) fn on_key(
         KeyCode::PageDown => dialog.scroll = (dialog.scroll + 5).min(last),
         KeyCode::Up => dialog.scroll = dialog.scroll.saturating_sub(1),
         KeyCode::PageUp => dialog.scroll = dialog.scroll.saturating_sub(5),
-        KeyCode::Backspace => _ = dialog.typed.pop(),
-        KeyCode::Char(c)
-            if key.kind != KeyEventKind::Repeat
-                && !key.modifiers.contains(KeyModifiers::CONTROL)
-                && dialog.typed.len() < TYPED_MAX =>
-        {
-            dialog.typed.push(c);
-        }
-        _ => {}
+        KeyCode::Char(_) if key.kind == KeyEventKind::Repeat => {}
+        _ => model.typing.change(&mut dialog.typed, |input| line::edit(input, key)),
     }
     model.overlay = Some(Overlay::Evacuation(dialog));
     vec![]

@@ -20,7 +20,7 @@ pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Option<V
             Ok(None)
         }
         Action::Names => {
-            model.names_shown = !model.names_shown;
+            model.war_room.toggle_names();
             Ok(None)
         }
         Action::Replay => {

@@ -189,8 +189,8 @@ impl Keymap {
             };
             if action.is_mutating() {
                 problems.push(format!(
-                    "{at}{name} changes production and cannot have a key; type \
-                                       it in the palette"
+                    "{at}{name} changes production and cannot have a key; use \
+                     a menu or the prompt"
                 ));
                 continue;
             }

@@ -1,17 +1,22 @@
-//! Keys, typed commands and confirmations.
+//! Keys, menus, forms, typed commands and confirmations.
 //!
 //! `Action` (in `command`) names everything that a user can ask for. A `Keymap` maps key presses to
-//! actions, and `palette` parses typed ones. `palette` then dispatches each action: `navigation`
-//! handles those that only affect the console, `runbook_commands` those for runbooks and approvals,
-//! and the rest become requests to the plane. Executing a plan first opens a `Confirm` dialog, and
-//! removing a voter opens a `Sure` dialog.
+//! actions, `prompt` parses typed ones, and `menu` and `form` build them. `palette` dispatches each action:
+//! `navigation` handles those that only affect the console, `runbook_commands` those for runbooks and
+//! approvals, and the rest become requests to the plane. Executing a plan first opens a `Confirm` dialog, and
+//! removing a voter opens a `Sure` dialog. `permissions` decides what this user is offered.
 
 pub mod command;
 pub mod confirm;
 pub mod confirm_removal;
 pub mod evacuation;
+pub(super) mod form;
 mod incident_commands;
 pub mod keymap;
+pub(super) mod line;
+pub(super) mod menu;
 pub(super) mod navigation;
 pub(super) mod palette;
+pub(super) mod permissions;
+pub(super) mod prompt;
 pub(super) mod runbook_commands;

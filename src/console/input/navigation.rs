@@ -3,12 +3,12 @@
 use tui_input::Input;
 
 use super::command::Action;
-use super::{keymap, runbook_commands};
+use super::permissions::NEXT;
+use super::{form, keymap, menu, runbook_commands};
 use crate::console::event::Command;
 use crate::console::model::{Model, Overlay, Screen};
 use crate::console::settings::{Bell, Settings};
 use crate::console::{theme, view};
-use crate::model::NodeId;
 
 /// Goes to a screen.
 pub(crate) fn to(model: &mut Model, screen: Screen) {
@@ -18,6 +18,10 @@ pub(crate) fn to(model: &mut Model, screen: Screen) {
         model.frozen.take_if(|_| matches!(screen, Fleet | Drill | WarRoom | Auditor | Incident));
         model.before = model.screen;
         model.screen = screen;
+        // These screens open with the focus on their next step.
+        model
+            .focus
+            .retain(|of, _| !matches!(of, Screen::Runbook | Screen::Plan | Screen::Approvals));
     }
 }
 
@@ -25,7 +29,7 @@ pub(crate) fn to(model: &mut Model, screen: Screen) {
 pub(super) fn enter_selected_cluster(model: &mut Model, action: Action) {
     use Action::*;
     let of_one = matches!(action, Cluster | Plan | Run | Audit | Why | WhatIf | Earlier | Later)
-        || matches!(action, Notifications | Region)
+        || matches!(action, Notifications | Region | Menu)
         || matches!(action, Approvals | Runbook | Drill | WarRoom | Auditor | Incident | Replay);
     if of_one
         && model.place() == Screen::Fleet
@@ -221,12 +225,22 @@ fn back(model: &mut Model) {
 
 /// Handles Enter: opens the selected item. This never changes production.
 fn open(model: &mut Model) -> Vec<Command> {
+    if let Some(command) = model.focused_command() {
+        return form::open(model, &command);
+    }
     let (panel, key) = {
         let page = view::page(model);
         let Some(panel) = page.focused(model) else { return vec![] };
         (panel.id, panel.selected(model))
     };
-    if runbook_commands::open(model, panel, key.as_deref()) {
+    let has_menu = match model.place() {
+        Screen::Runbook => panel == "steps" || panel == "step",
+        Screen::Plan | Screen::Approvals => key.is_none() || panel == "steps",
+        Screen::Incident => key.is_none(),
+        _ => false,
+    };
+    if has_menu || key.is_some() && matches!(panel, "nodes" | "candidates" | "applications") {
+        menu::open(model, "");
         return vec![];
     }
     let Some(key) = key else {
@@ -238,10 +252,7 @@ fn open(model: &mut Model) -> Vec<Command> {
             choose_cluster(model, crate::model::ClusterId::new(&key));
             to(model, Screen::Cluster);
         }
-        "nodes" | "candidates" => {
-            model.node = Some(NodeId::new(&key));
-            to(model, Screen::Node);
-        }
+        "runbook" | "runbooks" | "runs" => return form::open(model, &format!("runbook {key}")),
         "regions" => _ = model.focus.insert(Screen::Region, "clusters"),
         "incidents" => {
             model.evidence.incident = Some(key);
@@ -262,9 +273,7 @@ fn open(model: &mut Model) -> Vec<Command> {
         }
         "ways" => {
             if let Some(command) = recovery_command(model, &key) {
-                let input = Input::new(command);
-                model.overlay = Some(Overlay::Palette { input, selected: 0 });
-                return vec![];
+                return form::open(model, &command);
             }
             let waits = model.view().is_some_and(|v| v.plan.is_some());
             to(model, if waits { Screen::Plan } else { Screen::Why });
@@ -275,18 +284,44 @@ fn open(model: &mut Model) -> Vec<Command> {
     vec![]
 }
 
-/// The command to put in the palette for a recovery option, without running it. `None` if the
-/// option has no console command, or acts on the pending plan.
+/// The command of a recovery option. `None` if it has no console command, or acts on the pending plan.
 fn recovery_command(model: &Model, name: &str) -> Option<String> {
     let ways = crate::presentation::recovery_options::ways(model.view()?, &model.door().plane);
     let way = ways.iter().find(|w| w.name == name)?;
     let command = way.command.as_deref()?.strip_prefix(':')?;
     let of_the_plan = [Action::Execute, Action::Dismiss].iter().any(|a| a.name() == command);
-    // The operator must type the reason, and the node name of a command that acts without a plan.
-    let (name, _) = command.split_once(' ').unwrap_or((command, ""));
-    let at_once = Action::by_name(name).is_some_and(|a| a.of_a_node().is_some());
-    let command = if at_once { format!("{name} ") } else { command.replace("WORDS", "") };
-    (!of_the_plan).then_some(command)
+    (!of_the_plan).then(|| command.trim_end_matches(" WORDS").to_owned())
+}
+
+/// On a screen with a next step, the arrow keys go on from the end of one list to the next one, and from the
+/// first list up to that step. Returns the focus that they move to.
+fn crossed(model: &Model, down: bool) -> Option<&'static str> {
+    let next = model.next_step()?;
+    let page = view::page(model);
+    let focused = page.focused(model);
+    let is_at_end = |panel: &view::Panel<'_>| match (panel.count(), panel.at(model)) {
+        (0, _) => !down && model.scrolled(panel.id) == 0,
+        (count, at) if down => at == Some(count - 1),
+        (_, at) => at.is_none_or(|at| at == 0),
+    };
+    if !focused.is_none_or(is_at_end) {
+        return None;
+    }
+    let at =
+        focused.and_then(|focused| page.panels.iter().position(|panel| panel.id == focused.id));
+    let is_list = |panel: &&view::Panel<'_>| panel.count() > 0;
+    match (at, down) {
+        (None, true) if focused.is_none() => {
+            page.panels.iter().find(is_list).or(page.panels.first()).map(|panel| panel.id)
+        }
+        (Some(at), true) => page.panels[at + 1..].iter().find(is_list).map(|panel| panel.id),
+        (Some(at), false) => page.panels[..at]
+            .iter()
+            .rfind(is_list)
+            .map(|panel| panel.id)
+            .or(next.command.map(|_| NEXT)),
+        (None, _) => None,
+    }
 }
 
 /// Changes a setting to its next value.
@@ -325,6 +360,12 @@ fn set(model: &mut Model, name: &str, value: &'static str) -> Vec<Command> {
 /// Moves the selection of the panel that has the focus, or scrolls it where nothing is selected.
 pub(crate) fn moved(model: &mut Model, action: Action) {
     let place = model.place();
+    if matches!(action, Action::Next | Action::Previous)
+        && let Some(focus) = crossed(model, action == Action::Next)
+    {
+        model.focus.insert(place, focus);
+        return;
+    }
     let by: isize = match action {
         Action::Next => 1,
         Action::Previous => -1,

@@ -3,14 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use tui_input::Input;
-
 use super::command::Action;
 use super::navigation;
 use crate::access::Verdict;
 use crate::console::event::{Change, Command};
-use crate::console::model::{Model, Overlay, Screen};
-use crate::model::runbook::{Awaits, RunbookRequest, RunbookRun, StepInput, StepRef};
+use crate::console::model::{Model, Screen};
+use crate::model::runbook::{RunbookRequest, RunbookRun, StepInput, StepRef};
 use crate::model::{Digest, WallTime};
 
 /// The console's own state for runbooks and approvals.
@@ -20,10 +18,12 @@ pub(crate) struct RunbookInput {
     pub(crate) run: Option<u64>,
     /// This is the demo, whose first screen says how to start a runbook.
     pub(crate) demo: bool,
-    /// The step that was shown when the palette opened.
+    /// The step that was shown when the prompt, menu or form opened.
     step: Option<StepRef>,
     /// The plan that was shown then, with its deadline.
     plan: Option<(Digest, WallTime)>,
+    /// The plan that was running or pending then.
+    pub(super) dismissible: Option<Digest>,
 }
 
 impl Model {
@@ -33,7 +33,7 @@ impl Model {
     }
 }
 
-/// Remembers what is on the screen; called when the palette opens.
+/// Remembers what is on the screen; called when the prompt, a menu or a form opens.
 pub(crate) fn pin(model: &mut Model) {
     let run = model.runbook_run().filter(|_| model.place() == Screen::Runbook);
     let step = run.and_then(RunbookRun::step_ref);
@@ -41,7 +41,11 @@ pub(crate) fn pin(model: &mut Model) {
     // The digest is computed here, from the plan that is shown.
     let plan =
         view.and_then(|v| Some((v.plan.as_ref()?.digest(), v.approvals.request.as_ref()?.expires)));
-    (model.guided.step, model.guided.plan) = (step, plan);
+    let dismissible = model.view().and_then(|view| {
+        let running = view.run.as_ref().filter(|run| run.outcome.is_none());
+        running.map(|run| run.plan.clone()).or_else(|| Some(view.plan.as_ref()?.digest()))
+    });
+    (model.guided.step, model.guided.plan, model.guided.dismissible) = (step, plan, dismissible);
 }
 
 /// Opens the named or the newest open run, or else the list of runbooks.
@@ -63,59 +67,6 @@ pub(crate) fn show_runbook(model: &mut Model, name: &str) {
         model,
         if model.guided.run.is_some() { Screen::Runbook } else { Screen::Runbooks },
     );
-}
-
-/// The command that moves a run on, and what follows it; `None` if only the cluster or an approver
-/// can.
-pub(crate) fn next_command(run: &RunbookRun) -> Option<(Action, &'static str)> {
-    Some(match run.current.as_ref()?.awaits {
-        Awaits::Done => (Action::Done, "[NOTE]"),
-        Awaits::Answer => (Action::Answer, "OPTION"),
-        Awaits::Request => (Action::Request, "[REASON]"),
-        Awaits::Simulation => (Action::Waive, "REASON"),
-        Awaits::Execution => (Action::Execute, ""),
-        Awaits::Retry => (Action::RetryStep, ""),
-        Awaits::Approval | Awaits::Cluster => return None,
-    })
-}
-
-/// Enter on the runbook screens. It at most fills in the palette. Returns whether it did anything.
-pub(crate) fn open(model: &mut Model, panel: &str, key: Option<&str>) -> bool {
-    let Some(runbooks) = model.view().map(|view| &view.runbooks) else { return false };
-    let typed = match (model.place(), panel, key) {
-        (Screen::Runbooks, _, Some(name)) => {
-            let summary = runbooks.available.iter().find(|runbook| runbook.id == name);
-            match summary.filter(|_| runbooks.joinable().all(|run| run.runbook != name)) {
-                Some(runbook) => {
-                    let params: String =
-                        runbook.required.iter().map(|p| format!(" {p}=")).collect();
-                    format!("{} {name}{params}", Action::Start.name())
-                }
-                None => {
-                    show_runbook(model, name);
-                    return true;
-                }
-            }
-        }
-        (Screen::Runbook, "steps" | "step", _) => {
-            let Some(run) = model.runbook_run() else { return false };
-            let Some((current, _)) = run.at().filter(|(_, step)| key.is_none_or(|k| k == step.id))
-            else {
-                return false;
-            };
-            match next_command(run) {
-                Some((action, _)) => format!("{} ", action.name()),
-                None if current.awaits == Awaits::Approval => {
-                    navigation::to(model, Screen::Approvals);
-                    return true;
-                }
-                None => return false,
-            }
-        }
-        _ => return false,
-    };
-    model.overlay = Some(Overlay::Palette { input: Input::new(typed), selected: 0 });
-    true
 }
 
 /// Carries out a runbook or approval command.
@@ -173,10 +124,9 @@ fn change(model: &mut Model, action: Action, argument: &str) -> Result<Change, S
             let (run, reason) = (pinned_step(model)?.run, required("a reason")?);
             return Ok(Change::Runbook(RunbookRequest::Abort { run, reason }));
         }
-        Action::Answer => StepInput::Answer {
-            option: first.parse().map_err(|_| "add the option's number, as in :answer 1")?,
-            note: rest.trim().to_owned(),
-        },
+        Action::Answer => {
+            StepInput::Answer { option: option(model, first)?, note: rest.trim().to_owned() }
+        }
         Action::Request => StepInput::Request { reason: argument.to_owned() },
         Action::Waive => StepInput::Waive { reason: required("a reason")? },
         Action::Skip => StepInput::Skip { reason: required("a reason")? },
@@ -193,11 +143,34 @@ fn pinned_step(model: &mut Model) -> Result<StepRef, String> {
     })
 }
 
-/// `NAME=VALUE` pairs. A value runs on to the next `NAME=`, so it may contain spaces.
+/// The number of an option, given as its number or as the start of its label.
+fn option(model: &Model, word: &str) -> Result<usize, String> {
+    let current = model.runbook_run().and_then(|run| run.current.as_ref());
+    let labels = (1..).zip(current.into_iter().flat_map(|current| &current.options));
+    let mut meant =
+        labels.filter(|(_, label)| label.to_lowercase().starts_with(&word.to_lowercase()));
+    match (word.parse(), meant.next(), meant.next()) {
+        (Ok(number), ..) => Ok(number),
+        (_, Some((number, _)), None) if !word.is_empty() => Ok(number),
+        _ => Err("add an option's number or first word, as in :answer 1".into()),
+    }
+}
+
+/// `NAME=VALUE` pairs. A value may be quoted as in a shell. Without quotes it runs on to the next `NAME=`.
 fn parameters(text: &str) -> Result<BTreeMap<String, String>, String> {
+    let words = if text.contains("=\"") || text.contains("='") {
+        // `#` begins no comment here. A typed line cannot contain NUL.
+        let words = shell_words::split(&text.replace('#', "\0")).map_err(|why| why.to_string())?;
+        words.iter().map(|word| word.replace('\0', "#")).collect()
+    } else {
+        text.split_whitespace().map(str::to_owned).collect::<Vec<_>>()
+    };
     let mut pairs: Vec<(String, String)> = vec![];
-    for word in text.split_whitespace() {
-        match (word.split_once('='), pairs.last_mut()) {
+    for word in &words {
+        let pair = word
+            .split_once('=')
+            .filter(|(name, _)| name.chars().all(|c| c.is_alphanumeric() || c == '_'));
+        match (pair, pairs.last_mut()) {
             (Some((name, value)), _) => pairs.push((name.to_owned(), value.to_owned())),
             (None, Some((_, value))) => value.extend([" ", word]),
             (None, None) => return Err(format!("expected NAME=VALUE, found {word:?}")),

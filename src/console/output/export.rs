@@ -152,6 +152,7 @@ fn words(buffer: &Buffer, looks: &[Look], y: u16, out: &mut String) {
     let mut places: Vec<String> = vec![];
     let mut word = String::new();
     let mut begun: Option<&Look> = None;
+    let mut shapes = String::new();
     let mut close = |places: &mut Vec<String>, word: &mut String, look: Option<&Look>| {
         if let Some(look) = look.filter(|_| !word.is_empty()) {
             let bold = if look.bold { " font-weight=\"bold\"" } else { "" };
@@ -176,6 +177,13 @@ fn words(buffer: &Buffer, looks: &[Look], y: u16, out: &mut String) {
             continue;
         }
         let symbol = buffer[(u16::try_from(x).unwrap_or(0), y)].symbol();
+        let braille = symbol
+            .chars()
+            .next()
+            .and_then(|c| u8::try_from(u32::from(c).checked_sub(0x2800)?).ok());
+        // Fonts draw braille wider than a cell, so its dots are drawn as shapes.
+        let symbol = if braille.is_some() { " " } else { symbol };
+        shapes.extend(braille.map(|bits| dots(bits, (x, y), &look.ink)));
         if symbol.trim().is_empty() || begun.is_some_and(|b| b != look) {
             close(&mut places, &mut word, begun);
             begun = None;
@@ -197,6 +205,22 @@ fn words(buffer: &Buffer, looks: &[Look], y: u16, out: &mut String) {
         }
     }
     close(&mut places, &mut word, begun);
+    out.push_str(&shapes);
+}
+
+/// The dots of one braille cell, as a path.
+fn dots(bits: u8, (x, y): (usize, u16), ink: &str) -> String {
+    const PLACES: [(usize, u16); 8] =
+        [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1), (1, 2), (0, 3), (1, 3)];
+    let set = PLACES.iter().enumerate().filter(|(bit, _)| bits & 1 << bit != 0);
+    let dot = |(_, (column, row)): (usize, &(usize, u16))| {
+        format!(
+            "M{} {}h2v2h-2z",
+            11 + x * usize::from(CELL.0) + column * 4,
+            12 + y * CELL.1 + row * 4
+        )
+    };
+    format!("<path fill=\"{ink}\" d=\"{}\"/>\n", set.map(dot).collect::<String>())
 }
 
 fn rgb(colour: Color) -> Option<(u8, u8, u8)> {

@@ -7,6 +7,7 @@
 
 pub(super) mod clipboard;
 pub mod export;
+pub(super) mod keyboard;
 pub(super) mod paint;
 pub(super) mod screenshot;
 pub mod terminal;

@@ -126,7 +126,7 @@ impl<W: Write> Backend for Paint<W> {
         )
     }
     fn size(&self) -> io::Result<Size> {
-        terminal::size().map(Size::from)
+        Ok(super::terminal::size().into())
     }
     fn window_size(&mut self) -> io::Result<WindowSize> {
         Ok(WindowSize { columns_rows: self.size()?, pixels: Size::ZERO })

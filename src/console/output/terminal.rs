@@ -66,3 +66,9 @@ pub(crate) fn restore() {
     let _ = disable_raw_mode();
     let _ = stdout().flush();
 }
+
+/// The terminal's size as (columns, rows). One that reports none, such as a serial line, counts as 80×24.
+pub(crate) fn size() -> (u16, u16) {
+    let size = crossterm::terminal::window_size().map(|size| (size.columns, size.rows));
+    size.ok().filter(|(columns, rows)| *columns > 0 && *rows > 0).unwrap_or((80, 24))
+}

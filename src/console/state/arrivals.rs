@@ -23,6 +23,10 @@ pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
     }
     let before = model.clusters.get(&seen.view.cluster).is_some_and(|s| calls(&s.view));
     let rings = calls(&seen.view) && !before && model.settings.bell == Bell::NeedsMe;
+    // When an operator is called for, Enter opens their next step again.
+    if calls(&seen.view) && !before && model.cluster.as_ref() == Some(&seen.view.cluster) {
+        model.focus.remove(&Screen::Cluster);
+    }
     if let Some((_, missed)) = &mut model.frozen {
         *missed += 1;
     }
@@ -74,13 +78,14 @@ pub(crate) fn on_drill(model: &mut Model, progress: crate::model::drill::DrillPr
     model.drill = Some(progress);
 }
 
-/// Agents keep no audit records, so without a plane the last records received are retained.
+/// Agents keep no audit records or runbook runs, so without a plane the last ones received are retained.
 fn keep_records(model: &Model, seen: &mut Seen) {
     let Some(before) = model.clusters.get(&seen.view.cluster) else { return };
     if seen.view.source != Maker::Plane && seen.view.records.is_empty() {
         let view = Arc::make_mut(&mut seen.view);
         view.records.clone_from(&before.view.records);
         view.record_count = before.view.record_count;
+        view.runbooks.runs.clone_from(&before.view.runbooks.runs);
     }
 }
 
@@ -117,11 +122,7 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             if here {
                 navigation::to(model, Screen::Plan);
             }
-            let next = match model.view().is_some_and(|view| view.approvals.configured) {
-                true => ":approvals shows who has to approve it",
-                false => "check its data loss, then :execute",
-            };
-            model.tell(format!("plan {} is pending, not started: {next}", digest.short()), false);
+            model.tell(format!("plan {} is pending, not started", digest.short()), false);
         }
         Ok(CallReply::Runbook(run)) => {
             if here {
@@ -129,6 +130,7 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
                 // The selection follows the current step again.
                 model.selected.remove(&(Screen::Runbook, "steps"));
                 model.scroll.remove(&(Screen::Runbook, "step"));
+                model.focus.remove(&Screen::Runbook);
                 navigation::to(model, Screen::Runbook);
             }
             let step =

@@ -25,6 +25,8 @@ fn incident() -> Incident {
         opened: WallTime(night::NOW.0 - 80_000),
         acknowledged: None,
         resolved: None,
+        application_outages: vec![],
+        diverged: vec![],
         outages: vec![Outage { from: WallTime(night::NOW.0 - 83_000), until: None }],
         loss: None,
         plans: vec![],
@@ -117,7 +119,7 @@ fn an_auditor_starts_at_home_opens_an_incident_and_is_offered_no_action() {
     answer(&mut m, 110, asked, Found::Incident(incident(), in_trouble().records));
     assert!(text(&m).contains("1 min 23 s so far") && !text(&m).contains(":note"), "{}", text(&m));
     write(&mut m, 200, ":switchover");
-    assert!(text(&m).contains("0 of"), "{}", text(&m));
+    assert_shows(&m, "unavailable: this session is read-only");
 }
 
 #[test]
@@ -166,5 +168,5 @@ fn drill_commands_reach_the_runner_only_during_a_drill() {
     assert!(text(&m).contains("DRILL Look around"), "{}", text(&m));
     assert!(command(&mut m, 400, "pick 3").is_empty() && text(&m).contains("from 1 to 2"));
     assert_eq!(command(&mut m, 700, "pick 2"), [Command::Drill(DrillInput::Pick(2))]);
-    assert!(text(&m).contains(":pick 2  That"), "{}", text(&m));
+    assert_shows(&m, "2  That");
 }

@@ -71,21 +71,15 @@ pub(super) fn with_runbook(steps_done: Option<usize>) -> ClusterView {
     view
 }
 
-fn sent(commands: Vec<Command>) -> Change {
-    match <[Command; 1]>::try_from(commands) {
-        Ok([Command::Change(change)]) => change,
-        other => panic!("{other:?}"),
-    }
-}
-
 #[test]
-fn the_cluster_screen_offers_a_runbook_and_enter_only_fills_in_its_start() {
+fn the_cluster_screen_offers_a_runbook_and_enter_only_opens_its_form() {
     let mut m = model((80, 24), &[with_runbook(None)]);
     assert!(text(&m).contains("Press 8 to open Patch the primary's host"), "{}", text(&m));
     press(&mut m, 0, KeyCode::Char('8'));
-    assert_eq!(press(&mut m, 100, KeyCode::Enter), []);
+    assert_eq!(keys(&mut m, &[KeyCode::Enter; 4]), []);
     let start = RunbookRequest::Start { runbook: "patching".into(), params: Default::default() };
-    assert_eq!(sent(press(&mut m, 200, KeyCode::Enter)), Change::Runbook(start));
+    assert_eq!(sent(keys(&mut m, &[KeyCode::Right, KeyCode::Enter])), Change::Runbook(start));
+    let mut m = model((80, 24), &[with_runbook(None)]);
     let Change::Runbook(RunbookRequest::Start { params, .. }) =
         sent(command(&mut m, 300, "start patching ticket=CHG 4471 node=a"))
     else {

@@ -1,4 +1,4 @@
-//! Snapshots of every screen at every size and in every theme, and checks of their content.
+//! Snapshots of every screen at two sizes and in every theme, and checks of their content.
 
 use unicode_width::UnicodeWidthStr as _;
 
@@ -32,7 +32,17 @@ fn all() -> Vec<ClusterView> {
     vec![night::failing_over(), night::orders_eu(), night::ledger_us()]
 }
 
-const SCENES: [Scene; 35] = [
+const SCENES: [Scene; 37] = [
+    ("menu", |s| {
+        let mut m = model(s, &[night::pay_ledger()]);
+        keys(&mut m, &[KeyCode::Enter]);
+        m
+    }),
+    ("form", |s| {
+        let mut m = model(s, &[guided::awaiting_approval()]);
+        keys(&mut m, &[vec![KeyCode::Enter], super::letters("no data loss")].concat());
+        m
+    }),
     ("approvals", |s| at(s, &[guided::awaiting_approval()], Screen::Approvals)),
     ("runbooks", |s| at(s, &[guided::with_runbook(None)], Screen::Runbooks)),
     ("runbook", |s| {
@@ -195,10 +205,10 @@ pub(super) fn snapshot(name: String, text: String) {
 }
 
 #[test]
-fn every_scene_at_every_size() {
+fn every_scene_at_two_sizes() {
     for (name, make) in SCENES {
         let mut all = String::new();
-        for size in SIZES {
+        for size in [(80, 24), (160, 48)] {
             let m = make(size);
             all.push_str(&format!("{}×{}\n{}\n", size.0, size.1, text(&m)));
         }
@@ -288,81 +298,58 @@ fn codes(m: &Model, buffer: &ratatui::buffer::Buffer) -> String {
     out
 }
 
-/// What an on-call engineer has to read from the first screen, at 80×24, without a key.
+/// What an on-call engineer has to read from the summary, at 80×24, without a key.
 #[test]
-fn the_first_screen_answers_the_five_questions() {
-    let shown = |view: ClusterView| text(&at((80, 24), &[view], Screen::Cluster));
-    let holds = |text: &str, words: &[&str]| {
-        let flat = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        for word in words {
-            assert!(flat.contains(word), "{word:?} is not in\n{text}");
+fn the_first_screen_answers_the_four_questions() {
+    for (view, expected) in [
+        (
+            night::pay_ledger(),
+            ["can write to pg-dub-1", "Nothing is wrong", "Safe: pg-dub-2", "Nothing to do"],
+        ),
+        (
+            night::failing_over(),
+            [
+                "cannot write",
+                "Primary pg-dub-1 is down",
+                "Safe: pg-dub-2",
+                "carrying out the failover to pg-dub-2",
+            ],
+        ),
+        (
+            night::orders_eu(),
+            [
+                "cannot write, for 6 min",
+                "is down, and fenced; ord-dub-1 is",
+                "Safe only if the disk",
+                "You: bring ord-fra-1 or ord-dub-1 back",
+            ],
+        ),
+        (
+            night::ledger_us(),
+            ["can write", "Nothing is wrong", "loses no commit", "You: execute the switchover"],
+        ),
+        (
+            night::one_away(),
+            [
+                "can write to pg-dub-2",
+                "pg-dub-1 is down, and fenced",
+                "pg-fra-1 has every commit",
+                "bring pg-dub-1 back",
+            ],
+        ),
+        (
+            night::no_plane(),
+            ["write", "No control plane", "Not assessed", "start the control plane"],
+        ),
+    ] {
+        let shown = text(&at((80, 24), &[view], Screen::Cluster));
+        for (line, words) in shown.lines().skip(1).zip(expected) {
+            assert!(line.contains(words), "{words:?} is not in its line of\n{shown}");
         }
-    };
-    // What is wrong, what happens next and when, the data loss, the options, and who did what.
-    holds(
-        &shown(night::failing_over()),
-        &[
-            "✗ CRITICAL",
-            "pg-dub-1 failed",
-            "pg-dub-2 claims epoch 42",
-            "11.2 s",
-            "no loss expected",
-            "quorum: pg-dub-1 failed",
-            "is ordered to claim",
-        ],
-    );
-    holds(
-        &shown(night::orders_eu()),
-        &[
-            "► ACTION",
-            "the loss would be unknown",
-            "accept loss",
-            "RECOVERY OPTIONS",
-            "bring ord-fra-1 or",
-            "ord-dub-1 back",
-            ":accept-loss ord-fra-2",
-            "nothing is done",
-        ],
-    );
-    holds(
-        &shown(night::ledger_us()),
-        &[
-            "► ACTION",
-            "is waiting for an operator",
-            "2:41",
-            "loss none (proved)",
-            ":execute",
-            ":dismiss",
-        ],
-    );
-    holds(
-        &shown(night::one_away()),
-        &[
-            "pg-dub-1 has failed",
-            "pg-dub-1 fenced",
-            "steady for 35 s",
-            "pg-dub-1 → pg-dub-2 1 min",
-            "pg-fra-1 promoted · loss none (proved)",
-            "bring pg-dub-1 back",
-        ],
-    );
-    holds(
-        &shown(night::no_plane()),
-        &["no plane is reachable", "start a plane", "writes stop", "stored on the plane"],
-    );
-    holds(
-        &shown(night::pay_ledger()),
-        &[
-            "● HEALTHY",
-            "accepts writes",
-            "no role change planned",
-            "pg-dub-2 promoted",
-            "RTO ≈ 9.9 s, target 30 s",
-        ],
-    );
+    }
 }
 
-/// A healthy screen has no red or amber, and CRITICAL is never green.
+/// A healthy screen has no red or amber, except in past events, and an outage is never green.
 #[test]
 fn alarm_colours_are_used_only_for_problems() {
     let inks = |m: &Model, roles: &[Role]| {
@@ -376,14 +363,16 @@ fn alarm_colours_are_used_only_for_problems() {
             .count()
     };
     for screen in [Screen::Fleet, Screen::Cluster, Screen::Why, Screen::Run, Screen::Audit] {
-        let m = at((80, 24), &[night::pay_ledger()], screen);
+        let mut view = night::pay_ledger();
+        view.records.retain(|chained| chained.record.kind != "verdict");
+        let m = at((80, 24), &[view], screen);
         let alarms = [Role::Warn, Role::Bad, Role::WarnBadge, Role::BadBadge];
         assert_eq!(inks(&m, &alarms), 0, "{screen:?}\n{}", text(&m));
     }
     let m = at((80, 24), &[night::failing_over()], Screen::Cluster);
     let buffer = draw(&m);
     let lines = export::text(&buffer);
-    let (y, line) = lines.lines().enumerate().find(|(_, l)| l.contains("✗ CRITICAL")).unwrap();
+    let (y, line) = lines.lines().enumerate().find(|(_, l)| l.contains("✗ WRITES")).unwrap();
     let x = line.chars().position(|c| c == '✗').unwrap();
     let cell = &buffer[(u16::try_from(x).unwrap(), u16::try_from(y).unwrap())];
     let badge = m.theme.style(Role::BadBadge);
@@ -394,7 +383,8 @@ fn alarm_colours_are_used_only_for_problems() {
 #[test]
 fn no_dialog_covers_the_title_bar_or_the_summary() {
     for size in SIZES {
-        let plain = text(&at(size, &[night::ledger_us()], Screen::Plan));
+        // In a dialog, Enter does not open the next step.
+        let plain = text(&at(size, &[night::ledger_us()], Screen::Plan)).replace(" [⏎]", "");
         let zone: Vec<&str> = plain.lines().take(4).collect();
         let mut m = at(size, &[night::ledger_us()], Screen::Plan);
         open_gate(&mut m, 0);

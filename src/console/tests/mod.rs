@@ -2,7 +2,8 @@
 //!
 //! `night` provides the cluster views. The helpers here feed events to `update` and render the
 //! model. `look` holds the snapshots, `gate` tests the confirmation dialog, `places` and `reach`
-//! navigation, `planes` several planes, `guided` runbooks and approvals, `evidence` drills and
+//! navigation, `planes` several planes, `summary` the four answers, `menus` and `typing` the input,
+//! `guided` runbooks and approvals, `evidence` drills and
 //! incidents, and `walk` searches key
 //! sequences exhaustively.
 
@@ -10,12 +11,15 @@ mod evidence;
 mod gate;
 mod guided;
 mod look;
+mod menus;
 mod night;
 mod places;
 mod planes;
 mod reach;
 mod regions;
 mod statements;
+mod summary;
+mod typing;
 mod walk;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
@@ -67,6 +71,30 @@ fn command(model: &mut Model, ms: u64, text: &str) -> Vec<Command> {
     write(model, ms, ":");
     write(model, ms + 20, text);
     press(model, ms + 20 * (text.len() as u64 + 2), KeyCode::Enter)
+}
+/// Presses keys slowly enough for none to count as pasted or held, and returns the last one's commands.
+fn keys(model: &mut Model, codes: &[KeyCode]) -> Vec<Command> {
+    let mut commands = vec![];
+    for code in codes {
+        let ms = u64::try_from(model.moment.wall.0 - night::NOW.0).unwrap() + 200;
+        // The view stays fresh.
+        model.clusters.values_mut().for_each(|seen| seen.at = moment(ms).now);
+        commands = press(model, ms, *code);
+    }
+    commands
+}
+fn letters(text: &str) -> Vec<KeyCode> {
+    text.chars().map(KeyCode::Char).collect()
+}
+fn sent(commands: Vec<Command>) -> Change {
+    match <[Command; 1]>::try_from(commands) {
+        Ok([Command::Change(change)]) => change,
+        other => panic!("{other:?}"),
+    }
+}
+#[track_caller]
+fn assert_shows(model: &Model, words: &str) {
+    assert!(text(model).contains(words), "{words:?} is not in\n{}", text(model));
 }
 fn open_gate(model: &mut Model, ms: u64) {
     command(model, ms, "execute x");

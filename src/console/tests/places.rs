@@ -7,8 +7,8 @@ use super::super::event::CallFailed;
 use super::super::model::{Access, Model, Screen};
 use super::super::theme::{BUILT_IN as THEMES, Role, Theme};
 use super::*;
-use crate::console::input::command::Action;
-use crate::console::input::palette::suggestions;
+
+use crate::console::input::prompt::completions;
 use crate::console::theme::contrast;
 
 #[test]
@@ -22,6 +22,8 @@ fn enter_goes_deeper_and_esc_comes_back() {
     press(&mut m, 60, KeyCode::Enter);
     assert_eq!(m.view().unwrap().name, "pay-ledger");
     press(&mut m, 80, KeyCode::Down);
+    press(&mut m, 90, KeyCode::Enter);
+    assert_shows(&m, "Switch over to pg-dub-2");
     press(&mut m, 100, KeyCode::Enter);
     assert_eq!((m.screen, m.node.as_ref().unwrap().as_str()), (Screen::Node, "pg-dub-2"));
     assert!(text(&m).contains("eligible: all 3 checks pass"), "{}", text(&m));
@@ -163,13 +165,11 @@ fn an_enter_that_comes_with_the_text_changes_nothing() {
 }
 
 #[test]
-fn the_palette_matches_only_command_names() {
-    assert_eq!(suggestions("exe").first(), Some(&Action::Execute));
-    assert_eq!(suggestions("switch").first(), Some(&Action::Switchover));
-    assert_eq!(suggestions("").len(), Action::ALL.len());
-    // Descriptions are not matched.
-    assert_eq!(suggestions("production"), []);
+fn the_prompt_matches_only_command_names() {
     let mut m = model((80, 24), &[night::pay_ledger()]);
+    assert_eq!(completions(&m, "exe"), ["execute"]);
+    assert_eq!(completions(&m, "switch"), ["switchover"]);
+    assert_eq!(completions(&m, "production"), [""; 0], "descriptions are not matched");
     assert_eq!(command(&mut m, 0, "launch"), []);
     assert_eq!(m.screen, Screen::Cluster);
     assert!(text(&m).contains("unknown command"), "{}", text(&m));

@@ -19,6 +19,13 @@ fn row<'a>(screen: &'a str, name: &str) -> Vec<&'a str> {
     line.unwrap().split_whitespace().collect()
 }
 
+/// The Cluster screen with its details open.
+fn details(view: ClusterView) -> Model {
+    let mut model = model(WIDE, &[view]);
+    keys(&mut model, &letters(" "));
+    model
+}
+
 /// Appends an event that happened a minute ago.
 fn record(view: &mut ClusterView, kind: &str, text: &str, data: serde_json::Value) {
     let last = view.records.last().unwrap();
@@ -64,8 +71,7 @@ fn a_change_of_primary_without_a_plan_is_the_last_change() {
     let mut view = night::pay_ledger();
     view.epoch = Epoch(43);
     record(&mut view, "role", "pg-dub-1 resumed as primary", serde_json::Value::Null);
-    let screen = screen((80, 24), view);
-    assert!(screen.contains("last change pg-dub-1 resumed as primary · noticed 1 min"), "{screen}");
+    assert_shows(&details(view), "last change: pg-dub-1 resumed as primary · noticed 1 min");
 }
 
 #[test]
@@ -76,31 +82,24 @@ fn the_newest_state_change_is_listed_and_marked_in_the_diagram() {
     let cluster = serde_json::json!({"from": "DEGRADED", "to": "HEALTHY"});
     record(&mut view, "state", "cluster: DEGRADED → HEALTHY", cluster);
     let mut model = model(WIDE, &[view]);
-    assert!(text(&model).contains("cluster: DEGRADED → HEALTHY"), "{}", text(&model));
-    press(&mut model, 100, KeyCode::Enter);
+    assert_shows(&model, "1 routine change");
+    keys(&mut model, &[KeyCode::Enter, KeyCode::Enter]);
     let node = text(&model);
     assert!(
         node.contains("[healthy]") && node.contains("suspect → healthy at 03:11:49Z"),
         "{node}"
     );
-    press(&mut model, 200, KeyCode::Char('w'));
+    keys(&mut model, &letters("w"));
     assert!(text(&model).contains("DEGRADED → HEALTHY at 03:11:49Z"), "{}", text(&model));
 }
 
 #[test]
 fn a_read_only_user_is_not_asked_to_act() {
     let mut model = model(WIDE, &[night::ledger_us()]);
-    let asks = |screen: &str| {
-        let summary: String = screen.lines().take(6).collect();
-        [
-            summary.contains("► ACTION"),
-            summary.contains(":execute"),
-            screen.lines().last().unwrap().contains(":execute"),
-        ]
-    };
-    assert_eq!(asks(&text(&model)), [true; 3], "{}", text(&model));
+    assert_shows(&model, "You: execute");
     model.doors[0].access = Access::ReadOnly;
-    assert_eq!(asks(&text(&model)), [false; 3], "{}", text(&model));
+    assert_shows(&model, "Waiting for an operator to execute");
+    assert_eq!(model.focused_command(), None);
     assert!(!text(&model).contains('►'), "{}", text(&model));
 }
 
@@ -108,7 +107,7 @@ fn a_read_only_user_is_not_asked_to_act() {
 fn after_a_failover_the_summary_says_that_the_former_primary_is_fenced() {
     let screen = screen((80, 24), night::verified());
     let summary: Vec<_> = screen.lines().take(5).flat_map(str::split_whitespace).collect();
-    assert!(summary.join(" ").contains("pg-dub-1 fenced"), "{screen}");
+    assert!(summary.join(" ").contains("pg-dub-1 is down, and fenced"), "{screen}");
     assert!(row(&screen, "pg-dub-1").contains(&"ex-primary"), "{screen}");
 }
 
@@ -176,7 +175,7 @@ fn a_restore_is_not_shown_as_a_failover() {
         view.run.as_mut().unwrap().body = plan.clone();
     }
     assert!(!suggests(&running), "the cluster is stopped on purpose");
-    let (running, ended) = (screen(WIDE, running), screen(WIDE, ended));
+    let (running, ended) = (screen(WIDE, running), text(&details(ended)));
     assert!(running.contains("RESTORE PROGRESS") && !running.contains("41 → 42"), "{running}");
     assert!(ended.contains(title), "{ended}");
 }

@@ -33,6 +33,10 @@ fn shape(m: &Model) -> String {
             Overlay::Sure(s) => format!("sure {}", s.typed),
             Overlay::Palette { input, selected } => format!("palette {} {selected}", input.value()),
             Overlay::Filter(input) => format!("filter {}", input.value()),
+            Overlay::Form(form) => {
+                let values: Vec<_> = form.fields.iter().map(|field| field.input.value()).collect();
+                format!("form {} {} {values:?}", form.title, form.at)
+            }
             other => format!("{other:?}"),
         }),
         m.selected,
@@ -102,7 +106,12 @@ fn no_short_walk_of_keys_changes_production() {
                             assert!(whole_name && *code == KeyCode::Enter, "{}", shape(model));
                         }
                         // A plan request changes nothing, and comes only from a fully typed
-                        // command.
+                        // command, or from a form.
+                        Command::Change(Change::Propose(_))
+                            if matches!(model.overlay, Some(Overlay::Form(_))) =>
+                        {
+                            assert_eq!(*code, KeyCode::Enter, "{}", shape(model));
+                        }
                         Command::Change(Change::Propose(_)) => {
                             let whole = matches!(&model.overlay, Some(Overlay::Palette { input, .. })
                                 if Action::by_name(input.value().split(' ').next().unwrap()).is_some());

@@ -23,7 +23,12 @@ pub(super) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Opti
         [("rollout", "ROLLOUT"), ("route", "ROUTES"), ("probe", "PROBES"), ("backup", "BACKUP")];
     let titles = titles.iter().filter(|(what, _)| rows.iter().any(|row| row.what == *what));
     let title = crate::model::words::joined(titles.map(|(_, title)| title), ", ");
-    let panel = Panel::lines("applications", title, rows.iter().flat_map(line).collect());
+    let (mut lines, mut marks) = (vec![], vec![]);
+    for row in &rows {
+        marks.push((lines.len(), format!("{} {}", label(row), row.state)));
+        lines.extend(line(row));
+    }
+    let panel = Panel::marked("applications", title, lines, marks);
     Some(
         panel
             .fact(Ink::Muted, format!("{good} of {} healthy", rows.len()))

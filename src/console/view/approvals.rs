@@ -2,7 +2,7 @@
 
 use ratatui::text::Line;
 
-use super::super::model::{Access, Model};
+use super::super::model::Model;
 use super::page::{Page, Panel};
 use super::parts;
 use crate::console::input::command::Action;
@@ -11,30 +11,6 @@ use crate::model::text::counted;
 use crate::model::view::ClusterView;
 use crate::presentation::headline::Mark;
 use crate::presentation::{Ink, Said, approval, headline, number};
-
-/// What this user can do with the request: the command, if any, and a sentence.
-fn part(model: &Model, request: &RequestView) -> (Option<&'static str>, Said) {
-    let (who, key) = (&model.door().who, |text| Said::new().say(Ink::Key, text));
-    if model.door().access != Access::Approver {
-        (None, Said::text("this session can read the request, but cannot sign"))
-    } else if request.missing_for(who) == 0 {
-        (Some(":execute"), key(":execute").say(Ink::Text, " opens the confirmation"))
-    } else if request.missing() == 0 {
-        (None, Said::text("you approved it, so another operator has to execute it"))
-    } else if request.eligible.contains(who) {
-        let decide = key(":approve REASON").say(Ink::Text, " or ").say(Ink::Key, ":reject REASON");
-        (Some(":approve"), decide.then(1, "; ").say(Ink::Text, "approving does not execute it"))
-    } else if request.requested_by.as_ref() == Some(who) {
-        (
-            None,
-            Said::text("you requested it, so you cannot approve it; ")
-                .say(Ink::Key, ":dismiss")
-                .say(Ink::Text, " withdraws it"),
-        )
-    } else {
-        (None, Said::text("waiting for other approvers"))
-    }
-}
 
 pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let cluster = super::runbook::cluster_line(view);
@@ -56,12 +32,9 @@ pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
         _ => headline::Line::badge(Mark::Yours, Ink::Warn, "APPROVAL", what),
     };
     let left = number::left((view.made + model.since()).until(request.expires));
-    vec![
-        first,
-        headline::Line::quiet("expires", Said::text(format!("in {left}, unless it is executed"))),
-        headline::Line::quiet("you", part(model, request).1),
-        cluster,
-    ]
+    let expires =
+        headline::Line::quiet("expires", Said::text(format!("in {left}, unless it is executed")));
+    [first].into_iter().chain(super::zones::next(model)).chain([expires, cluster]).collect()
 }
 
 fn paragraphs(
@@ -79,8 +52,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     if !approvals.reviews.is_empty() {
         let lines = paragraphs(model, approvals.reviews.iter().map(approval::review), width);
         let panel = Panel::lines("reviews", "BREAK-GLASS REVIEWS", lines).ink(Ink::Bad);
-        page.panels.push(panel.fact(Ink::Muted, ":close-review TEXT closes the first").least(3));
-        page.typed = Some(":close-review".into());
+        page.panels.push(panel.fact(Ink::Muted, "the menu closes the first").least(3));
     }
     page.panels.extend(mismatch(model, view, width));
     match approvals.request.as_ref().zip(view.plan.as_ref()) {
@@ -99,7 +71,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             let changes = paragraphs(model, approval::changes(request), width);
             page.panels.push(Panel::lines("changes", "SINCE THE REQUEST", changes).least(3));
             page.panels.push(approvers(model, request, width));
-            page.typed = part(model, request).0.map(Into::into).or(page.typed);
+
             if let Some(side) = side {
                 let impact = paragraphs(model, plan.blast_radius.iter().map(Said::text), side);
                 page.side.push(Panel::lines("impact", "CLIENT IMPACT", impact).least(4));

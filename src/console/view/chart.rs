@@ -1,4 +1,4 @@
-//! Charts of a standby's lag over the last ten minutes or the last day, with the policy's lag
+//! Charts of the standbys' lag over the last ten minutes or the last day, with the policy's lag
 //! limit, and of the write throughput. ratatui draws the chart; this module adds gaps and a
 //! square-root scale, which keeps lags of a few pages and of megabytes both visible.
 
@@ -31,12 +31,18 @@ fn root(bytes: u64) -> f64 {
     (bytes as f64).sqrt()
 }
 
-/// The ten-minute chart of the selected standby, or else of the one with the highest peak lag, with
-/// the primary's write throughput beside it.
+/// The colours of the standbys in one plot. With more standbys, those with the highest peaks are shown.
+const SERIES: [Ink; 5] = [Ink::Key, Ink::Strong, Ink::Unreal, Ink::Unknown, Ink::Muted];
+
+/// Points as (x, bytes), and their colour.
+type Series = (Vec<(f64, u64)>, Role);
+
+/// The ten-minute chart of every standby, or of `only` that one, with the primary's write throughput
+/// beside it.
 pub(super) fn lag<'a>(
     model: &'a Model,
     view: &ClusterView,
-    selected: Option<&str>,
+    only: Option<&str>,
     width: usize,
 ) -> Option<Panel<'a>> {
     if model.size.1 < ROWS || width < 70 {
@@ -47,22 +53,36 @@ pub(super) fn lag<'a>(
     let all =
         standbys.filter_map(|n| Some((n, model.lags.get(&(view.cluster.clone(), n.clone()))?)));
     let all = all.filter(|(_, lag)| lag.peak().is_some());
-    let chosen = all.clone().find(|(n, _)| Some(n.as_str()) == selected);
-    // On a tie, take the first.
-    let (node, lag) = chosen.or_else(|| all.rev().max_by_key(|(_, lag)| lag.peak()))?;
+    let mut all: Vec<_> = all.collect();
+    if let Some(at) = all.iter().position(|(node, _)| Some(node.as_str()) == only) {
+        all = vec![all.swap_remove(at)];
+    }
+    if all.len() > SERIES.len() {
+        all.select_nth_unstable_by_key(SERIES.len(), |(_, lag)| std::cmp::Reverse(lag.peak()));
+        all.truncate(SERIES.len());
+    }
+    let lag = all.first()?.1;
+    let traces: Vec<_> =
+        all.iter().zip(SERIES).map(|((_, trace), ink)| (*trace, Role::from(ink))).collect();
     // Scroll by whole cells, so that a steady chart is not redrawn every other second.
     let step = (SECONDS / width).max(1);
     let ahead = usize::try_from(lag.second(end)).map_or(0, |now| step - 1 - now % step);
     let point = move |(ago, bytes)| Some(((SECONDS - 1).checked_sub(ago + ahead)? as f64, bytes));
     let (limit, writes) = (view.rpo_bytes, model.writes.get(&view.cluster)?);
     let lines = move || {
-        let chart = |trace: &Trace, limit, width| {
-            let points: Vec<(f64, u64)> = trace.samples(end).filter_map(point).collect();
-            draw(model, &points, (SECONDS - 1) as f64, "10 min ago", limit, width)
+        let chart = |traces: &[(&Trace, Role)], limit, width| {
+            let series = |(trace, role): &(&Trace, Role)| {
+                (trace.samples(end).filter_map(point).collect(), *role)
+            };
+            let series: Vec<Series> = traces.iter().map(series).collect();
+            draw(model, &series, (SECONDS - 1) as f64, "10 min ago", limit, width)
         };
         let right = width * 2 / 5;
-        let halves =
-            chart(lag, limit, width - right).into_iter().zip(chart(&writes.trace, 0, right - 2));
+        let halves = chart(&traces, limit, width - right).into_iter().zip(chart(
+            &[(&writes.trace, Role::Chart)],
+            0,
+            right - 2,
+        ));
         let join = |(left, right): (Line<'static>, Line<'static>)| {
             Line::from([left.spans, vec![Text::raw("  ")], right.spans].concat())
         };
@@ -70,8 +90,15 @@ pub(super) fn lag<'a>(
     };
     let rate =
         writes.rate.map_or("unknown".into(), |rate| format!("{}/s", parts::lag(rate, u64::MAX)));
+    let panel = Panel::later("lag", "REPLICATION LAG", height(model), lines);
+    let legend = |panel: Panel<'a>, ((node, _), ink): (&(&NodeId, _), Ink)| {
+        panel
+            .fact(ink, format!("{} {}  ", model.glyphs.full(), super::page::fit(node.as_str(), 12)))
+    };
     Some(
-        Panel::later("lag", &format!("REPLICATION LAG of {node}"), height(model), lines)
+        all.iter()
+            .zip(SERIES)
+            .fold(panel, legend)
             .fact(
                 Ink::Strong,
                 if view.engine.capabilities().durable_writes { "WAL WRITTEN " } else { "WRITTEN " },
@@ -96,7 +123,7 @@ pub(super) fn day(
     let points: Vec<(f64, u64)> = known.filter_map(|(i, lag)| Some((i as f64, (*lag)?))).collect();
     let last = (worst.len() - 1).max(1) as f64;
     let from = format!("{} ago", number::lasting(reaches));
-    let lines = draw(model, &points, last, &from, view.rpo_bytes, width);
+    let lines = draw(model, &[(points.clone(), Role::Chart)], last, &from, view.rpo_bytes, width);
     let peak = points.iter().map(|(_, bytes)| *bytes).max().unwrap_or(0);
     Some(
         Panel::lines("day", "DAILY REPLICATION LAG", lines)
@@ -105,17 +132,20 @@ pub(super) fn day(
     )
 }
 
-/// Draws `points`, given as (x from 0 to `last`, bytes). `from` labels the start of the x axis.
+/// Draws series whose x runs from 0 to `last`. `from` labels the start of the x axis.
 fn draw(
     model: &Model,
-    points: &[(f64, u64)],
+    series: &[Series],
     last: f64,
     from: &str,
     limit: u64,
     width: usize,
 ) -> Vec<Line<'static>> {
-    let top = points.iter().map(|(_, bytes)| *bytes).max().unwrap_or(0).max(limit).max(LEAST);
-    let points: Vec<(f64, f64)> = points.iter().map(|(at, bytes)| (*at, root(*bytes))).collect();
+    let peak = series.iter().flat_map(|(points, _)| points).map(|(_, bytes)| *bytes).max();
+    let top = peak.unwrap_or(0).max(limit).max(LEAST);
+    let scaled =
+        |(points, _): &Series| points.iter().map(|(at, bytes)| (*at, root(*bytes))).collect();
+    let scaled: Vec<Vec<(f64, f64)>> = series.iter().map(scaled).collect();
     let line = [(0.0, root(limit)), (last, root(limit))];
     let ascii = model.glyphs == Glyphs::Ascii;
     let marker = match model.glyphs {
@@ -124,13 +154,18 @@ fn draw(
         Glyphs::Blocks => Marker::HalfBlock,
         Glyphs::Ascii => Marker::Dot,
     };
-    let mut sets = vec![
-        Dataset::default()
-            .marker(marker)
-            .graph_type(GraphType::Bar)
-            .style(model.theme.style(Role::Chart))
-            .data(&points),
-    ];
+    // Bars of several series would hide each other.
+    let kind = if series.len() == 1 { GraphType::Bar } else { GraphType::Scatter };
+    let mut sets = vec![];
+    for (points, (_, role)) in scaled.iter().zip(series) {
+        sets.push(
+            Dataset::default()
+                .marker(marker)
+                .graph_type(kind)
+                .style(model.theme.style(*role))
+                .data(points),
+        );
+    }
     if limit > 0 {
         sets.push(
             Dataset::default()

@@ -9,8 +9,7 @@ use super::recovery_options::options_panel;
 use super::{ROOMY_ROWS, chart, node_table, parts, piece, states, topology};
 use crate::console::input::command::Action;
 use crate::model::Span;
-use crate::model::record::ChainVerdict;
-use crate::model::recovery::Act;
+
 use crate::model::topology::Strategy;
 use crate::model::view::{AtDeadline, ClusterView, Maker, NodeView, Phase, Verdict};
 use crate::presentation::phases::Stop;
@@ -32,7 +31,8 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         && view.run.as_ref().is_none_or(|r| r.outcome.is_some())
         && view.phase.age + model.since() >= SLOW_DECISION;
     let yours = lingers || matches!(attention(view), Attention::Yours | Attention::Stopped);
-    let ways = if recovery_options::anything(view) {
+    // In a drill, the best option would give the answer away.
+    let ways = if recovery_options::anything(view) && view.drill.is_none() {
         recovery_options::ways(view, &model.door().plane)
     } else {
         vec![]
@@ -42,6 +42,10 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     let asked = !yours && !ways.is_empty() && calm;
     let mut panels = Vec::from_iter(super::runbook::offer(model, view, width));
     panels.extend(super::approvals::mismatch(model, view, width));
+    // The panel that shows the cause is always open.
+    let mut applications = super::applications::panel(model, view, width);
+    let is_cause = view.failed_routes().next().is_some();
+    panels.extend(applications.take_if(|_| is_cause).map(|panel| panel.least(4).before(3)));
     if yours {
         if !ways.is_empty() {
             panels.push(options_panel(model, &ways, width));
@@ -67,86 +71,49 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         panels.push(super::supervised::tool(model, view, supervisor, width));
     } else {
         panels.push(node_table::panel(model, view, width));
-        let mut rows = ladder(model, view, width);
-        if asked && view.phase.phase == Phase::Steady && model.size.1 < ROOMY_ROWS {
-            // Drop the phase diagram to make space for the recovery options; its text line stays.
-            rows.drain(..2);
+        if view.phase.phase != Phase::Steady {
+            let rows = ladder(model, view, width);
+            let least = rows.len();
+            let title = if view.is_restoring() { "RESTORE PROGRESS" } else { "FAILOVER PROGRESS" };
+            panels.push(
+                Panel::lines("move", title, rows)
+                    .fact(Ink::Muted, role_change_note(view))
+                    .least(least),
+            );
         }
-        let least = rows.len();
-        let title = if view.is_restoring() { "RESTORE PROGRESS" } else { "FAILOVER PROGRESS" };
-        panels.push(
-            Panel::lines("move", title, rows).fact(Ink::Muted, role_change_note(view)).least(least),
-        );
     }
     if !(yours || asked) || model.size.1 >= TALL {
-        panels.extend(super::applications::panel(model, view, width));
+        panels.extend(applications);
     }
     if view.supervisor.is_none() && (!(yours || asked) || model.size.1 >= TALL) {
         panels.push(detail(model, view, width));
-        panels.extend(chart::lag(model, view, model.chosen("nodes"), width));
+        panels.extend(chart::lag(model, view, None, width));
     }
     // No options are offered during an automatic role change.
     if asked {
         panels.push(options_panel(model, &ways, width));
     }
-    let most = parts::visible_events(model, &panels, 60);
-    let (mut lines, marks) = parts::facts(model, view.records.iter().rev(), false, most, width);
-    let elsewhere = view.chain == ChainVerdict::Elsewhere;
-    let kept = match elsewhere {
-        true => "stored on the plane".to_owned(),
-        false if matches!(view.source, Maker::Words(_)) => "since attaching; not stored".to_owned(),
-        false => format!("{} in the audit log", number::count(view.record_count)),
-    };
-    if lines.is_empty() && elsewhere {
-        let missing = "the audit log is unavailable until a control plane is reachable";
-        lines = parts::said(model, &Said::new().say(Ink::Muted, missing), 1, width);
-    }
-    panels.push(
-        Panel::marked("facts", "EVENTS", lines, marks)
-            .first(None)
-            .fact(Ink::Muted, kept)
-            .least(if yours { 1 } else { 2 })
-            .before(1),
-    );
+    let events = super::events::panel(model, view, &panels, width);
+    panels.push(events.least(if yours { 1 } else { 2 }).before(1));
     let mut page = Page::new(panels);
     page.foot = view_age(model, view);
+    if view.phase.phase == Phase::Steady && view.supervisor.is_none() {
+        page.foot = page.foot.then(1, " · ").say(Ink::Muted, role_change_note(view));
+    }
     if view.incidents.last_failover.is_some() {
         let last = crate::presentation::incident::last_failover(view);
         page.foot = page.foot.then(2, " · ").say(Ink::Muted, format!("failover {last}"));
     }
-    page.typed = act(view);
-    page.keys = if yours {
-        let plan = if view.plan.is_some() { Action::Plan } else { Action::Audit };
-        vec![Action::Open, plan, Action::ReadAll, Action::Why]
-    } else if view.phase.phase == Phase::Steady {
-        let last = if crate::presentation::headline::moved(view, model.since()).is_some() {
-            Action::Run
-        } else {
-            Action::Earlier
-        };
-        vec![Action::Open, Action::ReadAll, Action::Why, Action::Audit, last]
-    } else {
-        vec![Action::Open, Action::ReadAll, Action::Why, Action::Run]
-    };
-    page.keys.retain(|key| !elsewhere || *key != Action::Audit);
-    page.detail = ways.into_iter().map(|w| w.what).collect();
+    page.keys = vec![Action::Open, Action::ReadAll, Action::Why];
+    let sentences = crate::presentation::headline::of(view, model.since()).into_iter();
+    let sentences = sentences.map(|line| {
+        Said::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.for_reader().said)
+    });
+    page.detail = sentences.chain(ways.into_iter().map(|way| way.what)).collect();
     if let Some(side) = side {
         page.side = beside(model, view, side);
     }
     page
-}
-
-/// The command to suggest in the key bar, if the operator has to act.
-pub(super) fn act(view: &ClusterView) -> Option<String> {
-    if !matches!(attention(view), Attention::Yours | Attention::Stopped) {
-        return None;
-    }
-    // Do not suggest accepting data loss while the cluster is recovering automatically.
-    if view.phase.ways_out.first().is_some_and(|w| w.act == Act::Wait) {
-        return None;
-    }
-    // Suggest only the best option, and only if it is a console command. Later ones may lose data.
-    recovery_options::ways(view, "").into_iter().next()?.command.filter(|c| c.starts_with(':'))
 }
 
 /// The footer: the age of the view, and its source if that is not a plane.

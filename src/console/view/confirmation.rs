@@ -159,12 +159,9 @@ fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         ),
     };
     let mut lines = parts::said(model, &prompt, 2, width);
-    let typed = super::page::tail(&confirm.typed, width.saturating_sub(label.len() + 4));
-    lines.push(Line::from(vec![
-        Text::raw("  "),
-        Text::styled(label, model.theme.style(Role::BadBadge)),
-        piece(model, Ink::Strong, format!(" {typed}_")),
-    ]));
+    let label =
+        Line::from(vec![Text::raw("  "), Text::styled(label, model.theme.style(Role::BadBadge))]);
+    lines.push(parts::typed(model, label, &confirm.typed, width));
     let (same, of) = confirm.matching();
     let said = if !confirm.hint.is_empty() {
         Said::new().say(Ink::Bad, confirm.hint.clone()).say(Ink::Text, ". Nothing was changed.")

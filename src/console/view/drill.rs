@@ -48,7 +48,7 @@ pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let first = match (report.ending.is_empty(), report.passed) {
         (true, _) => {
             let instruction = match progress.question {
-                Some(_) => "Look at the nodes (press 2), then answer with :pick NUMBER",
+                Some(_) => "Look at the cluster (press 2), then answer the question",
                 None => &progress.instruction,
             };
             headline::Line::badge(
@@ -72,7 +72,11 @@ pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
         .say(Ink::Strong, score(report))
         .then(1, " · ")
         .say(Ink::Text, format!("clock {}", time(progress)));
-    vec![first, headline::Line::quiet("result", score), cluster]
+    [first]
+        .into_iter()
+        .chain(super::zones::next(model))
+        .chain([headline::Line::quiet("result", score), cluster])
+        .collect()
 }
 
 pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
@@ -91,10 +95,10 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         let options = (1..).zip(options).flat_map(|(number, option)| {
             parts::labelled(
                 model,
-                &format!(":pick {number}"),
-                Ink::Key,
+                &format!("  {number}"),
+                Ink::Muted,
                 &Said::text(option),
-                10,
+                6,
                 width,
             )
         });
@@ -109,6 +113,10 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         panels.push(Panel::lines("briefing", "BRIEFING", prose(&progress.briefing)).least(5));
     }
     panels.push(objectives(model, report, width).fact(Ink::Muted, "not production"));
+    if !report.penalties.is_empty() {
+        let lines = report.penalties.iter().flat_map(|penalty| prose(penalty)).collect();
+        panels.push(Panel::lines("penalties", "PENALTIES", lines).ink(Ink::Bad).least(2));
+    }
     if ended {
         panels.push(debrief(model, report, width));
     } else if !report.hints.is_empty() {
@@ -134,7 +142,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         (false, 0) => with_commands(":end stops the drill", Ink::Muted),
         (false, _) => with_commands(":hint costs 5 points · :end stops the drill", Ink::Muted),
     };
-    page.typed = progress.question.as_ref().map(|_| ":pick".to_owned());
+
     page.keys = match ended {
         true => vec![Action::Next, Action::NextPanel, Action::Replay, Action::Quit],
         false => vec![Action::Cluster, Action::Runbook, Action::Why],

@@ -74,7 +74,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         page.foot = page
             .foot
             .then(1, " · ")
-            .say(Ink::Muted, ":note TEXT adds a note, :take makes you commander");
+            .say(Ink::Muted, "the menu adds a note, or makes you commander");
     }
     page
 }

@@ -2,8 +2,8 @@
 //!
 //! The screen has four fixed zones, from the top: the title bar, the summary (`band` in the code),
 //! the panels in their shared border (`sheet`), and the key bar. Each screen has a file that builds
-//! a `Page` of `Panel`s. `page` lays out and draws the panels, `zones` draws the other three zones,
-//! and `overlay` draws dialogs on top.
+//! a `Page` of `Panel`s. `page` lays out and draws the panels, `zones` and `key_bar` draw the other
+//! zones, and `overlay` and `dialogs` draw dialogs on top.
 //!
 //! Everything essential fits in 80×24. A wider terminal adds columns and side panels, but never
 //! rearranges the screen.
@@ -15,10 +15,14 @@ mod auditor;
 mod chart;
 mod cluster;
 mod confirmation;
+mod dialogs;
 mod drill;
+mod events;
 mod fleet;
 mod glyph;
 mod incident;
+mod key_bar;
+mod map;
 mod node;
 mod node_table;
 mod notifications;
@@ -56,8 +60,9 @@ use glyph::Border;
 pub use glyph::Glyphs;
 pub(super) use incident::selected_incident;
 pub(super) use overlay::{HINT_AFTER, scroll_max};
-pub(super) use page::Page;
+pub(super) use page::{Page, Panel};
 pub(super) use settings::choices;
+pub(super) use war_room::WarRoom;
 
 /// Minimum terminal size (columns, rows). A smaller terminal shows only a notice.
 pub const SIZE_MIN: (u16, u16) = (72, 21);
@@ -135,14 +140,19 @@ fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {
         }
     }
     if model.overlay.is_some() {
-        // Dim the panels behind a dialog, but not the title bar or the summary.
-        if !matches!(model.overlay, Some(Overlay::Filter(_))) {
+        // Dim the panels behind a dialog, unless they are what the user is deciding about.
+        if !matches!(
+            model.overlay,
+            Some(
+                Overlay::Filter(_) | Overlay::Palette { .. } | Overlay::Menu(_) | Overlay::Form(_)
+            )
+        ) {
             frame.buffer_mut().set_style(sheet, model.theme.style(Role::Line));
         }
         overlay::draw(model, &page, frame, sheet);
     }
     overlay::which_key(model, frame, sheet);
-    zones::keys(model, &page, frame, Rect { y: area.bottom() - 1, height: 1, ..area });
+    key_bar::draw(model, &page, frame, Rect { y: area.bottom() - 1, height: 1, ..area });
 }
 
 /// The page's panels grouped into columns, with the area of each: the main column, then the side
@@ -312,10 +322,16 @@ pub(super) fn page(model: &Model) -> Page<'_> {
     };
     if model.replay.is_some() {
         page.keys = vec![Action::Earlier, Action::Later, Action::Run, Action::Why, Action::Back];
-        page.typed = None;
     } else if model.drill.is_some() && model.place() != Screen::Drill {
         page.keys.insert(0, Action::Drill);
     }
+    // The Fleet and Audit screens have filters of their own, with more terms.
+    let filter = model.filters.get(&model.place()).filter(|filter| !filter.trim().is_empty());
+    if let Some(filter) = filter.filter(|_| !matches!(model.place(), Screen::Fleet | Screen::Audit))
+    {
+        page.panels = page.panels.into_iter().map(|panel| panel.filtered(filter)).collect();
+    }
+    page.is_below_focus = model.focused_command().is_some();
     if matches!(model.door().link, Link::Lost { .. }) && model.place() != Screen::Settings {
         page.keys.insert(0, Action::Retry);
         if model.size.1 >= TRIES_ROWS {

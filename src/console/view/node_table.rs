@@ -9,7 +9,7 @@ use super::{ROOMY_ROWS, parts, piece};
 use crate::model::Span;
 use crate::model::supervised::Tool;
 use crate::model::topology::Role;
-use crate::model::view::{ClusterView, NodeView, Verdict};
+use crate::model::view::{ClusterState, ClusterView, NodeView, Verdict};
 use crate::presentation::votes::{HEARD, votes};
 use crate::presentation::{Ink, nodes, number};
 
@@ -135,6 +135,8 @@ pub(super) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -
     let head = format!("{}{}{heads}", " ".repeat(MARGIN), left("NODE", name));
     let rows = &view.nodes;
     let (ink, quorum) = quorum(model, view);
+    let state = if model.is_old() { ClusterState::Unknown } else { view.state };
+    let (mark, state_ink) = crate::presentation::headline::state(state);
     Panel::table(
         "nodes",
         "NODES",
@@ -144,6 +146,8 @@ pub(super) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -
         move |i| row(model, view, &rows[i], name, &columns),
     )
     .head(Line::from(piece(model, Ink::Muted, head)))
+    .fact(state_ink, format!("{} {}", model.glyphs.mark(mark), state.word()))
+    .fact(Ink::Muted, " · ")
     .fact(ink, quorum)
     .first(default_node(view))
     .least(rows.len().min(9) + 1)
@@ -151,12 +155,12 @@ pub(super) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -
     .before(rows.len().min(if model.size.1 < ROOMY_ROWS { 4 } else { 5 }) + 1)
 }
 
-fn quorum(model: &Model, view: &ClusterView) -> (Ink, String) {
+pub(super) fn quorum(model: &Model, view: &ClusterView) -> (Ink, String) {
     let (have, word) = votes(view, model.since());
     let dots: String = (0..view.voters).map(|i| model.glyphs.vote(i < have)).collect();
     let ink = if have >= view.quorum { Ink::Good } else { Ink::Bad };
-    let spare = if have == view.quorum { " · none to spare" } else { "" };
-    (ink, format!("quorum {dots} {have} of {} {word}, {} needed{spare}", view.voters, view.quorum))
+
+    (ink, format!("quorum {dots} {have} of {} {word}, {} needed", view.voters, view.quorum))
 }
 
 fn row(
@@ -196,7 +200,12 @@ fn cell(
         Column::Role => (Ink::Text, nodes::role(view, node).into()),
         Column::State => {
             let (mark, ink) = model.glyphs.verdict(node.verdict);
-            (ink, format!("{mark} {}", nodes::state(node, since)))
+            let (mark, ink) = if nodes::awaits_quorum(view, node, since) {
+                model.glyphs.verdict(Verdict::Degraded)
+            } else {
+                (mark, ink)
+            };
+            (ink, format!("{mark} {}", nodes::state_in(view, node, since)))
         }
         Column::Timeline => muted(nodes::position(node, since).map(|p| p.timeline.to_string())),
         Column::Lsn => muted(nodes::position(node, since).map(|p| nodes::offset(view, p))),

@@ -1,4 +1,4 @@
-//! Dialogs drawn over the panels: help, the palette, the filter line, the full-text view, replies,
+//! Dialogs drawn over the panels: help, the full-text view, replies,
 //! confirmations and key hints.
 
 use ratatui::Frame;
@@ -17,7 +17,7 @@ use crate::console::event::EvacuationChange;
 use crate::console::input::command::Action;
 use crate::console::input::confirm_removal::Sure;
 use crate::console::input::evacuation::EvacuationDialog;
-use crate::console::input::palette::{nodes_meant, offered};
+
 use crate::model::{NotDone, Span};
 use crate::presentation::{Ink, Said};
 
@@ -26,12 +26,11 @@ pub(in super::super) const HINT_AFTER: Span = Span::millis(150);
 
 pub(super) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: Rect) {
     match &model.overlay {
-        None => {}
+        // These two are in the key bar.
+        None | Some(Overlay::Palette { .. } | Overlay::Filter(_)) => {}
         Some(Overlay::Help { scroll, filter }) => help(model, frame, area, *scroll, filter),
-        Some(Overlay::Palette { input, selected }) => {
-            palette(model, frame, area, input, *selected);
-        }
-        Some(Overlay::Filter(input)) => filter(model, frame, area, input),
+        Some(Overlay::Menu(menu)) => super::dialogs::menu(model, frame, area, menu),
+        Some(Overlay::Form(form)) => super::dialogs::form(model, frame, area, form),
         Some(Overlay::ReadAll { scroll }) => read_all(model, page, frame, area, *scroll),
         Some(Overlay::Refused(why)) => refused(model, frame, area, why),
         Some(Overlay::Unknown(what)) => unknown(model, frame, area, what),
@@ -175,7 +174,7 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
     let groups: [(&str, Vec<Action>); 4] = [
         ("THIS SCREEN", here.clone()),
         (
-            "COMMANDS THAT MAKE CHANGES   typed after \":\"; a plan alone changes nothing",
+            "COMMANDS THAT MAKE CHANGES   in the menus, or typed after \":\"",
             Action::ALL
                 .iter()
                 .copied()
@@ -236,8 +235,10 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
                 super::keys_of(model, action).join(" ")
             };
             let keys = if keys.is_empty() { format!(":{}", action.name()) } else { keys };
+            let twin =
+                action.twin().filter(|_| !wanted.is_empty()).map(|twin| format!(" · CLI: {twin}"));
             let said = match action.unavailable(model) {
-                None => Said::text(action.doc()),
+                None => Said::text(action.doc()).say(Ink::Muted, twin.unwrap_or_default()),
                 Some(why) if Some(&why) == common.as_ref() => {
                     Said::new().say(Ink::Muted, action.doc())
                 }
@@ -488,10 +489,12 @@ fn sure(model: &Model, frame: &mut Frame<'_>, area: Rect, sure: &Sure) {
     lines.extend(parts::said(model, &cost, 2, width));
     lines.push(Line::default());
     lines.extend(parts::said(model, &Said::text("Type the node's name to remove it:"), 2, width));
-    lines.push(Line::from(vec![
-        piece(model, Ink::Warn, "  remove "),
-        piece(model, Ink::Strong, format!(" {}_", sure.typed)),
-    ]));
+    lines.push(parts::typed(
+        model,
+        piece(model, Ink::Warn, "  remove ").into(),
+        &sure.typed,
+        width,
+    ));
     let said = if sure.hint.is_empty() {
         Said::new().say(Ink::Muted, "no pasting · Esc or an empty line cancels")
     } else {
@@ -513,8 +516,12 @@ fn evacuation(model: &Model, frame: &mut Frame<'_>, area: Rect, dialog: &Evacuat
     };
     let mut foot = vec![Line::default()];
     foot.extend(text(Ink::Text, &format!("{effect} Type the region's name:")));
-    let typed = piece(model, Ink::Strong, format!(" {}_", dialog.typed));
-    foot.push(Line::from(vec![piece(model, Ink::Warn, format!("  {verb} ")), typed]));
+    foot.push(parts::typed(
+        model,
+        piece(model, Ink::Warn, format!("  {verb} ")).into(),
+        &dialog.typed,
+        width,
+    ));
     foot.extend(match dialog.hint.as_str() {
         "" => text(Ink::Muted, "no pasting · Esc or an empty line cancels"),
         hint => text(Ink::Bad, &format!("{hint}. No request was sent.")),
@@ -542,92 +549,6 @@ fn evacuation(model: &Model, frame: &mut Frame<'_>, area: Rect, dialog: &Evacuat
         format!("{} {}", verb.to_uppercase(), dialog.region),
     );
     let inside = window(model, frame, area, (78, height), &title, Border::Light, Role::Warn);
-    scrolled(model, lines, 0, inside, frame);
-}
-
-fn filter(model: &Model, frame: &mut Frame<'_>, area: Rect, input: &tui_input::Input) {
-    let at = Rect { y: area.bottom() - 1, x: area.x + 2, width: area.width - 4, height: 1 };
-    frame.render_widget(Clear, at);
-    let line = Line::from(vec![
-        piece(model, Ink::Key, " /"),
-        piece(model, Ink::Strong, format!("{}_ ", input.value())),
-        piece(model, Ink::Muted, " Enter applies, Esc clears "),
-    ]);
-    line.render(at, frame.buffer_mut());
-}
-
-fn palette(
-    model: &Model,
-    frame: &mut Frame<'_>,
-    area: Rect,
-    input: &tui_input::Input,
-    selected: usize,
-) {
-    let wide = area.width.min(if area.width >= 120 { 100 } else { 78 });
-    let all = offered(model, input.value());
-    let title = format!("COMMAND · {} of {} match", all.len(), offered(model, "").len());
-    let inside = window(model, frame, area, (wide, 15), &title, Border::Light, Role::Key);
-    let width = usize::from(inside.width);
-    let (before, after) = input.value().split_at(
-        input.value().char_indices().nth(input.cursor()).map_or(input.value().len(), |(i, _)| i),
-    );
-    let before = super::page::tail(before, width.saturating_sub(4));
-    let mut lines = vec![Line::from(vec![
-        piece(model, Ink::Key, " :"),
-        piece(model, Ink::Strong, format!("{before}_{after}")),
-    ])];
-    let word = input.value().split(' ').next().unwrap_or_default();
-    let named = Action::by_name(word);
-    let room = usize::from(inside.height).saturating_sub(4);
-    let top = selected.saturating_sub(room.saturating_sub(1));
-    let list: Vec<Action> = match named {
-        Some(action) if input.value().contains(' ') => vec![action],
-        _ => all,
-    };
-    if list.is_empty() {
-        lines.push(Line::from(piece(model, Ink::Bad, format!("   unknown command {word:?}"))));
-    }
-    for (i, action) in list.iter().enumerate().skip(top).take(room) {
-        let keys = if action.is_mutating() {
-            "no key".to_owned()
-        } else {
-            super::keys_of(model, *action).into_iter().next().unwrap_or_default()
-        };
-        let (ink, text) = match action.unavailable(model) {
-            None => (Ink::Text, action.doc().to_owned()),
-            Some(why) => (Ink::Muted, format!("{} unavailable: {why}", model.glyphs.held(false).0)),
-        };
-        let on = i == selected;
-        let mark = if on { model.glyphs.selected() } else { " " };
-        let head = format!(" {mark} {:<14} {} ", action.name(), left(&keys, 6));
-        let room = width.saturating_sub(26);
-        let first = super::page::beginning(&text, room);
-        let name_ink = if on { Ink::Strong } else { Ink::Text };
-        lines.push(Line::from(vec![piece(model, name_ink, head), piece(model, ink, first)]));
-    }
-    let chosen = named.or_else(|| list.get(selected).copied());
-    let mut below = vec![];
-    if let Some(action) = chosen {
-        let said = match action.unavailable(model) {
-            Some(why) => Said::new().say(Ink::Bad, format!("unavailable: {why}")),
-            None => Said::text(action.doc()),
-        };
-        below.extend(parts::said(model, &said, 1, width));
-        if let Some((_, nodes)) = nodes_meant(model, input.value()).filter(|(_, n)| !n.is_empty()) {
-            let names: Vec<&str> = nodes.iter().map(|n| n.as_str()).collect();
-            let said = Said::new().say(Ink::Key, names.join("  "));
-            below.extend(parts::labelled(model, "Tab", Ink::Muted, &said, 5, width));
-        }
-        if let Some(twin) = action.twin() {
-            below.extend(parts::labelled(model, "CLI", Ink::Muted, &Said::text(twin), 5, width));
-        }
-    }
-    let height = usize::from(inside.height);
-    lines.truncate(height.saturating_sub(below.len()));
-    while lines.len() + below.len() < height {
-        lines.push(Line::default());
-    }
-    lines.extend(below);
     scrolled(model, lines, 0, inside, frame);
 }
 

@@ -19,6 +19,7 @@ use super::super::theme::Role;
 use super::glyph::Border;
 use super::piece;
 use crate::console::input::command::Action;
+use crate::console::input::permissions::NEXT;
 use crate::presentation::{Ink, Said};
 
 /// Finds a row's index by its key.
@@ -128,6 +129,11 @@ impl<'a> Panel<'a> {
         self.fact.push((ink, fact.into()));
         self
     }
+    /// Replaces the notes at the right of the title.
+    pub(crate) fn only_fact(self, ink: Ink, fact: impl Into<String>) -> Self {
+        Self { fact: vec![(ink, fact.into())], ..self }
+    }
+
     /// Sets the style of the title.
     pub(crate) fn ink(mut self, ink: Ink) -> Self {
         self.ink = ink;
@@ -158,6 +164,26 @@ impl<'a> Panel<'a> {
         self.first = row;
         self
     }
+    /// Keeps the items whose text has every word of `filter`. A panel that is no list stays as it is.
+    pub(crate) fn filtered(self, filter: &str) -> Self {
+        let (count, words) = (self.count(), filter.to_lowercase());
+        if count == 0 {
+            return self;
+        }
+        let (mut lines, mut marks) = (vec![], vec![]);
+        for at in 0..count {
+            let item: Vec<_> =
+                self.lines_of(at).filter_map(|line| self.line(line)).map(Cow::into_owned).collect();
+            let text = item.iter().map(ToString::to_string).collect::<String>().to_lowercase();
+            if words.split_whitespace().all(|word| text.contains(word)) {
+                marks.extend(self.key(at).map(|key| (lines.len(), key)));
+                lines.extend(item);
+            }
+        }
+        let fact = vec![(Ink::Key, format!("/{} · {} of {count}", fit(filter, 24), marks.len()))];
+        Self { body: Body::Lines { lines, marks }, fact, first: Some(0), ..self }
+    }
+
     /// Total number of lines, including the headings.
     pub(crate) fn len(&self) -> usize {
         let body = match &self.body {
@@ -246,18 +272,28 @@ pub(crate) struct Page<'a> {
     pub(crate) foot: Said,
     /// The actions listed in the key bar.
     pub(crate) keys: Vec<Action>,
-    /// The suggested command, shown first in the key bar.
-    pub(crate) typed: Option<String>,
+    /// Whether the focus is on the summary's NEXT line, and so on no panel.
+    pub(crate) is_below_focus: bool,
     /// Additional text for the full-text view.
     pub(crate) detail: Vec<Said>,
 }
 
 impl<'a> Page<'a> {
     pub(crate) fn new(panels: Vec<Panel<'a>>) -> Self {
-        Self { panels, side: vec![], foot: Said::new(), keys: vec![], typed: None, detail: vec![] }
+        Self {
+            panels,
+            side: vec![],
+            foot: Said::new(),
+            keys: vec![],
+            is_below_focus: false,
+            detail: vec![],
+        }
     }
     /// The focused panel: the one the user chose, or else the first with selectable rows.
     pub(crate) fn focused(&self, model: &Model) -> Option<&Panel<'a>> {
+        if self.is_below_focus {
+            return None;
+        }
         let all = || self.panels.iter().chain(&self.side);
         model
             .focus()
@@ -267,8 +303,10 @@ impl<'a> Page<'a> {
     }
     /// The panel after, or before, the one that has the focus.
     pub(crate) fn neighbour(&self, model: &Model, back: bool) -> Option<&'static str> {
-        let ids: Vec<&'static str> = self.panels.iter().chain(&self.side).map(|p| p.id).collect();
-        let at = ids.iter().position(|id| Some(*id) == self.focused(model).map(|p| p.id))?;
+        let next = model.next_step().and_then(|next| next.command).map(|_| NEXT);
+        let ids: Vec<_> =
+            next.into_iter().chain(self.panels.iter().chain(&self.side).map(|p| p.id)).collect();
+        let at = ids.iter().position(|id| *id == self.focused(model).map_or(NEXT, |p| p.id))?;
         let next = if back { at + ids.len() - 1 } else { at + 1 } % ids.len();
         Some(ids[next])
     }

@@ -73,6 +73,43 @@ pub(super) fn labelled(
     all
 }
 
+/// The text of a field with its cursor, scrolled to keep the cursor within `width` cells.
+pub(super) fn field(
+    model: &Model,
+    input: &tui_input::Input,
+    width: usize,
+) -> Vec<ratatui::text::Span<'static>> {
+    use unicode_segmentation::UnicodeSegmentation as _;
+    let text = input.value();
+    let (before, after) =
+        text.split_at(text.char_indices().nth(input.cursor()).map_or(text.len(), |(at, _)| at));
+    let cursor = match after.graphemes(true).next() {
+        Some(letter) => {
+            piece(model, Ink::Strong, letter).patch_style(ratatui::style::Modifier::REVERSED)
+        }
+        None => piece(model, Ink::Strong, "_"),
+    };
+    let rest: String = after.graphemes(true).skip(1).take(width).collect();
+    vec![
+        piece(model, Ink::Strong, super::page::tail(before, width.saturating_sub(1))),
+        cursor,
+        piece(model, Ink::Strong, rest),
+    ]
+}
+
+/// A label, then the text that is being typed into a dialog.
+pub(super) fn typed(
+    model: &Model,
+    label: Line<'static>,
+    text: &str,
+    width: usize,
+) -> Line<'static> {
+    let room = width.saturating_sub(label.width() + 2);
+    Line::from(
+        [label.spans, vec![" ".into()], field(model, &model.typing.input(text), room)].concat(),
+    )
+}
+
 /// A time, then a sentence with a hanging indent.
 pub(super) fn dated(model: &Model, at: WallTime, text: &Said, width: usize) -> Vec<Line<'static>> {
     let clock = model.clock(at);
@@ -137,7 +174,10 @@ pub(super) fn counts(model: &Model, counts: &[u64]) -> String {
 /// How many events, up to `most`, to format below the given panels. Until the events panel has the
 /// focus or a selection, only those that may be visible are formatted.
 pub(super) fn visible_events(model: &Model, above: &[Panel<'_>], most: usize) -> usize {
-    if model.focus() == Some("facts") || model.chosen("facts").is_some() {
+    if model.focus() == Some("facts")
+        || model.filters.contains_key(&model.place())
+        || model.chosen("facts").is_some()
+    {
         return most;
     }
     let taken: usize = above.iter().map(Panel::len).sum();

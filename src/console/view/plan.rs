@@ -14,20 +14,20 @@ use crate::presentation::{Ink, Said, approval, headline, number, outlook, recove
 
 pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let Some(plan) = &view.plan else {
-        let mut lines = headline::of(view, model.since());
-        lines.truncate(3);
-        return lines;
+        return super::zones::of_cluster(model, view);
     };
     let first = Said::text(format!("{} ", plan.kind.word()))
         .say(Ink::Strong, plan.nodes(model.glyphs.to()))
         .then(1, "; ")
         .say(Ink::Text, "not started");
     let cost = headline::cost(view, model.since());
-    vec![
-        headline::Line::badge(Mark::Yours, Ink::Warn, "PENDING", first),
-        headline::Line::quiet("next", headline::next(view, model.since())),
-        cost,
-    ]
+    let expiry = headline::Line::quiet(
+        "expiry",
+        headline::next(view, model.since()).without_offer_of(":execute"),
+    );
+    let mut lines = vec![headline::Line::badge(Mark::Yours, Ink::Warn, "PENDING", first)];
+    lines.extend(super::zones::next(model).into_iter().chain([cost, expiry]));
+    lines
 }
 
 /// The data-loss assessment, with its reason and the writes that it does not cover.
@@ -183,7 +183,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             .least(plan.steps.len().min(7)),
         candidates(model, &plan.candidates, width),
     ]);
-    page.typed = Some(":execute".into());
+
     page.keys = vec![Action::NextPanel, Action::ReadAll, Action::Why, Action::Back];
     page.foot = super::cluster::view_age(model, view)
         .then(1, " · ")
@@ -219,8 +219,7 @@ fn none<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Page<'a> {
         Panel::lines("cost", "NO PLAN", lines).least(least),
         candidates(model, &view.outlook.candidates, width),
     ]);
-    page.typed =
-        view.run.as_ref().is_none_or(|r| r.outcome.is_some()).then(|| ":switchover".into());
+
     page.keys = vec![Action::NextPanel, Action::ReadAll, Action::Why, Action::Back];
     page.foot = super::cluster::view_age(model, view);
     page

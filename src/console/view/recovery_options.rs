@@ -6,6 +6,7 @@ use unicode_width::UnicodeWidthStr as _;
 use super::super::model::Model;
 use super::page::{Panel, left};
 use super::{ROOMY_ROWS, parts, piece};
+use crate::console::input::command::Action;
 use crate::presentation::recovery_options::Way;
 use crate::presentation::{Ink, Said};
 
@@ -22,6 +23,12 @@ pub(super) fn options_panel(model: &Model, ways: &[Way], width: usize) -> Panel<
     }
     let typed = |way: &Way| match &way.command {
         Some(_) if reads_only(model) => (Ink::Muted, "by an operator".to_owned()),
+        Some(command)
+            if is_forbidden(model, command) && command == ":execute" && awaits_approval(model) =>
+        {
+            (Ink::Muted, "after approval".to_owned())
+        }
+        Some(command) if is_forbidden(model, command) => (Ink::Muted, "by another user".to_owned()),
         Some(command) if command.width() <= TYPED_MAX => (Ink::Key, command.clone()),
         Some(command) => (Ink::Muted, begins(command, TYPED_MAX)),
         None if way.short == "wait" => (Ink::Muted, "no action".to_owned()),
@@ -69,7 +76,9 @@ pub(super) fn options_panel(model: &Model, ways: &[Way], width: usize) -> Panel<
         if way.what.to_string() != way.short {
             lines.extend(parts::said(model, &way.what, 5, width));
         }
-        if let Some(long) = way.command.as_ref().filter(|c| c.width() > TYPED_MAX) {
+        if let Some(long) =
+            way.command.as_ref().filter(|c| c.width() > TYPED_MAX && !is_forbidden(model, c))
+        {
             let words = Said::new().say(Ink::Key, long.clone());
             lines.extend(parts::said(model, &words, 5, width));
         }
@@ -83,6 +92,19 @@ pub(super) fn options_panel(model: &Model, ways: &[Way], width: usize) -> Panel<
         .before((two + 1).clamp(4, 6))
 }
 
+/// Whether the plane would refuse this console command to this user.
+fn is_forbidden(model: &Model, command: &str) -> bool {
+    let name = command.strip_prefix(':').and_then(|command| command.split(' ').next());
+    name.and_then(Action::by_name).is_some_and(|action| action.forbidden(model).is_some())
+}
+
+fn awaits_approval(model: &Model) -> bool {
+    model
+        .view()
+        .and_then(|view| view.approvals.request.as_ref())
+        .is_some_and(|request| request.missing() > 0)
+}
+
 fn reads_only(model: &Model) -> bool {
     model.door().access == crate::console::model::Access::ReadOnly || model.replay.is_some()
 }
@@ -92,7 +114,11 @@ fn in_sentences(model: &Model, ways: &[Way], width: usize) -> Panel<'static> {
     let (mut lines, mut marks) = (vec![], vec![]);
     for way in ways {
         marks.push((lines.len(), way.name.clone()));
-        let typed = way.command.iter().fold(Said::new(), |said, words| said.say(Ink::Key, words));
+        let typed = way
+            .command
+            .iter()
+            .filter(|c| !is_forbidden(model, c))
+            .fold(Said::new(), |said, words| said.say(Ink::Key, words));
         let said = Said::new().say(Ink::Strong, &way.short).and(0, " · loss ", way.loss.clone());
         let said = said.and(0, " · downtime ", way.back.clone()).and(0, " · ", typed);
         lines.extend(parts::said(model, &said, 2, width));

@@ -12,8 +12,10 @@ use crate::console::input::command::Action;
 use crate::engine::evacuation::{self, FleetPlan, Standing};
 use crate::engine::regions;
 use crate::model::evacuation::EvacuationPart;
+use crate::model::protection::Domain;
 use crate::model::region::RegionHealth;
 use crate::model::residency;
+use crate::model::resilience::DomainLoss;
 use crate::model::text::counted;
 use crate::model::view::{ClusterView, Maker};
 use crate::presentation::headline::{self, Line, Mark};
@@ -199,8 +201,15 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         .filter(|health| health.region == name)
         .flat_map(|health| problems(&views, health));
     let planes = view.planes.iter().map(ToString::to_string);
+    let here = views.iter().filter(|view| view.nodes.iter().any(|node| node.region() == name));
+    let outcomes = here.map(|view| {
+        let loss = view.losses.iter().find(|loss| loss.kind == Domain::Region && loss.name == name);
+        let loss = loss.filter(|_| !model.is_old());
+        format!("{}: {}", view.cluster, loss.map_or("not assessed now".into(), DomainLoss::outcome))
+    });
     for (id, title, texts) in [
         ("problems", "PROBLEMS", problems.collect::<Vec<_>>()),
+        ("losses", "IF THIS REGION IS LOST", outcomes.collect()),
         ("planes", "CONTROL PLANES", planes.collect()),
     ] {
         page.panels

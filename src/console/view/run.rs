@@ -212,7 +212,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     );
     let mut page = Page::new(panels);
     page.keys = vec![Action::ReadAll, Action::NextPanel, Action::Cluster, Action::Audit];
-    page.typed = super::cluster::act(view).filter(|_| !ways.is_empty());
+
     page.detail = ways.into_iter().map(|w| w.what).collect();
     page.foot = if run.outcome.is_none() {
         Said::new().say(Ink::Muted, "the run continues without this console or the plane")

@@ -2,29 +2,25 @@
 
 use ratatui::text::Line;
 
-use super::super::model::{Access, Model};
+use super::super::model::Model;
 use super::page::{Page, Panel, left, right};
 use super::{parts, piece};
 use crate::console::input::command::Action;
-use crate::console::input::runbook_commands::next_command;
+
 use crate::model::runbook::{Awaits, Progress, RunState, RunbookRun};
 use crate::model::text::visible;
-use crate::model::view::ClusterView;
+use crate::model::view::{ClusterView, Maker};
 use crate::presentation::headline::{Label, Mark};
 use crate::presentation::runbook::{details, mark, outcome, waiting_for};
-use crate::presentation::{Ink, Said, headline};
+use crate::presentation::{Ink, Said, answers, headline};
 
-/// The cluster's state as one line of the summary.
+/// The cluster's state and whether applications can write, as one line of the summary.
 pub(super) fn cluster_line(view: &ClusterView) -> headline::Line {
     let (mark, ink) = headline::state(view.state);
+    let ink = if view.writes() == crate::model::writes::Writes::No { Ink::Bad } else { ink };
     let label = Label::Word(mark, ink, view.state.word().to_owned());
-    let said = match &view.primary {
-        Some(primary) => Said::text(format!("Primary {primary}, epoch {}", view.epoch)),
-        None => Said::text("No writable primary"),
-    };
-    let why = if view.state == crate::model::view::ClusterState::Healthy { "" } else { &view.why };
-    let why = (!why.is_empty()).then(|| Said::from_words(why, Ink::Text));
-    headline::Line { label, said: said.and(1, "; ", why.unwrap_or_default()) }
+    let said = answers::writes(view, crate::model::Span::ZERO);
+    headline::Line { label, said: said.and(crate::presentation::SPARE, ". ", answers::cause(view)) }
 }
 
 /// The line on the cluster screen that leads to a runbook, if there is a reason for one.
@@ -33,19 +29,27 @@ pub(super) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<P
     let key = key.unwrap_or_else(|| ":runbook".into());
     let press = |text: &str| Said::text("Press ").say(Ink::Key, &key).say(Ink::Text, text);
     let runbooks = &view.runbooks;
-    let (title, said) = if let Some(run) = runbooks.joinable().next_back() {
+    let (title, key, said) = if let Some(run) = runbooks.joinable().next_back() {
         let (current, step) = run.at()?;
-        let title = format!("RUNBOOK {}", run.state.word().to_uppercase());
+        let state = if is_stale(view) { "STALE".into() } else { run.state.word().to_uppercase() };
         let said = press(" to follow ").say(Ink::Strong, &run.title).then(1, ": ");
-        (title, said.say(Ink::Text, format!("step {}, {}", current.number, step.title)))
+        (
+            format!("RUNBOOK {state}"),
+            run.run.to_string(),
+            said.say(Ink::Text, format!("step {}, {}", current.number, step.title)),
+        )
     } else if let Some(runbook) = runbooks.suggested().next() {
         let others = runbooks.suggested().skip(1).map(|other| other.title.as_str());
         let others = others.collect::<Vec<_>>().join(", ");
         let others = (!others.is_empty()).then(|| Said::text(format!("also suggested: {others}")));
         let said = press(" to open ").say(Ink::Strong, &runbook.title);
-        ("SUGGESTED RUNBOOK".into(), said.and(1, "; ", others.unwrap_or_default()))
+        (
+            "SUGGESTED RUNBOOK".into(),
+            runbook.id.clone(),
+            said.and(1, "; ", others.unwrap_or_default()),
+        )
     } else if model.guided.demo && runbooks.runs.is_empty() {
-        let said = press(" for the list, or type ").say(Ink::Key, ":start planned-maintenance");
+        let said = press(" for the list, and start ").say(Ink::Strong, "planned-maintenance");
         let drill =
             Said::text("New here? Quit and run ").say(Ink::Key, "quorate drill run first-failover");
         let lines =
@@ -58,8 +62,14 @@ pub(super) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<P
     };
     let fact = if model.guided.demo { "a scripted approver signs your requests" } else { "" };
     let panel =
-        Panel::lines("runbook", title, parts::fitted(model, &said, 1, width)).ink(Ink::Warn);
+        Panel::marked("runbook", title, parts::fitted(model, &said, 1, width), vec![(0, key)])
+            .ink(Ink::Warn);
     Some(if fact.is_empty() { panel } else { panel.fact(Ink::Muted, fact) })
+}
+
+/// Whether the runs are the last that a plane reported, before it became unreachable.
+fn is_stale(view: &ClusterView) -> bool {
+    matches!(view.source, Maker::Agent(_))
 }
 
 pub(super) fn list_band(view: &ClusterView) -> Vec<headline::Line> {
@@ -68,6 +78,10 @@ pub(super) fn list_band(view: &ClusterView) -> Vec<headline::Line> {
             let said = Said::new().say(Ink::Strong, &runbook.title);
             headline::Line::badge(Mark::Yours, Ink::Warn, "SUGGESTED", said)
         }
+        None if view.drill.is_some() => headline::Line::quiet(
+            "drill",
+            Said::text("Choose the runbook that fits. A wrong one costs points."),
+        ),
         None => headline::Line::quiet("runbooks", Said::text("None is suggested now")),
     };
     let how = Said::text("Select one and press Enter. Starting a runbook changes nothing.");
@@ -134,6 +148,7 @@ pub(super) fn band(model: &Model, view: &ClusterView, run: &RunbookRun) -> Vec<h
         return vec![headline::Line::badge(mark, ink, &word, said), cluster_line(view)];
     };
     let (mark, ink, word) = match current.awaits {
+        _ if is_stale(view) => (Mark::Unknown, Ink::Unknown, "STALE"),
         Awaits::Retry => (Mark::Critical, Ink::Bad, "PAUSED"),
         Awaits::Cluster | Awaits::Approval | Awaits::Simulation => {
             (Mark::Running, Ink::Warn, "WAITING")
@@ -141,31 +156,15 @@ pub(super) fn band(model: &Model, view: &ClusterView, run: &RunbookRun) -> Vec<h
         _ => (Mark::Yours, Ink::Warn, "TO DO"),
     };
     let position = Said::text(format!("Step {} of {}: ", current.number, run.steps.len()));
-    let waiting = Said::text(waiting_for(current, view.made + model.since()));
+    let waiting = match is_stale(view) {
+        true => "a control plane; this is the last known step".into(),
+        false => waiting_for(current, view.made + model.since()),
+    };
     let mut lines = vec![
         headline::Line::badge(mark, ink, word, position.say(Ink::Strong, &step.title)),
-        headline::Line::quiet("waiting for", waiting),
+        headline::Line::quiet("waiting for", Said::text(waiting)),
     ];
-    let command = match next_command(run) {
-        _ if model.door().access == Access::ReadOnly => {
-            Said::text("nothing: this session is read-only")
-        }
-        Some((Action::RetryStep, _)) => {
-            Said::new().say(Ink::Key, ":retry-step, :skip REASON or :abort REASON")
-        }
-        Some((Action::Waive, _)) => {
-            Said::text("nothing; if it fails or gives no result, ").say(Ink::Key, ":waive REASON")
-        }
-        Some((action, arguments)) => Said::new()
-            .say(Ink::Key, format!(":{} {arguments}", action.name()).trim_end())
-            .then(1, " ")
-            .say(Ink::Muted, "(Enter fills it in)"),
-        None if current.awaits == Awaits::Approval => {
-            Said::new().say(Ink::Key, ":approvals").say(Ink::Text, " shows the request")
-        }
-        None => Said::text("nothing; the run continues automatically"),
-    };
-    lines.extend([headline::Line::quiet("type", command), cluster_line(view)]);
+    lines.extend(super::zones::next(model).into_iter().chain([cluster_line(view)]));
     lines
 }
 
@@ -198,10 +197,20 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a Runbook
             .push(Panel::lines("notes", "NOTES", notes.collect()).fact(Ink::Muted, "newest first"));
     }
     let about = about(model, run, side.unwrap_or(width));
-    if side.is_some() {
-        page.side.push(about)
-    } else {
-        page.panels.push(about.before(0).least(0))
+    let nodes = super::node_table::panel(model, view, side.unwrap_or(width));
+    match side {
+        Some(side) => {
+            let (have, _) = crate::presentation::votes::votes(view, model.since());
+            let ink = if have >= view.quorum { Ink::Good } else { Ink::Bad };
+            page.side.push(nodes.only_fact(ink, format!("quorum {have} of {}", view.voters)));
+            page.side.extend(super::applications::panel(model, view, side));
+            page.side
+                .extend(view.supervisor.is_none().then(|| super::topology::panel(model, view)));
+            page.side.push(about);
+            page.panels.extend(super::chart::lag(model, view, None, width));
+            page.panels.push(super::events::panel(model, view, &page.panels, width).before(0));
+        }
+        None => page.panels.extend([nodes.before(0).least(0), about.before(0).least(0)]),
     }
     page.detail = run
         .steps
@@ -212,13 +221,9 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a Runbook
         })
         .collect();
     page.detail.extend(details(run, view.made).into_iter().map(|(_, said)| said));
-    page.typed = next_command(run).map(|(action, _)| format!(":{}", action.name()));
+
     page.keys = vec![Action::Open, Action::ReadAll, Action::Approvals, Action::Back];
     page.foot = super::cluster::view_age(model, view);
-    if model.door().access != Access::ReadOnly {
-        let also = "also :note TEXT, :skip REASON, :abort REASON";
-        page.foot = page.foot.then(1, " · ").say(Ink::Muted, also);
-    }
     page
 }
 

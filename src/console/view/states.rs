@@ -20,17 +20,11 @@ pub(super) fn track(
     here: Ink,
     travelled: impl Fn(usize) -> Option<Ink>,
 ) -> Vec<Line<'static>> {
-    let mut track = vec![piece(model, Ink::Text, "  ")];
+    let is_first = states.first().is_some_and(|(_, stop)| *stop == Stop::Here);
+    let mut track = vec![piece(model, Ink::Text, if is_first { "   " } else { "  " })];
     let mut words = vec![piece(model, Ink::Text, " ")];
-    let mut before = Stop::ToCome;
     for (i, (word, stop)) in states.iter().enumerate() {
-        // A bracket replaces a space, so that the names do not shift when the state changes.
-        let open = match (*stop, before) {
-            (Stop::Here, _) => "[",
-            (_, Stop::Here) => "]",
-            _ => " ",
-        };
-        before = *stop;
+        let (open, close) = if *stop == Stop::Here { (" [", "]") } else { (" ", "") };
         let (ink, name_ink) = match stop {
             Stop::Here => (here, Ink::Strong),
             Stop::Done => (travelled(i).unwrap_or(here), Ink::Muted),
@@ -38,14 +32,16 @@ pub(super) fn track(
         };
         words.push(piece(model, Ink::Strong, open));
         words.push(piece(model, name_ink, *word));
+        words.push(piece(model, Ink::Strong, close));
         track.push(piece(model, ink, model.glyphs.stop(*stop)));
-        if i + 1 < states.len() {
+        if let Some((_, next)) = states.get(i + 1) {
+            let brackets = close.len() + usize::from(*next == Stop::Here);
             let (line, ink) = travelled(i)
                 .map_or((model.glyphs.rest(), Ink::Muted), |ink| (model.glyphs.full(), ink));
-            track.push(piece(model, ink, line.repeat(word.width())));
+            track.push(piece(model, ink, line.repeat(word.width() + brackets)));
         }
     }
-    words.push(piece(model, Ink::Strong, if before == Stop::Here { "]" } else { " " }));
+
     vec![Line::from(track), Line::from(words)]
 }
 

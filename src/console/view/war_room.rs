@@ -1,5 +1,5 @@
-//! The War room screen, for a shared screen: the state and the outage clock in large type, then a
-//! few labelled lines. It has no border, no selection, and no command that changes anything.
+//! The War room screen, for a shared screen: the state and the outage clock in large type, the summary's
+//! four answers, and a map. It has no selection, and no command that changes anything.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +13,27 @@ use super::super::model::Model;
 use super::super::theme::Role;
 use super::page::Page;
 use super::{Glyphs, parts, piece};
+use crate::access::permissions::Permissions;
 use crate::console::input::command::Action;
-use crate::incident::postmortem::is_notable;
 use crate::model::incident::Incident;
-use crate::model::view::{ClusterState, ClusterView, Owner, Phase};
+use crate::model::view::{ClusterState, ClusterView, Phase};
+use crate::model::writes::Writes;
 use crate::model::{Span, WallTime};
-use crate::presentation::{Gauge, Ink, Said, approval, drill, headline, number};
+use crate::presentation::next_step::{self, User};
+use crate::presentation::{Gauge, Ink, Said, answers, drill, headline, number};
+
+/// The screen's state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct WarRoom {
+    /// Whether users' names are shown.
+    pub(super) names_shown: bool,
+}
+
+impl WarRoom {
+    pub(crate) fn toggle_names(&mut self) {
+        self.names_shown = !self.names_shown;
+    }
+}
 
 /// The width of the column of labels.
 const LABEL: usize = 12;
@@ -35,18 +50,25 @@ pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, are
     let recent = |i: &&Incident| i.resolved.is_none_or(|at| at.until(now) < SHOWN_FOR);
     let shown = view.incidents.recent.first().filter(recent);
     let state = if model.is_old() { ClusterState::Unknown } else { view.state };
-    let clock = shown.filter(|_| !model.is_old()).map(|i| drill::clock(i.outage(now).as_millis()));
-    let top = large(model, frame, area, state, clock.as_deref().unwrap_or_default());
-
+    let writes = if model.is_old() { Writes::Unknown } else { view.writes() };
+    let clock = shown
+        .filter(|_| !model.is_old())
+        .map(|i| drill::clock(i.application_outage(now).as_millis()));
+    let word = match writes {
+        Writes::Yes => (state.word(), headline::state(state).1),
+        Writes::Partly => ("PARTIAL", Ink::Warn),
+        Writes::No => ("OUTAGE", Ink::Bad),
+        Writes::Unknown => ("UNKNOWN", Ink::Unknown),
+    };
+    let top = large(model, frame, area, word, clock.as_deref().unwrap_or_default());
     let names = Names::of(model, view);
-    let mut lines = vec![caption(model, state, shown, width)];
+    let mut lines = vec![Line::from(piece(model, Ink::Text, caption(state, writes, shown, width)))];
     let roomy = area.height >= 30;
     lines.extend(roomy.then(Line::default));
     for (label, said) in facts(model, view, shown, now) {
-        let text = Said::from_words(
-            &names.hide(&said.without_offer_of(":execute").without_offer_of(":run").to_string()),
-            Ink::Strong,
-        );
+        // Each clause keeps its colour, unless it names a user.
+        let (plain, hidden) = (said.to_string(), names.hide(&said.to_string()));
+        let text = if plain == hidden { said } else { Said::from_words(&hidden, Ink::Strong) };
         let mut rows = parts::said(model, &text, LABEL, width);
         if rows.len() > 2 && !roomy {
             let fitted = text.fit(width - LABEL - 1, 2).into_iter();
@@ -64,7 +86,28 @@ pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, are
             first.spans[0] =
                 piece(model, Ink::Muted, super::page::left(&format!(" {label}"), LABEL));
         }
-        lines.extend(rows.into_iter().chain(roomy.then(Line::default)));
+        lines.extend(rows);
+    }
+    lines.extend(roomy.then(Line::default));
+    let is_decided =
+        !matches!(view.phase.phase, Phase::Deciding | Phase::NeedsPerson) || view.primary.is_none();
+    let follows = view.phase.phase != Phase::Steady && is_decided && !model.is_old();
+    let mut left = usize::from(area.height - top).saturating_sub(lines.len() + 2);
+    if left >= 4 && !model.is_old() {
+        let map = super::map::lines(
+            model,
+            view,
+            width,
+            left.saturating_sub(if follows { 2 } else { 0 }).clamp(4, 16),
+        );
+        left -= map.len();
+        lines.extend(map);
+    }
+    if follows && left >= 2 {
+        lines.extend((left > 4).then(Line::default));
+        let margin = piece(model, Ink::Text, " ".repeat(width.saturating_sub(74) / 2));
+        let track = super::cluster::ladder(model, view, width).into_iter().take(2);
+        lines.extend(track.map(|line| Line::from([vec![margin.clone()], line.spans].concat())));
     }
     lines.push(Line::from(match &model.told {
         Some(told) => {
@@ -72,12 +115,13 @@ pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, are
         }
         None => piece(model, Ink::Muted, format!(" {}", model.glyphs.rest().repeat(width - 2))),
     }));
-    let events = view.records.iter().rev().filter(|r| is_notable(r) && r.record.kind != "phase");
-    for record in events.map(|r| &r.record).take(usize::from(area.height)) {
-        let text = super::page::beginning(&names.hide(&record.text), width - LABEL - 1);
-        let at = super::page::left(&format!(" {}", model.clock(record.wall)), LABEL);
-        lines.push(Line::from(vec![piece(model, Ink::Muted, at), piece(model, Ink::Text, text)]));
-    }
+    let events = super::events::folded(view, usize::from(area.height)).into_iter();
+    let notable =
+        events.filter(|(chained, ..)| !crate::presentation::events::is_routine(&chained.record));
+    lines.extend(notable.map(|(record, count, _)| {
+        let clock = model.clock_cells(record.record.wall);
+        super::events::line(model, (record, count), clock, width, |text| names.hide(text))
+    }));
     frame.render_widget(
         Paragraph::new(lines),
         Rect { y: area.y + top, height: area.height - top, ..area },
@@ -89,7 +133,7 @@ fn large(
     model: &Model,
     frame: &mut Frame<'_>,
     area: Rect,
-    state: ClusterState,
+    (word, ink): (&str, Ink),
     clock: &str,
 ) -> u16 {
     // The size depends only on the terminal, so that nothing jumps when the state changes.
@@ -98,11 +142,10 @@ fn large(
         (120.., _) => (PixelSize::HalfHeight, 8, 4),
         _ => (PixelSize::Quadrant, 4, 4),
     };
-    let ink = headline::state(state).1;
-    let clock_ink = if state == ClusterState::Critical { Ink::Bad } else { Ink::Strong };
+    let clock_ink = if ink == Ink::Bad { Ink::Bad } else { Ink::Strong };
     let long = |text: &str| u16::try_from(text.len()).unwrap_or(u16::MAX).saturating_mul(cells);
-    let clock_x = area.right().saturating_sub(long(clock) + 1).max(area.x + 1 + long(state.word()));
-    for (text, ink, x) in [(state.word(), ink, area.x + 1), (clock, clock_ink, clock_x)] {
+    let clock_x = area.right().saturating_sub(long(clock) + 1).max(area.x + 1 + long(word));
+    for (text, ink, x) in [(word, ink, area.x + 1), (clock, clock_ink, clock_x)] {
         let place = Rect { x, y: area.y + 1, width: long(text), height: rows }.intersection(area);
         if model.glyphs == Glyphs::Ascii {
             let spaced: String = text.chars().flat_map(|c| [c, ' ']).collect();
@@ -121,24 +164,20 @@ fn large(
     rows + 1
 }
 
-/// The line below the large type, which also says the state in ordinary letters.
-fn caption(
-    model: &Model,
-    state: ClusterState,
-    shown: Option<&Incident>,
-    width: usize,
-) -> Line<'static> {
+/// The text below the large type: the cluster's state, the incident, and what the clock shows.
+fn caption(state: ClusterState, writes: Writes, shown: Option<&Incident>, width: usize) -> String {
     let about =
         shown.map_or("no open incident".into(), |i| format!("{} {}", i.id, i.status.word()));
     let left = format!(" {} · {about}", state.word());
-    let clock = match shown.map(|incident| incident.outages.last()) {
-        _ if model.is_old() => "",
-        Some(Some(outage)) if outage.until.is_none() => "without writes",
-        Some(_) => "outage, now over",
-        None => "",
+    let clock = match (shown.map(Incident::outages_of_applications), writes) {
+        (None, _) | (_, Writes::Unknown) => "",
+        (_, Writes::No) => "without writes",
+        (Some([]), _) => "no outage",
+        (_, Writes::Partly) => "outage, not over for all",
+        (_, Writes::Yes) => "outage, now over",
     };
     let right = super::page::right(clock, width.saturating_sub(left.chars().count() + 4));
-    Line::from(vec![piece(model, Ink::Text, left), piece(model, Ink::Text, right)])
+    left + &right
 }
 
 fn facts(
@@ -149,35 +188,22 @@ fn facts(
 ) -> Vec<(&'static str, Said)> {
     if let Some(why) = model.stale().filter(|_| model.is_old()) {
         let was = Said::text(format!("Unknown: {why}. The last state was {}", view.state.word()));
-        return vec![("NOW", was), ("NEXT", super::zones::tries(model, model.door()))];
+        return vec![("WRITES", was), ("NEXT", super::zones::tries(model, model.door()))];
     }
     let run = view.runbooks.joinable().next_back();
-    let acting = match (&view.phase.owner, run) {
-        (Owner::Person | Owner::Nobody, Some(run)) => run.participants.join(", "),
-        (_, Some(run)) if view.phase.phase == Phase::Stabilising => run.participants.join(", "),
-        (Owner::Person, None) => "An operator has to act, and none has started a runbook".into(),
-        (Owner::Nobody, None) => "No action is needed".into(),
-        (Owner::Plane, _) => "The control plane, automatically".into(),
-        (owner, _) => owner.to_string(),
-    };
-    let commander = shown.and_then(|incident| incident.commander.as_ref());
-    let commander = commander.map(|name| format!("; commander: {name}")).unwrap_or_default();
-    let loss = match (shown.and_then(|incident| incident.loss.as_ref()), &view.plan) {
-        (_, Some(plan)) => format!("Expected, if the plan runs: {}", plan.overall_loss().short()),
-        (Some(loss), None) => loss.short(),
-        (None, None) if view.state == ClusterState::Critical => "Unknown so far".into(),
-        (None, None) => "No failover to assess".into(),
-    };
-    let next = match view.phase.phase {
-        Phase::Stabilising => Said::text("The new primary is being watched"),
-        _ => headline::next(view, model.since()),
-    };
+    // The audience can act on nothing, so it is told whom the cluster waits for.
+    let next =
+        next_step::of_cluster(view, User { name: "", may: Permissions::NONE }, model.since());
     let mut facts = vec![
-        ("NOW", headline::verdict(view)),
-        ("NEXT", next),
-        ("ACTING", Said::text(acting + &commander)),
-        ("DATA LOSS", Said::text(loss)),
+        ("WRITES", answers::writes(view, model.since())),
+        ("CAUSE", answers::cause(view)),
+        ("DATA", answers::data(view)),
+        ("NEXT", Said::new().say(Ink::Strong, next.text)),
     ];
+    let commander = shown
+        .and_then(|incident| incident.commander.as_ref())
+        .filter(|_| model.war_room.names_shown);
+    facts.extend(commander.map(|name| ("COMMANDER", Said::text(name))));
     if let Some((run, (current, step))) = run.and_then(|run| Some((run, run.at()?))) {
         let text = format!(
             "{}, step {} of {}: {}",
@@ -190,8 +216,11 @@ fn facts(
         facts.push(("RUNBOOK", Said::text(text + " ").gauge(Ink::Text, done)));
     }
     if let Some(request) = view.approvals.request.as_ref().filter(|request| request.required > 0) {
-        let left = format!("; expires in {}", number::lasting(now.until(request.expires)));
-        facts.push(("APPROVALS", approval::progress(request).say(Ink::Text, left)));
+        let (given, left) = (request.approvals.len(), number::lasting(now.until(request.expires)));
+        facts.push((
+            "APPROVALS",
+            Said::text(format!("{given} of {}; the plan expires in {left}", request.required)),
+        ));
     }
     facts
 }
@@ -228,7 +257,13 @@ impl<'a> Names<'a> {
             !["plane", "operator", ""].contains(name)
                 && view.nodes.iter().all(|n| n.node.as_str() != *name)
         };
-        Self(users.map(String::as_str).filter(is_user).filter(|_| !model.names_shown).collect())
+        Self(
+            users
+                .map(String::as_str)
+                .filter(is_user)
+                .filter(|_| !model.war_room.names_shown)
+                .collect(),
+        )
     }
 
     fn hide(&self, text: &str) -> String {

@@ -54,7 +54,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             .least(2),
     );
     let mut page = Page::new(panels);
-    page.typed = super::cluster::act(view);
+
     page.keys = vec![Action::NextPanel, Action::ReadAll, Action::Audit, Action::Back];
     page.foot = super::cluster::view_age(model, view);
     page.detail =

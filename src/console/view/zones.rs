@@ -1,5 +1,5 @@
-//! The zones around the panels: the title bar (user and location), the summary (what is wrong and
-//! what happens next) and the key bar.
+//! The zones around the panels: the title bar (user and location) and the summary (what is wrong and
+//! what happens next).
 
 use ratatui::Frame;
 use ratatui::layout::Rect;
@@ -7,16 +7,16 @@ use ratatui::text::{Line, Span as Text};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::super::event::Link;
-use super::super::model::{Access, Door, Model, Overlay, Screen, Seen};
+use super::super::model::{Access, Door, Model, Screen, Seen};
 use super::super::theme::Role;
 use super::page::{Page, Panel, fit};
 use super::piece;
 use crate::console::input::command::Action;
-use crate::console::input::confirm::{Field, STALE};
-use crate::model::Span;
+use crate::console::input::confirm::STALE;
 use crate::model::view::{ClusterState, ClusterView};
+use crate::model::{DatabaseKind, Span};
 use crate::presentation::headline::{Label, Mark};
-use crate::presentation::{Gauge, Ink, Said, headline, number};
+use crate::presentation::{Gauge, Ink, Said, answers, headline, number};
 
 /// Width of the summary's label column.
 const LABEL: u16 = 14;
@@ -56,6 +56,22 @@ fn link(model: &Model) -> (Ink, String) {
     }
 }
 
+/// The cluster's database, with the major version of PostgreSQL.
+fn engine(view: &ClusterView) -> String {
+    let reported =
+        view.nodes.iter().filter_map(|node| Some(node.report.as_ref()?.resource.version.as_str()));
+    let major = reported
+        .filter_map(|version| version.strip_prefix("PostgreSQL ")?.split(['.', ' ']).next())
+        .next();
+    match (view.engine, major) {
+        _ if let Some(supervisor) = &view.supervisor => supervisor.tool.name().into(),
+        (DatabaseKind::Postgres, Some(major)) => format!("PostgreSQL {major}"),
+        (DatabaseKind::PostgresRedis, _) => "PostgreSQL, Redis".into(),
+        (DatabaseKind::Service, _) => "service".into(),
+        (engine, _) => engine.vocabulary().product.into(),
+    }
+}
+
 fn crumbs(model: &Model) -> Vec<(Ink, String)> {
     let mut crumbs = vec![(Ink::Muted, "fleet".to_owned())];
     let place = model.place();
@@ -64,7 +80,9 @@ fn crumbs(model: &Model) -> Vec<(Ink, String)> {
     } else if let Some(view) =
         model.view().filter(|_| !matches!(place, Screen::Fleet | Screen::Log | Screen::Settings))
     {
-        crumbs.push((Ink::Muted, view.name.clone()));
+        let engine =
+            if place == Screen::Cluster { format!(" · {}", engine(view)) } else { String::new() };
+        crumbs.push((Ink::Muted, format!("{}{engine}", view.name)));
         match place {
             Screen::Node => {
                 if let Some(node) = &model.node {
@@ -177,7 +195,7 @@ pub(super) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     }
     let (ink, words) = link(model);
     let mut right = vec![piece(model, ink, words)];
-    let anonymous = model.place() == Screen::WarRoom && !model.names_shown;
+    let anonymous = model.place() == Screen::WarRoom && !model.war_room.names_shown;
     if !model.door().who.is_empty() && !anonymous {
         right.push(piece(model, Ink::Muted, format!("  {}", fit(&model.door().who, 16))));
     }
@@ -218,9 +236,11 @@ pub(super) fn band(model: &Model, area: Rect) -> Vec<Row> {
     let want = if area.height >= 30 { 5 } else { 4 };
     let lines = about(model);
     let least: Vec<usize> = lines.iter().map(|l| l.said.least(width)).collect();
-    // Show more than three sentences only if they all fit.
-    let mut shown = lines.len().min(want);
-    while shown > 3 && least[..shown].iter().sum::<usize>() > want {
+    // Further sentences are shown only if they all fit. The next step always is.
+    let always =
+        lines.iter().rposition(|line| line.label.word() == "NEXT").map_or(0, |at| at + 1).max(3);
+    let mut shown = lines.len().min(want).max(always.min(lines.len()));
+    while shown > always && least[..shown].iter().sum::<usize>() > want {
         shown -= 1;
     }
     let mut rows = least[..shown].to_vec();
@@ -291,7 +311,7 @@ fn of_place(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
         Screen::Fleet => super::fleet::band(model),
         Screen::Node => match model.node_view().filter(|_| view.supervisor.is_none()) {
             Some(node) => super::node::band(view, node),
-            None => headline::of(view, model.since()),
+            None => of_cluster(model, view),
         },
         Screen::Plan => super::plan::band(model, view),
         Screen::Run => super::run::band(model, view),
@@ -308,8 +328,26 @@ fn of_place(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
         Screen::Drill => super::drill::band(model, view),
         Screen::Auditor => super::auditor::band(model, view),
         Screen::Incident => super::incident::band(model, view),
-        Screen::Cluster | Screen::Log | Screen::WarRoom => headline::of(view, model.since()),
+        Screen::Cluster | Screen::Log | Screen::WarRoom => of_cluster(model, view),
     }
+}
+
+/// The four answers, and on a tall terminal the last role change or the cost of a failure.
+pub(super) fn of_cluster(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+    let (since, mut lines) = (model.since(), answers::lines(view, model.since()));
+    lines.extend(next(model));
+    lines.push(headline::moved(view, since).unwrap_or_else(|| headline::cost(view, since)));
+    lines
+}
+
+/// The user's next step, with the key that opens it while it has the focus.
+pub(super) fn next(model: &Model) -> Option<headline::Line> {
+    let mut line = model.next_step()?.line();
+    if model.overlay.is_none() && model.focused_command().is_some() {
+        let key = super::keys_of(model, Action::Open).into_iter().next().unwrap_or_default();
+        line.said = line.said.then(0, " ").say(Ink::Key, format!("[{key}]"));
+    }
+    Some(line)
 }
 
 /// The summary of a stale view: the last known state, and the next connection attempt.
@@ -461,91 +499,4 @@ pub(super) fn draw_band(model: &Model, frame: &mut Frame<'_>, lines: Vec<Row>, a
         frame.render_widget(Line::from(pieces), at);
         frame.buffer_mut().set_style(at, model.theme.style(Role::Surface));
     }
-}
-
-/// Draws the key bar: the suggested command, the screen's keys, then `:` and `?`. If it is too
-/// wide, labels are dropped from the left, then whole hints. A hint is never cut.
-pub(super) fn keys(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: Rect) {
-    frame.buffer_mut().set_style(area, model.theme.style(Role::Surface));
-    let hint = |action: Action| {
-        let key = super::keys_of(model, action).into_iter().next()?;
-        let label = match action {
-            Action::Earlier if model.replay.is_some() => "earlier",
-            Action::Later if model.replay.is_some() => "later",
-            _ => action.short(),
-        };
-        Some((Ink::Key, key, label.to_owned()))
-    };
-    let suggested = page.typed.as_ref().filter(|_| model.door().access != Access::ReadOnly);
-    let typed = |words: &str, what: &str| Some((Ink::Key, words.to_owned(), what.to_owned()));
-    let mut hints: Vec<(Ink, String, String)> = match &model.overlay {
-        Some(Overlay::Confirm(confirm)) if confirm.broken.is_some() => {
-            vec![typed("Esc", "close; nothing was done")]
-        }
-        Some(Overlay::Confirm(confirm)) if confirm.field == Field::Reason => {
-            vec![typed("type a reason", ""), typed("Enter", "next"), typed("Esc", "cancel")]
-        }
-        Some(Overlay::Confirm(_) | Overlay::Sure(_) | Overlay::Evacuation(_)) => vec![
-            typed("type the name", ""),
-            typed("Enter", "confirm the full name"),
-            typed("Esc", "cancel"),
-        ],
-        Some(Overlay::Palette { .. }) => vec![
-            typed("Tab", "complete"),
-            typed("↑↓", "select"),
-            typed("Enter", "run"),
-            typed("Esc", "close"),
-        ],
-        Some(Overlay::Filter(_)) => vec![typed("Enter", "apply"), typed("Esc", "clear")],
-        Some(Overlay::Help { .. }) => {
-            vec![typed("type", "to search"), typed("↑↓", "scroll"), typed("Esc", "close")]
-        }
-        Some(Overlay::ReadAll { .. }) => {
-            vec![typed("↑↓", "scroll"), hint(Action::Copy), typed("Esc", "close")]
-        }
-        Some(Overlay::Refused(_) | Overlay::Unknown(_) | Overlay::Verified(_)) => {
-            vec![typed("Enter", "close"), hint(Action::Copy), typed("Esc", "close")]
-        }
-        None if model.prefix.is_some() => {
-            vec![typed("", "press the next key"), typed("Esc", "close")]
-        }
-        None => {
-            let act = suggested.map(|words| (Ink::Key, words.clone(), String::new()));
-            std::iter::once(act)
-                .chain(page.keys.iter().map(|a| hint(*a)))
-                .chain([hint(Action::Palette), hint(Action::Help)])
-                .collect()
-        }
-    }
-    .into_iter()
-    .flatten()
-    .collect();
-    // One leading space, and no gap after the last hint.
-    let width = usize::from(area.width) + 1;
-    let long = |hints: &[(Ink, String, String)]| {
-        hints
-            .iter()
-            .map(|(_, k, w)| k.width() + w.width() + usize::from(!w.is_empty()) + 2)
-            .sum::<usize>()
-    };
-    // The suggested command and the last two hints always stay.
-    let first = usize::from(suggested.is_some() && model.overlay.is_none());
-    let mut at = first;
-    while long(&hints) > width && at + 2 < hints.len() {
-        hints[at].2.clear();
-        at += 1;
-    }
-    while long(&hints) > width && hints.len() > first + 2 {
-        hints.remove(hints.len() - 3);
-    }
-    let mut pieces = vec![Text::raw(" ")];
-    for (ink, key, words) in hints {
-        let gap = if words.is_empty() { "  " } else { " " };
-        pieces.push(piece(model, ink, format!("{key}{gap}")));
-        if !words.is_empty() {
-            pieces.push(piece(model, Ink::Muted, format!("{words}  ")));
-        }
-    }
-    frame.render_widget(Line::from(pieces), area);
-    frame.buffer_mut().set_style(area, model.theme.style(Role::Surface));
 }

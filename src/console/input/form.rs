@@ -1,0 +1,397 @@
+//! Forms. A form collects the arguments of one command, and then runs it as if it had been typed, so both
+//! ways have the same checks.
+
+use crossterm::event::{KeyCode, KeyEvent};
+use tui_input::Input;
+
+use super::command::Action;
+use super::palette::{TOGETHER, act};
+use super::{line, menu, navigation, prompt, runbook_commands};
+use crate::console::event::Command;
+use crate::console::model::{Model, Overlay, Screen};
+use crate::model::runbook::RunbookSummary;
+use crate::model::view::ClusterView;
+use crate::model::{Span, Timestamp, WallTime};
+use crate::presentation::next_step;
+
+/// An Enter this soon after the last one is a held key, and sends nothing.
+const REPEAT_GAP: Span = Span::millis(150);
+
+/// An open form.
+#[derive(Clone, Debug)]
+pub struct Form {
+    action: Action,
+    /// The arguments before those of the fields.
+    given: String,
+    pub(crate) title: String,
+    /// What sending it does.
+    pub(crate) effect: String,
+    pub(crate) fields: Vec<Field>,
+    /// The selected field. The button comes after the last.
+    pub(crate) at: usize,
+    /// Why the last key was rejected; empty if it was not.
+    pub(crate) hint: String,
+    is_edited: bool,
+    last_enter: Timestamp,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Field {
+    pub(crate) label: String,
+    pub(crate) input: Input,
+    pub(crate) kind: Kind,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Kind {
+    Optional,
+    Required,
+    Duration,
+    Time,
+    Choice(Vec<String>),
+    /// `no` or `yes`, for a command without arguments.
+    Consent,
+}
+
+fn field(label: &str, kind: Kind, default: &str) -> Field {
+    Field { label: label.into(), input: Input::new(default.into()), kind }
+}
+
+fn choice(label: &str, values: Vec<String>, default: Option<&str>) -> Field {
+    let default = default.or(values.first().map(String::as_str)).unwrap_or_default().to_owned();
+    field(label, Kind::Choice(values), &default)
+}
+
+impl Field {
+    fn value(&self) -> &str {
+        self.input.value().trim()
+    }
+
+    /// The values that the arrow keys choose from; empty for text.
+    pub(crate) fn choices(&self) -> Vec<&str> {
+        match &self.kind {
+            Kind::Choice(values) => values.iter().map(String::as_str).collect(),
+            Kind::Consent => vec!["no", "yes"],
+            _ => vec![],
+        }
+    }
+
+    fn problem(&self, now: WallTime) -> Option<String> {
+        match (&self.kind, self.value()) {
+            (Kind::Optional, _) => None,
+            (_, "") => Some(format!("{} is empty", self.label)),
+            (Kind::Consent, "no") => Some("choose yes with the arrow keys, or press Esc".into()),
+            (Kind::Duration, text) => {
+                let is_valid = text.parse::<f64>().is_err()
+                    && crate::model::time::parse_duration(text).is_ok();
+                (!is_valid || text.contains(' '))
+                    .then(|| "expected a duration, such as 30m or 2h".into())
+            }
+            (Kind::Time, text) => restore_time(&text.replacen(' ', "T", 1), now).err(),
+            _ => None,
+        }
+    }
+}
+
+/// The target time of a restore. It has to be one word, with its time of day and its zone.
+pub(super) fn restore_time(text: &str, now: WallTime) -> Result<WallTime, String> {
+    match WallTime::parse(text, now, false) {
+        Ok(time) if time > now => Err("that time is in the future".into()),
+        Ok(time) if text.contains('T') && !text.contains(' ') => Ok(time),
+        _ => Err(format!(
+            "expected a time with its zone, such as {}",
+            now.seconds().replace(' ', "T")
+        )),
+    }
+}
+
+/// Opens whatever leads to `command`: a screen, a list, a form or a confirmation. It sends no change.
+pub(crate) fn open(model: &mut Model, command: &str) -> Vec<Command> {
+    let (name, given) = command.split_once(' ').unwrap_or((command, ""));
+    let (Some(action), Some(seen)) = (Action::by_name(name), model.shown().cloned()) else {
+        return vec![];
+    };
+    let runbooks = &seen.view.runbooks;
+    let is_new = runbooks.joinable().all(|run| run.runbook != given);
+    match action {
+        Action::Runbook
+            if is_new && runbooks.available.iter().any(|runbook| runbook.id == given) =>
+        {
+            model.guided.run = None;
+            model.selected.insert((Screen::Runbooks, "runbooks"), given.into());
+            navigation::to(model, Screen::Runbooks);
+            return open(model, &format!("start {given}"));
+        }
+        Action::Answer | Action::Pick if given.is_empty() => menu::open_question(model, action),
+        Action::Execute | Action::BreakGlass => return act(model, action, ""),
+        _ if !action.is_mutating() && action != Action::EndDrill => {
+            return act(model, action, given);
+        }
+        _ if let Some(why) = action.unavailable(model) => {
+            model.tell(format!("{name}: {why}"), true)
+        }
+        _ => {
+            if matches!(action, Action::Approve | Action::Reject | Action::CloseReview) {
+                navigation::to(model, Screen::Approvals);
+                runbook_commands::pin(model);
+            }
+            let (title, effect, fields) = describe(model, &seen.view, action, given);
+            let (given, hint, last_enter) = (given.to_owned(), String::new(), model.moment.now);
+            let form = Form {
+                action,
+                given,
+                title,
+                effect,
+                fields,
+                at: 0,
+                hint,
+                is_edited: false,
+                last_enter,
+            };
+            model.overlay = Some(Overlay::Form(Box::new(form)));
+        }
+    }
+    vec![]
+}
+
+/// The title, the effect and the fields of a command's form.
+fn describe(
+    model: &Model,
+    view: &ClusterView,
+    action: Action,
+    given: &str,
+) -> (String, String, Vec<Field>) {
+    use Action::*;
+    const ONLY_PLANS: &str = "This requests a plan. Nothing changes until it is executed.";
+    let reason = || field("Reason", Kind::Required, "");
+    let note = || field("Note", Kind::Optional, "");
+    let consent = || vec![field("Go ahead", Kind::Consent, "no")];
+    let time = || field("Time", Kind::Time, "");
+    let running = view.run.as_ref().filter(|run| run.outcome.is_none()).map(|run| &run.body);
+    let plan = running.or(view.plan.as_ref()).map(next_step::title).unwrap_or_default();
+    let at = model.runbook_run().and_then(|run| run.at());
+    let step = at
+        .map(|(current, step)| format!("step {}: {}", current.number, step.title))
+        .unwrap_or_default();
+    let (title, effect, fields): (String, &str, _) = match action {
+        Switchover | AcceptLoss => {
+            let mut targets = prompt::ranked_nodes(model);
+            targets.retain(|node| menu::why_not_primary(view, node).is_none());
+            let target = given.is_empty().then(|| choice("New primary", targets, None));
+            let title = match (action, &view.primary) {
+                (AcceptLoss, _) => "Fail over with data loss",
+                (_, None) => "Fail over",
+                _ => "Switch over",
+            };
+            let to = if given.is_empty() { String::new() } else { format!(" to {given}") };
+            (format!("{title}{to}"), ONLY_PLANS, target.into_iter().chain([reason()]).collect())
+        }
+        Failback => ("Fail back".into(), ONLY_PLANS, vec![reason()]),
+        Resume => ("Resume the former primary".into(), ONLY_PLANS, vec![reason()]),
+        Restore => {
+            ("Restore, and discard later commits".into(), ONLY_PLANS, vec![time(), reason()])
+        }
+        Approve => (
+            format!("Approve the {plan}"),
+            "This signs the plan above. Another user executes it.",
+            vec![reason()],
+        ),
+        Reject => (format!("Reject the {plan}"), "This ends the request.", vec![reason()]),
+        Dismiss => (format!("Dismiss the {plan}"), "The plan is dropped.", consent()),
+        Hold if given == "end" => {
+            ("End the hold".into(), "Automatic failover is possible again.", vec![reason()])
+        }
+        Hold => {
+            let fields = vec![field("For", Kind::Duration, "1h"), reason()];
+            (
+                "Hold automatic role changes".into(),
+                "There is no automatic failover meanwhile.",
+                fields,
+            )
+        }
+        Evacuate | ApproveEvacuation | StopEvacuation => {
+            let fields =
+                vec![choice("Region", model.regions(), Some(&model.shown_region())), reason()];
+            match action {
+                Evacuate => {
+                    ("Evacuate a region".into(), "The plan and its confirmation follow.", fields)
+                }
+                StopEvacuation => {
+                    ("Stop an evacuation".into(), "No further role change begins.", fields)
+                }
+                _ => (
+                    "Approve an evacuation".into(),
+                    "The plans and their confirmation follow.",
+                    fields,
+                ),
+            }
+        }
+        Start
+            if let Some(runbook) =
+                view.runbooks.available.iter().find(|runbook| runbook.id == given) =>
+        {
+            let fields = Some(parameters(model, runbook)).filter(|fields| !fields.is_empty());
+            (
+                format!("Start “{}”", runbook.title),
+                "Starting a runbook changes nothing.",
+                fields.unwrap_or_else(consent),
+            )
+        }
+        Done => (format!("Finish {step}"), "The run goes on to the next step.", vec![note()]),
+        Answer => {
+            let option =
+                given.parse().ok().and_then(|n: usize| at?.0.options.get(n.checked_sub(1)?));
+            (
+                format!("Answer “{}”", option.map_or(given, String::as_str)),
+                "The answer is recorded.",
+                vec![note()],
+            )
+        }
+        Request => {
+            let current = at.map(|(current, _)| current);
+            let restores = current
+                .and_then(|c| c.stages.first())
+                .is_some_and(|s| s.detail.starts_with("restore"));
+            let fields = restores
+                .then(time)
+                .into_iter()
+                .chain([field("Reason", Kind::Optional, "")])
+                .collect();
+            match current.and_then(|current| current.command.as_ref()) {
+                Some(command) => {
+                    return (format!("Run {step}"), format!("This runs `{command}` now."), fields);
+                }
+                None => (format!("Request {step}"), ONLY_PLANS, fields),
+            }
+        }
+        Skip => (format!("Skip {step}"), "The run goes on without it.", vec![reason()]),
+        Waive => (
+            format!("Waive the simulation of {step}"),
+            "The plan can then be executed.",
+            vec![reason()],
+        ),
+        RetryStep => (format!("Retry {step}"), "The step begins again.", consent()),
+        EndDrill => ("End the drill".into(), "Its faults are healed, and it is scored.", consent()),
+        Abort => ("Abort the run".into(), "Nothing is undone.", vec![reason()]),
+        Note => (
+            "Add a note".into(),
+            "It is kept in the audit log.",
+            vec![field("Note", Kind::Required, "")],
+        ),
+        Verify => {
+            ("Verify the cluster".into(), "This commits a test write and reads it back.", consent())
+        }
+        Take => ("Take command of the incident".into(), "You become its commander.", consent()),
+        Acknowledge => (
+            "Reset the failover limits".into(),
+            "Another automatic failover may follow at once.",
+            vec![reason()],
+        ),
+        CloseReview => {
+            ("Close the break-glass review".into(), "It is kept in the audit log.", vec![reason()])
+        }
+        Remove => (format!("Remove {given}"), "A confirmation follows.", vec![reason()]),
+        _ => (
+            format!("{} {given}", action.name()),
+            "This takes effect at once, without a plan.",
+            vec![reason()],
+        ),
+    };
+    (title, effect.into(), fields)
+}
+
+fn parameters(model: &Model, runbook: &RunbookSummary) -> Vec<Field> {
+    let one = |param: &crate::model::runbook::ParamSummary| match (
+        param.is_node,
+        param.default.as_deref(),
+    ) {
+        (true, default) => choice(&param.name, prompt::ranked_nodes(model), default.or(Some(""))),
+        (false, default) => field(&param.name, Kind::Required, default.unwrap_or_default()),
+    };
+    // An older plane names only the parameters without a default.
+    let required = runbook.required.iter().filter(|_| runbook.params.is_empty());
+    runbook
+        .params
+        .iter()
+        .map(one)
+        .chain(required.map(|name| field(name, Kind::Required, "")))
+        .collect()
+}
+
+impl Form {
+    /// Inserts pasted text into the selected field, if that takes text.
+    pub(crate) fn paste(&mut self, text: &str) {
+        if let Some(field) = self.fields.get_mut(self.at).filter(|field| field.choices().is_empty())
+        {
+            line::paste(&mut field.input, text);
+            self.is_edited |= !text.is_empty();
+        }
+    }
+
+    fn argument(&self) -> String {
+        let values =
+            self.fields.iter().filter(|field| field.kind != Kind::Consent).map(|field| match self
+                .action
+            {
+                Action::Start => format!("{}={}", field.label, shell_words::quote(field.value())),
+                _ if field.kind == Kind::Time => field.value().replacen(' ', "T", 1),
+                _ => field.value().to_owned(),
+            });
+        std::iter::once(self.given.clone())
+            .chain(values)
+            .collect::<Vec<_>>()
+            .join(" ")
+            .trim()
+            .to_owned()
+    }
+
+    /// Handles Enter, and returns whether to send the form. An untouched form is sent only from its button.
+    fn enter(&mut self, model: &Model) -> bool {
+        let is_held = model.moment.now.since(self.last_enter) < REPEAT_GAP;
+        self.last_enter = model.moment.now;
+        let checked = self.fields.iter().take(self.at + 1).enumerate();
+        if let Some((at, why)) =
+            checked.filter_map(|(at, field)| Some((at, field.problem(model.moment.wall)?))).next()
+        {
+            (self.at, self.hint) = (at, why);
+        } else if self.at + usize::from(self.is_edited) < self.fields.len() {
+            self.at += 1;
+        } else if model.burst.1 > 1 {
+            TOGETHER.clone_into(&mut self.hint);
+        } else if is_held {
+            "Enter came too quickly: press Enter again".clone_into(&mut self.hint);
+        } else if let Some(why) = self.action.unavailable(model) {
+            self.hint = why;
+        } else {
+            return true;
+        }
+        false
+    }
+}
+
+pub(crate) fn on_key(model: &mut Model, key: &KeyEvent, mut form: Box<Form>) -> Vec<Command> {
+    form.hint.clear();
+    if key.code == KeyCode::Enter && form.enter(model) {
+        return act(model, form.action, &form.argument());
+    }
+    match (key.code, form.fields.get(form.at).map(Field::choices)) {
+        (KeyCode::Enter, _) => {}
+        (KeyCode::Down | KeyCode::Tab, _) => form.at = (form.at + 1).min(form.fields.len()),
+        (KeyCode::Up | KeyCode::BackTab, _) => form.at = form.at.saturating_sub(1),
+        (_, Some(choices)) if choices.is_empty() => {
+            let input = &mut form.fields[form.at].input;
+            let before = input.value().to_owned();
+            line::edit(input, key);
+            form.is_edited |= input.value() != before;
+        }
+        (KeyCode::Left | KeyCode::Right, Some(choices)) => {
+            let at = choices.iter().position(|value| *value == form.fields[form.at].value());
+            let by = if key.code == KeyCode::Left { choices.len() - 1 } else { 1 };
+            let value = choices[at.map_or(0, |at| (at + by) % choices.len())].to_owned();
+            (form.fields[form.at].input, form.is_edited) = (Input::new(value), true);
+        }
+        _ => {}
+    }
+    model.overlay = Some(Overlay::Form(form));
+    vec![]
+}

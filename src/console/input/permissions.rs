@@ -1,0 +1,102 @@
+//! What this user may do, and so what the console offers and suggests.
+
+use super::command::Action;
+use crate::access::permissions::{Permission, Permissions};
+use crate::console::model::{Access, Model, Screen};
+use crate::model::text::counted;
+use crate::model::view::Maker;
+use crate::presentation::next_step::{self, NextStep, User};
+
+/// The focus while it is on the summary's NEXT line, and on no panel.
+pub(crate) const NEXT: &str = "next";
+
+impl Model {
+    pub(crate) fn user(&self) -> User<'_> {
+        let door = self.door();
+        let may = match door.access {
+            _ if self.replay.is_some() => Permissions::NONE,
+            Access::ReadOnly => Permissions::NONE,
+            Access::Operator => door.permissions.unsigned(),
+            Access::Approver => door.permissions,
+        };
+        User { name: &door.who, may }
+    }
+
+    /// This user's next step, on the screens whose summary has one.
+    pub(crate) fn next_step(&self) -> Option<NextStep> {
+        let (view, user) = (self.view().filter(|_| !self.is_old())?, self.user());
+        let asks = self.drill.as_ref().is_some_and(|drill| drill.question.is_some());
+        let next = match self.place() {
+            Screen::Cluster | Screen::Drill if asks => {
+                NextStep::yours("answer the drill's question", Some("pick".into()))
+            }
+            Screen::Drill if self.drill.as_ref()?.report.ending.is_empty() => {
+                next_step::of_cluster(view, user, self.since())
+            }
+            Screen::Cluster => next_step::of_cluster(view, user, self.since()),
+            Screen::Plan | Screen::Approvals => next_step::of_plan(view, view.plan.as_ref()?, user),
+            Screen::Runbook if matches!(view.source, Maker::Agent(_)) => {
+                next_step::of_cluster(view, user, self.since())
+            }
+            Screen::Runbook => next_step::of_run(view, self.runbook_run()?, user),
+            _ => return None,
+        };
+        let opens = |command: &String| {
+            let action = Action::by_name(command.split(' ').next().unwrap_or_default());
+            action.is_some_and(|action| action.unavailable(self).is_none())
+        };
+        Some(NextStep { command: next.command.filter(opens), ..next })
+    }
+
+    /// The command that Enter opens, while the focus is on the NEXT line.
+    pub(crate) fn focused_command(&self) -> Option<String> {
+        self.focus().is_none_or(|focus| focus == NEXT).then(|| self.next_step()?.command)?
+    }
+}
+
+impl Action {
+    /// Why the plane would refuse the command to this user, though perhaps not to another.
+    pub(crate) fn forbidden(self, model: &Model) -> Option<String> {
+        use Action::*;
+        if !self.is_mutating() {
+            return None;
+        }
+        let User { name, may } = model.user();
+        let request = model.view().and_then(|view| view.approvals.request.as_ref());
+        let is_allowed = match self {
+            _ if model.door().access == Access::ReadOnly => {
+                return Some("this session is read-only".into());
+            }
+            _ if model.door().access == Access::Operator && self.is_signed() => {
+                return Some("needs an approver: this identity has no approval key or is not allowed to approve".into());
+            }
+            _ if model.replay.is_some() => {
+                return Some("this is a replay; press Esc to leave it".into());
+            }
+            Switchover | FreeReplay | Failback | Resume | Dismiss | Evacuate | StopEvacuation => {
+                may.has(Permission::Plan)
+            }
+            AcceptLoss | Restore => may.has(Permission::Plan) && may.has(Permission::AcceptLoss),
+            Acknowledge | Hold | Verify | Drain | Undrain | Restart => may.has(Permission::Operate),
+            Add | Remove | Readmit => may.has(Permission::Manage),
+            Approve | Reject | ApproveEvacuation | CloseReview => may.has(Permission::Approve),
+            Execute => request.is_none() || may.executes(request),
+            BreakGlass => true,
+            _ => may.runs_runbooks(),
+        };
+        match (self, request) {
+            _ if !is_allowed => Some("your roles do not allow it".into()),
+            (Execute, Some(request)) if request.missing_for(name) > 0 => Some(format!(
+                "the plan needs {} from another user",
+                counted(request.missing_for(name), "more approval")
+            )),
+            (Approve | Reject, Some(request)) if request.requested_by.as_deref() == Some(name) => {
+                Some("you requested it, and cannot approve it".into())
+            }
+            (Approve, Some(request)) if request.eligible.iter().all(|other| other != name) => {
+                Some("the plan needs no approval from you".into())
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The summary's four answers, and what turns each good one bad.
+
+use super::super::model::Screen;
+use super::*;
+use crate::model::approval::Remark;
+use crate::model::loss::LossAccount;
+use crate::model::route::{RouteState, RouteStatus};
+use crate::model::view::{ClusterState, Maker};
+
+/// The healthy cluster with a PgBouncer on each of three nodes.
+fn pooled(states: [RouteState; 3]) -> ClusterView {
+    let mut view = night::pay_ledger();
+    let route = |(node, state): (&crate::model::view::NodeView, RouteState)| RouteStatus {
+        name: "pooler".into(),
+        kind: "pgbouncer".into(),
+        node: Some(node.node.clone()),
+        state,
+        why: if state == RouteState::Failed { "connection refused".into() } else { String::new() },
+    };
+    view.routes = view.nodes.iter().zip(states).map(route).collect();
+    if states.contains(&RouteState::Failed) {
+        view.state = ClusterState::Degraded;
+    }
+    view
+}
+
+#[test]
+fn dead_poolers_turn_the_first_answer_bad_on_the_cluster_screen_and_in_the_war_room() {
+    use RouteState::{Failed, Routed, Unknown};
+    for (states, answer) in [
+        ([Routed; 3], "Applications can write to pg-dub-1"),
+        ([Routed, Failed, Routed], "Some applications cannot write"),
+        ([Failed; 3], "Applications cannot write"),
+        ([Unknown; 3], "the routes are not tested"),
+    ] {
+        for screen in [Screen::Cluster, Screen::WarRoom] {
+            let m = Model { screen, ..model((80, 24), &[pooled(states)]) };
+            assert_shows(&m, answer);
+            assert_eq!(text(&m).contains("start or repair PgBouncer"), states.contains(&Failed));
+        }
+    }
+    assert_shows(&model((80, 24), &[pooled([Failed; 3])]), "failed connection refused");
+}
+
+#[test]
+fn a_pooler_that_stays_paused_is_named_as_the_cause() {
+    let m = model((80, 24), &[pooled([RouteState::Paused; 3])]);
+    for words in ["Applications cannot write", "is still paused on", "resume PgBouncer"] {
+        assert_shows(&m, words);
+    }
+}
+
+#[test]
+fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
+    let mut view = night::failing_over();
+    view.nodes[1].verdict = crate::model::view::Verdict::Degraded;
+    assert_shows(
+        &Model { screen: Screen::WarRoom, ..model((160, 48), &[view]) },
+        "pg-dub-2 NEXT PRIMARY",
+    );
+}
+
+#[test]
+fn a_silent_standby_that_still_streams_has_lost_only_its_agent() {
+    use crate::model::{Span, reason::*, view::Verdict};
+    for (seconds, words) in [(3, "pg-dub-2 is down"), (11, "pg-dub-2 has lost its agent")] {
+        let mut view = night::pay_ledger();
+        let (node, age) = (&mut view.nodes[1], Some(Span::secs(seconds)));
+        (node.verdict, node.heartbeat_age) = (Verdict::Failed, age);
+        node.reason = NodeReason::Silent { age, seeing: 0, observers: 3 };
+        let list = vec![Amiss::Node { node: node.node.clone(), verdict: node.verdict }];
+        (view.state, view.reason) = (ClusterState::Degraded, StateReason::Unwell { list });
+        assert_shows(&model((80, 24), &[view]), words);
+    }
+}
+
+#[test]
+fn a_failed_probe_or_a_hold_is_not_called_nothing() {
+    assert_shows(&model((80, 24), &[night::pay_ledger()]), "Nothing is wrong");
+    let mut probed = night::pay_ledger();
+    let probe =
+        serde_json::json!({"name": "checkout", "kind": "http", "state": "failed", "why": "503"});
+    probed.probes.push(serde_json::from_value(probe).unwrap());
+    assert_shows(&model((80, 24), &[probed]), "Probe checkout: failed");
+}
+
+#[test]
+fn an_unknown_loss_stays_in_the_summary_after_the_failover() {
+    let mut view = night::verified();
+    let run = view.run.as_mut().unwrap();
+    run.ended = Some(view.made);
+    assert_shows(&model((80, 24), std::slice::from_ref(&view)), "None lost in the failover");
+    view.run.as_mut().unwrap().rpo = Some(LossAccount::Unknown { why: "asynchronous".into() });
+    assert_shows(&model((80, 24), &[view]), "The last writes before the failover may be lost");
+}
+
+fn next_for(name: &str, permissions: &str, view: &ClusterView) -> (String, Option<String>) {
+    let mut m = model((80, 24), std::slice::from_ref(view));
+    m.doors[0].who = name.into();
+    feed(&mut m, 0, Event::Permissions(0, permissions.into()));
+    let next = m.next_step().unwrap();
+    (next.text.split(" the ").next().unwrap().to_owned(), next.command)
+}
+
+#[test]
+fn each_user_is_told_their_own_next_step() {
+    const ALL: &str = "plan,operate,approve,execute,execute-approved";
+    let mut view = guided::awaiting_approval();
+    let waits = |text: &str| (text.to_owned(), None);
+    assert_eq!(next_for("admin-2", ALL, &view), ("You: approve".into(), Some("approve".into())));
+    assert_eq!(
+        next_for("sre-lead", ALL, &view),
+        waits("Waiting for admin-2 or oncall-ab to approve")
+    );
+
+    let approval = Remark { by: "admin-2".into(), at: view.made, text: "ok".into() };
+    view.approvals.request.as_mut().unwrap().approvals.push(approval);
+    assert_eq!(next_for("admin-2", ALL, &view), waits("Waiting for sre-lead to execute"));
+    assert_eq!(next_for("sre-lead", ALL, &view), ("You: execute".into(), Some("execute".into())));
+    assert_eq!(next_for("planner", "plan", &view), waits("Waiting for an operator to execute"));
+}
+
+#[test]
+fn a_run_that_does_not_lead_to_the_pending_plan_does_not_hide_it() {
+    let mut view = guided::with_runbook(Some(0));
+    assert_eq!(next_for("admin-2", "plan,approve", &view).1.unwrap(), "runbook 1");
+    view.runbooks.runs[0].steps.retain(|step| step.id != "switchover");
+    assert_eq!(next_for("admin-2", "plan,approve", &view).1.unwrap(), "approve");
+}
+
+#[test]
+fn without_a_plane_the_last_step_stays_and_is_marked_stale() {
+    let before = guided::with_runbook(Some(1));
+    let mut m = model((80, 24), std::slice::from_ref(&before));
+    keys(&mut m, &letters("8"));
+    let source = Maker::Agent(before.nodes[0].node.clone());
+    let of_agent = ClusterView { source, records: vec![], runbooks: Default::default(), ..before };
+    feed(&mut m, 300, Event::View(0, Box::new(of_agent)));
+    assert_shows(&m, "STALE");
+    assert_shows(&m, "Step 2 of 4");
+    assert_eq!(m.focused_command(), None);
+}

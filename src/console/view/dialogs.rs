@@ -1,0 +1,120 @@
+//! Menus and forms. They are drawn at the bottom, so that what they are about stays visible.
+
+use ratatui::Frame;
+use ratatui::layout::Rect;
+use ratatui::text::{Line, Span as Text};
+use ratatui::widgets::Paragraph;
+use unicode_width::UnicodeWidthStr as _;
+
+use super::super::model::Model;
+use super::super::theme::Role;
+use super::glyph::Border;
+use super::overlay::window;
+use super::page::left;
+use super::{parts, piece};
+use crate::console::input::form::{Form, Kind};
+use crate::console::input::menu::Menu;
+use crate::presentation::{Ink, Said};
+
+const WIDTH_MAX: u16 = 76;
+
+/// Draws `lines` in a box at the bottom of `area`, scrolled to keep the line `shown` in view.
+fn place(
+    model: &Model,
+    frame: &mut Frame<'_>,
+    area: Rect,
+    title: &str,
+    lines: Vec<Line<'static>>,
+    shown: usize,
+) {
+    let widest = lines.iter().map(Line::width).chain([title.width() + 4]).max().unwrap_or(0);
+    let width = u16::try_from(widest + 3).unwrap_or(WIDTH_MAX).min(WIDTH_MAX).min(area.width - 2);
+    let rows = u16::try_from(lines.len()).unwrap_or(u16::MAX).min(area.height.saturating_sub(3));
+    let corner = Rect { x: area.x + 2, y: area.bottom() - rows - 3, width, height: rows + 2 };
+    let title = crate::model::text::visible(title);
+    let inside = window(model, frame, corner, (width, rows), &title, Border::Light, Role::Key);
+    let top = u16::try_from(shown + 1).unwrap_or(0).saturating_sub(rows);
+    frame.render_widget(Paragraph::new(lines).scroll((top, 0)), inside);
+}
+
+fn cursor(model: &Model, is_selected: bool) -> Text<'static> {
+    piece(model, Ink::Key, format!("{} ", if is_selected { model.glyphs.selected() } else { " " }))
+}
+
+fn inner_width(area: Rect) -> usize {
+    usize::from(WIDTH_MAX.min(area.width - 2)) - 3
+}
+
+pub(super) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, menu: &Menu) {
+    let width = inner_width(area);
+    let mut lines: Vec<_> = menu
+        .question
+        .lines()
+        .flat_map(|text| parts::said(model, &Said::text(text), 1, width))
+        .collect();
+    let mut shown = 0;
+    for (at, item) in menu.items.iter().enumerate() {
+        let is_selected = menu.at == Some(at);
+        let said = match item.unavailable(model) {
+            Some(why) => {
+                Said::new().say(Ink::Muted, format!("{} ({why})", item.label.trim_end_matches('…')))
+            }
+            None => Said::new().say(if is_selected { Ink::Strong } else { Ink::Text }, &item.label),
+        };
+        let mut rows = parts::said(model, &said, 2, width);
+        if let Some(first) = rows.first_mut() {
+            first.spans[0] = cursor(model, is_selected);
+        }
+        let style =
+            if is_selected { model.theme.style(Role::Selected) } else { Default::default() };
+        lines.extend(rows.into_iter().map(|row| row.style(style)));
+        shown = if is_selected { lines.len() - 1 } else { shown };
+    }
+    place(model, frame, area, &menu.title, lines, shown);
+}
+
+pub(super) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, form: &Form) {
+    let width = inner_width(area);
+    let column = form.fields.iter().map(|field| field.label.width()).max().unwrap_or(0).min(20) + 2;
+    let mut lines = vec![];
+    for (at, field) in form.fields.iter().enumerate() {
+        let (is_selected, value) = (form.at == at, field.input.value());
+        let mut line = Line::from(vec![
+            cursor(model, is_selected),
+            piece(model, Ink::Muted, left(&field.label, column)),
+        ]);
+        let room = width.saturating_sub(column + 3);
+        match field.choices().as_slice() {
+            [] if is_selected => line.extend(parts::field(model, &field.input, room)),
+            [] => line.push_span(piece(model, Ink::Text, super::page::fit(value, room))),
+            _ => line.extend(
+                [(Ink::Key, "← "), (Ink::Strong, value), (Ink::Key, " →")]
+                    .map(|(ink, text)| piece(model, ink, text)),
+            ),
+        }
+        let example = match field.kind {
+            Kind::Optional => " optional".into(),
+            Kind::Time => format!(" such as {}", model.moment.wall.seconds()),
+            _ => String::new(),
+        };
+        line.extend(value.is_empty().then(|| piece(model, Ink::Muted, example)));
+        // The box keeps its width while text is typed.
+        line.push_span(Text::raw(" ".repeat(width.saturating_sub(line.width()))));
+        lines.push(line);
+    }
+    let on_button = form.at == form.fields.len();
+    let button = Text::styled(
+        "[ Send ]",
+        model.theme.style(if on_button { Role::badge(Ink::Warn) } else { Role::Muted }),
+    );
+    let said = match form.hint.as_str() {
+        "" => Said::new().say(Ink::Muted, &form.effect),
+        hint => Said::new().say(Ink::Bad, hint),
+    };
+    let mut last = parts::said(model, &said, 12, width);
+    if let Some(first) = last.first_mut() {
+        first.spans.splice(..1, [cursor(model, on_button), button, Text::raw("  ")]);
+    }
+    lines.extend(last);
+    place(model, frame, area, &form.title, lines, form.at + 1);
+}

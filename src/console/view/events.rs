@@ -1,0 +1,83 @@
+//! The panel of recent events: one line each, newest first, with routine records folded.
+
+use ratatui::text::Line;
+
+use super::super::model::Model;
+use super::page::{Panel, beginning, left};
+use super::{parts, piece};
+use crate::model::record::{ChainVerdict, ChainedRecord, shape};
+use crate::model::text::counted;
+use crate::model::view::{ClusterView, Maker};
+use crate::presentation::events::{event, is_routine};
+use crate::presentation::{Ink, Said, number};
+
+/// The most events in the panel. The Audit screen has all records.
+const EVENTS_MAX: usize = 60;
+
+/// The newest record of each run of routine or repeated ones, with their number and the oldest one's.
+pub(super) fn folded(view: &ClusterView, most: usize) -> Vec<(&ChainedRecord, usize, u64)> {
+    let alike =
+        |a: &ChainedRecord, b: &ChainedRecord| match (is_routine(&a.record), is_routine(&b.record))
+        {
+            (false, false) => {
+                a.record.rule == b.record.rule && shape(&a.record.text) == shape(&b.record.text)
+            }
+            (first, second) => first && second,
+        };
+    let runs = view.records.chunk_by(alike).rev().take(most);
+    runs.filter_map(|run| Some((run.last()?, run.len(), run.first()?.number))).collect()
+}
+
+/// One event. `hide` rewrites its text for the audience.
+pub(super) fn line(
+    model: &Model,
+    (chained, count): (&ChainedRecord, usize),
+    clock: usize,
+    width: usize,
+    hide: impl Fn(&str) -> String,
+) -> Line<'static> {
+    let record = &chained.record;
+    let (mark, ink, text) = match is_routine(record) {
+        true => (model.glyphs.dot(), Ink::Muted, counted(count, "routine change")),
+        false => {
+            let (mark, ink, text) = event(record);
+            let times = if count > 1 { format!("{count} times: ") } else { String::new() };
+            (model.glyphs.mark(mark), ink, times + &hide(&text))
+        }
+    };
+    Line::from(vec![
+        piece(model, Ink::Muted, format!(" {}  ", left(&model.clock(record.wall), clock))),
+        piece(
+            model,
+            ink,
+            format!("{} {}", left(mark, 1), beginning(&text, width.saturating_sub(clock + 6))),
+        ),
+    ])
+}
+
+/// The panel, below the panels `above`.
+pub(super) fn panel<'a>(
+    model: &Model,
+    view: &ClusterView,
+    above: &[Panel<'_>],
+    width: usize,
+) -> Panel<'a> {
+    let events = folded(view, parts::visible_events(model, above, EVENTS_MAX));
+    let clock = events.last().map_or(9, |(oldest, ..)| model.clock_cells(oldest.record.wall));
+    let row = |(record, count, _): &(&ChainedRecord, usize, u64)| {
+        line(model, (record, *count), clock, width, str::to_owned)
+    };
+    let mut lines: Vec<_> = events.iter().map(row).collect();
+    let marks = events.iter().map(|(.., oldest)| oldest.to_string()).enumerate().collect();
+    let elsewhere = view.chain == ChainVerdict::Elsewhere;
+    let kept = match elsewhere {
+        true => "stored on the plane".to_owned(),
+        false if matches!(view.source, Maker::Words(_)) => "since attaching; not stored".to_owned(),
+        false => format!("{} in the audit log", number::count(view.record_count)),
+    };
+    if lines.is_empty() && elsewhere {
+        let missing = "the audit log is unavailable until a control plane is reachable";
+        lines = parts::said(model, &Said::new().say(Ink::Muted, missing), 1, width);
+    }
+    Panel::marked("facts", "EVENTS", lines, marks).first(None).fact(Ink::Muted, kept)
+}

@@ -1,0 +1,179 @@
+//! The bottom line: the screens and their keys, the keys of a dialog, or the command prompt.
+
+use ratatui::Frame;
+use ratatui::layout::Rect;
+use ratatui::text::{Line, Span as Text};
+use tui_input::Input;
+use unicode_width::UnicodeWidthStr as _;
+
+use super::super::model::{Model, Overlay, Screen};
+use super::super::theme::Role;
+use super::page::{Page, beginning};
+use super::{parts, piece};
+use crate::console::input::command::Action;
+use crate::console::input::confirm::Field;
+use crate::console::input::prompt::completions;
+use crate::presentation::Ink;
+
+/// The screens in the bar, each with its rank. A narrow bar drops the highest rank first.
+const SCREENS: [(Action, Screen, &str, u8); 8] = [
+    (Action::Fleet, Screen::Fleet, "Fleet", 3),
+    (Action::Cluster, Screen::Cluster, "Cluster", 2),
+    (Action::Plan, Screen::Plan, "Plan", 8),
+    (Action::Run, Screen::Run, "Run", 9),
+    (Action::Approvals, Screen::Approvals, "Approvals", 5),
+    (Action::Audit, Screen::Audit, "Audit", 6),
+    (Action::WarRoom, Screen::WarRoom, "War room", 7),
+    (Action::Runbook, Screen::Runbook, "Runbook", 4),
+];
+/// The rank of the keys that work on most screens, and that the help lists.
+const COMMON: u8 = 10;
+
+struct Entry {
+    key: String,
+    label: String,
+    rank: u8,
+    is_current: bool,
+}
+
+pub(super) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: Rect) {
+    let width = usize::from(area.width);
+    let line = match &model.overlay {
+        Some(Overlay::Palette { input, .. }) => prompt(model, input, width),
+        Some(Overlay::Filter(input)) => {
+            typed(model, " /", input, "Enter applies, Esc clears", width)
+        }
+        Some(overlay) => bar(model, of_dialog(model, overlay), width),
+        None if model.prefix.is_some() => {
+            bar(model, fixed(&[("", "press the next key"), ("Esc", "close")]), width)
+        }
+        None => bar(model, of_page(model, page), width),
+    };
+    frame.render_widget(line, area);
+    frame.buffer_mut().set_style(area, model.theme.style(Role::Surface));
+}
+
+fn fixed(hints: &[(&str, &str)]) -> Vec<Entry> {
+    let hint = |(key, label): &(&str, &str)| Entry {
+        key: (*key).into(),
+        label: (*label).into(),
+        rank: 0,
+        is_current: false,
+    };
+    hints.iter().map(hint).collect()
+}
+
+fn of_dialog(model: &Model, overlay: &Overlay) -> Vec<Entry> {
+    let copy = super::keys_of(model, Action::Copy).into_iter().next().unwrap_or_default();
+    match overlay {
+        Overlay::Confirm(confirm) if confirm.broken.is_some() => {
+            fixed(&[("Esc", "close; nothing was done")])
+        }
+        Overlay::Confirm(confirm) if confirm.field == Field::Reason => {
+            fixed(&[("type a reason", ""), ("Enter", "next"), ("Esc", "cancel")])
+        }
+        Overlay::Confirm(_) | Overlay::Sure(_) | Overlay::Evacuation(_) => {
+            fixed(&[("type the name", ""), ("Enter", "confirm the full name"), ("Esc", "cancel")])
+        }
+        Overlay::Menu(_) => fixed(&[("↑↓", "select"), ("Enter", "choose"), ("Esc", "close")]),
+        Overlay::Form(_) => fixed(&[
+            ("↑↓", "field"),
+            ("←→", "choose"),
+            ("Enter", "next, or send"),
+            ("Esc", "cancel"),
+        ]),
+        Overlay::Help { .. } => fixed(&[("type", "to search"), ("↑↓", "scroll"), ("Esc", "close")]),
+        Overlay::ReadAll { .. } => fixed(&[("↑↓", "scroll"), (&copy, "copy"), ("Esc", "close")]),
+        _ => fixed(&[("Enter", "close"), (&copy, "copy"), ("Esc", "close")]),
+    }
+}
+
+fn of_page(model: &Model, page: &Page<'_>) -> Vec<Entry> {
+    use Action::*;
+    let hint = |action: Action, label: String, rank: u8, is_current: bool| {
+        Some(Entry {
+            key: super::keys_of(model, action).into_iter().next()?,
+            label,
+            rank,
+            is_current,
+        })
+    };
+    let place = if model.place() == Screen::Runbooks { Screen::Runbook } else { model.place() };
+    let request = model.view().and_then(|view| view.approvals.request.as_ref());
+    let screens = SCREENS.iter().map(|(action, screen, label, rank)| match action {
+        Approvals if request.is_some_and(|request| request.missing() > 0) => {
+            hint(*action, format!("{label}(1)"), 2, *screen == place)
+        }
+        _ => hint(
+            *action,
+            (*label).into(),
+            if *screen == place { 2 } else { *rank },
+            *screen == place,
+        ),
+    });
+    let own = page.keys.iter().filter(|key| SCREENS.iter().all(|(action, ..)| action != *key)).map(
+        |action| {
+            let (label, rank) = match action {
+                Earlier if model.replay.is_some() => ("earlier", 1),
+                Later if model.replay.is_some() => ("later", 1),
+                Open | Back | Next | NextPanel | ReadAll | Why | Earlier | Later => {
+                    (action.short(), COMMON)
+                }
+                _ => (action.short(), 1),
+            };
+            hint(*action, label.into(), rank, false)
+        },
+    );
+    let always = [Menu, Palette, Help].map(|action| hint(action, action.short().into(), 0, false));
+    screens.chain(own).chain(always).flatten().collect()
+}
+
+/// The hints that fit. None is cut.
+fn bar(model: &Model, mut hints: Vec<Entry>, width: usize) -> Line<'static> {
+    let cells = |hints: &[Entry]| {
+        hints.iter().map(|hint| hint.key.width() + hint.label.width() + 3).sum::<usize>()
+    };
+    while cells(&hints) > width + 1 {
+        let Some(at) = (0..hints.len()).max_by_key(|at| hints[*at].rank) else { break };
+        hints.remove(at);
+    }
+    let mut line = Line::from(Text::raw(" "));
+    for Entry { key, label, is_current, .. } in hints {
+        line.push_span(piece(model, Ink::Key, format!("{key} ")));
+        line.push_span(piece(
+            model,
+            if is_current { Ink::Strong } else { Ink::Muted },
+            format!("{label}  "),
+        ));
+    }
+    line
+}
+
+/// A line that is being typed, and after it as much of `help` as fits.
+fn typed(model: &Model, sign: &str, input: &Input, help: &str, width: usize) -> Line<'static> {
+    let mut line = Line::from(piece(model, Ink::Key, sign));
+    line.extend(parts::field(model, input, width - 4));
+    let room = width.saturating_sub(line.width() + 4);
+    line.extend(
+        (room > 12).then(|| piece(model, Ink::Muted, format!("   {}", beginning(help, room)))),
+    );
+    line
+}
+
+fn prompt(model: &Model, input: &Input, width: usize) -> Line<'static> {
+    let text = input.value();
+    let (words, named) =
+        (completions(model, text), Action::by_name(text.split(' ').next().unwrap_or_default()));
+    let only = words.first().filter(|_| words.len() == 1).and_then(|word| Action::by_name(word));
+    let about = |action: Action| {
+        action.unavailable(model).map_or(action.doc().into(), |why| format!("unavailable: {why}"))
+    };
+    let help = match (named, only) {
+        _ if text.is_empty() => "Tab completes, ↑ recalls, Esc closes".into(),
+        (Some(action), _) if words.is_empty() || !text.contains(' ') => about(action),
+        (None, Some(action)) => format!("{}: {}", action.name(), about(action)),
+        _ if words.is_empty() => "unknown command".into(),
+        _ => words.join(" "),
+    };
+    typed(model, " :", input, &help, width)
+}

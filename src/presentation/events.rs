@@ -1,0 +1,90 @@
+//! Audit records as one-line events. The Audit screen has their full text.
+
+use super::Ink;
+use super::headline::Mark;
+use crate::engine::rules;
+use crate::model::plan::Plan;
+use crate::model::record::Record;
+
+/// Whether a record only repeats, or leads up to, what a notable one says.
+pub(crate) fn is_routine(record: &Record) -> bool {
+    match &*record.kind {
+        "command" | "step" | "phase" => true,
+        "state" => record.data["to"] != "CRITICAL" || record.data["from"] == "UNKNOWN",
+        "verdict" => {
+            let (from, to) = (&record.data["from"], &record.data["to"]);
+            to == "suspect" || to == "unknown" || from == "unknown" && to != "failed"
+        }
+        _ => matches!(
+            record.rule,
+            rules::SUSPECTING | rules::STABLE | rules::RUNBOOK_PLAN | rules::APPROVAL_REMINDER
+        ),
+    }
+}
+
+/// A record's symbol, colour and text.
+pub(crate) fn event(record: &Record) -> (Mark, Ink, String) {
+    use rules::*;
+    let (mark, ink) = match (record.rule, record.data["to"].as_str()) {
+        (VERDICT, Some("healthy"))
+        | (VERIFIED | APPROVED | INCIDENT_RESOLVED | ALERT_CLEARED | HEARD_AGAIN, _) => {
+            (Mark::Holds, Ink::Good)
+        }
+        (VERDICT, Some("failed"))
+        | (CLUSTER_STATE, Some("CRITICAL"))
+        | (
+            FAILED | GAVE_BACK | NO_CANDIDATE | BREAK_GLASS | BACKUP_FAILED | RUNBOOK_STEP_FAILED
+            | AUDIT_CONFLICT,
+            _,
+        ) => (Mark::Critical, Ink::Bad),
+        _ if record.kind == "outcome" => (Mark::Critical, Ink::Bad),
+        (PLAN_WAITS | PROPOSED | APPROVAL_REQUESTED | RUNBOOK_PAUSED, _) => {
+            (Mark::Yours, Ink::Warn)
+        }
+        (PLAN_RUNS | EXECUTED, _) => (Mark::Running, Ink::Warn),
+        (
+            VERDICT | ALERT_RAISED | HELD | HELD_BACK | INCIDENT_OPENED | REQUEST_REFUSED
+            | REJECTED | ROLE_TAKEN,
+            _,
+        ) => (Mark::Degraded, Ink::Warn),
+        _ => (Mark::None, Ink::Text),
+    };
+    (mark, ink, shortened(record).unwrap_or_else(|| record.text.clone()))
+}
+
+fn shortened(record: &Record) -> Option<String> {
+    let (data, text) = (&record.data, &record.text);
+    let plan = || Plan::from_evidence(data).map(|plan| super::next_step::title(&plan));
+    Some(match record.rule {
+        rules::VERDICT => {
+            let (node, to) = (data["node"].as_str()?, data["to"].as_str()?);
+            let why = text
+                .splitn(3, ": ")
+                .nth(2)
+                .filter(|_| to != "healthy")
+                .map(|why| format!(": {why}"));
+            let verb = if to == "failed" { "has" } else { "is" };
+            format!("{node} {verb} {to}{}", why.unwrap_or_default())
+        }
+        rules::CLUSTER_STATE => {
+            format!("The cluster is critical: {}", text.splitn(3, ": ").nth(2)?)
+        }
+        rules::PLAN_WAITS => format!("The policy proposes a {}", plan()?),
+        rules::PLAN_RUNS => format!("The policy started a {}", plan()?),
+        rules::PROPOSED => format!("{} requested a {}", record.actor, plan()?),
+        rules::APPROVAL_REQUESTED if !text.contains("; it replaces") => {
+            format!("The plan needs {}", text.split_once(") needs ")?.1.split_once(" by ")?.0)
+        }
+        rules::VERIFIED => {
+            let kind = text.split(':').next()?.rsplit(' ').next()?;
+            let took = super::number::span(crate::model::Span::millis(data["rto_ms"].as_u64()?));
+            let loss = match text.split_once(", RPO ")?.1.split(';').next()? {
+                "none (proved)" => "no data lost".into(),
+                loss => format!("data loss {loss}"),
+            };
+            format!("The {kind} succeeded in {took}, {loss}")
+        }
+        _ if record.kind == "runbook" => format!("Runbook {}", text.split_once(": ")?.1),
+        _ => return None,
+    })
+}

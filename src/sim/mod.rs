@@ -32,6 +32,8 @@ pub use {chaos::sharing as sharing_day, chaos::unattended, scenario::requirement
 #[cfg(test)]
 mod operations;
 #[cfg(test)]
+mod region_tests;
+#[cfg(test)]
 mod tests;
 
 pub use invariants::oracle::Violation;

@@ -364,7 +364,7 @@ impl World {
     }
 
     /// The signatures of both operators, each with their own key.
-    fn signed_by_both(&self, digest: &Digest) -> Vec<Approval> {
+    pub(super) fn signed_by_both(&self, digest: &Digest) -> Vec<Approval> {
         let (nonce, expires) =
             (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
         let signers = [OPERATOR, SECOND].into_iter().zip(self.keys.iter());

@@ -8,6 +8,7 @@ use super::world::{Conditions, Event, Fact, World};
 use crate::engine::{Engine, PersonOrder};
 use crate::model::loss::{FenceRung, LossAccount};
 use crate::model::plan::Plan;
+use crate::model::resilience::{DomainLoss, Places};
 use crate::model::topology::{Cluster, Policy};
 use crate::model::view::{ClusterView, Explanation, Outcome as RunOutcome, Phase};
 use crate::model::words::Part;
@@ -142,6 +143,11 @@ impl WarmCluster {
     pub fn view(&self) -> ClusterView {
         self.engine().view().clone()
     }
+    /// What the loss of each node, site and region would do.
+    pub(crate) fn domain_losses(&self, places: &Places) -> Vec<DomainLoss> {
+        self.engine().domain_losses(places)
+    }
+
     /// The plane's explanation of the current state.
     pub fn explain(&self) -> Explanation {
         self.engine().explain()

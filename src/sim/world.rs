@@ -245,9 +245,13 @@ impl World {
             world.form_sharing();
             return world.begun();
         }
-        let members: Members = world.hosts.iter().map(|h| h.record.me.clone()).collect();
+        let voters = world.hosts.iter().filter(|h| !h.node.non_voting);
+        let members: Members = voters.map(|h| h.record.me.clone()).collect();
         let holder = world.hosts[primary].record.me.clone();
-        let standby = |n: &&Node| n.role != Role::Witness && n.node_id != holder.node;
+        let standby = |n: &&Node| {
+            let is_near = cluster.neighbours(&holder.node).any(|near| *near == n.node_id);
+            n.role != Role::Witness && n.node_id != holder.node && !is_near
+        };
         let sync: Members = members
             .iter()
             .filter(|m| cluster.nodes.iter().filter(standby).any(|n| n.node_id == m.node))
@@ -259,7 +263,8 @@ impl World {
         let timeline = u32::try_from(epoch.0).unwrap_or(u32::MAX);
         for (index, host) in world.hosts.iter_mut().enumerate() {
             host.record = VoterRecord {
-                voters: Some(VoterSet { version: 1, members: members.clone() }),
+                voters: (!host.node.non_voting)
+                    .then(|| VoterSet { version: 1, members: members.clone() }),
                 epoch,
                 holder: Some(holder.clone()),
                 promised_max: cluster.lease,
@@ -452,6 +457,16 @@ impl World {
             founder: self.hosts[host].node.role == Role::Primary,
             terms: self.terms,
             synchronous_standbys: self.cluster.synchronous_standbys,
+            protection: self.cluster.protection,
+            non_voting: self
+                .cluster
+                .nodes
+                .iter()
+                .filter(|n| n.non_voting)
+                .map(|n| n.node_id.clone())
+                .collect(),
+            replicate_from: self.hosts[host].node.replicate_from.clone(),
+            neighbours: self.cluster.neighbours(&self.name(host)).cloned().collect(),
             declared_shares: self.cluster.declared_shares(),
             strategy: self.policy.strategy,
             reclaim_after: self.policy.reclaim_after,

@@ -3,8 +3,9 @@
 //! The seed picks a cluster shape and a schedule of arbitrary faults. Afterwards a core of hosts is
 //! repaired, the rest stays broken permanently, and the cluster must recover. These are
 //! TigerBeetle's two modes: uniformly random faults always heal eventually, and so hide livelocks.
-//! `sharing` covers multi-writer clusters, and `unattended` covers manual policies.
+//! `regions` covers synchronous fallback, `sharing` multi-writer clusters, and `unattended` covers manual policies.
 
+pub(crate) mod regions;
 pub mod sharing;
 pub mod unattended;
 
@@ -290,7 +291,17 @@ fn sync_count_faults(seed: u64, cluster: &Cluster) -> Vec<(Span, Fault)> {
 /// Runs the simulation for this seed.
 pub fn day(seed: u64, keep_facts: bool) -> Day {
     let mut random = Random::new(seed);
-    let (cluster, policy, conditions, words) = shape(&mut random);
+    let shape = shape(&mut random);
+    play((seed, random), keep_facts, shape, vec![])
+}
+
+/// Runs the random faults of a seed, and `more`, on a cluster.
+fn play(
+    (seed, mut random): (u64, Random),
+    keep_facts: bool,
+    (cluster, policy, conditions, words): (Cluster, Policy, Conditions, String),
+    more: Vec<(Span, Fault)>,
+) -> Day {
     let from_nothing = random.chance(100);
     let mut world = if from_nothing {
         World::unformed(&cluster, &policy, &conditions, seed)
@@ -308,7 +319,9 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
     // Replaced or manually written data may be all that is left. Then only an operator can choose
     // the authoritative history.
     let missettings = missettings(seed, &cluster);
-    let numbers = sync_count_faults(seed, &cluster);
+    // After a fallback, the last commits may have been on a host that is now broken or reinstalled.
+    let falls_back = !cluster.protection.is_default();
+    let numbers = if falls_back { vec![] } else { sync_count_faults(seed, &cluster) };
     let doubted = !missettings.is_empty() || !numbers.is_empty();
     let meddled = doubted
         || meddling.iter().any(|(_, f)| {
@@ -319,6 +332,7 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
     events.extend(meddling);
     events.extend(missettings);
     events.extend(numbers);
+    events.extend(more);
     events.sort_by_key(|(at, _)| *at);
     let mut removed: Vec<Whom> = vec![];
     for (at, fault) in events {
@@ -368,11 +382,12 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
     let owed = k > 0
         && !meddled
         && !world.may_be_unknown(broken)
+        && !regions::blocks_commits(&cluster, broken)
         && world.non_voters().is_empty()
         && !half_way;
     // With a broken node or manually written WAL, zero loss may be unprovable. An operator's
     // decision must then restore writes.
-    if !writable && owed && (broken.is_some() || by_hand) {
+    if !writable && owed && (broken.is_some() || by_hand || falls_back) {
         world.walked.decisions += 1;
         writable = world.operator_recovers(RECOVERY_MAX);
     }
@@ -386,7 +401,7 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
         // together with every copy known to have the acknowledged writes.
         let lost = world.hosts.iter().filter(|h| h.node.role != Role::Witness && !h.db.has_data);
         let copy_lost = lost.count() > k;
-        if (doubted || copy_lost) && !world.is_whole() {
+        if (doubted || copy_lost || falls_back) && !world.is_whole() {
             world.walked.decisions += 1;
             world.operator_recovers(RECOVERY_MAX);
             world.wait_until_whole(world.now + RECOVERY_MAX);
@@ -473,7 +488,8 @@ impl World {
     /// operator must decide.
     fn may_be_unknown(&self, broken: Option<usize>) -> bool {
         let Some(broken) = broken else { return false };
-        let (data, k) = (self.cluster.data_nodes().count(), self.cluster.synchronous_standbys);
+        let (data, k) =
+            (self.cluster.voting_data_nodes().count(), self.cluster.synchronous_standbys);
         // Data nodes that remain. They must still include k synchronous standbys.
         let without = if self.hosts[broken].node.role == Role::Witness { data } else { data - 1 };
         // The primary, k other nodes, and |S|−k+1 of any primary's standbys must remain without the
@@ -500,7 +516,9 @@ impl World {
     fn non_voters(&self) -> Vec<usize> {
         let newest =
             self.hosts.iter().filter_map(|h| h.record.voters.as_ref()).max_by_key(|v| v.version);
-        let votes = |h: &super::node::host::Host| newest.is_some_and(|v| v.contains(&h.record.me));
+        let votes = |h: &super::node::host::Host| {
+            h.node.non_voting || newest.is_some_and(|v| v.contains(&h.record.me))
+        };
         self.hosts.iter().enumerate().filter(|(_, h)| !votes(h)).map(|(i, _)| i).collect()
     }
 
@@ -515,7 +533,8 @@ impl World {
 
     /// Whether all standbys stream from the primary and all nodes vote in the same voter set.
     pub(super) fn is_whole(&self) -> bool {
-        let all_have_one = self.hosts.iter().all(|h| h.record.voters.is_some());
+        let all_have_one =
+            self.hosts.iter().all(|h| h.record.voters.is_some() || h.node.non_voting);
         self.everybody_follows()
             && self.non_voters().is_empty()
             && all_have_one
@@ -542,7 +561,9 @@ impl World {
                 || h.node.role == Role::Witness
                 || (h.db.running
                     && h.db.history.timeline == timeline
-                    && h.db.receiver.is_some_and(|r| r.streaming && r.from == primary))
+                    && h.db
+                        .receiver
+                        .is_some_and(|r| r.streaming && (r.from == primary || h.node.non_voting)))
         })
     }
 

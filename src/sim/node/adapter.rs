@@ -554,7 +554,12 @@ impl World {
         self.note_stopped(host, how, 1, None);
         let at = self.wall();
         if let Some(agent) = &mut self.hosts[host].agent {
-            agent.found.push(Found { at, what: what.into(), done: "stopped".into() });
+            agent.found.push(Found {
+                at,
+                what: what.into(),
+                done: "stopped".into(),
+                diverged: None,
+            });
         }
         let name = self.name(host);
         let said = if strange { what } else { "found writable without a lease: stopped" };

@@ -32,6 +32,7 @@ pub(crate) struct Agent {
     pub(crate) step: u64,
     pub(crate) task: Task,
     pub(crate) resource: Resource,
+    pub(crate) stalls: crate::agent::adapter::stalls::Stalls,
     pub(crate) state: ResourceState,
     pub(crate) since: Timestamp,
     pub(crate) trouble: String,

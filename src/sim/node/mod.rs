@@ -77,6 +77,7 @@ impl World {
         here.agent = Some(Agent {
             machine,
             born,
+            stalls: Default::default(),
             busy_until: Timestamp(0),
             wake: None,
             sequence: 0,
@@ -193,6 +194,19 @@ impl World {
         self.agent_done(host);
     }
 
+    fn note_stalls(&mut self, host: usize) {
+        let (cluster, now) = (&self.cluster, self.hosts[host].clock(self.now));
+        let host::Host { db, agent: Some(agent), .. } = &mut self.hosts[host] else { return };
+        if !db.running || !db.primary || !cluster.protection.falls_back() {
+            (agent.stalls, agent.resource.stalls) = Default::default();
+        } else if !db.hung {
+            let name = |peer: &usize| cluster.nodes[*peer].node_id.clone();
+            let streaming = db.senders.iter().map(|(peer, sender)| (name(peer), sender.flushed));
+            agent.resource.stalls =
+                agent.stalls.see(now, db.sync.0.iter().map(name), streaming, db.flushed);
+        }
+    }
+
     /// Feeds the adapter's observations into the state machine.
     pub(super) fn observe(&mut self, host: usize) {
         self.compare_log(host);
@@ -202,6 +216,7 @@ impl World {
         let receives =
             |(peer, sender): (&usize, &Sender)| (sender.flushed > Lsn(0)).then(|| self.name(*peer));
         let followers = self.hosts[host].db.senders.iter().filter_map(receives).collect();
+        self.note_stalls(host);
         let here = &mut self.hosts[host];
         let (now, backed) = (here.clock(self.now), here.is_backed());
         let (db, disk) = (&here.db, &here.disk);

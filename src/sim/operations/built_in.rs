@@ -137,7 +137,7 @@ fn region_failure() {
     let path = walk(&mut site, "region-failure", &[2], power_on_at("restore"));
     assert_eq!(
         path,
-        "scope alert quorum failover! decide accept-loss! routing others smoke-test communicate watch \
+        "scope alert quorum failover! decide accept-loss! routing others smoke-test communicate traffic watch \
          restore resync review"
     );
 }
@@ -179,9 +179,49 @@ fn quorum_not_achieved() {
     let mut site = Site::manual();
     site.inject(Fault::PowerOff(vec![Whom::MostOthers]));
     site.pass(Span::secs(10));
-    site.until(|view| view.runbooks.suggested().any(|r| r.id == "quorum-not-achieved"));
+    suggested(&mut site, "quorum-not-achieved");
     let path = walk(&mut site, "quorum-not-achieved", &[], power_on_at("restart"));
     assert_eq!(path, "nodes network quorum-size restart writable! failover verify");
+}
+
+#[test]
+fn a_run_goes_on_when_the_primary_that_it_waits_for_returns() {
+    let mut site = Site::new(scenario::POLICY, RBAC, Library::load(None).unwrap());
+    site.inject(Fault::PowerOff(vec![Whom::MostOthers]));
+    site.pass(Span::secs(10));
+    let epoch = site.view().epoch;
+    let path = walk(&mut site, "quorum-not-achieved", &[], power_on_at("restart"));
+    assert!(path.ends_with("restart writable verify") && site.view().epoch > epoch, "{path}");
+}
+
+#[test]
+fn a_task_is_not_done_while_the_cluster_contradicts_it() {
+    let text =
+        "{id: r, title: R, steps: [{id: a, task: Drain it., expect: 'nodes.exists(n, n.drained)'},
+        {id: b, action: {order: restart, node: node-3}}]}";
+    let runbook = crate::runbook::Runbook::parse(std::path::Path::new("r.yaml"), text).unwrap();
+    let mut site = Site::new(MANUAL, RBAC, Library::of([runbook]));
+    site.start("ann", "r", &[]).unwrap();
+    assert_refused(site.input("ann", done()), "step a is not done yet");
+    site.order("ann", PersonOrder::Drain { node: "node-2".into(), reason: Some("work".into()) })
+        .unwrap();
+    site.input("ann", done()).unwrap();
+    site.input("ann", request()).unwrap();
+    assert_eq!(site.records(crate::engine::rules::RESTARTED).len(), 1);
+}
+
+#[test]
+fn only_the_runbooks_of_the_engine_are_listed() {
+    let mut view = Site::manual().view();
+    let library = Library::load(None).unwrap();
+    let listed = |view: &ClusterView| {
+        let all = library.summaries(Some(view));
+        ["primary-failure", "redis-primary-failure"]
+            .map(|id| all.iter().any(|runbook| runbook.id == id))
+    };
+    assert_eq!(listed(&view), [true, false]);
+    view.engine = crate::model::DatabaseKind::Redis;
+    assert_eq!(listed(&view), [false, true]);
 }
 
 #[test]

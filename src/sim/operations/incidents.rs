@@ -10,6 +10,7 @@ use crate::model::history::Configuration;
 use crate::model::incident::{Findings, Incident, IncidentRequest, IncidentStatus};
 use crate::model::loss::LossAccount;
 use crate::model::record::ChainedRecord;
+use crate::model::resilience::{Hint, Returns};
 use crate::model::view::ClusterState;
 
 impl Site {
@@ -137,6 +138,12 @@ fn an_automatic_failover_is_one_incident_from_first_sign_to_review() {
     );
     assert_eq!(["runbooks", "disaster recovery"].map(state), [Readiness::NotMeasured; 2]);
     assert_eq!(report.readiness.len(), 20);
+    let mut view = site.view();
+    view.losses = site.0.planes[0].engine().unwrap().domain_losses(&Default::default());
+    view.losses.iter_mut().for_each(|loss| loss.needs(Returns::Operator, Hint::NoQuorum));
+    let items = Report::of(&history, &config, &view, 99.0).readiness;
+    let recovery = items.iter().find(|item| item.item == "disaster recovery").unwrap();
+    assert_eq!(recovery.state, Readiness::NotMet);
     let midway = closed.outages[0].from + Span::secs(1);
     assert_eq!(ledger.summary(None, Some(midway), now).reliability.downtime_ms, 1_000);
     assert_eq!(ledger.summary(Some(now), None, now).incidents.count, 0);

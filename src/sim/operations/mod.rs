@@ -8,6 +8,7 @@ mod built_in;
 mod fleet;
 mod incidents;
 mod notifications;
+mod outages;
 mod runs;
 
 use std::path::Path;

@@ -79,7 +79,7 @@ pub struct State {
 pub struct NodeState {
     /// The node's name.
     pub node_id: String,
-    /// The state of its database: `primary`, `standby` (`replica` for Redis) or `stopped`.
+    /// The state of its database: `primary`, `standby` (`replica` for Redis), `stopped` or `witness`.
     pub role: String,
     /// The address that its database listens on.
     pub host: String,
@@ -142,6 +142,11 @@ impl Lab {
             }
             super::pgbouncer::program()?;
         }
+        if options.engine.supervisor().is_some() && options.layout.is_some() {
+            return Err(LabError(
+                "a layout needs quorate's agents, not Patroni or Sentinel".into(),
+            ));
+        }
         if options.engine.supervisor().is_some() && options.clusters > 1 {
             return Err(LabError("a lab with Patroni or Sentinel has one cluster".into()));
         }
@@ -187,6 +192,7 @@ impl Lab {
             own.pgbouncer =
                 options.pgbouncer.then(|| block.take()).transpose().map_err(io("no free ports"))?;
             own.link_planes(&mut block).map_err(io("no free ports"))?;
+            own.place_links(&options);
             blocks.push(block);
             ports.push(own);
         }
@@ -314,13 +320,14 @@ impl Lab {
     pub fn target(&self) -> Target {
         let State { options, ports, index, .. } = &self.state;
         let is_redis = options.engine.database() == DatabaseKind::Redis;
-        let nodes = if is_redis { &ports.redis } else { &ports.postgres };
+        let mut nodes = if is_redis { &ports.redis } else { &ports.postgres }.clone();
+        nodes.retain(|node, _| !options.is_witness(node));
         let redis = options.engine.database().has_redis().then(|| RedisTarget {
-            ports: nodes.values().copied().zip(ports.redis.values().copied()).collect(),
+            ports: nodes.iter().map(|(node, port)| (*port, ports.redis[node])).collect(),
             waits: is_redis && options.synchronous_standbys > 0 && options.nodes > 1,
             marker: format!("quorate:{}", layout::cluster_id(*index)),
         });
-        Target { nodes: nodes.clone(), simulated: options.simulated, redis }
+        Target { nodes, simulated: options.simulated, redis }
     }
     /// TCP ports of the databases.
     pub fn postgres_ports(&self) -> &BTreeMap<String, u16> {
@@ -436,7 +443,7 @@ impl Lab {
         if what == What::Postgres && is_redis { What::Redis } else { what }
     }
 
-    fn pids(&self, node: &str, what: What) -> Vec<u32> {
+    pub(super) fn pids(&self, node: &str, what: What) -> Vec<u32> {
         let postgres = || {
             let data = self.data_dir(node);
             // The postmaster comes first, so that it cannot start new processes.
@@ -525,7 +532,7 @@ impl Lab {
         self.save()
     }
 
-    fn tell_net(&self, line: &str) -> Result<(), LabError> {
+    pub(super) fn tell_net(&self, line: &str) -> Result<(), LabError> {
         if let Some(tool) =
             self.state.options.engine.supervisor().filter(|_| !line.starts_with("heal"))
         {
@@ -550,6 +557,7 @@ impl Lab {
             let is_redis = self.resolve(What::Postgres) == What::Redis;
             let postmaster = if is_redis { self.redis_pid(node) } else { os::postmaster(&data) };
             let role = match (postmaster, data.join("standby.signal").exists()) {
+                _ if self.state.options.is_witness(node) => "witness",
                 _ if is_redis => self.redis_role(node),
                 (None, _) => "stopped",
                 (Some(_), true) => "standby",

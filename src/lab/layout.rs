@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::engine::Engine;
 use super::ports::{PlanePorts, Ports};
+use super::regions::Layout;
 use super::supervisors;
 use crate::access::ApprovalKey;
 use crate::model::DatabaseKind;
@@ -64,6 +65,12 @@ pub struct Options {
     /// Whether clients can connect through a PgBouncer.
     #[serde(default)]
     pub pgbouncer: bool,
+    /// The nodes of each region, in place of `nodes`; `None` for no witness and regions in turn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout: Option<Layout>,
+    /// The round trip that the proxy adds between regions, in milliseconds.
+    #[serde(default)]
+    pub region_delay_ms: u64,
 }
 
 /// The name of the identity that approves requests in the demo and in solo drills.
@@ -108,6 +115,8 @@ impl Default for Options {
             planes: 1,
             engine: Engine::Postgres,
             pgbouncer: false,
+            layout: None,
+            region_delay_ms: 0,
         }
     }
 }
@@ -184,6 +193,8 @@ fn plane_file(
          tls: {{ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}}\nsimulated: {}\n",
         ports.listen, options.simulated
     );
+    let region = options.plane_region();
+    text += &format!("region: {region}\n");
     if let Some((port, (tls, plain))) = ports.monitoring.zip(ports.api) {
         text += &format!(
             "http:\n  monitoring: 127.0.0.1:{port}\n  api: 127.0.0.1:{tls}\n  api_plain: 127.0.0.1:{plain}\n"
@@ -192,7 +203,7 @@ fn plane_file(
     if let Some((port, _)) = etcd.filter(|_| options.planes > 1) {
         text += &format!(
             "store:\n  etcd:\n    name: plane-{}\n    endpoints: [https://127.0.0.1:{port}]\n    \
-             ca: tls/ca.pem\n    cert: tls/cert.pem\n    key: tls/key.pem\n",
+             ca: tls/ca.pem\n    cert: tls/cert.pem\n    key: tls/key.pem\n    region: {region}\n",
             index + 1
         );
     }
@@ -264,10 +275,9 @@ fn add_topology(
 ) -> Written {
     let id = cluster_id(index);
     let name = id.replace("lab", "Lab").replace('-', " ");
-    let regions: Vec<String> = match options.regions {
-        0 | 1 => vec!["local".into()],
-        several => (1..=several.min(nodes.len())).map(|n| format!("region-{n}")).collect(),
-    };
+    let regions: std::collections::BTreeSet<String> =
+        nodes.iter().map(|node| options.region_of(node)).collect();
+    let regions = Vec::from_iter(regions);
     let database = options.engine.database();
     let waited_for = if database == DatabaseKind::Redis { 0 } else { options.synchronous_standbys };
     let mut cluster = format!(
@@ -278,13 +288,17 @@ fn add_topology(
         options.lease_ms
     );
     for (i, node) in nodes.iter().enumerate() {
-        let role = if i == 0 { "primary" } else { "secondary" };
+        let role = match i {
+            0 => "primary",
+            _ if options.is_witness(node) => "witness",
+            _ => "secondary",
+        };
         write!(
             cluster,
             "  - node_id: {node}\n    hostname: 127.0.0.1\n    role: {role}\n    region: {}\n    \
                 site: site-{}\n    status: unknown\n    priority: 100\n    capacity: 100.0\n    \
                 agent_port: {}\n    postgres_port: {}\n",
-            regions[i % regions.len()],
+            options.region_of(node),
             char::from(b'a' + u8::try_from(i % 26).unwrap_or(0)),
             ports.agent[node],
             ports.postgres[node]
@@ -292,6 +306,9 @@ fn add_topology(
         if let Some(port) = ports.redis.get(node) {
             writeln!(cluster, "    redis_port: {port}")?;
         }
+    }
+    if waited_for > 0 {
+        cluster += &options.protection();
     }
     match options.engine.supervisor() {
         Some(tool) => cluster += &supervisors::section(tool, &id, ports),
@@ -388,15 +405,20 @@ fn add_agents(
         let programs = options.postgres.as_ref();
         let programs = programs.map_or(String::new(), |p| format!("  bin_dir: {}\n", p.display()));
         let database = options.engine.database();
-        let kind = if options.simulated { SIMULATED } else { database.word() };
+        let is_witness = options.is_witness(node);
+        let kind = match options.simulated {
+            _ if is_witness => "none",
+            true => SIMULATED,
+            false => database.word(),
+        };
         let mut servers = String::new();
-        if database != DatabaseKind::Redis {
+        if database != DatabaseKind::Redis && !is_witness {
             write!(
                 servers,
                 "postgres:\n  data_dir: data\n  socket_dir: socket\n{programs}  initdb_args: [--auth=trust, --no-sync]\n"
             )?;
         }
-        if let Some(port) = ports.sentinel.get(node) {
+        if let Some(port) = ports.sentinel.get(node).filter(|_| !is_witness) {
             let program = super::engine::redis_program()?;
             writeln!(
                 servers,

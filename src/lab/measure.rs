@@ -35,6 +35,10 @@ pub enum Event {
     Freeze,
     /// Partition the primary; clients can still reach it.
     Cut,
+    /// Kill the primary's region.
+    Region,
+    /// Partition the region of the synchronous standbys.
+    StandbyRegion,
 }
 
 /// Figures of all runs.
@@ -159,15 +163,29 @@ pub async fn once(
     });
     reach(&count, 200).await?;
     let node = primary.as_str();
+    let home = lab.state.options.region_of(node);
+    let elsewhere = calm.nodes.iter().find(|other| {
+        other.region() != home && other.declared != crate::model::topology::Role::Witness
+    });
+    let region = match (event, elsewhere) {
+        (Event::Region | Event::StandbyRegion, None) => {
+            return Err(LabError("this needs a lab with --layout 2+2+w or similar".into()));
+        }
+        (Event::StandbyRegion, Some(standby)) => standby.region().to_owned(),
+        _ => home,
+    };
     match event {
         Event::Kill => _ = lab.kill(node, What::Postgres)?,
         Event::Host => _ = lab.kill(node, What::Host)?,
         Event::Freeze => _ = lab.freeze(node, What::Agent, true)?,
         Event::Cut => lab.cut(node)?,
+        Event::Region => _ = lab.kill_region(&region)?,
+        Event::StandbyRegion => lab.cut_region(&region, None)?,
         Event::Switchover => switchover(client, identity, &primary).await?,
     }
     // After a crash, Patroni restarts the same server, and Sentinel needs no plan.
-    let is_unplanned = calm.supervisor.is_some() && event != Event::Switchover;
+    let is_unplanned =
+        calm.supervisor.is_some() && event != Event::Switchover || event == Event::StandbyRegion;
     let moved = |v: &ClusterView| {
         is_unplanned
             || v.primary.as_ref().is_some_and(|p| *p != primary)
@@ -180,7 +198,10 @@ pub async fn once(
     reach(&count, after + 200).await?;
     stop.store(true, Ordering::SeqCst);
     let report = running.await.map_err(lab_error)?;
-    lab.heal(node)?;
+    match event {
+        Event::Region | Event::StandbyRegion => lab.heal_region(&region)?,
+        _ => lab.heal(node)?,
+    }
     Ok(report)
 }
 

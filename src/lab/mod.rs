@@ -23,6 +23,7 @@ mod planes;
 pub mod ports;
 mod process;
 mod redis;
+mod regions;
 mod supervisors;
 
 pub use client::Target;
@@ -31,3 +32,4 @@ pub use engine::Engine;
 pub use layout::{Options, SCRIPTED_APPROVER, User};
 pub use planes::PlaneState;
 pub use redis::RedisTarget;
+pub use regions::Layout;

@@ -8,12 +8,16 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Duration, Instant};
 
 use super::ports::Link;
 
-/// The partitioned nodes. `true` means that only a node's replication is affected.
+/// The partitioned nodes, regions, and pairs of regions as `A/B`. `true` means that only a node's replication is affected.
 type Cuts = BTreeMap<String, bool>;
+
+/// The most reads that a delayed link holds in one direction.
+const CHUNKS_MAX: usize = 256;
 
 /// The path of the proxy's control socket.
 pub fn socket(dir: &Path) -> PathBuf {
@@ -44,7 +48,9 @@ pub async fn run(dir: &Path, links: Vec<Link>) -> std::io::Result<()> {
                 Some(("stall", node)) => {
                     cut.send_modify(|c| _ = c.entry(node.to_owned()).or_insert(true))
                 }
-                Some(("heal", node)) => cut.send_modify(|c| _ = c.remove(node)),
+                Some(("heal", name)) => {
+                    cut.send_modify(|c| c.retain(|key, _| key.split('/').all(|end| end != name)))
+                }
                 _ => {}
             }
             if write.write_all(b"ok\n").await.is_err() {
@@ -79,29 +85,49 @@ async fn open(link: &Link, cut: &mut watch::Receiver<Cuts>) -> Result<(), watch:
     let passes = |cut: Option<&bool>| {
         cut.is_none_or(|only_wal| *only_wal && !matches!(&*link.what, "postgres" | "redis"))
     };
-    cut.wait_for(|c| passes(c.get(&link.from)) && passes(c.get(&link.to))).await.map(|_| ())
+    let is_split = |cuts: &Cuts| {
+        let is_end =
+            |name: &str| link.crosses.as_ref().is_some_and(|(from, to)| name == from || name == to);
+        cuts.keys().any(|key| key.split('/').all(is_end))
+    };
+    cut.wait_for(|c| passes(c.get(&link.from)) && passes(c.get(&link.to)) && !is_split(c))
+        .await
+        .map(|_| ())
 }
 
+/// Copies one direction. Reading goes on during a delay, so that it does not limit the throughput.
 async fn forward(
     mut from: tokio::net::tcp::OwnedReadHalf,
     mut to: tokio::net::tcp::OwnedWriteHalf,
     link: Link,
     mut cut: watch::Receiver<Cuts>,
 ) {
-    let mut buffer = vec![0; 64 << 10];
-    loop {
-        match from.read(&mut buffer).await {
-            Ok(0) | Err(_) => {
-                // A close does not cross a partition either.
-                let _ = open(&link, &mut cut).await;
+    let delay = Duration::from_millis(link.delay_ms) / 2;
+    let (sent, mut under_way) = mpsc::channel(if delay.is_zero() { 1 } else { CHUNKS_MAX });
+    let read = async move {
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(n @ 1..) = from.read(&mut buffer).await {
+            // The receiver lives as long as this future.
+            let _ = sent.send((Instant::now() + delay, buffer[..n].to_vec())).await;
+        }
+        drop(sent);
+        std::future::pending().await
+    };
+    let write = async {
+        while let Some((due, chunk)) = under_way.recv().await {
+            if !delay.is_zero() {
+                tokio::time::sleep_until(due).await;
+            }
+            if open(&link, &mut cut).await.is_err() || to.write_all(&chunk).await.is_err() {
                 return;
             }
-            Ok(n) => {
-                if open(&link, &mut cut).await.is_err() || to.write_all(&buffer[..n]).await.is_err()
-                {
-                    return;
-                }
-            }
         }
+        // A close does not cross a partition either.
+        let _ = open(&link, &mut cut).await;
+    };
+    tokio::select! {
+    biased;
+    () = read => {}
+    () = write => {}
     }
 }

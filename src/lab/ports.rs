@@ -123,6 +123,12 @@ pub struct Link {
     pub listen: u16,
     /// The port that the proxy forwards to.
     pub target: u16,
+    /// The regions of its ends, if they differ.
+    #[serde(default)]
+    pub crosses: Option<(String, String)>,
+    /// The round trip that the proxy adds, in milliseconds.
+    #[serde(default)]
+    pub delay_ms: u64,
 }
 
 impl Ports {
@@ -150,6 +156,8 @@ impl Ports {
                         what: what.into(),
                         listen: free()?,
                         target,
+                        crosses: None,
+                        delay_ms: 0,
                     });
                 }
             }
@@ -206,10 +214,26 @@ impl Ports {
                     what,
                     listen: block.take()?,
                     target: plane.listen,
+                    crosses: None,
+                    delay_ms: 0,
                 });
             }
         }
         Ok(())
+    }
+
+    /// Marks the links between regions.
+    pub(super) fn place_links(&mut self, options: &super::Options) {
+        for link in &mut self.links {
+            let to = if link.what == "plane" {
+                options.plane_region()
+            } else {
+                options.region_of(&link.to)
+            };
+            link.crosses =
+                Some((options.region_of(&link.from), to)).filter(|(from, to)| from != to);
+            link.delay_ms = if link.crosses.is_some() { options.region_delay_ms } else { 0 };
+        }
     }
 
     pub(super) fn planes(&self) -> Vec<PlanePorts> {

@@ -49,7 +49,7 @@ pub(super) fn status(identity: &Identity, format: Option<Format>, check: bool) -
     let clusters = super::runtime()?.block_on(list(identity))?;
     let unhealthy: Vec<_> = clusters
         .iter()
-        .filter(|c| c.state != ClusterState::Healthy || c.violation.is_some())
+        .filter(|c| c.state != ClusterState::Healthy || c.violation.is_some() || c.unrouted)
         .collect();
     match format {
         None if check => {
@@ -59,7 +59,11 @@ pub(super) fn status(identity: &Identity, format: Option<Format>, check: bool) -
                     format!(
                         "; {} {}",
                         c.cluster,
-                        if c.state == ClusterState::Healthy { "VIOLATION" } else { c.state.word() }
+                        match c.state {
+                            _ if c.unrouted => "UNROUTED",
+                            ClusterState::Healthy => "VIOLATION",
+                            state => state.word(),
+                        }
                     )
                 })
                 .collect();
@@ -78,10 +82,9 @@ pub(super) fn status(identity: &Identity, format: Option<Format>, check: bool) -
         ),
     }
     Ok(
-        match unhealthy
-            .iter()
-            .all(|c| matches!(c.state, ClusterState::Degraded | ClusterState::Healthy))
-        {
+        match unhealthy.iter().all(|c| {
+            matches!(c.state, ClusterState::Degraded | ClusterState::Healthy) && !c.unrouted
+        }) {
             _ if !check || unhealthy.is_empty() => Outcome::Done,
             true => Outcome::Degraded,
             false => Outcome::Critical,
@@ -99,6 +102,7 @@ fn row(listed: &ClusterSummary) -> [String; 6] {
         healthy_nodes,
         total_nodes,
         violation,
+        unrouted,
     } = listed;
     [
         cluster.to_string(),
@@ -106,10 +110,14 @@ fn row(listed: &ClusterSummary) -> [String; 6] {
         primary.as_ref().map_or("-".into(), ToString::to_string),
         phase.map_or("-".into(), |_| format!("{healthy_nodes} of {total_nodes}")),
         phase.map_or("-", |phase| phase.word()).into(),
-        [Some(why.clone()).filter(|_| *state != ClusterState::Healthy), violation.clone()]
-            .into_iter()
-            .flatten()
-            .collect::<Vec<_>>()
-            .join("; "),
+        [
+            unrouted.then(|| "applications cannot write".into()),
+            Some(why.clone()).filter(|_| *state != ClusterState::Healthy),
+            violation.clone(),
+        ]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join("; "),
     ]
 }

@@ -40,6 +40,14 @@ enum Command {
     Drift(super::drift::Arguments),
 }
 
+fn check_file(file: &std::path::Path) -> Result<&'static str, Problem> {
+    let kind = check::check(file)?;
+    if kind == "plane" {
+        super::resilience::warn(file)?;
+    }
+    Ok(kind)
+}
+
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let (paths, output) = match &arguments.command {
         Command::Check { paths, output } => (paths, output),
@@ -52,7 +60,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             return Err(eyre!("{} contains no configuration files", path.display()));
         }
         results.extend(
-            files.into_iter().map(|file| (Problem::warnings_of(|| check::check(&file)), file)),
+            files.into_iter().map(|file| (Problem::warnings_of(|| check_file(&file)), file)),
         );
     }
     let invalid = results.iter().filter(|((result, _), _)| result.is_err()).count();

@@ -6,7 +6,7 @@ use clap::CommandFactory as _;
 
 /// The visible commands, in the order of the help and of the reference.
 pub(super) const GROUPS: [(&str, &[&str]); 10] = [
-    ("Inspect", &["console", "attach", "status", "regions", "why", "verify"]),
+    ("Inspect", &["console", "attach", "status", "regions", "resilience", "why", "verify"]),
     (
         "Change the primary or the traffic",
         &["switchover", "plan", "execute", "dismiss", "evacuate", "rollout"],

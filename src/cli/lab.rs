@@ -10,7 +10,7 @@ use color_eyre::Result;
 
 use super::{Outcome, output::say};
 use crate::agent::adapter::postgres::{ProgramError, Programs};
-use crate::lab::{Engine, Lab, NodeState, Options, PlaneState, What, load, measure, net};
+use crate::lab::{Engine, Lab, Layout, NodeState, Options, PlaneState, What, load, measure, net};
 use crate::model::text::counted;
 use crate::model::topology::Strategy;
 use crate::presentation::SIMULATED;
@@ -43,9 +43,18 @@ enum Command {
         /// Number of control planes (1 to 5); several share an etcd, which has to be installed.
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5), conflicts_with = "no_plane")]
         planes: u8,
-        /// Number of regions to spread the nodes over.
-        #[arg(long, default_value_t = 1)]
-        regions: usize,
+        /// Number of regions to spread the nodes over; default: 1, or one for each group of --layout.
+        #[arg(long)]
+        regions: Option<usize>,
+        /// The databases of each region, and `w` for a witness, such as 2+2+w.
+        ///
+        /// Commits wait for a standby in another region, and the control plane is beside the witness.
+        /// `2+w --regions 1` is two databases and a witness in one place.
+        #[arg(long, conflicts_with = "nodes")]
+        layout: Option<Layout>,
+        /// Round trip to add between regions, such as 30ms.
+        #[arg(long, default_value = "0s", value_parser = crate::model::time::parse_duration)]
+        region_delay: Duration,
         /// Use synchronous replication with one standby (the default).
         #[arg(long, conflicts_with = "asynchronous")]
         sync: bool,
@@ -109,7 +118,11 @@ enum Command {
     /// Kill a node's server, agent or both with SIGKILL.
     Kill {
         /// Name of the node, `plane` for the leading plane, `etcd` or `pgbouncer`.
-        node: String,
+        #[arg(required_unless_present = "region")]
+        node: Option<String>,
+        /// Kill everything in this region, with the control plane if it is there.
+        #[arg(long, conflicts_with_all = ["node", "what"])]
+        region: Option<String>,
         /// Processes to kill.
         #[arg(long, value_enum, default_value = "postgres")]
         what: What,
@@ -127,14 +140,25 @@ enum Command {
     /// Blocks agent and replication traffic. Clients can still reach the node's database.
     Cut {
         /// Name of the node.
-        node: String,
+        #[arg(required_unless_present = "region")]
+        node: Option<String>,
+        /// Partition this region from the others.
+        #[arg(long, conflicts_with = "node")]
+        region: Option<String>,
+        /// With --region: cut only its link to this region.
+        #[arg(long, value_name = "REGION", requires = "region", conflicts_with = "node")]
+        from: Option<String>,
     },
     /// Undo a partition, freeze or kill.
     ///
     /// Restores the node's network, resumes frozen processes and restarts a dead agent.
     Heal {
         /// Name of the node, `plane` for all planes, `etcd` or `pgbouncer`.
-        node: String,
+        #[arg(required_unless_present = "region")]
+        node: Option<String>,
+        /// Heal everything in this region, and its links.
+        #[arg(long, conflicts_with = "node")]
+        region: Option<String>,
     },
     /// Stop all of the lab's processes and delete its directory.
     Down {
@@ -165,6 +189,8 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             clusters,
             planes,
             regions,
+            layout,
+            region_delay,
             asynchronous,
             lease,
             manual,
@@ -177,7 +203,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         } => {
             let options = Options {
                 nodes,
-                regions,
+                region_delay_ms: u64::try_from(region_delay.as_millis())?,
                 synchronous_standbys: usize::from(!asynchronous),
                 lease_ms: u64::try_from(lease.as_millis())?,
                 strategy: if manual { Strategy::Manual } else { Strategy::Automatic },
@@ -192,6 +218,8 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 postgres: postgres.map(|p| p.canonicalize()).transpose()?,
                 ..Options::default()
             };
+            let mut options = layout.into_iter().fold(options, Options::with_layout);
+            options.regions = regions.unwrap_or(options.regions);
             let lab = Lab::create(&dir, options, &std::env::current_exe()?, |step| {
                 eprintln!("  {step}")
             })?;
@@ -303,21 +331,32 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 }
             }
         }
-        Command::Kill { node, .. } if node == "plane" => Lab::open(&dir)?.kill_plane()?,
-        Command::Kill { node, .. } if node == "etcd" => Lab::open(&dir)?.kill_etcd()?,
-        Command::Kill { node, .. } if node == "pgbouncer" => open()?.kill_pgbouncer()?,
-        Command::Kill { node, what } => say!("killed {:?}", open()?.kill(&node, what)?),
+        Command::Kill { region: Some(region), .. } => {
+            say!("killed {:?}", open()?.kill_region(&region)?)
+        }
+        Command::Kill { node, what, .. } => match &*node.unwrap_or_default() {
+            "plane" => Lab::open(&dir)?.kill_plane()?,
+            "etcd" => Lab::open(&dir)?.kill_etcd()?,
+            "pgbouncer" => open()?.kill_pgbouncer()?,
+            node => say!("killed {:?}", open()?.kill(node, what)?),
+        },
         Command::Freeze { node, .. } if node == "plane" => {
             say!("froze [{}]", Lab::open(&dir)?.freeze_plane()?)
         }
         Command::Freeze { node, what } => {
             say!("froze {:?}", open()?.freeze(&node, what, true)?)
         }
-        Command::Cut { node } => open()?.cut(&node)?,
-        Command::Heal { node } if node == "plane" => Lab::open(&dir)?.start_plane()?,
-        Command::Heal { node } if node == "etcd" => Lab::open(&dir)?.start_etcd()?,
-        Command::Heal { node } if node == "pgbouncer" => open()?.start_pgbouncer()?,
-        Command::Heal { node } => open()?.heal(&node)?,
+        Command::Cut { region: Some(region), from, .. } => {
+            open()?.cut_region(&region, from.as_deref())?
+        }
+        Command::Cut { node, .. } => open()?.cut(&node.unwrap_or_default())?,
+        Command::Heal { region: Some(region), .. } => open()?.heal_region(&region)?,
+        Command::Heal { node, .. } => match &*node.unwrap_or_default() {
+            "plane" => Lab::open(&dir)?.start_plane()?,
+            "etcd" => Lab::open(&dir)?.start_etcd()?,
+            "pgbouncer" => open()?.start_pgbouncer()?,
+            node => open()?.heal(node)?,
+        },
         Command::Down { keep } => Lab::open(&dir)?.down(keep)?,
         Command::Net => {
             let links = serde_json::from_str(&std::fs::read_to_string(dir.join("links.json"))?)?;
@@ -341,6 +380,9 @@ pub(super) fn must_simulate() -> Result<bool> {
 
 /// Where clients reach a node.
 fn addresses(lab: &Lab, node: &NodeState) -> String {
+    if lab.state.options.is_witness(&node.node_id) {
+        return "no database".into();
+    }
     let has_postgres = lab.state.options.engine.database() != crate::model::DatabaseKind::Redis;
     let ports = [
         ("postgres", has_postgres.then_some(node.postgres_port)),
@@ -399,7 +441,8 @@ fn status(lab: &Lab, output: &str) -> Result<()> {
     }
     for n in nodes {
         let pid = |p: Option<u32>| p.map_or("-".to_owned(), |p| p.to_string());
-        if lab.state.options.engine != Engine::Postgres {
+        if lab.state.options.engine != Engine::Postgres || lab.state.options.is_witness(&n.node_id)
+        {
             let runner = lab.state.options.engine.supervisor().map_or("agent", |tool| tool.name());
             let (server, agent) =
                 (pid(n.pids.postmaster), pid(Some(n.pids.agent).filter(|p| *p > 0)));

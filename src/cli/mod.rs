@@ -46,6 +46,7 @@ mod release;
 mod reload;
 mod replay;
 mod report;
+mod resilience;
 mod rolling;
 mod rollout;
 mod runbook;
@@ -192,6 +193,11 @@ enum Command {
     Evacuate(evacuate::Arguments),
     /// Show each region's health, and whether to evacuate it.
     Regions(regions::Arguments),
+    /// Show what happens if each node, site or region is lost.
+    ///
+    /// Says whether writes return automatically, how soon, and with what data loss. Exits 3 if that cannot be
+    /// assessed now.
+    Resilience(resilience::Arguments),
     /// Explain the cluster's state and recent decisions.
     ///
     /// Shows node health, policy checks, promotion candidates and recovery options, including why a
@@ -366,6 +372,7 @@ pub fn main() -> ExitCode {
         Some(Command::CloseReview(arguments)) => approvals::close_review(&arguments),
         Some(Command::Evacuate(arguments)) => evacuate::run(&arguments),
         Some(Command::Regions(arguments)) => regions::run(&arguments),
+        Some(Command::Resilience(arguments)) => resilience::run(&arguments),
         Some(Command::Why(arguments)) => why::why(&arguments),
         Some(Command::Init(arguments)) => init::run(arguments),
         Some(Command::Pki(arguments)) => pki::run(&arguments),

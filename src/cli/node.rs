@@ -14,12 +14,12 @@ use super::output::say;
 use super::rolling::{self, Rolling};
 use crate::config::Identity;
 use crate::engine::PersonOrder;
-use crate::model::command::{HistoryOrder, OverrideOrder};
+use crate::model::command::{AloneOrder, HistoryOrder, OverrideOrder};
 use crate::model::plan::Approval;
 use crate::model::{Digest, NodeId, VoterSet, WallTime};
 use crate::os;
 use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::node_changes::{Changed, GOOD_FOR_MS, NodeChange, Signer, member};
+use crate::wire::node_changes::{Changed, GOOD_FOR_MS, NodeChange, Signer, holder, member};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -63,6 +63,27 @@ enum What {
     /// system identifier. Needs two operators: the first writes a signed request (--sign), and the
     /// second signs and executes it (--with).
     History(History),
+    /// Let the primary commit without a standby until one has caught up.
+    ///
+    /// Use this if commits are waiting for standbys that will not return soon. Until one does, losing the
+    /// primary's host loses commits. Needs two operators: the first writes a signed request (--sign), and
+    /// the second signs and executes it (--with).
+    CommitAlone(CommitAlone),
+}
+
+#[derive(Debug, Args)]
+struct CommitAlone {
+    #[command(flatten)]
+    person: IdentityArguments,
+    /// Reason to record in the audit log.
+    #[arg(long, required_unless_present = "with")]
+    reason: Option<String>,
+    /// Write the signed request to this file without executing it.
+    #[arg(long, conflicts_with = "with", required_unless_present = "with")]
+    sign: Option<PathBuf>,
+    /// Sign and execute a request file that another operator signed.
+    #[arg(long)]
+    with: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -176,6 +197,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         What::Restart(one) => restart(one),
         What::Override(o) => override_voters(o),
         What::History(h) => take_history(h),
+        What::CommitAlone(asked) => commit_alone(asked),
     }
 }
 
@@ -335,6 +357,30 @@ fn take_history(h: &History) -> Result<Outcome> {
     let words = signed.order.words();
     let order = PersonOrder::History { order: signed.order, approvals: signed.approvals };
     send_signed_request(&identity, order, &words)
+}
+
+fn commit_alone(asked: &CommitAlone) -> Result<Outcome> {
+    let (identity, runtime) = (asked.person.identity()?, super::runtime()?);
+    let client = runtime.block_on(async { IdentityArguments::client(&identity) })?;
+    let mut signed = match &asked.with {
+        Some(path) => Signed::<AloneOrder>::read(path)?,
+        None => {
+            let now = runtime.block_on(IdentityArguments::view(&client))?;
+            let stage = holder(&now).map_err(|e| eyre!(e))?.sync_stage();
+            let order = AloneOrder {
+                cluster: now.cluster.clone(),
+                epoch: now.epoch,
+                stage: stage.map_or(0, |stage| stage.number),
+                reason: asked.reason.clone().unwrap_or_default(),
+            };
+            Signed { order, approvals: vec![] }
+        }
+    };
+    signed.approvals.push(approve(&identity, signed.order.digest(), &signed.order.reason)?);
+    match &asked.sign {
+        Some(path) => signed.write(path, "commit-alone"),
+        None => said(runtime.block_on(client.commit_alone(signed.order, signed.approvals))?),
+    }
 }
 
 fn send_signed_request(identity: &Identity, order: PersonOrder, words: &str) -> Result<Outcome> {

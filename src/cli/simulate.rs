@@ -53,6 +53,9 @@ pub(super) struct Arguments {
     /// Like --days, on clusters with several writers.
     #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["days", "runs", "output", "cluster", "policy", "print"])]
     sharing_days: Option<String>,
+    /// Like --days, on clusters with synchronous fallback whose regions fail too.
+    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["days", "sharing_days", "unattended_days", "runs", "output", "cluster", "policy", "print"])]
+    region_days: Option<String>,
     /// Like --days, under a manual policy with no operator present.
     ///
     /// After each run, a simulated operator follows the recovery options until clients can write.
@@ -66,6 +69,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     if let Some(range) = &arguments.days {
         return days(range, chaos::day);
+    }
+    if let Some(range) = &arguments.region_days {
+        return days(range, chaos::regions::day);
     }
     if let Some(range) = &arguments.sharing_days {
         return days(range, sharing::day);

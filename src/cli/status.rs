@@ -10,10 +10,11 @@ use super::output::{self, Format, say};
 use super::{Outcome, clusters};
 use crate::engine::evidence::certificates;
 use crate::model::view::{ClusterState, ClusterView, NodeView};
+use crate::model::writes::Writes;
 use crate::model::{Span, residency};
 use crate::os;
 use crate::presentation::votes::votes;
-use crate::presentation::{SIMULATED, approval, headline, nodes, number};
+use crate::presentation::{SIMULATED, answers, approval, headline, nodes, number};
 use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::tls::Credentials;
@@ -30,9 +31,17 @@ pub(super) struct Arguments {
     /// Print one line and report the state in the exit code, for monitoring.
     ///
     /// Exits 6 if the cluster is degraded, violates data residency or your own certificate expires soon, and 7 if the
-    /// cluster is critical or its state is unknown.
+    /// cluster is critical, no application can write, or the state is unknown.
     #[arg(long)]
     check: bool,
+}
+
+/// The JSON output.
+#[derive(serde::Serialize)]
+struct Status<'a> {
+    #[serde(flatten)]
+    view: &'a ClusterView,
+    writes: Writes,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -56,16 +65,18 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     match arguments.output {
         None if arguments.check => say!("{}", line(&view)),
         asked => match Format::or_default(asked) {
-            Format::Json => output::json(&view),
+            Format::Json => output::json(&Status { view: &view, writes: view.writes() }),
             Format::Table => table(&view, stand.is_none()),
         },
     }
     Ok(match view.state {
         _ if !arguments.check => Outcome::Done,
+        _ if view.has_failed_every_route() => Outcome::Critical,
         ClusterState::Healthy if own.is_none() && view.residency_violations.is_empty() => {
             Outcome::Done
         }
         ClusterState::Healthy => Outcome::Degraded,
+
         ClusterState::Degraded => Outcome::Degraded,
         ClusterState::Critical | ClusterState::Unknown => Outcome::Critical,
     })
@@ -75,7 +86,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 fn line(view: &ClusterView) -> String {
     let simulated = if view.simulated { "SIMULATED " } else { "" };
     let violation = residency::describe(&view.residency_violations).map(|text| format!("; {text}"));
-    let why = format!("{}{}", view.why, violation.unwrap_or_default());
+    let unrouted = view
+        .failed_routes()
+        .next()
+        .map(|_| format!("; {}", view.writes().sentence().to_lowercase()));
+    let why =
+        format!("{}{}{}", view.why, violation.unwrap_or_default(), unrouted.unwrap_or_default());
     format!("{simulated}{} {}: {}", view.cluster, view.state.word(), output::text(&why))
 }
 
@@ -129,6 +145,9 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
     say!("{environment}{simulated}  {name}  {}: {why}", view.state.word());
     if view.simulated && from_plane {
         say!("{SIMULATED}");
+    }
+    for line in answers::lines(view, Span::ZERO).iter().filter(|_| from_plane) {
+        say!("{:<7} {}", line.label.word(), output::text(&line.said.to_string()));
     }
     let shares: Vec<String> = view
         .nodes
@@ -221,7 +240,7 @@ fn node_table(view: &ClusterView) {
             Some(node.node.to_string()),
             Some(node.address.clone()),
             Some(nodes::role(view, node).into()),
-            Some(nodes::state(node, Span::ZERO).into()),
+            Some(nodes::state_in(view, node, Span::ZERO).into()),
             position.map(|p| p.timeline.to_string()),
             position.map(|p| nodes::offset(view, p)),
             nodes::sync_state(view, node, Span::ZERO).map(Into::into),

@@ -455,7 +455,7 @@ async fn waits_for_standbys(
     {
         let advice = format!(
             "commits wait for no standby, but synchronous_standbys is {wanted}; hint: the agent \
-             maintains this setting, so check that it is running"
+             maintains this setting, so check that it is running and that a standby streams"
         );
         *names = names.clone().but(Verdict::Wrong, advice);
     }

@@ -32,6 +32,11 @@ pub(super) struct Arguments {
     /// The control plane's address; default: the last node's host, port 7430.
     #[arg(long, value_name = "HOST[:PORT]")]
     plane: Option<Address>,
+    /// A region with its nodes, and `plane` if the control plane is there. Repeat for each region.
+    ///
+    /// With servers in several regions, commits wait for a standby outside the primary's.
+    #[arg(long, value_name = "NAME=NODE,...", value_parser = region)]
+    region: Vec<(String, Vec<String>)>,
     /// A user who operates the cluster and approves plans. Can be repeated.
     #[arg(long, value_name = "NAME")]
     user: Vec<String>,
@@ -71,6 +76,12 @@ impl FromStr for NamedAddress {
             text.split_once('=').ok_or("expected NAME=HOST, such as db1=10.0.0.1")?;
         Ok(Self(name.to_owned(), address.parse()?))
     }
+}
+
+fn region(text: &str) -> Result<(String, Vec<String>), String> {
+    let split = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    let (name, nodes) = split.ok_or("expected NAME=NODE,..., such as east=db1,db2")?;
+    Ok((name.to_owned(), nodes.split(',').map(|node| node.trim().to_owned()).collect()))
 }
 
 /// Asks for one or more values of a missing flag, until the answer is valid.
@@ -148,6 +159,7 @@ impl Arguments {
             cluster,
             nodes,
             plane: self.plane.unwrap_or(last),
+            regions: self.region,
             agent_port: self.agent_port,
             users: operators.chain(auditors).collect(),
             superuser: self.superuser,
@@ -176,5 +188,9 @@ fn write(mut arguments: Arguments) -> Result<()> {
         }
     }
     say!("{}", next_steps::text(&deployment, &out, owner));
+    let (result, warnings) =
+        config::Problem::warnings_of(|| super::resilience::warn(&out.join("plane/plane.yaml")));
+    result?;
+    warnings.iter().for_each(|warning| eprintln!("quorate: warning: {}", warning.what));
     Ok(())
 }

@@ -1,0 +1,130 @@
+//! `quorate resilience`, and the warnings that `init` and `config check` take from it.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use color_eyre::Result;
+
+use super::Outcome;
+use super::files::FileArguments;
+use super::identity::IdentityArguments;
+use super::output::{self, Format, say};
+use crate::config::plane::PlaneFiles;
+use crate::config::{PlaneConfig, Problem};
+use crate::model::Span;
+use crate::model::protection::Domain;
+use crate::model::resilience::{DomainLoss, Hint, Lost, Places, Returns};
+use crate::sim::{Conditions, whatif};
+
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    person: IdentityArguments,
+    #[command(flatten)]
+    files: FileArguments,
+    /// Assess the cluster that this plane.yaml names, from the files alone.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["cluster", "policy"])]
+    config: Option<PathBuf>,
+    /// Output format; default: `table` on a terminal, otherwise `json`.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+}
+
+fn from_files(plane: &PlaneConfig) -> Vec<DomainLoss> {
+    if plane.cluster.supervisor.is_some() {
+        return vec![];
+    }
+    let conditions = Conditions {
+        write_interval: Span::secs(1),
+        begins: crate::os::wall(),
+        ..Conditions::default()
+    };
+    let mut places = plane.places();
+    // Other planes of the same etcd have their own files.
+    places.planes.extend(plane.store.etcd.as_ref().map(|_| None));
+    whatif::declared(&plane.cluster, &plane.policy, &conditions, Span::secs(2), false)
+        .domain_losses(&places)
+}
+
+/// Warns of the losses that the clusters of a `plane.yaml` seem meant to survive, but do not: a node if
+/// there is a standby, and a region if there are several.
+pub(super) fn warn(path: &Path) -> Result<(), Problem> {
+    for plane in PlaneFiles::read(path)?.clusters.into_values() {
+        let plane = plane?;
+        let losses = from_files(&plane);
+        let regions = losses.iter().filter(|loss| loss.kind == Domain::Region).count();
+        let is_meant = |loss: &&DomainLoss| match loss.kind {
+            _ if plane.policy.survive == Some(loss.kind) => true,
+            _ if matches!(loss.hint, Some(Hint::Manual | Hint::Asynchronous | Hint::Redis)) => {
+                false
+            }
+            Domain::Node => plane.cluster.voting_data_nodes().count() > 1,
+            Domain::Region => regions > 1,
+            Domain::Site => plane.cluster.protection.across == Domain::Site,
+        };
+        for loss in losses.iter().filter(is_meant).filter(|loss| loss.is_survived() != Some(true)) {
+            Problem::file(path, format!("{}: {}", plane.cluster.cluster_id, loss.sentence()))
+                .warn();
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    let losses = match (&arguments.config, arguments.files.with(&arguments.person)?.stand()?) {
+        (Some(path), _) => from_files(&PlaneConfig::read(path)?),
+        (None, Some(stand)) => stand.domain_losses(&Places { planes: vec![None], etcd: vec![] }),
+        (None, None) => {
+            let identity = arguments.person.identity()?;
+            let view =
+                async { IdentityArguments::view(&IdentityArguments::client(&identity)?).await };
+            super::runtime()?.block_on(view)?.losses
+        }
+    };
+    if losses.is_empty() {
+        eprintln!(
+            "quorate: not assessed: that needs a control plane of this release, agents, one primary and \
+             no running plan. Check `quorate why`"
+        );
+        return Ok(Outcome::Refused);
+    }
+    if Format::or_default(arguments.output) == Format::Json {
+        output::json(&serde_json::json!({ "losses": losses }));
+        return Ok(Outcome::Done);
+    }
+    let mut notes: Vec<String> = vec![];
+    let row = |loss: &DomainLoss| {
+        let writes = match loss.writes {
+            Returns::Automatic if loss.is_survived().is_none() => "automatic?",
+            Returns::Automatic => "automatic",
+            Returns::Operator => "operator",
+            Returns::Never => "never",
+        };
+        let downtime = match loss.downtime_ms {
+            Some(0) => "none".into(),
+            Some(ms) => format!("about {}", Span::millis(ms)),
+            None => "-".into(),
+        };
+        let lost = match loss.loss {
+            Lost::None => "none",
+            Lost::Unknown => "unknown",
+            Lost::All => "all",
+        };
+        let note = loss.advice().map(|advice| {
+            let known = notes.iter().position(|note| *note == advice);
+            notes.extend(known.is_none().then_some(advice));
+            format!("[{}]", known.map_or(notes.len(), |at| at + 1))
+        });
+        let what = format!("{} {}", loss.kind.word(), loss.name);
+        [what, writes.into(), downtime, lost.into(), note.unwrap_or_default()]
+    };
+    let rows: Vec<_> = losses.iter().map(row).collect();
+    output::table(
+        ["IF THIS IS LOST", "WRITES RETURN", "DOWNTIME", "DATA LOSS", "HINT"],
+        rows.into_iter(),
+    );
+    for (at, note) in notes.iter().enumerate() {
+        say!("[{}] {}", at + 1, output::text(note));
+    }
+    Ok(Outcome::Done)
+}

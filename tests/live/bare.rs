@@ -86,7 +86,7 @@ fn the_first_command_asks_nothing() {
         terminal.wait("apt-get install postgresql");
     }
     terminal.keys(&["2"]);
-    terminal.wait(":start planned-maintenance");
+    terminal.wait("start planned-maintenance");
     terminal.command("switchover node-2");
     terminal.wait("DATA LOSS   ✓ none (proved)");
     terminal.wait("approved by scripted-approver");

@@ -158,8 +158,14 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     assert_eq!(cluster.quorate_as("auditor", &["reload", "--reason", "not mine"]).0, 3);
     cluster.runs(&["reload", "--reason", "retired"]);
     assert_eq!(cluster.listed("operator").len(), 2);
+    let (program, identity) = (env!("CARGO_BIN_EXE_quorate"), cluster.lab().identity("operator"));
+    let command = format!("{program} console --identity {}", identity.display());
+    let console = crate::console::Terminal::start(80, 24, &command);
+    console.wait("2 CLUSTERS");
     std::fs::rename(&hidden, &listed).unwrap();
     cluster.runs(&["reload", "--reason", "back"]);
+    console.wait("3 CLUSTERS");
+    drop(console);
     let log = cluster.runs(&["audit", "--cluster", "lab-3"]);
     assert!(
         log.contains("removed the cluster from the plane: retired")

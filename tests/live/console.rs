@@ -2,6 +2,7 @@
 //! the demoted node's name, confirms, and sees "verified".
 
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use quorate::lab::{Options, What};
@@ -15,7 +16,10 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     pub(crate) fn start(width: u16, height: u16, command: &str) -> Self {
-        let terminal = Self { socket: format!("quorate-{}-{}", std::process::id(), width) };
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let terminal = Self {
+            socket: format!("quorate-{}-{}", std::process::id(), COUNT.fetch_add(1, Relaxed)),
+        };
         let (w, h) = (width.to_string(), height.to_string());
         terminal.tmux(&[
             "-f",
@@ -49,15 +53,29 @@ impl Terminal {
         self.tmux(&["send-keys", "-t", "t", "-l", text]);
     }
     /// Presses Enter. Call it once the typed text is on the screen. The console treats an Enter
-    /// within 3 ms of the last key as part of a paste, so that much time has to pass.
+    /// within 3 ms of the last key as a paste, and within 150 ms of the last Enter as a held key.
     pub(crate) fn enter(&self) {
         let typed = Instant::now();
-        while typed.elapsed() < Duration::from_millis(20) {
+        while typed.elapsed() < Duration::from_millis(300) {
             self.screen();
         }
         self.keys(&["Enter"]);
     }
-    /// Types a command into the palette, and Enter once it is on the screen.
+    /// Waits for a form, types a reason into it, and sends it.
+    fn fill_in(&self, title: &str, reason: &str) {
+        self.wait(title);
+        self.write(reason);
+        self.wait(&format!("{reason}_"));
+        self.enter();
+    }
+
+    /// Waits for the user's next step, and opens it.
+    fn open(&self, step: &str) {
+        self.wait(&format!("{step} [⏎]"));
+        self.enter();
+    }
+
+    /// Types a command at the prompt, and Enter once it is on the screen.
     pub(crate) fn command(&self, text: &str) {
         self.write(&format!(":{text}"));
         self.wait(&format!(":{text}_"));
@@ -66,6 +84,10 @@ impl Terminal {
     /// Confirms the pending plan: `:execute`, the reason, and the demoted node's name.
     pub(crate) fn execute(&self, reason: &str, demoted: &str) {
         self.command("execute");
+        self.confirm(reason, demoted);
+    }
+
+    fn confirm(&self, reason: &str, demoted: &str) {
         self.wait("Type your reason");
         self.write(reason);
         self.wait(&format!("{reason}_"));
@@ -103,10 +125,11 @@ fn a_person_fails_over_from_the_console() {
         format!("{} console --identity {}", env!("CARGO_BIN_EXE_quorate"), identity.display());
     let terminal = Terminal::start(80, 24, &command);
     terminal.wait("● HEALTHY");
-    terminal.wait("node-2 promoted after approval");
+    terminal.wait("Safe: node-2 has every commit");
 
     cluster.lab().kill("node-1", What::Postgres).unwrap();
-    terminal.wait("► ACTION");
+    terminal.wait("Applications cannot write");
+    terminal.wait("You: execute the failover to node-");
     terminal.wait("✗ CRITICAL");
 
     terminal.keys(&["3"]);
@@ -147,4 +170,47 @@ fn a_person_fails_over_from_the_console() {
     cluster.lab().start_plane().unwrap();
     terminal.wait("  live");
     terminal.keys(&["q"]);
+}
+
+#[test]
+fn two_users_fail_over_with_arrows_enter_and_their_reasons() {
+    let mut cluster = crate::runbooks::with_one_approver();
+    let [operator, second] = ["operator", "second"].map(|user| {
+        let (program, identity) = (env!("CARGO_BIN_EXE_quorate"), cluster.lab().identity(user));
+        Terminal::start(80, 24, &format!("{program} console --identity {}", identity.display()))
+    });
+    operator.wait("Applications can write to node-1");
+    let load = cluster.load();
+    cluster.lab().kill("node-1", What::Host).unwrap();
+    let to =
+        cluster.until("the policy's plan", 60, |view| view.plan.is_some()).plan.unwrap().to.node;
+    operator.wait("another user executes it [⏎]");
+    operator.wait("Primary node-1 is down, and fenced");
+
+    operator.keys(&["Down"]);
+    operator.wait("▌Press 8 to open Primary failure");
+    operator.enter();
+    operator.wait("← no →");
+    operator.keys(&["Right"]);
+    operator.wait("← yes →");
+    operator.enter();
+    operator.open("do step 1, “Read the alert”");
+    operator.fill_in("Finish step 1", "paged");
+    operator.open("request the plan of step 3, “Fail over”");
+    operator.fill_in("Request step 3", "node-1 is down");
+    operator.wait(&format!("Waiting for second to approve the failover to {to}"));
+
+    second.open("another user executes it");
+    second.fill_in("Approve the failover", "no data loss");
+    second.wait("Waiting for operator to execute");
+
+    operator.open(&format!("You: execute the failover to {to}"));
+    operator.confirm("approved by second", "node-1");
+    operator.open("run step 7, “Verify with a test write”");
+    operator.fill_in("Run step 7", "after the failover");
+    operator.wait("Check the application”");
+    second.keys(&["Escape"]);
+    second.wait(&format!("Applications can write to {to}"));
+    load.reach(200);
+    crate::nothing_lost(&load.end(&cluster));
 }

@@ -79,7 +79,7 @@ fn a_newcomer_plays_a_drill_beside_the_war_room_and_an_auditor_verifies_it() {
     player.wait("Which node has failed?");
     room.wait("CRITICAL · inc-1 open");
     player.command("pick 2");
-    player.wait("Type :start primary-failure");
+    player.wait("You: choose the runbook that fits");
     player.command("start primary-failure");
     player.wait("Step 1 of 13");
     player.command("done");

@@ -226,7 +226,8 @@ impl Ledger {
     async fn strange_rows(&self, node: &str, writer: &str, end: Instant) -> Option<String> {
         loop {
             // Read the standby first: the primary can only have more rows by then.
-            let own = rows(self.ports[node]).await?;
+            // A witness has no port.
+            let own = rows(*self.ports.get(node)?).await?;
             let strange: Vec<_> =
                 own.difference(&rows(self.ports[writer]).await?).copied().collect();
             if strange.is_empty() {

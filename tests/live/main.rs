@@ -44,6 +44,7 @@ mod redis;
 mod regions;
 mod release;
 mod reload;
+mod resilience;
 mod rest;
 mod rolling;
 mod routers;
@@ -95,7 +96,8 @@ impl Cluster {
         let identity = lab.cluster().map_or(identity.clone(), |id| identity.for_cluster(id));
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let client = runtime.block_on(async { Client::of(&identity).unwrap() });
-        let ports = lab.postgres_ports().clone();
+        let mut ports = lab.postgres_ports().clone();
+        ports.retain(|node, _| !lab.state.options.is_witness(node));
         // The invariants are checked against a real PostgreSQL that an agent runs.
         let engine = lab.state.options.engine;
         let is_checked = matches!(engine, Engine::Postgres | Engine::PostgresRedis);

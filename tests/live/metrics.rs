@@ -37,7 +37,9 @@ impl Cluster {
 }
 
 /// Metrics of alert rules that a plain lab lacks. `leaders`, `traffic` and `backups` check them.
-const OPTIONAL: [&str; 5] = [
+const OPTIONAL: [&str; 7] = [
+    "quorate_rpo_estimate_seconds",
+    "quorate_rpo_target_seconds",
     "quorate_plane_ready",
     "quorate_route_up",
     "quorate_probe_healthy",

@@ -358,3 +358,36 @@ fn the_fallback_entry_follows_and_a_stray_entry_or_an_abandoned_pause_is_dealt_w
     let named = format!("database shop leads to the standby {standby}");
     cluster.until("the warning", 30, |view| view.why.contains(&named));
 }
+
+#[test]
+fn a_dead_or_frozen_pgbouncer_is_an_outage_for_applications() {
+    use rustix::process::{Pid, Signal, kill_process};
+    let mut cluster = Cluster::start(Options { pgbouncer: true, ..quick() });
+    let client = cluster.routes().remove(0).client;
+    let (program, identity) = (env!("CARGO_BIN_EXE_quorate"), cluster.lab().identity("operator"));
+    let command = format!("{program} console --war-room --identity {}", identity.display());
+    let room = crate::console::Terminal::start(80, 24, &command);
+    for signal in [Signal::STOP, Signal::KILL] {
+        cluster.routed(&client);
+        room.wait("Applications can write to node-1");
+        let pooler = Pid::from_raw(cluster.lab().pgbouncer_pid().unwrap().cast_signed()).unwrap();
+        kill_process(pooler, signal).unwrap();
+        room.wait("start or repair PgBouncer (pooler)");
+        room.wait("without writes");
+        let status: serde_json::Value =
+            serde_json::from_str(&cluster.runs(&["status", "--output", "json"])).unwrap();
+        assert_eq!((&status["state"], &status["writes"]), (&"degraded".into(), &"no".into()));
+        assert_eq!(cluster.quorate(&["status", "--check"]).0, 7);
+        let _ = kill_process(pooler, Signal::CONT);
+        cluster.lab().start_pgbouncer().unwrap();
+    }
+    cluster.routed(&client);
+    room.wait("outage, now over");
+    let incident = cluster.runs(&["incident", "show", "--output", "json"]);
+    let incident: serde_json::Value = serde_json::from_str(&incident).unwrap();
+    assert!(
+        incident["application_outages"][0]["until"].is_number() && incident["outages"][0].is_null(),
+        "{incident}"
+    );
+    assert!(cluster.runs(&["audit"]).contains("Applications cannot write: route pooler"));
+}

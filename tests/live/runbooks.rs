@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::console::Terminal;
 use crate::{Cluster, nothing_lost, quick};
 
-fn with_one_approver() -> Cluster {
+pub(crate) fn with_one_approver() -> Cluster {
     let cluster = Cluster::start(Options { strategy: Strategy::Manual, approvals: 1, ..quick() });
     cluster.until("two standbys that could take over", 90, |view| {
         quorate::lab::measure::is_calm(view)
@@ -63,9 +63,7 @@ fn an_operator_walks_a_runbook_to_an_approved_failover_across_a_plane_crash() {
     cluster.until("the policy's plan", 60, |view| view.plan.is_some());
     operator.keys(&["8"]);
     operator.wait("WHEN TO USE IT");
-    operator.enter();
-    operator.wait(":start primary-failure_");
-    operator.enter();
+    operator.command("start primary-failure");
     operator.wait("Do not promote a standby");
     operator.command("done paged");
     operator.wait("40 runs: downtime about");
@@ -78,7 +76,7 @@ fn an_operator_walks_a_runbook_to_an_approved_failover_across_a_plane_crash() {
     operator.wait("and cannot approve it");
     operator.keys(&["Escape"]);
     second.keys(&["5"]);
-    second.wait(":approve REASON");
+    second.wait("You: approve the failover");
     second.command("approve no data loss");
     second.wait("approved by second");
 

@@ -41,7 +41,7 @@ fn the_maintenance_runbook_switches_patroni_over_with_an_approval() {
     let (old, new) = (before.primary.unwrap(), before.outlook.candidates[0].node.clone());
     let url = format!("http://{}", cluster.lab().http_address("node-1").unwrap());
     let console = Terminal::start(80, 24, &format!("{PROGRAM} attach patroni {url}"));
-    console.wait(&format!("{old} is the leader under Patroni"));
+    console.wait(&format!("Applications can write to {old}"));
     console.wait("sync standby");
 
     let load = cluster.load();
@@ -68,7 +68,7 @@ fn the_maintenance_runbook_switches_patroni_over_with_an_approval() {
     step("skip", "watch", Awaits::Cluster, &["--reason", "five minutes is long"]);
     load.reach(200);
     nothing_lost(&load.end(&cluster));
-    console.wait(&format!("{new} is the leader under Patroni"));
+    console.wait(&format!("Applications can write to {new}"));
     let after = cluster.calm();
     assert_eq!(
         (after.runbooks.runs[0].state, after.run.unwrap().fence),

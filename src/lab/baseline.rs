@@ -85,9 +85,7 @@ pub async fn once(
                 tokio::time::sleep(PAUSE).await;
             }
         }
-        Event::Host | Event::Freeze | Event::Cut | Event::Region | Event::StandbyRegion => {
-            is_for(event)?
-        }
+        _ => is_for(event)?,
     }
     let ends = tokio::try_join!(first(&standbys[0], RECEIVED), first(&standbys[1], RECEIVED))?;
     let (furthest, other) = if ends.0 >= ends.1 { (0, 1) } else { (1, 0) };

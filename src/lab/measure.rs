@@ -39,6 +39,8 @@ pub enum Event {
     Region,
     /// Partition the region of the synchronous standbys.
     StandbyRegion,
+    /// Perform a switchover to another region.
+    RegionSwitchover,
 }
 
 /// Figures of all runs.
@@ -168,7 +170,7 @@ pub async fn once(
         other.region() != home && other.declared != crate::model::topology::Role::Witness
     });
     let region = match (event, elsewhere) {
-        (Event::Region | Event::StandbyRegion, None) => {
+        (Event::Region | Event::StandbyRegion | Event::RegionSwitchover, None) => {
             return Err(LabError("this needs a lab with --layout 2+2+w or similar".into()));
         }
         (Event::StandbyRegion, Some(standby)) => standby.region().to_owned(),
@@ -182,6 +184,10 @@ pub async fn once(
         Event::Region => _ = lab.kill_region(&region)?,
         Event::StandbyRegion => lab.cut_region(&region, None)?,
         Event::Switchover => switchover(client, identity, &primary).await?,
+        Event::RegionSwitchover => {
+            let to = elsewhere.map(|standby| standby.node.clone());
+            switchover_to(client, identity, &primary, to).await?;
+        }
     }
     // After a crash, Patroni restarts the same server, and Sentinel needs no plan.
     let is_unplanned =
@@ -225,7 +231,17 @@ pub async fn switchover(
     identity: &Identity,
     from: &NodeId,
 ) -> Result<(), LabError> {
+    switchover_to(client, identity, from, None).await
+}
+
+async fn switchover_to(
+    client: &Client,
+    identity: &Identity,
+    from: &NodeId,
+    to: Option<NodeId>,
+) -> Result<(), LabError> {
     let request = CallRequest::Order(PersonOrder::Propose(Proposal {
+        to,
         reason: "measured".into(),
         ..Proposal::default()
     }));

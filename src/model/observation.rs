@@ -91,6 +91,17 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    /// Whether this agent's probes of `node` have gone unanswered for longer than any ordinary delay.
+    pub(crate) fn cannot_reach(&self, node: &NodeId) -> bool {
+        self.unreached().any(|peer| peer == node)
+    }
+
+    /// All such nodes.
+    pub(crate) fn unreached(&self) -> impl Iterator<Item = &NodeId> {
+        let is_silent = |probe: &&PeerProbe| probe.silence() > Some(Span::secs(3));
+        self.peers.iter().filter(is_silent).map(|probe| &probe.node)
+    }
+
     /// The synchronous sets of the lease that this node holds.
     pub(crate) fn sync_stage(&self) -> Option<&super::SyncStage> {
         let epoch = self.holding.as_ref()?.epoch;

@@ -118,6 +118,7 @@ impl Engine {
             );
             let before = (
                 !candidate.eligible,
+                report.filter(|_| candidate.eligible).map(|r| self.partition_costs(r)),
                 self.crash_loop_failures(&node.node_id),
                 self.gave_up(&node.node_id),
                 self.promotion_rule(&node.node_id),

@@ -68,6 +68,22 @@ impl Engine {
             .unwrap_or_else(|| Basis::NoVoterHeard.unknown())
     }
 
+    /// What a partition from running voters costs a candidate: its majority, and its proof of zero loss.
+    pub(super) fn partition_costs(&self, candidate: &NodeReport) -> (bool, bool) {
+        let votes = |node: &&NodeId| {
+            self.report(node).is_some_and(|report| report.vote.votes) && self.is_reachable(node)
+        };
+        let unreached = candidate.unreached().filter(votes).count();
+        if unreached == 0 || self.shares_traffic() {
+            return (false, false);
+        }
+        let is_proved = self.loss_without_nodes(&[], &candidate.member).within(0);
+        (
+            self.reachable_voters().saturating_sub(unreached) <= candidate.vote.voters / 2,
+            self.database().fetches && !is_proved,
+        )
+    }
+
     fn account_of(
         &self,
         candidate: &Member,
@@ -85,10 +101,14 @@ impl Engine {
         let known = reports().flat_map(|r| r.vote.history.clone()).chain(self.last_known());
         let mut account = Account::forecast(voters, candidate.clone(), has_data, known.collect())
             .of_database(self.database());
+        // The plane may reach voters whose grants and WAL the candidate cannot get.
+        let unreached: Vec<_> =
+            self.report(&candidate.node).into_iter().flat_map(NodeReport::unreached).collect();
         for report in self.nodes.values().filter(|m| self.could_grant(m, version)) {
             let Some(report) = report.report.as_ref() else { continue };
             let node = &report.member.node;
-            if lost.contains(node) || report.member != *candidate && self.withholds(node) {
+            let is_missing = self.withholds(node) || unreached.contains(&node);
+            if lost.contains(node) || report.member != *candidate && is_missing {
                 continue;
             }
             let mut said = testimony(report);

@@ -53,7 +53,9 @@ impl Engine {
                 && report.data_fault.is_none()
         };
         row.fails_over = lost.contains(&primary.member.node);
-        if !left().any(has_copy) {
+        // A standby that the plane cannot reach may still stream.
+        let mut receivers = primary.resource.standbys.iter();
+        if !left().any(has_copy) && !receivers.any(|s| s.streams() && !lost.contains(&s.node)) {
             row.loss = Lost::All;
             return row.needs(Returns::Never, Hint::NoCopy);
         }
@@ -82,6 +84,13 @@ impl Engine {
         } else {
             primary.member.node.clone()
         };
+        let is_reached =
+            |node: &NodeId| self.report(&writer).is_some_and(|r| !r.cannot_reach(node));
+        if left().filter(counts).filter(|r| is_reached(&r.member.node)).count() <= voters.len() / 2
+        {
+            row.loss = Lost::Unknown;
+            return row.needs(Returns::Operator, Hint::VotersDown);
+        }
         let streams = |node: &&NodeId| {
             primary
                 .resource
@@ -91,7 +100,7 @@ impl Engine {
         };
         let standbys = voters.iter().map(|voter| &voter.node).filter(streams);
         let standbys: Vec<&NodeId> =
-            standbys.filter(|node| is_left(node) && **node != writer).collect();
+            standbys.filter(|node| is_left(node) && is_reached(node) && **node != writer).collect();
         let current =
             primary.holding.as_ref().map(|holding| &holding.sync).filter(|_| !row.fails_over);
         let acknowledges = |node: &&&NodeId| match current {

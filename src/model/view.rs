@@ -646,6 +646,9 @@ pub struct ClusterView {
     /// The policy's target for that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rpo_target: Option<Span>,
+    /// The primary's node, site or region, while a fallback lets commits exist only there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confined_to: Option<String>,
     /// Why no plane can fail over: none leads, or the leader cannot write to etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover_unavailable: Option<String>,

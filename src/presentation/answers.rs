@@ -4,6 +4,7 @@
 //! Each line is one short sentence that is never dropped. Details follow as optional clauses.
 
 use super::headline::{Label, Line, Mark};
+use super::recovery_options::is_partitioned;
 use super::text::{Ink, SPARE, Said};
 use super::votes::{heard, lacks_quorum};
 use super::{applications, nodes, number};
@@ -150,6 +151,12 @@ pub(crate) fn cause(view: &ClusterView) -> Said {
         [one] => said.say(Ink::Text, format!("; {} is {}", one.node, also(one))),
         rest => said.say(Ink::Text, format!("; {} are unhealthy", named(rest))),
     };
+    let is_of_nodes = view.reason.is_of_nodes()
+        || view.confined_to.is_some()
+            && view.state == ClusterState::Degraded
+            && matches!(view.reason, StateReason::Words(_));
+    let partitioned: Vec<_> =
+        unhealthy.iter().copied().filter(|node| is_partitioned(view, &node.node)).collect();
     match (&view.reason, unhealthy.first()) {
         (StateReason::NoPlane { .. }, _) => {
             let said = Said::text("No control plane is reachable, so there is no failover");
@@ -179,7 +186,10 @@ pub(crate) fn cause(view: &ClusterView) -> Said {
         {
             Said::text(format!("Standby {} {}", node.node, fault(view, node)))
         }
-        (reason, Some(first)) if reason.is_of_nodes() => {
+        (_, Some(_)) if is_of_nodes && partitioned.len() == unhealthy.len() => {
+            Said::text(format!("{} cannot reach the primary", named(&partitioned)))
+        }
+        (_, Some(first)) if is_of_nodes => {
             let role = sentence(view, nodes::role(view, first));
             let fenced = view.run.as_ref().is_some_and(|run| {
                 run.fence.is_some()
@@ -211,6 +221,7 @@ fn fault(view: &ClusterView, node: &NodeView) -> String {
         NodeReason::Silent { .. } if node.verdict == Verdict::Failed => "is down".into(),
         NodeReason::Silent { .. } => "is unreachable".into(),
         NodeReason::NeverHeard => "has never reported".into(),
+        NodeReason::GaveBack { .. } if !heard(node, Span::ZERO) => "is unreachable".into(),
         NodeReason::GaveBack { .. } => "has stepped down".into(),
         NodeReason::Stopped { .. } => "has a stopped server".into(),
         NodeReason::Hangs { .. } => "has a server that does not respond".into(),
@@ -260,7 +271,7 @@ pub(super) fn besides_the_nodes(view: &ClusterView) -> Option<Said> {
 pub(crate) fn data(view: &ClusterView) -> Said {
     let running = view.run.as_ref().filter(|run| run.outcome.is_none()).map(|run| &run.body);
     if let Some(plan) = running.or(view.plan.as_ref()).filter(|plan| plan.shares.is_empty()) {
-        return of_plan(plan);
+        return of_plan(view, plan);
     }
     let is_recent = |ended: crate::model::WallTime| ended.until(view.made) <= LOSS_SHOWN_FOR;
     let last = view
@@ -290,24 +301,34 @@ pub(crate) fn data(view: &ClusterView) -> Said {
     Said::new().say(past.0, past.1).then(rank, ". ").say(ink, now)
 }
 
-fn of_plan(plan: &Plan) -> Said {
-    let (to, kind) = (&plan.to.node, plan.kind.word());
+fn of_plan(view: &ClusterView, plan: &Plan) -> Said {
+    let kind = plan.kind.word();
     let (ink, text) = match plan.overall_loss() {
         _ if plan.restore.is_some() => {
             (Ink::Bad, "At risk: the restore discards later commits".into())
         }
-        LossAccount::None { .. } if plan.kind.is_planned() => {
-            (Ink::Good, format!("Safe: the {kind} loses no commit"))
-        }
-        LossAccount::None { .. } => (Ink::Good, format!("Safe: {to} has every commit")),
-        LossAccount::AtMost { bytes, .. } => {
-            (Ink::Warn, format!("At risk: the {kind} may lose up to {}", number::bytes(bytes)))
-        }
-        LossAccount::Unknown { .. } => {
-            (Ink::Bad, format!("At risk: the {kind} may lose the last writes"))
+        // The target may lack commits until it has fetched them from the other standbys.
+        LossAccount::None { .. } => (Ink::Good, format!("Safe: the {kind} loses no commit")),
+        loss => {
+            let ink = if matches!(loss, LossAccount::AtMost { .. }) { Ink::Warn } else { Ink::Bad };
+            (ink, format!("At risk: the {kind} {}", may_lose(view, &loss, true)))
         }
     };
     Said::new().say(ink, text)
+}
+
+/// A loss that is not known to be none, as a predicate.
+fn may_lose(view: &ClusterView, loss: &LossAccount, has_failed: bool) -> String {
+    match (loss, view.exposure.filter(|time| *time > Span::ZERO).map(number::span)) {
+        (LossAccount::AtMost { bytes, .. }, time) => {
+            let time = time.map(|time| format!(" (about {time})")).unwrap_or_default();
+            format!("may lose up to {}{time}", number::bytes(*bytes))
+        }
+        // A primary that is unreachable may have acknowledged more since.
+        (_, Some(time)) if has_failed => format!("may lose about {time} or more (estimate)"),
+        (_, Some(time)) => format!("now would lose about {time} (estimate)"),
+        _ => "may lose the last writes".into(),
+    }
 }
 
 /// What a failure of the primary would cost now, or what its failure costs.
@@ -332,23 +353,16 @@ fn risk(view: &ClusterView) -> (Ink, String) {
     let no_spare = || (Ink::Warn, "No node to spare for another failure".into());
     match &death.then {
         Then::NoPlane { .. } => (Ink::Unknown, "Not assessed without a plane".into()),
+        _ if let Some(domain) = view.confined_to.as_ref().filter(|_| !failed) => {
+            (Ink::Warn, format!("At risk: only {domain} is sure to have the latest commits"))
+        }
         Then::Shared { .. } => {
             (Ink::Text, "What only one node stores is unavailable if it fails".into())
         }
         Then::Promotes { loss, .. } | Then::TooMuch { loss, .. }
             if !matches!(loss, LossAccount::None { .. }) =>
         {
-            let time = view.exposure.filter(|time| *time > Span::ZERO).map(number::span);
-            let what = match (loss, time) {
-                (LossAccount::AtMost { bytes, .. }, time) => {
-                    let time = time.map(|time| format!(" (about {time})")).unwrap_or_default();
-                    format!("may lose up to {}{time}", number::bytes(*bytes))
-                }
-                // A primary that is unreachable may have acknowledged more since.
-                (_, Some(time)) if failed => format!("may lose about {time} or more (estimate)"),
-                (_, Some(time)) => format!("now would lose about {time} (estimate)"),
-                _ => "may lose the last writes".into(),
-            };
+            let what = may_lose(view, loss, failed);
             (if failed { Ink::Bad } else { Ink::Warn }, format!("At risk: a failover {what}"))
         }
         Then::Promotes { waits_for, .. }
@@ -356,7 +370,8 @@ fn risk(view: &ClusterView) -> (Ink, String) {
         {
             no_spare()
         }
-        Then::Promotes { to, .. } => (Ink::Good, format!("Safe: {to} has every commit")),
+        Then::Promotes { .. } if failed => (Ink::Good, "Safe: a failover loses no commit".into()),
+        Then::Promotes { .. } => (Ink::Good, format!("Safe: no loss if {node} fails")),
         _ if failed => kept(),
         Then::NoQuorum { .. } => no_spare(),
         Then::HeldBack { .. } if death.fatal_host.is_some() => no_spare(),

@@ -10,6 +10,7 @@ use crate::model::record::Record;
 pub(crate) fn is_routine(record: &Record) -> bool {
     match &*record.kind {
         "command" | "step" | "phase" => true,
+        "state" if ends_crisis(record) => false,
         "state" => record.data["to"] != "CRITICAL" || record.data["from"] == "UNKNOWN",
         "verdict" => {
             let (from, to) = (&record.data["from"], &record.data["to"]);
@@ -20,6 +21,11 @@ pub(crate) fn is_routine(record: &Record) -> bool {
             rules::SUSPECTING | rules::STABLE | rules::RUNBOOK_PLAN | rules::APPROVAL_REMINDER
         ),
     }
+}
+
+fn ends_crisis(record: &Record) -> bool {
+    record.data["from"] == "CRITICAL"
+        && matches!(record.data["to"].as_str(), Some("HEALTHY" | "DEGRADED"))
 }
 
 /// A record's symbol, colour and text.
@@ -66,6 +72,7 @@ fn shortened(record: &Record) -> Option<String> {
             let verb = if to == "failed" { "has" } else { "is" };
             format!("{node} {verb} {to}{}", why.unwrap_or_default())
         }
+        rules::CLUSTER_STATE if ends_crisis(record) => "The cluster is no longer critical".into(),
         rules::CLUSTER_STATE => {
             format!("The cluster is critical: {}", text.splitn(3, ": ").nth(2)?)
         }

@@ -334,7 +334,7 @@ fn is_suspect(view: &ClusterView) -> bool {
 
 /// Whether the node reports but is not a voter: it was removed, or not admitted yet.
 pub fn has_no_vote(node: &NodeView) -> bool {
-    let report = node.report.as_ref();
+    let report = node.report.as_ref().filter(|_| !node.non_voting);
     report.is_some_and(|r| !r.vote.votes && r.shares.is_none() && r.vote.voters > 0)
 }
 

@@ -75,7 +75,16 @@ pub(super) fn stuck_standby<'a>(view: &ClusterView, act: &'a Act) -> Option<&'a 
     let is_stuck = node.role == Role::Secondary
         && super::nodes::current(node, Span::ZERO).is_some()
         && matches!(node.reason, NodeReason::FollowsNobody { .. });
-    is_stuck.then_some(id)
+    (is_stuck && !is_partitioned(view, id)).then_some(id)
+}
+
+/// Whether the node and the primary both report, but the node cannot reach the primary.
+pub(super) fn is_partitioned(view: &ClusterView, node: &NodeId) -> bool {
+    let report = |id: &NodeId| {
+        super::nodes::current(view.nodes.iter().find(|node| node.node == *id)?, Span::ZERO)
+    };
+    let primary = view.primary.as_ref().filter(|primary| report(primary).is_some());
+    report(node).zip(primary).is_some_and(|(report, primary)| report.cannot_reach(primary))
 }
 
 /// A short label for an action.
@@ -146,6 +155,11 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
                 name: command.clone().unwrap_or_else(name),
                 short: match &way.ground {
                     _ if let Some(node) = stuck => format!("restart the server of {node}"),
+                    _ if let Act::Mend { node: Some(node) } = &way.act
+                        && is_partitioned(view, node) =>
+                    {
+                        format!("repair the network from {node} to the primary")
+                    }
                     Ground::TakesBack { node, .. } => {
                         let loses = matches!(&way.act, Act::Propose(p) if p.accept_unknown_loss);
                         let loss = if loses { ", accept loss" } else { "" };

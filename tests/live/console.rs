@@ -125,7 +125,7 @@ fn a_person_fails_over_from_the_console() {
         format!("{} console --identity {}", env!("CARGO_BIN_EXE_quorate"), identity.display());
     let terminal = Terminal::start(80, 24, &command);
     terminal.wait("● HEALTHY");
-    terminal.wait("Safe: node-2 has every commit");
+    terminal.wait("Safe: no loss if node-1 fails");
 
     cluster.lab().kill("node-1", What::Postgres).unwrap();
     terminal.wait("Applications cannot write");

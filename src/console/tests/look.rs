@@ -304,14 +304,14 @@ fn the_first_screen_answers_the_four_questions() {
     for (view, expected) in [
         (
             night::pay_ledger(),
-            ["can write to pg-dub-1", "Nothing is wrong", "Safe: pg-dub-2", "Nothing to do"],
+            ["can write to pg-dub-1", "Nothing is wrong", "Safe: no loss", "Nothing to do"],
         ),
         (
             night::failing_over(),
             [
                 "cannot write",
                 "Primary pg-dub-1 is down",
-                "Safe: pg-dub-2",
+                "Safe: the failover",
                 "carrying out the failover to pg-dub-2",
             ],
         ),
@@ -333,7 +333,7 @@ fn the_first_screen_answers_the_four_questions() {
             [
                 "can write to pg-dub-2",
                 "pg-dub-1 is down, and fenced",
-                "pg-fra-1 has every commit",
+                "no loss if pg-dub-2 fails",
                 "bring pg-dub-1 back",
             ],
         ),

@@ -388,6 +388,7 @@ pub(super) fn pay_ledger() -> ClusterView {
         losses: vec![],
         exposure: None,
         rpo_target: None,
+        confined_to: None,
         failover_unavailable: None,
         evacuation: None,
         residency_violations: vec![],

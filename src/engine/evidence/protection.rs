@@ -16,6 +16,15 @@ impl Engine {
         })
     }
 
+    /// The primary's failure domain, while a fallback lets commits exist only there.
+    pub(crate) fn commits_confined_to(&self) -> Option<String> {
+        let (cluster, primary) = (&self.cluster, &self.durable.holder.as_ref()?.node);
+        let report = self.report(primary).filter(|report| report.holding.is_some())?;
+        self.lost_protection(report)?;
+        report.sync_stage()?.sets.iter().find(|set| cluster.is_local(primary, set))?;
+        Some(cluster.protection.across.of(cluster.node(primary)?))
+    }
+
     /// The protection that the primary's commits have lost. Every set of a change counts, because
     /// the newest lacks earlier commits until its standbys have caught up.
     pub(crate) fn lost_protection(&self, report: &NodeReport) -> Option<String> {

@@ -69,6 +69,7 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         losses: vec![],
         exposure: None,
         rpo_target: policy.rpo_target,
+        confined_to: None,
         failover_unavailable: None,
         evacuation: None,
         residency_violations: vec![],
@@ -99,6 +100,7 @@ impl Engine {
             .filter(|r| self.nodes[&r.member.node].age(self.now).is_some_and(|a| a <= promise));
         view.last_primary = self.durable.holder.as_ref().map(|h| h.node.clone());
         view.primary = holding.map(|r| r.member.node.clone());
+        view.confined_to = self.commits_confined_to();
         view.nobody_for =
             self.last_primary.last_open.filter(|_| holding.is_none()).map(|at| self.now.since(at));
         view.quorum = self.quorum();

@@ -183,6 +183,7 @@ pub fn from_agents(
         losses: vec![],
         exposure: None,
         rpo_target: None,
+        confined_to: None,
         failover_unavailable: None,
         evacuation: None,
         residency_violations: residency::violations(cluster, policy, made),

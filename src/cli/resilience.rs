@@ -51,6 +51,12 @@ fn from_files(plane: &PlaneConfig) -> Vec<DomainLoss> {
 pub(super) fn warn(path: &Path) -> Result<(), Problem> {
     for plane in PlaneFiles::read(path)?.clusters.into_values() {
         let plane = plane?;
+        let is_known = |host: &&String| plane.cluster.nodes.iter().any(|n| n.hostname == **host);
+        if let Some(host) = plane.host.as_ref().filter(|host| !is_known(host)) {
+            let what =
+                format!("host {host:?} is the hostname of no node of {}", plane.cluster.cluster_id);
+            Problem::file(path, what).warn();
+        }
         let losses = from_files(&plane);
         let regions = losses.iter().filter(|loss| loss.kind == Domain::Region).count();
         let is_meant = |loss: &&DomainLoss| match loss.kind {
@@ -73,7 +79,9 @@ pub(super) fn warn(path: &Path) -> Result<(), Problem> {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let losses = match (&arguments.config, arguments.files.with(&arguments.person)?.stand()?) {
         (Some(path), _) => from_files(&PlaneConfig::read(path)?),
-        (None, Some(stand)) => stand.domain_losses(&Places { planes: vec![None], etcd: vec![] }),
+        (None, Some(stand)) => {
+            stand.domain_losses(&Places { planes: vec![None], ..Places::default() })
+        }
         (None, None) => {
             let identity = arguments.person.identity()?;
             let view =

@@ -44,6 +44,8 @@ struct File {
     /// The region that this plane runs in, for [`quorate resilience`](layouts.md#what-a-cluster-survives).
     /// Default: unknown.
     region: Option<String>,
+    /// The `hostname` of the node whose host this plane shares, for the same purpose. Default: a host of its own.
+    host: Option<String>,
     /// How the state is stored. Default: in SQLite, unencrypted.
     store: Option<StoreEntry>,
     /// The `host:port` on which the plane accepts TLS connections from agents and users, such as
@@ -99,6 +101,8 @@ pub struct PlaneConfig {
     pub store: StoreConfig,
     /// The region that it runs in; `None` if that is unknown.
     pub region: Option<String>,
+    /// The host that it shares with a node; `None` if it has its own.
+    pub host: Option<String>,
     /// `host:port` to listen on.
     pub listen: String,
     /// Its HTTP endpoints.
@@ -316,6 +320,7 @@ impl File {
             state_dir,
             store: StoreConfig::check(path, self.store.as_ref(), self.region.as_ref())?,
             region: self.region.clone(),
+            host: self.host.clone(),
             listen: self.listen.clone(),
             http: check_http(path, self.http.as_ref())?,
             tls: self.tls.clone().beside(path),
@@ -353,7 +358,11 @@ impl PlaneConfig {
             (0..etcd.endpoints.len())
                 .map(|member| etcd.regions.get(member).or(etcd.regions.first()).cloned())
         });
-        crate::model::resilience::Places { planes: vec![self.region.clone()], etcd: etcd.collect() }
+        crate::model::resilience::Places {
+            planes: vec![self.region.clone()],
+            plane_host: self.host.clone(),
+            etcd: etcd.collect(),
+        }
     }
 
     /// They are no error, because one file may serve several planes.

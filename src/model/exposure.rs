@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use super::observation::{NodeReport, ResourceState};
+use super::topology::Cluster;
 use super::view::{ClusterView, Verdict};
 use super::{Lsn, Span, WallTime};
 
@@ -19,8 +20,9 @@ pub(crate) struct WalClock {
 
 impl WalClock {
     /// Takes a sample, and estimates from it. `None` without a standby, or if its lag predates the first
-    /// sample. After the primary has failed, it covers what the primary last reported.
-    pub(crate) fn estimate(&mut self, view: &ClusterView) -> Option<Span> {
+    /// sample. After the primary has failed, it covers what the primary last reported. Standbys in its
+    /// failure domain do not count.
+    pub(crate) fn estimate(&mut self, cluster: &Cluster, view: &ClusterView) -> Option<Span> {
         let is_primary =
             |report: &&NodeReport| Some(&report.member.node) == view.last_primary.as_ref();
         let voters = || view.nodes.iter().filter(|node| !node.non_voting);
@@ -30,6 +32,7 @@ impl WalClock {
         let standbys = alive.filter_map(|node| node.report.as_ref()).filter(|report| {
             let resource = &report.resource;
             !is_primary(report)
+                && cluster.neighbours(&primary.member.node).all(|near| *near != report.member.node)
                 && resource.state == ResourceState::Standby
                 && resource.position.timeline == timeline
         });

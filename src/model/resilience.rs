@@ -97,9 +97,10 @@ hints! {
     CommitsWait = "commits would wait for a standby; set synchronous_fallback: alone",
     Manual = "the policy's strategy is manual",
     Policy = "a hold or a limit of the policy blocks failover; see `quorate why`",
-    Plane = "no plane would remain; run one in another region",
+    Plane = "no plane would remain; run one elsewhere",
     Etcd = "etcd would lose its majority; spread it over three regions",
     Route = "a route would be lost; run it in another place too",
+    Drift = "cluster.yaml differs between hosts; see `quorate config drift`",
 }
 
 /// The regions of what runs beside the nodes; `None` where it is not configured.
@@ -107,6 +108,8 @@ hints! {
 pub(crate) struct Places {
     /// The planes that lead or could take over.
     pub(crate) planes: Vec<Option<String>>,
+    /// The first plane's host, if a node runs there too.
+    pub(crate) plane_host: Option<String>,
     /// The members of etcd; empty without it.
     pub(crate) etcd: Vec<Option<String>>,
 }
@@ -161,7 +164,11 @@ impl DomainLoss {
         if self.is_survived().is_some() {
             return self.hint.map(|hint| hint.words().to_owned());
         }
-        let key = if self.kind == Domain::Region { "; set its region" } else { "" };
+        let key = if self.kind == Domain::Region {
+            "; set its region to one in cluster.yaml"
+        } else {
+            ""
+        };
         Some(format!(
             "unless {} is there: its location is unknown{key}",
             self.unlocated.join(" or ")
@@ -184,10 +191,17 @@ impl DomainLoss {
         // Only regions are configured, so within one, the site is unknown. A node is one host alone.
         let is_lost = |place: Option<&String>| match place {
             _ if kind == Domain::Node => Some(false),
+            // It may be this region, misspelt.
+            Some(place) if !cluster.regions.contains(place) => None,
             Some(place) if place != region => Some(false),
             Some(_) => (kind == Domain::Region || is_whole).then_some(true),
             None => (is_whole && cluster.regions.len() == 1).then_some(true),
         };
+        let mut hosts = self.nodes.iter().filter_map(|node| cluster.node(node));
+        let has_plane = hosts.any(|node| Some(&node.hostname) == places.plane_host.as_ref());
+        if self.fails_over && has_plane && places.planes.len() == 1 {
+            self.needs(Returns::Operator, Hint::Plane);
+        }
         for (name, all, needed, hint) in [
             ("the plane", &places.planes, 1, Hint::Plane),
             ("etcd", &places.etcd, places.etcd.len() / 2 + 1, Hint::Etcd),

@@ -18,6 +18,8 @@ pub(super) struct Drift {
     agents: BTreeMap<NodeId, Settings>,
     /// The differences, and since when there have been some.
     found: Option<(String, Timestamp)>,
+    /// Whether one of them is in `cluster.yaml`.
+    pub(super) has_cluster_difference: bool,
 }
 
 impl Drift {
@@ -36,7 +38,9 @@ impl Drift {
         let mut all = vec![process("plane".into(), drift::critical(drift::settings(own)))];
         all.extend(self.agents.iter().map(|(node, own)| process(node.to_string(), own.clone())));
         let since = self.found.take().map_or(now, |(_, since)| since);
-        self.found = drift::compare(&cluster.cluster_id, &all).first().map(|first| {
+        let differences = drift::compare(&cluster.cluster_id, &all);
+        self.has_cluster_difference = differences.iter().any(|one| one.key.starts_with("cluster."));
+        self.found = differences.first().map(|first| {
             let (key, a, b) = (&first.key, &first.node_a, &first.node_b);
             (format!("{key} differs between {a} and {b}; see `quorate config drift`"), since)
         });

@@ -119,6 +119,10 @@ impl Deployment {
         listed.map(|(region, _)| region.as_str()).or(self.regions.is_empty().then_some("region-1"))
     }
 
+    fn node_beside_plane(&self) -> Option<&Member> {
+        self.nodes.iter().find(|node| node.address.host == self.plane.host && !self.is_local())
+    }
+
     fn check_regions(&self) -> Result<(), String> {
         let listed = || self.regions.iter().flat_map(|(_, names)| names);
         for name in listed() {
@@ -128,6 +132,14 @@ impl Deployment {
             if listed().filter(|other| *other == name).count() > 1 {
                 return Err(format!("--region names {name} twice"));
             }
+        }
+        if let Some((node, region)) = self.node_beside_plane().zip(self.region_of("plane"))
+            && self.region_of(&node.name).is_some_and(|other| other != region)
+        {
+            return Err(format!(
+                "the plane would run on the host of {}, which is not in {region}; choose its host with --plane",
+                node.name
+            ));
         }
         let unplaced = self.nodes.iter().find(|node| self.region_of(&node.name).is_none());
         unplaced.map_or(Ok(()), |node| Err(format!("{} is in no --region", node.name)))
@@ -247,8 +259,7 @@ impl Deployment {
     }
 
     fn plane_yaml(&self) -> String {
-        let beside =
-            self.nodes.iter().find(|node| node.address.host == self.plane.host && !self.is_local());
+        let beside = self.node_beside_plane();
         let region = self.region_of("plane").or_else(|| self.region_of(&beside?.name));
         format!(
             "{SHARED}state_dir: {}\nlisten: {}\n\
@@ -258,6 +269,9 @@ impl Deployment {
             if self.is_local() { "state" } else { "/var/lib/quorate-plane" },
             quoted(&self.plane.listen(self.plane_port())),
         ) + &region.map(|region| format!("region: {}\n", quoted(region))).unwrap_or_default()
+            + &beside
+                .map(|node| format!("host: {}\n", quoted(&node.address.host)))
+                .unwrap_or_default()
     }
 
     fn addresses_yaml(&self, agent_ports: &[u16]) -> String {

@@ -361,3 +361,16 @@ fn regions_are_written_and_checked() {
         assert!(placed(&[("east", wrong)]).is_err(), "{wrong}");
     }
 }
+
+#[test]
+fn a_plane_on_the_host_of_a_node_is_placed_with_it() {
+    let beside = || Deployment { plane: "vote.example".parse().unwrap(), ..orders() };
+    let dir = tempfile::tempdir().unwrap();
+    beside().files().unwrap().write(&dir.path().join("out")).unwrap();
+    let plane = crate::config::PlaneConfig::read(&dir.path().join("out/plane/plane.yaml")).unwrap();
+    assert_eq!(plane.places().plane_host.as_deref(), Some("vote.example"));
+    let regions = [("east", ["db1", "plane"]), ("west", ["no", "vote"])];
+    let regions = regions.map(|(name, all)| (name.into(), all.map(String::from).into())).into();
+    let refusal = Deployment { regions, ..beside() }.files().err().unwrap().to_string();
+    assert!(refusal.contains("host of vote, which is not in east"), "{refusal}");
+}

@@ -48,7 +48,7 @@ fn outcome(stand: &WarmCluster, fault: Fault) -> Outcome {
 
 /// The forecast, with the plane outside every region as in the simulator.
 fn losses(stand: &WarmCluster) -> Vec<DomainLoss> {
-    stand.domain_losses(&Places { planes: vec![Some("elsewhere".into())], etcd: vec![] })
+    stand.domain_losses(&Places::default())
 }
 
 fn row(losses: &[DomainLoss], name: &str) -> (Returns, Lost, Option<Hint>) {
@@ -64,7 +64,7 @@ fn every_loss_ends_as_it_was_forecast() {
         format!("{ACROSS}\nsynchronous_standbys: 2"),
     );
     let fallen_back =
-        after(stand(&[2, 2, 0], ACROSS), Fault::Cut(region("r1"), region("r2"), true));
+        |keys| after(stand(&[2, 2, 0], keys), Fault::Cut(region("r1"), region("r2"), true));
     let layouts = [
         (stand(&[2, 2, 0], ACROSS), ""),
         (stand(&[2, 2, 0], &two), ""),
@@ -76,7 +76,8 @@ fn every_loss_ends_as_it_was_forecast() {
         (stand(&[2, 2], ACROSS), "r1 r2"),
         (stand(&[2, 0], ""), "n1 n2 r1"),
         (stand(&[2, 1], "synchronous_standbys: 0"), "n1 r1"),
-        (fallen_back, "n1 n2 n5 r1 r3"),
+        (fallen_back(ACROSS), "n1 n2 n5 r1 r3"),
+        (fallen_back(&both), "n1 n2 n5 r1 r3"),
     ];
     for (at, (stand, fatal)) in layouts.iter().enumerate() {
         let losses = losses(stand);
@@ -220,17 +221,25 @@ fn the_forecast_depends_on_where_the_planes_and_etcd_are() {
         ("r3", "", Some(true), None),
         ("r1", "", Some(false), Some(Hint::Plane)),
         ("?", "", None, None),
+        ("R1", "", None, None),
         ("r1 r2", "r1 r2 r3", Some(true), None),
         ("r1 r2", "r1 r1 r2", Some(false), Some(Hint::Etcd)),
         ("r1 r2", "r1 r2 ?", None, None),
     ] {
-        let losses = stand.domain_losses(&Places { planes: places(planes), etcd: places(etcd) });
+        let losses = stand.domain_losses(&Places {
+            planes: places(planes),
+            etcd: places(etcd),
+            plane_host: None,
+        });
         let of = |name| {
             losses.iter().find(|loss| loss.kind == Domain::Region && loss.name == name).unwrap()
         };
         assert_eq!((of("r1").is_survived(), of("r1").hint), (survives, hint), "{planes}; {etcd}");
         assert_eq!(of("r3").is_survived(), Some(true), "no failover needs no plane");
     }
+    let plane_host = Some(cluster(&[2, 2, 0], "").unwrap().nodes[0].hostname.clone());
+    let shared = stand.domain_losses(&Places { planes: places("r1"), plane_host, etcd: vec![] });
+    assert_eq!(row(&shared, "n1"), (Returns::Operator, Lost::None, Some(Hint::Plane)));
 }
 
 #[test]
@@ -284,4 +293,30 @@ fn a_route_that_fails_a_minute_after_a_regional_failover_offers_the_way_back() {
     assert_eq!(found(&failed_over, 61, RouteState::Failed), Some(false));
     let returned = after(failed_over, Fault::PowerOn(region("r1"))).rested(Span::secs(20));
     assert_eq!(found(&returned, 61, RouteState::Failed), Some(true));
+}
+
+#[test]
+fn a_partition_between_the_regions_is_named_and_never_called_safe() {
+    use crate::presentation::{answers, recovery_options};
+    let split = after(stand(&[2, 2, 0], ACROSS), Fault::Cut(region("r1"), region("r2"), true));
+    let view = split.view();
+    assert_eq!(answers::cause(&view).to_string(), "n3 and n4 cannot reach the primary");
+    assert!(answers::data(&view).to_string().starts_with("At risk: only r1 "));
+    assert!(recovery_options::ways(&view, "")[0].short.starts_with("repair the network from n3"));
+
+    // n2 has the commits but no majority, and the others cannot fetch them.
+    let blocked = after(split, Fault::PowerOff(node("n1")));
+    assert_eq!(blocked.view().run.map(|run| run.body.to.node), None);
+    assert!(answers::data(&blocked.view()).to_string().starts_with("At risk"));
+    let healed = outcome(&blocked, Fault::Heal);
+    assert!(healed.writable && healed.lost.is_empty());
+}
+
+#[test]
+fn a_candidate_that_is_partitioned_from_the_other_voters_is_passed_over() {
+    let rest = [region("r2"), region("r3")].concat();
+    let split = after(stand(&[2, 2, 0], ACROSS), Fault::Cut(node("n2"), rest, true));
+    assert_eq!(row(&losses(&split), "n1"), (Returns::Automatic, Lost::None, None));
+    let failover = outcome(&split, Fault::PowerOff(node("n1")));
+    assert!(failover.writable && failover.outage < Span::secs(4), "{}", failover.outage);
 }

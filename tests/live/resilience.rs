@@ -2,6 +2,7 @@
 
 use quorate::lab::{Engine, Options, What, measure};
 use quorate::model::loss::LossAccount;
+use quorate::model::resilience::Hint;
 use quorate::model::view::{ClusterState, ClusterView};
 use serde_json::Value;
 
@@ -115,6 +116,9 @@ fn after_a_fallback_the_loss_of_the_region_is_unknown_and_then_measured() {
     };
     cluster.until("the warning", 60, unmet);
     cluster.is_forecast("region-1", "operator unknown");
+    cluster.until("the exposure of the region", 60, |view| {
+        view.warnings.iter().any(|warning| warning.contains("the target"))
+    });
     load.reach(200);
     cluster.lab().kill_region("region-1").unwrap();
     cluster.until("a blocked failover", 60, |view| {
@@ -167,6 +171,15 @@ fn two_databases_and_a_witness_lose_and_regain_each_database() {
         cluster.calm();
     }
     nothing_lost(&load.end(&cluster));
+
+    // With another file than the plane's, the standby would not commit alone after its promotion.
+    cluster.is_forecast("node-2", "automatic none");
+    cluster.edit_file("cluster.yaml", "synchronous_fallback: alone", "");
+    cluster.lab().kill("node-1", What::Agent).unwrap();
+    cluster.lab().heal("node-1").unwrap();
+    cluster.until("a forecast that names the drift", 60, |view| {
+        view.losses.iter().any(|loss| loss.fails_over && loss.hint == Some(Hint::Drift))
+    });
 }
 
 #[test]

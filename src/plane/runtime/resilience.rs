@@ -53,6 +53,11 @@ impl Plane {
             let failovers = losses.iter_mut().filter(|loss| loss.fails_over);
             failovers.for_each(|loss| loss.needs(Returns::Operator, Hint::Policy));
         }
+        // A failover or a fallback follows the agents' files, and the forecast this plane's.
+        if self.warnings.drift.has_cluster_difference {
+            let changes = losses.iter_mut().filter(|loss| loss.downtime_ms != Some(0));
+            changes.for_each(|loss| loss.needs(Returns::Operator, Hint::Drift));
+        }
         losses
     }
 
@@ -71,8 +76,9 @@ impl Plane {
             };
             found.survival.note(now, unmet.map(words));
         }
-        let estimate = found.clock.estimate(view);
-        let is_safe = regions::loss(view).is_some_and(|loss| loss.within(0));
+        let estimate = found.clock.estimate(&self.config.cluster, view);
+        let is_safe =
+            view.confined_to.is_none() && regions::loss(view).is_some_and(|loss| loss.within(0));
         found.exposure = if is_safe { Some(Span::ZERO) } else { estimate };
         if view.primary.is_some() {
             // The text stays the same while the estimate changes.

@@ -60,7 +60,7 @@ steps:
     title: Remove the region's voters
     task: |
       One operator runs `quorate node override --remove NODES --attest TEXT --sign FILE`, naming
-      ${nodes.filter(n, n.verdict != 'healthy' && n.verdict != 'degraded').map(n, n.id)}.
+      ${nodes.filter(n, n.voting && (!has(n.heartbeat_age_ms) || n.heartbeat_age_ms > 10000)).map(n, n.id)}.
       A second runs `quorate node override --with FILE`.
     expect: quorum.reached
   - id: promote
@@ -97,7 +97,9 @@ steps:
   - id: traffic
     title: Watch the routes and probes for 60 s
     check:
-      that: cluster.applications == 'yes' && probes.all(p, p.state != 'failed')
+      that: >-
+        cluster.applications == 'yes' && probes.all(p, p.state != 'failed' || has(p.region)
+        && nodes.exists(n, n.region == p.region) && nodes.all(n, n.region != p.region || n.verdict == 'failed'))
       for: 60s
       timeout: 2m
     next: watch

@@ -130,6 +130,23 @@ fn planned_maintenance_rolled_back() {
 }
 
 #[test]
+fn the_override_does_not_name_a_primary_that_only_stepped_down() {
+    let mut site = Site::manual();
+    site.inject(Fault::PowerOff(nodes(&["node-2", "node-3", "node-4"])));
+    site.pass(Span::secs(15));
+    site.start("ann", "region-failure", &[]).unwrap();
+    while site.step() != "override" {
+        match site.run().current.unwrap().awaits {
+            Awaits::Cluster => site.pass(Span::secs(3)),
+            Awaits::Answer => _ = site.input("ann", answer(2)).unwrap(),
+            _ => _ = site.input("ann", done()).unwrap(),
+        }
+    }
+    let task = site.run().current.unwrap().text;
+    assert!(task.contains("node-2, node-3, node-4") && !task.contains("node-1"), "{task}");
+}
+
+#[test]
 fn region_failure() {
     let mut site = Site::manual();
     site.inject(Fault::PowerOff(vec![Whom::PrimaryRegion]));

@@ -229,6 +229,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 let ready =
                     super::runtime()?.block_on(one.target().prepare(Duration::from_secs(60)));
                 ready.map_err(color_eyre::eyre::Error::msg)?;
+                super::runtime()?.block_on(measure::await_protection(one))?;
             }
             say!("The lab in {} accepts writes.", lab.dir().display());
             for n in lab.status() {

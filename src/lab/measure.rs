@@ -14,7 +14,7 @@ use crate::engine::PersonOrder;
 use crate::model::NodeId;
 use crate::model::observation::ResourceState;
 use crate::model::plan::Proposal;
-use crate::model::view::{ClusterState, ClusterView, NodeView, Phase};
+use crate::model::view::{ClusterState, ClusterView, NodeView, Phase, Verdict};
 use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -142,6 +142,23 @@ pub fn is_calm(view: &ClusterView) -> bool {
     view.state == ClusterState::Healthy
         && view.phase.phase == Phase::Steady
         && !view.nodes.iter().any(|n| refused(n) || behind(n) || restarted(n))
+}
+
+/// Waits until a new lab with a layout is healthy. It accepts writes earlier, in fallback.
+pub(crate) async fn await_protection(lab: &Lab) -> Result<(), LabError> {
+    if lab.state.options.layout.is_none() || !lab.state.options.plane {
+        return Ok(());
+    }
+    let identity = Identity::read(&lab.identity("operator")).map_err(lab_error)?;
+    let client = Client::of(&identity).map_err(lab_error)?.about(lab.cluster().as_ref());
+    let is_ready = |view: &ClusterView| {
+        view.primary.is_some()
+            && view.confined_to.is_none()
+            && view.nodes.iter().all(|node| node.verdict == Verdict::Healthy)
+    };
+    // A lab that stays degraded is still usable, and its status says why.
+    let _ = until(&client, Duration::from_secs(30), "every standby", is_ready).await;
+    Ok(())
 }
 
 /// Runs one event under load on a steady cluster, then heals the affected node.

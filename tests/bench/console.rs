@@ -86,12 +86,14 @@ fn main() {
     let sizes = [("80x24", (80, 24)), ("200x60", (200, 60))];
     let echo = ["-c", "stty raw -echo; exec cat"];
     keys("this machine: cat", &mut Pty::start((80, 24), home.path(), "sh", &echo));
+    // In its first minute a lab's forecast arrives, and seconds are counted.
+    let early = Pty::start((200, 60), home.path(), PROGRAM, &console);
+    early.wait("● HEALTHY");
+    untouched("200x60, new lab", &early);
+    drop(early);
     for (name, size) in sizes {
         let mut terminal = Pty::start(size, home.path(), PROGRAM, &console);
-        // The first minute is not idle: the forecast arrives, and seconds are counted.
-        terminal.until("a steady minute", |screen| {
-            (1..60).any(|minutes| screen.contains(&format!("steady for {minutes} min")))
-        });
+        terminal.wait("● HEALTHY");
         untouched(&format!("{name}, idle"), &terminal);
         keys(&format!("{name}, idle"), &mut terminal);
         terminal.write("\x03");

@@ -1169,3 +1169,16 @@ fn a_restart_of_the_primarys_agent_is_no_outage_while_the_lease_lasts() {
     }
     assert_eq!(world.engine.view().state, ClusterState::Critical);
 }
+
+#[test]
+fn a_delayed_report_does_not_make_a_replaced_primary_healthy() {
+    let mut world = World::calm(Strategy::Manual);
+    let mut voter = report("n3");
+    voter.vote.history.push(won(3, "n2"));
+    world.hear(voter);
+    world.hear(report("n1"));
+    world.pass(300);
+    world.hear(report("n1"));
+    let former = &world.engine.view().nodes[0];
+    assert_eq!(former.verdict, crate::model::view::Verdict::Degraded, "{}", former.why);
+}

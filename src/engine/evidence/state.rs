@@ -276,6 +276,13 @@ impl Engine {
                 let word = if again { Verdict::Degraded } else { Verdict::Failed };
                 (verdict, why) = (word, NodeReason::Deaf { lasts: deaf, again });
             }
+            // When a partition ends, the reports that it held up arrive first.
+            let holding = self.nodes[&node].report.as_ref().and_then(|r| r.holding.as_ref());
+            let is_replaced = !is_primary && holding.is_some_and(|h| h.epoch < self.durable.epoch);
+            if is_replaced && verdict == Verdict::Healthy && !self.shares_traffic() {
+                let outdated = "its last report is from before it was replaced as primary";
+                (verdict, why) = (Verdict::Degraded, NodeReason::Words(outdated.into()));
+            }
             if !is_primary {
                 why = self.compare_with_primary(&node, primary.as_ref(), why);
             }

@@ -12,21 +12,23 @@ use crate::{Cluster, NODES, quick};
 
 impl Cluster {
     /// Runs the recovery option exactly as the status shows it. If that creates a plan, the next
-    /// option shown executes it.
+    /// option shown executes it. While nodes are starting, the plane may replace a plan first.
     pub(crate) fn take_the_way_shown(&self) {
         let moves = |way: &&WayOut| matches!(way.act, Act::Propose(_) | Act::Execute { .. });
         let first = |view: &ClusterView| view.phase.ways_out.iter().find(moves).cloned();
-        for _ in 0..2 {
+        for _ in 0..6 {
             let seen = self.until("a recovery option", 60, |v| first(v).is_some());
             let way = first(&seen).unwrap();
             println!("{}", sentence(&way));
             let command = way.act.command().unwrap();
             let words: Vec<&str> = command.split_whitespace().skip(1).collect();
-            self.runs(&words);
-            if matches!(way.act, Act::Execute { .. }) {
-                break;
+            let (code, out, error) = self.quorate(&words);
+            assert!(code == 0 || error.contains("is not pending"), "{command}: {out}{error}");
+            if code == 0 && matches!(way.act, Act::Execute { .. }) {
+                return;
             }
         }
+        panic!("no plan stayed pending");
     }
 }
 

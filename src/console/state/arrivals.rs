@@ -10,7 +10,7 @@ use crate::console::input::command::Action;
 use crate::console::input::navigation;
 use crate::console::model::{Model, Overlay, Screen, Seen, Verified};
 use crate::console::settings::Bell;
-use crate::model::view::Maker;
+use crate::model::view::{ClusterState, Maker, NodeView};
 use crate::model::words::PartName;
 use crate::model::{NodeId, NotDone, Span};
 use crate::presentation::summary::calls;
@@ -39,6 +39,7 @@ pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
     let first = model.clusters.values().all(kept);
     note_traces(model, &seen);
     keep_records(model, &mut seen);
+    keep_idle_positions(model, &mut seen);
     if seen.view.source == Maker::Plane {
         if let Some(plan) = model.awaited(&seen.view.cluster) {
             let is_it = seen.view.run.as_ref().is_some_and(|r| r.plan == *plan);
@@ -86,6 +87,33 @@ fn keep_records(model: &Model, seen: &mut Seen) {
         view.records.clone_from(&before.view.records);
         view.record_count = before.view.record_count;
         view.runbooks.runs.clone_from(&before.view.runbooks.runs);
+    }
+}
+
+/// The agent's test writes advance the LSNs of an idle cluster all the time, and redrawing them would be most
+/// of the console's output. While the cluster is healthy, such small steps are shown every few seconds.
+fn keep_idle_positions(model: &Model, seen: &mut Seen) {
+    const PERIOD_MS: i64 = 5_000;
+    const IDLE_BYTES: u64 = 2_048;
+    let Some(before) = model.clusters.get(&seen.view.cluster).map(|seen| &seen.view) else {
+        return;
+    };
+    let position = |node: &NodeView| node.report.as_ref().map(|report| report.resource.position);
+    let is_idle = |(old, new): (&NodeView, &NodeView)| {
+        let both = position(old).zip(position(new)).filter(|_| old.node == new.node);
+        both.is_some_and(|(old, new)| {
+            old.timeline == new.timeline && old.lsn.0.abs_diff(new.lsn.0) < IDLE_BYTES
+        })
+    };
+    if seen.view.state == ClusterState::Healthy
+        && before.made.0 / PERIOD_MS == seen.view.made.0 / PERIOD_MS
+        && before.nodes.iter().zip(&seen.view.nodes).all(is_idle)
+    {
+        for (old, new) in before.nodes.iter().zip(&mut Arc::make_mut(&mut seen.view).nodes) {
+            if let Some((shown, report)) = position(old).zip(new.report.as_mut()) {
+                report.resource.position = shown;
+            }
+        }
     }
 }
 

@@ -140,3 +140,23 @@ fn without_a_plane_the_last_step_stays_and_is_marked_stale() {
     assert_shows(&m, "Step 2 of 4");
     assert_eq!(m.focused_command(), None);
 }
+
+#[test]
+fn only_a_healthy_idle_cluster_keeps_its_lsn_for_a_moment() {
+    use ClusterState::{Degraded, Healthy};
+    for (ms, bytes, state, is_kept) in [
+        (1, 200, Healthy, true),
+        (5_000, 200, Healthy, false),
+        (1, 9_000, Healthy, false),
+        (1, 200, Degraded, false),
+    ] {
+        let mut view = night::pay_ledger();
+        let mut m = model((80, 24), std::slice::from_ref(&view));
+        (view.made.0, view.state) = (view.made.0 + ms, state);
+        let position = &mut view.nodes[0].report.as_mut().unwrap().resource.position;
+        position.lsn.0 += bytes;
+        let newest = position.lsn.to_string();
+        feed(&mut m, 1, Event::View(0, Box::new(view)));
+        assert_eq!(!text(&m).contains(&newest), is_kept, "{ms} ms, {bytes} B, {state:?}");
+    }
+}

@@ -179,10 +179,10 @@ fn a_switchover_begins_with_a_checkpoint() {
     assert!(said.contains("none (proved)"), "{said}");
     let report = load.end(&cluster);
     assert_eq!((report.lost, report.unverified.as_str()), (0, ""), "{report:?}");
-    let view = cluster.calm_at(&standby);
-    let fence =
-        view.run.unwrap().steps.into_iter().find(|s| s.found.contains("stopped (")).unwrap();
-    assert!(fence.found.contains("stopped (fast)"), "{fence:?}");
+    cluster.calm_at(&standby);
+    // The plane may learn of the stop from a voter, which does not know its mode.
+    let log = std::fs::read_to_string(cluster.file(&primary, "agent.log")).unwrap();
+    assert!(log.contains("stepped down as planned (fast)"), "{log}");
 }
 
 /// An unannounced reboot of the primary's host must not wait for the one-minute lease to expire.

@@ -1,0 +1,82 @@
+"""The installations that the campaign breaks, and the steps that a seed gives for each."""
+import random
+from dataclasses import dataclass, field
+
+LEASE_S = 3
+
+
+@dataclass
+class Setup:
+    # What each host runs. The first is the first primary.
+    hosts: dict
+    # The hosts of each region; empty for one region.
+    regions: dict = field(default_factory=dict)
+    # Further keys of cluster.yaml.
+    keys: dict = field(default_factory=dict)
+    has_virtual_ip: bool = False
+
+    def running(self, program):
+        return [host for host, programs in self.hosts.items() if program in programs.split()]
+
+    def region_of(self, host):
+        return next((region for region, hosts in self.regions.items() if host in hosts), "local")
+
+
+def databases(count, programs):
+    return {f"db{number}": f"agent guard {programs}" for number in range(1, count + 1)}
+
+
+SETUPS = {
+    "pgbouncer": Setup(databases(3, "postgres pgbouncer") | {"c1": "plane etcd", "c2": "plane etcd", "c3": "etcd"}),
+    "regions": Setup(
+        databases(4, "postgres haproxy") | {"w1": "agent", "c1": "plane"},
+        regions={"east": ["db1", "db2"], "west": ["db3", "db4"], "north": ["w1", "c1"]},
+        keys={"synchronous_across": "region"}),
+    "virtual-ip": Setup(
+        databases(2, "postgres") | {"w1": "agent plane"},
+        keys={"synchronous_fallback": "alone"}, has_virtual_ip=True),
+    "redis": Setup(databases(3, "redis-server") | {"c1": "plane"}, keys={"engine": "redis"}),
+    "both": Setup(databases(3, "postgres redis-server") | {"c1": "plane"}, keys={"engine": "postgres+redis"}),
+    "backups": Setup(databases(3, "postgres") | {"c1": "plane", "repository": ""}),
+}
+
+
+@dataclass
+class Step:
+    """A fault or a request, after a pause in seconds."""
+    pause: float
+    action: str
+    # A host or a region.
+    target: str = None
+    # The program of a kill, freeze or restart, or the other side of a partition; None for all.
+    part: str = None
+
+    def __str__(self):
+        return " ".join(filter(None, [f"+{self.pause}s", self.action, self.target, self.part]))
+
+
+def steps_of(name, seed):
+    setup, chance = SETUPS[name], random.Random(f"{name} {seed}")
+    hosts = list(setup.hosts)
+
+    def pause():
+        return chance.choice([0, 0.1, 0.5, 2, LEASE_S + 0.5, 8])
+
+    def fault():
+        # Faults of the primary matter most.
+        target = chance.choice(hosts + hosts[:1] + list(setup.regions))
+        action = chance.choice(["kill", "freeze", "restart", "partition", "fill"])
+        if target == "repository" or action == "fill":
+            return Step(pause(), "fill", target)
+        peers = setup.regions if target in setup.regions else [host for host in hosts if setup.hosts[host]]
+        others = [peer for peer in peers if peer != target]
+        parts = others if action == "partition" else setup.hosts.get(target, "").split()
+        return Step(pause(), action, target, chance.choice(parts) if parts and chance.random() < 0.6 else None)
+
+    def request():
+        action = chance.choice(["switchover", "drain", "reload"] + ["backup"] * 2 * ("repository" in hosts))
+        return Step(pause(), action, chance.choice(setup.running("guard")) if action == "drain" else None)
+
+    steps = [fault() for _ in range(chance.randint(1, 3))] + [request() for _ in range(chance.randint(0, 2))]
+    chance.shuffle(steps)
+    return steps

@@ -162,7 +162,9 @@ impl Stanza {
 /// The names of the archived segments, from the output of `pgbackrest repo-ls`.
 pub(super) fn segments(listing: &str) -> impl Iterator<Item = String> {
     let name = |path: &str| Some(path.rsplit('/').next()?.split_once('-')?.0.to_owned());
-    listing.lines().filter_map(name).filter(|name| name.len() == 24 && timeline_of(name).is_some())
+    // A write that failed, as on a full disk, leaves its temporary file.
+    let complete = listing.lines().filter(|path| !path.ends_with(".tmp"));
+    complete.filter_map(name).filter(|name| name.len() == 24 && timeline_of(name).is_some())
 }
 
 /// The timeline of the newest segment.
@@ -348,6 +350,13 @@ mod tests {
         let catalog = catalog(&[backup(2, 250, false)], &[255, 256, 257, 258, 259, 260], 0);
         let missing: Vec<_> = catalog.missing(catalog.backups().next().unwrap()).collect();
         assert_eq!(missing, [segment(2, 255), segment(2, 256)]);
+    }
+
+    #[test]
+    fn the_temporary_file_of_a_failed_write_is_not_an_archived_segment() {
+        let (whole, failed) = (segment(2, 13), segment(2, 14));
+        let listing = format!("x/{whole}-abc.lz4\nx/{failed}-abc.lz4.pgbackrest.tmp\n");
+        assert_eq!(Vec::from_iter(segments(&listing)), [whole]);
     }
 
     #[test]

@@ -51,6 +51,8 @@ pub(super) async fn check(config: &AgentConfig, marker: &Marker) -> Result<(), S
     writable.map_err(|error| format!("cannot create {}: {error}", old.display()))?;
     let tool = PgBackRest::of(config)?;
     if tool.is_primary() {
+        // This also archives what a former primary could not.
+        let _ = tool.repository().await;
         // The archive may reach far enough anyway, which the recovery finds out.
         if let Err(why) = tool.archive_now().await {
             tracing::warn!("cannot archive the current WAL before the restore: {why}");

@@ -159,7 +159,9 @@ impl Incidents {
             }
             // An incident that was declared on a healthy cluster stays open until it is closed.
             let recovered = open.severity > ClusterState::Healthy || open.declared_by.is_none();
-            if recovered && view.state == ClusterState::Healthy && lasts >= now.stabilise {
+            // The cluster stays healthy while a restore recovers its copy.
+            let is_over = view.state == ClusterState::Healthy && running.is_none();
+            if recovered && is_over && lasts >= now.stabilise {
                 events.extend(self.resolve(now.wall));
             }
         }

@@ -5,23 +5,25 @@ use std::path::Path;
 use crate::engine::PersonOrder;
 use crate::incident::{Incidents, Observation};
 use crate::model::incident::Incident;
-use crate::model::plan::{Proposal, StepKind};
+use crate::model::plan::{PlanKind, Proposal, StepKind};
 use crate::model::route::{RouteState, RouteStatus};
-use crate::model::view::ClusterState;
+use crate::model::view::{ClusterState, ClusterView, RunView};
 use crate::model::{Span, WallTime};
 use crate::sim::{Conditions, WarmCluster, scenario};
+
+fn healthy_view_and_switchover() -> (ClusterView, RunView) {
+    let cluster = crate::config::cluster::parse(Path::new("c"), scenario::CLUSTER).unwrap();
+    let policy = crate::config::policy::parse(Path::new("p"), scenario::POLICY, &cluster).unwrap();
+    let warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
+    (warm.view(), warm.carry_out(PersonOrder::Propose(Proposal::default())).unwrap().1.run.unwrap())
+}
 
 /// Observes a cluster with one route at the given seconds, and returns its incident. If the route has
 /// failed at 25 s, a role change that began at 10 s ends then, after waiting 5 s for it.
 fn observed(moments: &[(i64, ClusterState, RouteState)]) -> Option<Incident> {
-    let cluster = crate::config::cluster::parse(Path::new("c"), scenario::CLUSTER).unwrap();
-    let policy = crate::config::policy::parse(Path::new("p"), scenario::POLICY, &cluster).unwrap();
-    let stand = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
-    let mut run =
-        stand.carry_out(PersonOrder::Propose(Proposal::default())).unwrap().1.run.unwrap();
+    let (mut view, mut run) = healthy_view_and_switchover();
     (run.ended, run.rto) = (Some(WallTime(25_000)), Some(Span::secs(15)));
     (run.steps[0].kind, run.steps[0].took) = (StepKind::Route, Some(Span::secs(5)));
-    let mut view = stand.view();
     let mut incidents = Incidents::default();
     for (second, state, route) in moments {
         let (name, kind) = ("pooler".into(), "pgbouncer".into());
@@ -65,4 +67,18 @@ fn the_outage_of_applications_lasts_until_a_route_takes_a_write() {
     ];
     assert_eq!(lengths(&dead_pooler[..2]), None);
     assert_eq!(lengths(&dead_pooler), Some([0, 20]));
+}
+
+#[test]
+fn a_restore_of_a_healthy_cluster_is_one_incident() {
+    let ((mut view, mut run), mut incidents) =
+        (healthy_view_and_switchover(), Incidents::default());
+    (run.body.kind, run.outcome) = (PlanKind::Restore, None);
+    for second in 0..10 {
+        view.run = Some(run.clone()).filter(|_| second >= 5);
+        let wall = WallTime(second * 1_000);
+        incidents
+            .observe(Observation { view: &view, wall, stabilise: Span::secs(2), drill: None }, &[]);
+    }
+    assert_eq!((incidents.open().map(|open| &*open.id), incidents.past.len()), (Some("inc-1"), 0));
 }

@@ -8,6 +8,9 @@ use super::reason::{Amiss, LastLease, StateReason};
 use super::route::{RouteState, RouteStatus};
 use super::view::{ClusterState, ClusterView, Verdict};
 
+/// A file system with fewer free bytes counts as full.
+const FULL_BELOW: u64 = 1 << 20;
+
 /// The answer to "can applications write?".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -52,9 +55,17 @@ impl ClusterView {
         });
         let sheds =
             |amiss: &Amiss| matches!(amiss, Amiss::Load { carried, wanted } if carried < wanted);
+        // A test write needs only WAL that is already allocated, so it succeeds where no table can grow.
+        let mut disks = primary
+            .and_then(|node| node.report.as_ref())
+            .into_iter()
+            .flat_map(|report| &report.rooms);
+        let is_full = matches!(self.engine, DatabaseKind::Postgres | DatabaseKind::PostgresRedis)
+            && disks.any(|disk| disk.what != "state" && disk.total > 0 && disk.free < FULL_BELOW);
+        let tested = if is_full { Writes::Unknown } else { Writes::Yes };
         match (self.state, &self.reason) {
             // An agent's view has no verdicts, only the primary's own recent report.
-            (_, StateReason::NoPlane { holder: Some(_), takes_writes: true }) => Writes::Yes,
+            (_, StateReason::NoPlane { holder: Some(_), takes_writes: true }) => tested,
             (ClusterState::Unknown, _)
             | (
                 _,
@@ -68,7 +79,7 @@ impl ClusterView {
             (ClusterState::Critical, _) => Writes::No,
             (_, StateReason::Unwell { list }) if list.iter().any(sheds) => Writes::Partly,
             _ if is_in_doubt && self.engine != DatabaseKind::Service => Writes::Unknown,
-            _ => Writes::Yes,
+            _ => tested,
         }
     }
 

@@ -12,7 +12,7 @@ use crate::model::observation::{
 use crate::model::plan::{Approval, PlanKind, Proposal, StepKind};
 use crate::model::recovery::{Act, Ground, WayOut};
 use crate::model::topology::{Detection, Strategy};
-use crate::model::view::Outcome;
+use crate::model::view::{Outcome, Verdict};
 use crate::model::{Lsn, Position, SyncSet};
 
 const CLUSTER: &str = "
@@ -626,6 +626,50 @@ fn a_node_that_rejoins_automatically_is_waited_for() {
     }
 }
 
+#[test]
+fn an_agent_that_has_just_started_does_not_vote_against_a_node_that_it_has_not_probed() {
+    let mut world = World::calm(Strategy::Automatic);
+    for (is_pending, verdict) in [(true, Verdict::Suspect), (false, Verdict::Failed)] {
+        for _ in 0..60 {
+            for (observer, answered) in [("n1", Some(Span::ZERO)), ("n2", None)] {
+                let probe = PeerProbe {
+                    node: "n3".into(),
+                    answered,
+                    unasked: None,
+                    round_trip: answered,
+                    resource_runs: None,
+                    closed: false,
+                    is_pending: is_pending && answered.is_none(),
+                };
+                world.hear(NodeReport { peers: vec![probe], ..report(observer) });
+            }
+            world.pass(100);
+        }
+        assert_eq!(world.engine.view().nodes[2].verdict, verdict);
+    }
+}
+
+#[test]
+fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
+    use crate::model::writes::Writes;
+    for (node, what, free, expected) in [
+        ("n1", "data", 0, Writes::Unknown),
+        ("n1", "data", 50 << 20, Writes::Yes),
+        ("n1", "state", 0, Writes::Yes),
+        ("n2", "data", 0, Writes::Yes),
+    ] {
+        let mut world = World::calm(Strategy::Automatic);
+        let disk = crate::model::observation::Room {
+            what: what.into(),
+            path: "/d".into(),
+            free,
+            total: 1 << 30,
+        };
+        world.hear(NodeReport { rooms: vec![disk], ..report(node) });
+        assert_eq!(world.engine.view().writes(), expected, "{node} {what} {free}");
+    }
+}
+
 /// A peer's probe distinguishes an unreachable host from a host whose agent is not running.
 #[test]
 fn a_reachable_host_is_not_reported_as_down() {
@@ -641,6 +685,7 @@ fn a_reachable_host_is_not_reported_as_down() {
                 round_trip: None,
                 resource_runs: None,
                 closed,
+                is_pending: false,
             });
             world.hear(report("n1"));
             world.hear(sees);

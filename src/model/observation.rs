@@ -706,6 +706,9 @@ pub struct PeerProbe {
     /// The last attempt reached the host, but no agent was listening.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub closed: bool,
+    /// The agent has only just started, and its first probe has no result yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pending: bool,
 }
 
 impl PeerProbe {

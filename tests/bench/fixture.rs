@@ -56,6 +56,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         round_trip: Some(Span::millis(1)),
         resource_runs: Some(true),
         closed: false,
+        is_pending: false,
     };
     NodeReport {
         routes: Default::default(),

@@ -22,6 +22,8 @@ use crate::wire::{Client, Refused};
 const WAITING_MAX: usize = 32;
 /// The maximum number of messages in flight per peer.
 const UNDER_WAY_MAX: usize = 8;
+/// The time for connecting to a peer after a start.
+const FIRST_ANSWER_MAX: Span = Span::secs(1);
 
 /// A peer's reply.
 #[derive(Debug)]
@@ -38,6 +40,7 @@ pub struct Answered {
 #[derive(Debug)]
 pub struct Peers {
     all: BTreeMap<NodeId, Peer>,
+    started: Timestamp,
     heartbeat: Span,
     /// When idle, each peer is probed once in this many heartbeats.
     beats_at_rest: u64,
@@ -113,7 +116,12 @@ impl Peers {
             all.insert(node.clone(), peer);
         }
         let heartbeat = HeartbeatSchedule::of(config).every;
-        Ok(Self { all, heartbeat, beats_at_rest: unasked_max(lease).0 / heartbeat.0 })
+        Ok(Self {
+            all,
+            started: os::now(),
+            heartbeat,
+            beats_at_rest: unasked_max(lease).0 / heartbeat.0,
+        })
     }
 
     /// Sends a message, or drops it if the queue is full. Senders repeat what they need.
@@ -160,6 +168,7 @@ impl Peers {
             round_trip: peer.answer.map(|(_, took)| took),
             resource_runs: peer.resource_runs,
             closed: peer.closed.load(Ordering::Relaxed),
+            is_pending: peer.answer.is_none() && now.since(self.started) < FIRST_ANSWER_MAX,
         };
         self.all.iter().map(probe).collect()
     }

@@ -32,7 +32,7 @@ impl crate::engine::Engine {
     }
 }
 
-/// Whether each observer sees `node`. Observers without a fresh report are left out.
+/// Whether each observer sees `node`. Observers without a fresh report or a first result are left out.
 pub(crate) fn votes(
     cluster: &Cluster,
     nodes: &BTreeMap<NodeId, NodeEvidence>,
@@ -60,7 +60,9 @@ pub(crate) fn votes(
         let answers = probe.is_some_and(|p| fresh(p.silence(), stale));
         let receives = report.resource.receiving_from.as_ref() == Some(node)
             && fresh(report.resource.upstream_age, WAL_STALE);
-        votes.push((observer.node_id.clone(), answers || receives));
+        if receives || !probe.is_some_and(|p| p.is_pending && !p.closed) {
+            votes.push((observer.node_id.clone(), answers || receives));
+        }
     }
     votes
 }

@@ -674,6 +674,7 @@ impl World {
                 round_trip: seen.map(|(_, took, _)| took),
                 resource_runs: seen.and_then(|s| s.2),
                 closed: closed[peer],
+                is_pending: false,
             }
         };
         let alive = db.running && !db.hung;

@@ -45,7 +45,13 @@ impl Latencies {
     }
     /// The median latency of a check; `None` if its latest run was not answered.
     fn usual(&self, layer: usize, now: Option<Span>) -> Option<Span> {
-        now.map(|took| self.percentiles(layer).map_or(took, |[p50, ..]| p50))
+        let (took, mut samples) = (now?, Vec::from_iter(self.0[layer].iter().copied()));
+        Some(
+            samples
+                .len()
+                .checked_sub(1)
+                .map_or(took, |last| *samples.select_nth_unstable(last / 2).1),
+        )
     }
     /// The 50th, 95th and 99th percentiles, by nearest rank.
     fn percentiles(&self, layer: usize) -> Option<[Span; 3]> {

@@ -102,8 +102,10 @@ impl Writer {
             self.lines.push(Entry::Checkpoint(Box::new(engine.clone())).line());
         }
         self.checkpoint_in -= 1;
-        self.lines.push(Entry::Input { at, wall, input: Box::new(input.clone()) }.line());
-        let decision = engine.handle(at, wall, input);
+        let entry = Entry::Input { at, wall, input: Box::new(input) };
+        self.lines.push(entry.line());
+        let Entry::Input { input, .. } = entry else { unreachable!("it was just made") };
+        let decision = engine.handle(at, wall, *input);
         if !decision.is_empty() {
             self.lines.push(Entry::decided(&decision).line());
         }

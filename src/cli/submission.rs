@@ -288,7 +288,7 @@ fn ask(plan: &Plan) -> Result<String> {
 /// Waits for a run to finish. It keeps waiting if the plane is unreachable, because the agents
 /// continue without it.
 async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Result<Outcome> {
-    let mut since = Instant::now();
+    let (began, mut since) = (Instant::now(), Instant::now());
     let table = Format::or_default(format) == Format::Table;
     let mut told: Vec<String> = vec![];
     loop {
@@ -322,6 +322,9 @@ async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Res
             );
             return Ok(Outcome::Unknown);
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        // Each poll costs the plane a view, and a restore can take hours.
+        let pause = began.elapsed() / 20;
+        tokio::time::sleep(pause.clamp(Duration::from_millis(50), Duration::from_millis(500)))
+            .await;
     }
 }

@@ -139,7 +139,11 @@ pub fn is_calm(view: &ClusterView) -> bool {
     let restarted = |n: &NodeView| {
         n.report.as_ref().and_then(|r| r.resource.redis()).is_some_and(|redis| redis.restarted)
     };
+    // Patroni names its synchronous standby a moment after that has begun to acknowledge commits.
+    let has_candidate = view.supervisor.is_none()
+        || view.outlook.candidates.iter().any(|candidate| candidate.eligible);
     view.state == ClusterState::Healthy
+        && has_candidate
         && view.phase.phase == Phase::Steady
         && !view.nodes.iter().any(|n| refused(n) || behind(n) || restarted(n))
 }
@@ -206,7 +210,7 @@ pub async fn once(
             switchover_to(client, identity, &primary, to).await?;
         }
     }
-    // After a crash, Patroni restarts the same server, and Sentinel needs no plan.
+    // Patroni and Sentinel need no plan after a crash.
     let is_unplanned =
         calm.supervisor.is_some() && event != Event::Switchover || event == Event::StandbyRegion;
     let moved = |v: &ClusterView| {

@@ -52,7 +52,7 @@ fn patroni_file(
         },
         "bootstrap": {
             "dcs": {
-                "ttl": 20, "loop_wait": 1, "retry_timeout": 3,
+                "ttl": 20, "loop_wait": 1, "retry_timeout": 3, "primary_start_timeout": 0,
                 "synchronous_mode": options.synchronous_standbys > 0,
                 "postgresql": {"use_pg_rewind": true, "parameters": {"shared_buffers": "32MB"}},
             },

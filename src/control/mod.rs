@@ -388,11 +388,20 @@ impl Controller {
 
     /// The engine's view, with approvals, runbooks and incidents.
     pub fn view(&self) -> ClusterView {
+        self.view_with(&self.library)
+    }
+
+    /// The view without the runbooks that can be started, whose conditions are costly to evaluate.
+    pub(crate) fn brief_view(&self) -> ClusterView {
+        self.view_with(&Library::default())
+    }
+
+    fn view_with(&self, library: &Library) -> ClusterView {
         let mut view = self.engine.view().clone();
         let surroundings = self.surroundings();
         view.probes.clone_from(&self.probes);
         view.runbooks = RunbooksView {
-            available: self.library.summaries(Some(&view)),
+            available: library.summaries(Some(&view)),
             runs: self.runs.view(surroundings.facts(&self.engine, view.made)),
         };
         // Choosing the runbook is part of a drill.

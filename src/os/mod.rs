@@ -89,6 +89,18 @@ pub async fn sleep_until(until: Timestamp) {
     }
 }
 
+/// Like [`sleep_until`] with fewer wake-ups, but up to 50 ms late while the clock is slewed. Not for leases.
+pub(crate) async fn sleep_past(until: Timestamp) {
+    while now() < until {
+        tokio::time::sleep(now().until(until).min(Span::millis(500)).std()).await;
+    }
+}
+
+/// The processor time that this thread has used.
+pub(crate) fn thread_time() -> Duration {
+    Duration::from_nanos(nanos(ClockId::ThreadCPUTime))
+}
+
 /// Free and total bytes of the file system that holds `path`; `(0, 0)` if unknown.
 pub fn disk(path: &Path) -> (u64, u64) {
     rustix::fs::statvfs(path).map_or((0, 0), |s| {

@@ -1,8 +1,8 @@
 //! The plane's reads of its audit log, kept off the decision loop.
 //!
 //! The loop itself reads only the records that it has just written. Pages and exports come from one
-//! thread, and another verifies the whole chain at start and every hour; each has its own read-only
-//! connection and a low priority.
+//! thread, and another verifies the whole chain at start and every hour; each has a low priority,
+//! and a read-only connection while it works.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
@@ -16,7 +16,7 @@ use crate::model::NotDone;
 use crate::model::record::{ChainVerdict, ChainedRecord};
 use crate::model::seal::{ExportRequest, Head};
 use crate::model::text::{TEXT_MAX, shortened};
-use crate::store::{self, Sqlite, Store, StoreError};
+use crate::store::{self, Location, Sqlite, Store, StoreError};
 use crate::wire::message::CallReply;
 
 /// Records in the view.
@@ -114,9 +114,9 @@ impl AuditLog {
         };
         log.chain.lock().whole = first == 1;
         log.catch_up(store)?;
-        let (reader, chain) = (store.reader()?, log.chain.clone());
+        let (reader, chain) = (store.location(), log.chain.clone());
         std::thread::spawn(move || serve_pages(&reader, &chain, exports, &requests));
-        let (reader, chain) = (store.reader()?, log.chain.clone());
+        let (reader, chain) = (store.location(), log.chain.clone());
         std::thread::spawn(move || verify_periodically(&reader, &chain, &ended));
         Ok(log)
     }
@@ -216,7 +216,7 @@ fn verifier_for(first: u64, records: &[ChainedRecord]) -> Verifier {
 }
 
 fn serve_pages(
-    store: &Sqlite,
+    store: &Location,
     chain: &Shared,
     mut exports: Exports,
     requests: &mpsc::Receiver<PageRequest>,
@@ -224,7 +224,7 @@ fn serve_pages(
     // A user waits for the page, so this is not the lowest priority.
     let _ = rustix::process::nice(10);
     for PageRequest { page, reply } in requests {
-        let page = match page {
+        let page = store.open().map_err(|e| e.to_string()).and_then(|store| match page {
             Page::Records { first, limit } => store
                 .records(first, limit.min(PAGE_MAX))
                 .map_err(|e| e.to_string())
@@ -235,22 +235,22 @@ fn serve_pages(
             Page::Export { who, request, known } => {
                 let verdict = chain.verdict();
                 let broken = verdict.is_broken().then(|| verdict.to_string());
-                exports.page(store, who, request, (known, broken.clone())).map(|page| {
+                exports.page(&store, who, request, (known, broken.clone())).map(|page| {
                     if let Some(found) = page.broken.clone().filter(|_| broken.is_none()) {
                         chain.lock().broken.get_or_insert(found);
                     }
                     CallReply::Export(page)
                 })
             }
-        };
+        });
         reply(page.unwrap_or_else(|why| CallReply::Refused(NotDone::new("store", why))));
     }
 }
 
-fn verify_periodically(store: &Sqlite, chain: &Shared, ended: &mpsc::Receiver<()>) {
+fn verify_periodically(store: &Location, chain: &Shared, ended: &mpsc::Receiver<()>) {
     let _ = rustix::process::nice(19);
     loop {
-        let result = store::verify(store);
+        let result = store.open().and_then(|store| store::verify(&store));
         let mut known = chain.lock();
         known.unreadable = result.as_ref().err().map(ToString::to_string);
         match result {

@@ -10,7 +10,7 @@ use crate::incident::Ledger;
 use crate::model::NotDone;
 use crate::model::incident::Incident;
 use crate::os;
-use crate::store::{Sqlite, Store as _, StoreError};
+use crate::store::{Location, Sqlite, Store as _, StoreError};
 use crate::wire::message::{CallReply, HistoryRequest};
 
 /// Questions that may wait for an answer.
@@ -30,8 +30,8 @@ pub(super) struct Historian(mpsc::SyncSender<Question>);
 
 impl Historian {
     /// Starts the thread for `store`, which is in `state_dir`.
-    pub(super) fn start(store: &Sqlite, state_dir: &Path) -> Result<Self, StoreError> {
-        let (store, state_dir) = (store.reader()?, state_dir.to_owned());
+    pub(super) fn start(store: &Sqlite, state_dir: &Path) -> Self {
+        let (store, state_dir) = (store.location(), state_dir.to_owned());
         let (questions, waiting) = mpsc::sync_channel(WAITING_MAX);
         let mut reader = Reader { store, state_dir, ledger: Ledger::default(), read: 0 };
         std::thread::spawn(move || {
@@ -43,7 +43,7 @@ impl Historian {
                 reply(answer.unwrap_or_else(|why| CallReply::Refused(NotDone::new("store", why))));
             }
         });
-        Ok(Self(questions))
+        Self(questions)
     }
 
     /// Returns at once; `reply` is called from the other thread.
@@ -63,7 +63,7 @@ impl Historian {
 }
 
 struct Reader {
-    store: Sqlite,
+    store: Location,
     state_dir: PathBuf,
     ledger: Ledger,
     /// The number of the last record that was read.
@@ -71,11 +71,12 @@ struct Reader {
 }
 
 impl Reader {
-    fn catch_up(&mut self) -> Result<(), StoreError> {
-        let count = self.store.record_count()?;
+    fn catch_up(&mut self) -> Result<Sqlite, StoreError> {
+        let store = self.store.open()?;
+        let count = store.record_count()?;
         while self.read < count {
             let last = count.min(self.read + BATCH);
-            self.store.scan(self.read + 1..=last, |number, json| {
+            store.scan(self.read + 1..=last, |number, json| {
                 // The verification of the chain reports a record that cannot be read.
                 if let Ok((_, record)) = Stored::parse(json) {
                     self.ledger.read(number, &record);
@@ -85,7 +86,7 @@ impl Reader {
             })?;
             self.read = last;
         }
-        Ok(())
+        Ok(store)
     }
 
     fn answer(
@@ -93,7 +94,7 @@ impl Reader {
         request: HistoryRequest,
         open: Option<Incident>,
     ) -> Result<CallReply, String> {
-        self.catch_up().map_err(|e| e.to_string())?;
+        let store = self.catch_up().map_err(|e| e.to_string())?;
         open.into_iter().for_each(|open| self.ledger.update(open, None));
         Ok(match request {
             HistoryRequest::Summary { from, to } => {
@@ -105,7 +106,7 @@ impl Reader {
             HistoryRequest::Journal { incident, offset } => {
                 let number = Incident::number_of(&incident).ok_or("there is no such incident")?;
                 let (lines, next) =
-                    recorder::page(&self.state_dir, self.store.keys(), number, offset)
+                    recorder::page(&self.state_dir, store.keys(), number, offset)
                         .map_err(|e| format!("the journal of inc-{number} cannot be read: {e}"))?;
                 CallReply::Journal { lines, next }
             }

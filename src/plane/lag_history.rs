@@ -2,6 +2,7 @@
 //! is kept in memory only, and lost when the plane restarts.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU64;
 
 use crate::model::view::ClusterView;
 use crate::model::{NodeId, Span};
@@ -18,7 +19,8 @@ const CELLS: usize = 8_640;
 pub(super) struct LagHistory {
     /// The number of the newest cell, by the wall clock.
     newest: i64,
-    worst: BTreeMap<NodeId, VecDeque<Option<u64>>>,
+    /// The bytes plus one, which halves the size of a cell.
+    worst: BTreeMap<NodeId, VecDeque<Option<NonZeroU64>>>,
 }
 
 impl LagHistory {
@@ -34,17 +36,26 @@ impl LagHistory {
         self.worst.retain(|node, _| view.nodes.iter().any(|n| n.node == *node));
         for node in &view.nodes {
             let worst = self.worst.entry(node.node.clone()).or_default();
-            worst.extend(std::iter::repeat_n(None, if worst.is_empty() { 1 } else { passed }));
-            worst.drain(..worst.len().saturating_sub(CELLS));
+            let added = if worst.is_empty() { 1 } else { passed };
+            worst.drain(..(worst.len() + added).saturating_sub(CELLS));
+            // Doubling would nearly double a whole day.
+            worst.reserve_exact((worst.len() + added).next_multiple_of(CELLS / 24) - worst.len());
+            worst.extend(std::iter::repeat_n(None, added));
             if let Some(newest) = worst.back_mut() {
-                *newest = (*newest).max(node.lag_bytes);
+                *newest =
+                    (*newest).max(node.lag_bytes.map(|lag| NonZeroU64::MIN.saturating_add(lag)));
             }
         }
     }
 
     /// The maximum lag of one node in each cell, in bytes, oldest first; `None` marks a gap.
     pub(super) fn of(&self, node: &NodeId) -> Vec<Option<u64>> {
-        self.worst.get(node).map_or(vec![], |worst| worst.iter().copied().collect())
+        self.worst
+            .get(node)
+            .into_iter()
+            .flatten()
+            .map(|cell| cell.map(|lag| lag.get() - 1))
+            .collect()
     }
 }
 

@@ -1,128 +1,117 @@
 //! Keeps each incident's part of the journal in a file of its own, so that it can be replayed after
 //! the store has pruned the rest.
 //!
-//! The journal is a series of segments, each beginning with a checkpoint. The last two are held in
-//! memory, so that a recording includes the moments before its incident was opened.
+//! The journal is a series of segments, each beginning with a checkpoint. A recording is copied from
+//! the store, and begins one segment early, so that it includes the moments before its incident was opened.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
-use crate::store::Keys;
+use crate::store::{Keys, Location, Sqlite};
 
 /// A recording stops at this size.
 const FILE_MAX: u64 = 128 << 20;
 /// A page ends with the line that reaches this size.
 const PAGE_BYTES: usize = 1 << 20;
-/// Batches that may wait for a slow disk.
-const WAITING_MAX: usize = 1_024;
+/// Lines that are copied at a time.
+const BATCH_LINES: usize = 100;
 
 fn path(state_dir: &Path, incident: u64) -> PathBuf {
     state_dir.join("incidents").join(format!("inc-{incident}.journal"))
 }
 
-/// Lines that have been stored, and the number of the incident that is open.
-type Batch = (Vec<String>, Option<u64>);
-
-/// The queue of the recording thread.
+/// Decides which lines belong to which incident. A thread copies them while the incident is open.
 pub(super) struct Recorder {
-    batches: mpsc::SyncSender<Batch>,
-    /// A batch was dropped, so lines are useless until the next checkpoint.
-    has_gap: bool,
+    state_dir: PathBuf,
+    /// The incident that was open when the plane started.
+    resumed: Option<u64>,
+    /// The ids of the first lines of the previous segment and the current one.
+    segments: Option<[i64; 2]>,
+    /// The incident being recorded, and the queue of ids for its thread.
+    recording: Option<(u64, mpsc::Sender<Range<i64>>)>,
 }
 
 impl Recorder {
-    /// `resumed` is the incident that was open when the plane started.
-    pub(super) fn start(state_dir: PathBuf, keys: Keys, resumed: Option<u64>) -> Self {
-        let (batches, waiting) = mpsc::sync_channel::<Batch>(WAITING_MAX);
-        std::thread::spawn(move || {
-            let _ = rustix::process::nice(10);
-            let mut recording =
-                Recording { state_dir, keys, resumed, segments: Default::default(), file: None };
-            waiting.iter().for_each(|(lines, incident)| recording.take(&lines, incident));
-        });
-        Self { batches, has_gap: false }
+    pub(super) fn new(state_dir: PathBuf, resumed: Option<u64>) -> Self {
+        Self { state_dir, resumed, segments: None, recording: None }
     }
 
-    /// Never waits.
-    pub(super) fn record(&mut self, lines: Vec<String>, incident: Option<u64>) {
-        let lines = lines.into_iter().skip_while(|line| self.has_gap && !begins_segment(line));
-        let lines: Vec<String> = lines.collect();
-        self.has_gap &= lines.is_empty();
-        self.has_gap |= self.batches.try_send((lines, incident)).is_err();
-    }
-}
-
-fn begins_segment(line: &str) -> bool {
-    line.starts_with("{\"format\":")
-}
-
-struct Recording {
-    state_dir: PathBuf,
-    keys: Keys,
-    resumed: Option<u64>,
-    /// The previous segment and the current one.
-    segments: [String; 2],
-    /// The incident being recorded, and its file unless that is full or has failed.
-    file: Option<(u64, Option<File>)>,
-}
-
-impl Recording {
-    fn take(&mut self, lines: &[String], incident: Option<u64>) {
-        if let Some(number) = incident.filter(|n| self.file.as_ref().is_none_or(|(of, _)| of != n))
+    /// Takes the lines that `store` has just written, and the incident that is open. Never waits.
+    pub(super) fn record(&mut self, store: &Sqlite, lines: &[String], incident: Option<u64>) {
+        let end = store.journal_end();
+        if end == 0 {
+            return;
+        }
+        let mut ids = end.saturating_sub_unsigned(lines.len() as u64)..end;
+        let segments = self.segments.get_or_insert([ids.start; 2]);
+        let earliest = segments[0];
+        for (id, _) in ids.clone().zip(lines).filter(|(_, line)| line.starts_with("{\"format\":")) {
+            *segments = [segments[1], id];
+        }
+        if let Some(number) =
+            incident.filter(|n| self.recording.as_ref().is_none_or(|(of, _)| of != n))
         {
-            let file = self.open(number).inspect_err(|error| {
-                tracing::warn!("the journal of inc-{number} cannot be recorded: {error}");
+            let (store, path) = (store.location(), path(&self.state_dir, number));
+            let ((queue, waiting), is_resumed) = (mpsc::channel(), self.resumed == incident);
+            std::thread::spawn(move || {
+                let _ = rustix::process::nice(10);
+                if let Err(why) =
+                    open(&path, is_resumed).and_then(|file| copy(&store, &waiting, file))
+                {
+                    tracing::warn!("the recording of inc-{number} stops here: {why}");
+                }
             });
-            self.file = Some((number, file.ok()));
-            self.write(&self.segments.concat());
+            (self.recording, ids.start) = (Some((number, queue)), earliest);
         }
-        let mut text = String::new();
-        for line in lines {
-            if begins_segment(line) {
-                self.segments[0] = std::mem::take(&mut self.segments[1]);
+        if let Some((_, queue)) = &self.recording {
+            let _ = queue.send(ids);
+        }
+        self.recording.take_if(|_| incident.is_none());
+    }
+}
+
+/// Opens a recording for appending, without the half line that a crash may have left.
+fn open(path: &Path, is_resumed: bool) -> std::io::Result<File> {
+    path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+    // A store that was restored from a backup uses the numbers of lost incidents again.
+    if !is_resumed && path.exists() {
+        std::fs::rename(path, path.with_extension(format!("lost-{}", crate::os::wall().0)))?;
+    }
+    let file = File::options().create(true).read(true).append(true).open(path)?;
+    let (mut reader, mut line, mut whole) = (BufReader::new(&file), vec![], 0);
+    while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
+        whole += std::mem::take(&mut line).len() as u64;
+    }
+    file.set_len(whole)?;
+    Ok(file)
+}
+
+fn copy(
+    store: &Location,
+    waiting: &mpsc::Receiver<Range<i64>>,
+    mut file: File,
+) -> std::io::Result<()> {
+    use std::io::Error;
+    let store = store.open().map_err(Error::other)?;
+    for ids in waiting {
+        for first in ids.clone().step_by(BATCH_LINES) {
+            let batch = first..ids.end.min(first.saturating_add_unsigned(BATCH_LINES as u64));
+            let lines = store.journal_lines(batch.clone()).map_err(Error::other)?;
+            if lines.len() < batch.count() {
+                return Err(Error::other("the store no longer has the next lines"));
             }
-            self.segments[1].extend([line, "\n"]);
-            text.extend(self.file.is_some().then_some([line.as_str(), "\n"]).into_iter().flatten());
+            let text: std::io::Result<String> =
+                lines.iter().map(|line| stored(store.keys(), line)).collect();
+            file.write_all(text?.as_bytes())?;
+            if file.stream_position()? >= FILE_MAX {
+                return Err(Error::other(format!("it has reached {} MiB", FILE_MAX >> 20)));
+            }
         }
-        self.write(&text);
-        self.file.take_if(|_| incident.is_none());
     }
-
-    /// Opens a recording for appending, without the half line that a crash may have left.
-    fn open(&self, incident: u64) -> std::io::Result<File> {
-        let path = path(&self.state_dir, incident);
-        std::fs::create_dir_all(path.parent().unwrap_or(&self.state_dir))?;
-        // A store that was restored from a backup uses the numbers of lost incidents again.
-        if self.resumed != Some(incident) && path.exists() {
-            std::fs::rename(&path, path.with_extension(format!("lost-{}", crate::os::wall().0)))?;
-        }
-        let file = File::options().create(true).read(true).append(true).open(path)?;
-        let (mut reader, mut line, mut whole) = (BufReader::new(&file), vec![], 0);
-        while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-            whole += std::mem::take(&mut line).len() as u64;
-        }
-        file.set_len(whole)?;
-        Ok(file)
-    }
-
-    fn write(&mut self, text: &str) {
-        let Some((number, slot)) = &mut self.file else { return };
-        let Some(file) = slot.as_mut().filter(|_| !text.is_empty()) else { return };
-        let written =
-            text.lines().map(|line| stored(&self.keys, line)).collect::<std::io::Result<String>>();
-        let written = written
-            .and_then(|text| file.write_all(text.as_bytes()))
-            .and_then(|()| file.stream_position());
-        let why = match written {
-            Ok(length) if length < FILE_MAX => return,
-            Ok(_) => format!("it has reached {} MiB", FILE_MAX >> 20),
-            Err(error) => error.to_string(),
-        };
-        tracing::warn!("the recording of inc-{number} stops here: {why}");
-        *slot = None;
-    }
+    Ok(())
 }
 
 fn stored(keys: &Keys, line: &str) -> std::io::Result<String> {
@@ -171,33 +160,36 @@ pub(super) fn page(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::{Batch, Store as _};
 
     #[test]
     fn a_recording_begins_one_segment_early_and_continues_after_a_crash() {
         let directory = tempfile::tempdir().unwrap();
         let keys = Keys::new(crate::store::Key::parse(&"ab".repeat(32)).ok(), vec![]);
-        let start = |resumed| Recording {
-            keys: keys.clone(),
-            resumed,
-            state_dir: directory.path().into(),
-            segments: Default::default(),
-            file: None,
-        };
+        let mut store =
+            Sqlite::open_with_keys(&directory.path().join("store"), keys.clone()).unwrap();
         let lines = |text: &str| {
             text.split(' ').map(|l| l.replace('F', "{\"format\":3}")).collect::<Vec<_>>()
         };
-        let mut recording = start(None);
-        recording.take(&lines("F a F b F c"), None);
-        recording.take(&lines("d"), Some(1));
-        recording.file.as_mut().unwrap().1.as_mut().unwrap().write_all(b"{\"inp").unwrap();
-        let recorded = || page(directory.path(), &keys, 1, 0).unwrap().0;
-        assert_eq!(recorded(), lines("F b F c d ").join("\n"));
-        let mut restarted = start(Some(1));
-        restarted.take(&lines("F e"), Some(1));
-        restarted.take(&lines("f"), None);
-        restarted.take(&lines("g"), None);
-        assert_eq!(recorded(), lines("F b F c d F e f ").join("\n"));
-        start(None).take(&lines("F h"), Some(1));
-        assert_eq!(recorded(), lines("F h ").join("\n"), "another incident with the same number");
+        let mut run = |resumed, batches: &[(&str, Option<u64>)], expected: &str| {
+            let mut recorder = Recorder::new(directory.path().into(), resumed);
+            for (text, incident) in batches {
+                store.append(&Batch { journal: &lines(text), ..Batch::default() }).unwrap();
+                recorder.record(&store, &lines(text), *incident);
+            }
+            let recorded = || page(directory.path(), &keys, 1, 0).unwrap_or_default().0;
+            let began = std::time::Instant::now();
+            while recorded() != lines(expected).join("\n") {
+                assert!(began.elapsed().as_secs() < 60, "{}", recorded());
+                std::thread::yield_now();
+            }
+        };
+        run(None, &[("F a F b F c", None), ("d", Some(1))], "F b F c d ");
+        let mut file = File::options().append(true).open(path(directory.path(), 1)).unwrap();
+        file.write_all(b"{\"inp").unwrap();
+        run(Some(1), &[("F e", Some(1)), ("f", None), ("g", None)], "F b F c d F e f ");
+        // Another incident with the same number, and more lines than one batch.
+        let long = format!("F{}", " h".repeat(250));
+        run(None, &[(&long, Some(1))], &format!("{long} "));
     }
 }

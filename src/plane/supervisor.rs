@@ -136,6 +136,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         credentials.repin(shared.pins());
         os::raise_file_limit();
     }
+    tokio::spawn(super::runtime::refresh_certificates(credentials.clone()));
     let (allowlist, (rescans, mut rescan)) = (watch::Sender::new(shared), mpsc::channel(4));
     let (role, state) = (watch::Sender::new(Role::starting()), storage::state_dir(&files).await?);
     let host = Host {

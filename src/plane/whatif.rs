@@ -1,32 +1,36 @@
 //! "If the primary died now" and "if this plan were executed": the simulator, fed with the plane's
-//! current view. Each has a low-priority thread and rests between runs; the plane never waits for it.
+//! current view. Each batch of runs has a low-priority thread; the plane never waits for it.
 
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use super::monitoring::Published;
 use super::running::Running;
-use crate::control::Setup;
 use crate::model::outlook::{ForecastView, Rehearsed};
-use crate::model::plan::digest_of;
-use crate::model::topology::Policy;
-use crate::model::view::{ClusterState, ClusterView};
-use crate::model::{Digest, WallTime};
+use crate::model::view::{ClusterState, ClusterView, NodeView};
+use crate::os;
 use crate::sim::forecast::{self, Sample};
-use crate::sim::{self, WarmCluster, whatif};
+use crate::sim::{WarmCluster, whatif};
+use crate::wire::feed::Feed;
 
-/// How often these threads read the published view.
+/// How often the published view is read.
 const VIEW_INTERVAL: Duration = Duration::from_secs(1);
-/// The runs of each scenario between two reads of the view.
-const RUNS: u64 = 40;
+/// The runs of each scenario in one batch.
+const RUNS: usize = 40;
 /// The runs of each scenario after which the percentiles no longer change.
 const RUNS_MAX: usize = 2_000;
-/// The pause between two runs.
-const RUN_PAUSE: Duration = Duration::from_millis(40);
+/// The shortest and the longest pause between two runs.
+const RUN_PAUSE: (Duration, Duration) = (Duration::from_millis(40), Duration::from_millis(400));
+/// Unless a console is waiting, a pause is this many times as long as its run: 5% of a core.
+const PAUSE_FACTOR: u32 = 19;
 /// The forecast restarts from the current state after this, even if nothing changed.
 const FORECAST_MAX_AGE: Duration = Duration::from_secs(600);
+
+/// However many clusters the plane has, one batch at a time runs in the background, and one for consoles.
+static BACKGROUND: Mutex<()> = Mutex::const_new(());
+static AWAITED: Mutex<()> = Mutex::const_new(());
 
 /// The result of a simulation.
 pub(super) enum Simulated {
@@ -36,108 +40,68 @@ pub(super) enum Simulated {
     Plan(Option<Rehearsed>),
 }
 
-/// The runs from one cluster state, accumulated over minutes.
-struct RunningForecast {
-    begun: std::time::Instant,
-    shape: Vec<String>,
-    made: WallTime,
-    stand: WarmCluster,
-    process: Vec<Sample>,
-    host: Vec<Sample>,
+/// The state that a simulation starts from.
+#[derive(Clone)]
+struct Basis {
+    running: Arc<Running>,
+    view: Arc<ClusterView>,
 }
 
-/// The policy and each node's role and health: only these change a simulation's result much.
-fn shape(view: &ClusterView, policy: &Policy) -> Vec<String> {
-    let nodes = view.nodes.iter().map(|n| format!("{} {:?} {:?}", n.node, n.role, n.verdict));
-    nodes.chain([digest_of(policy).as_str().to_owned()]).collect()
-}
+impl Basis {
+    /// Only the policy and each node's role and health change a result much.
+    fn is_like(&self, other: &Self) -> bool {
+        let shape = |node: &NodeView| (node.node.clone(), node.role, node.verdict);
+        self.running.setup.policy == other.running.setup.policy
+            && self.view.nodes.iter().map(shape).eq(other.view.nodes.iter().map(shape))
+    }
 
-/// Simulates each pending plan, until the plane exits.
-pub(super) fn simulate_plans(
-    running: &watch::Receiver<Arc<Running>>,
-    views: &Published,
-    forecasts: &mpsc::Sender<Simulated>,
-) {
-    // An operator waits for this result. At the lowest priority it starves on a busy host.
-    let _ = rustix::process::nice(5);
-    let mut simulated: Option<(Digest, Vec<String>)> = None;
-    while !forecasts.is_closed() {
-        std::thread::sleep(VIEW_INTERVAL);
-        let Some(view) = views.view() else { continue };
-        let Some(plan) =
-            view.plan.as_ref().filter(|plan| plan.shares.is_empty() && plan.restore.is_none())
-        else {
-            continue;
-        };
-        let running = Arc::clone(&running.borrow());
-        let Setup { cluster, policy, .. } = &running.setup;
-        let now = Some((plan.digest(), shape(&view, policy)));
-        if simulated != now {
-            simulated = now;
-            let stand = whatif::stand(cluster, policy, &view);
-            let made = whatif::rehearse(&stand, plan, view.made, || std::thread::sleep(RUN_PAUSE));
-            if forecasts.blocking_send(Simulated::Plan(made)).is_err() {
-                return;
-            }
-        }
+    fn has_primary(&self) -> bool {
+        self.view.primary.is_some()
+            && !matches!(self.view.state, ClusterState::Critical | ClusterState::Unknown)
+    }
+
+    fn cluster(&self) -> WarmCluster {
+        whatif::stand(&self.running.setup.cluster, &self.running.setup.policy, &self.view)
     }
 }
 
-/// Forecasts a failure of the primary, until the plane exits.
-pub(super) fn forecast_failures(
-    running: &watch::Receiver<Arc<Running>>,
-    views: &Published,
-    forecasts: &mpsc::Sender<Simulated>,
-) {
-    // If the priority cannot be lowered, the pauses still limit the CPU use.
-    let _ = rustix::process::nice(19);
-    let mut course: Option<RunningForecast> = None;
-    loop {
-        std::thread::sleep(VIEW_INTERVAL);
-        if forecasts.is_closed() {
-            return;
-        }
-        let Some(view) = views.view() else { continue };
-        let running = Arc::clone(&running.borrow());
-        let Setup { cluster, policy, .. } = &running.setup;
-        let shape = shape(&view, policy);
-        if view.primary.is_none()
-            || matches!(view.state, ClusterState::Critical | ClusterState::Unknown)
-        {
-            continue;
-        }
-        let goes_on =
-            |c: &RunningForecast| c.begun.elapsed() < FORECAST_MAX_AGE && c.shape == shape;
-        let course = match &mut course {
-            Some(course) if goes_on(course) => course,
-            stale => {
-                let stand = whatif::stand(cluster, policy, &view);
-                let begun = std::time::Instant::now();
-                stale.insert(RunningForecast {
-                    begun,
-                    shape,
-                    made: view.made,
-                    stand,
-                    process: vec![],
-                    host: vec![],
-                })
+/// The runs from one cluster state, accumulated over minutes.
+struct Forecast {
+    begun: Instant,
+    basis: Basis,
+    /// Of a crash of the database, and of a failure of its host.
+    samples: [Vec<Sample>; 2],
+}
+
+impl Forecast {
+    fn runs(&self) -> usize {
+        self.samples[0].len()
+    }
+
+    fn continues(&self, now: &Basis) -> bool {
+        self.begun.elapsed() < FORECAST_MAX_AGE && self.basis.is_like(now)
+    }
+
+    /// Adds a batch. `rest` gets each run's processor time, and returns whether to go on.
+    fn extended(mut self, rest: impl Fn(Duration) -> bool) -> Option<Self> {
+        let (cluster, scenarios) =
+            (self.basis.cluster(), [whatif::process_dies(), whatif::host_dies()]);
+        for (scenario, samples) in scenarios.iter().zip(&mut self.samples) {
+            for _ in 0..RUNS {
+                let began = os::thread_time();
+                samples.push(Sample::from(&cluster.play(scenario, samples.len() as u64)));
+                rest(os::thread_time().saturating_sub(began)).then_some(())?;
             }
-        };
-        if course.process.len() >= RUNS_MAX {
-            continue;
         }
-        more(&course.stand, &whatif::process_dies(), &mut course.process);
-        more(&course.stand, &whatif::host_dies(), &mut course.host);
-        // Publish only when the number of runs has doubled, so that an idle screen does not
-        // flicker.
-        let runs = course.process.len();
-        if !(runs as u64 / RUNS).is_power_of_two() && runs < RUNS_MAX {
-            continue;
-        }
+        Some(self)
+    }
+
+    fn view(&self) -> ForecastView {
+        let [process, host] = &self.samples;
         let (process, host) =
-            (forecast::sum_up("process", &course.process), forecast::sum_up("host", &course.host));
-        let made = ForecastView {
-            made: course.made,
+            (forecast::sum_up("process", process), forecast::sum_up("host", host));
+        ForecastView {
+            made: self.basis.view.made,
             runs: process.runs + host.runs,
             outage_p50: process.outage_p50,
             outage_p95: process.outage_p95,
@@ -152,19 +116,105 @@ pub(super) fn forecast_failures(
             read_only: process.read_only,
             host_read_only: host.read_only,
             worst_seed: process.worst_seed,
-        };
-        if forecasts.blocking_send(Simulated::Death(made)).is_err() {
-            return;
         }
     }
 }
 
-fn more(stand: &WarmCluster, scenario: &sim::Scenario, samples: &mut Vec<Sample>) {
-    // However many clusters the plane has, forecasts use the processor time of one.
-    static TURN: Mutex<()> = Mutex::new(());
-    let (_turn, next) = (TURN.lock(), samples.len() as u64);
-    samples.extend((next..next + RUNS).map(|seed| {
-        std::thread::sleep(RUN_PAUSE);
-        Sample::from(&stand.play(scenario, seed))
-    }));
+/// `None` if the thread cannot be started, or panics.
+async fn on_thread<T: Send + 'static>(
+    nice: i32,
+    work: impl FnOnce() -> Option<T> + Send + 'static,
+) -> Option<T> {
+    let (done, result) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("simulation".into()).spawn(move || {
+        // If the priority cannot be lowered, the pauses still limit the CPU use.
+        let _ = rustix::process::nice(nice);
+        let _ = done.send(work());
+    });
+    thread.ok()?;
+    result.await.ok()?
+}
+
+/// The simulations of one cluster. Its tasks end with the runtime of the main loop.
+#[derive(Clone)]
+pub(super) struct Simulations {
+    pub(super) running: watch::Receiver<Arc<Running>>,
+    pub(super) views: Published,
+    pub(super) results: mpsc::Sender<Simulated>,
+}
+
+impl Simulations {
+    fn basis(&self) -> Option<Basis> {
+        Some(Basis { view: self.views.view()?, running: Arc::clone(&self.running.borrow()) })
+    }
+
+    /// Simulates each pending plan.
+    pub(super) async fn simulate_plans(self) {
+        let (mut timer, mut last) = (super::runtime::every(VIEW_INTERVAL), None::<Basis>);
+        loop {
+            timer.tick().await;
+            let Some(basis) = self.basis() else { continue };
+            let is_new = !last
+                .as_ref()
+                .is_some_and(|last| last.view.plan == basis.view.plan && last.is_like(&basis));
+            let plan = basis
+                .view
+                .plan
+                .as_ref()
+                .filter(|plan| is_new && plan.shares.is_empty() && plan.restore.is_none());
+            let Some(plan) = plan.cloned() else { continue };
+            last = Some(basis.clone());
+            let rest = || std::thread::sleep(RUN_PAUSE.0);
+            // An operator waits for this result. At the lowest priority it starves on a busy host.
+            let result = on_thread(5, move || {
+                whatif::rehearse(&basis.cluster(), &plan, basis.view.made, rest)
+            });
+            let _ = self.results.send(Simulated::Plan(result.await)).await;
+        }
+    }
+
+    /// Forecasts a failure of the primary.
+    pub(super) async fn forecast_failures(self, feed: Feed) {
+        let (mut timer, mut last) = (super::runtime::every(VIEW_INTERVAL), None::<Forecast>);
+        loop {
+            timer.tick().await;
+            let current = || {
+                last.as_ref().filter(|last| self.basis().is_some_and(|now| last.continues(&now)))
+            };
+            if current().is_some_and(|current| current.runs() >= RUNS_MAX) {
+                continue;
+            }
+            let awaited = async {
+                self.views
+                    .until(|_| (feed.is_watched() && current().is_none()).then_some(()))
+                    .await;
+                AWAITED.lock().await
+            };
+            let _turn = tokio::select! {
+                biased;
+                turn = awaited => turn,
+                turn = BACKGROUND.lock() => turn,
+            };
+            let Some(basis) = self.basis().filter(Basis::has_primary) else { continue };
+            let forecast = last.filter(|last| last.continues(&basis)).unwrap_or_else(|| Forecast {
+                begun: Instant::now(),
+                basis: basis.clone(),
+                samples: Default::default(),
+            });
+            let (is_first, feed, simulations) = (forecast.runs() == 0, feed.clone(), self.clone());
+            let rest = move |took: Duration| {
+                let factor = if is_first && feed.is_watched() { 0 } else { PAUSE_FACTOR };
+                std::thread::sleep((took * factor).clamp(RUN_PAUSE.0, RUN_PAUSE.1));
+                simulations.basis().is_some_and(|now| now.is_like(&basis))
+            };
+            last = on_thread(19, || forecast.extended(rest)).await;
+            // Published only when the number of runs has doubled, so that an idle screen does not flicker.
+            let is_due = |last: &&Forecast| {
+                (last.runs() / RUNS).is_power_of_two() || last.runs() >= RUNS_MAX
+            };
+            if let Some(forecast) = last.as_ref().filter(is_due) {
+                let _ = self.results.send(Simulated::Death(forecast.view())).await;
+            }
+        }
+    }
 }

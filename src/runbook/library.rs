@@ -143,6 +143,7 @@ impl Library {
     /// Every runbook. With a view, only those for its engine, and those whose `when` holds are marked as
     /// suggested.
     pub fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
+        let view = view.filter(|_| !self.0.is_empty());
         let now = view.map(|view| Evaluator::new(Variables::of(view, &BTreeMap::new(), None)));
         // The built-in runbooks are about databases, and a restore stops those on purpose.
         let only_own = view.is_some_and(|view| {

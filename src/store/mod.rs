@@ -18,6 +18,7 @@ mod conformance;
 
 pub use encryption::{Key, KeyError, Keys};
 pub use memory::Memory;
+pub(crate) use sqlite::Location;
 pub use sqlite::Sqlite;
 pub use state_dir::{StateDir, read_token, write_token};
 

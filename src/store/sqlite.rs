@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 use std::fs::File;
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 
 use rusqlite::types::{ToSqlOutput, ValueRef};
@@ -48,6 +48,23 @@ pub struct Sqlite {
     keys: Keys,
     /// Whether the file lists the key for new values yet.
     lists_key: bool,
+    /// The id after that of the last journal line that this connection wrote.
+    journal_end: i64,
+}
+
+/// What another thread needs to read a store. An open connection and its cache take up to 2 MB, so a
+/// thread that seldom reads keeps this instead.
+#[derive(Clone, Debug)]
+pub(crate) struct Location {
+    path: PathBuf,
+    keys: Keys,
+}
+
+impl Location {
+    /// Opens a connection for reading only.
+    pub(crate) fn open(&self) -> Result<Sqlite, StoreError> {
+        Ok(Sqlite::open_read_only(&self.path)?.with_keys(self.keys.clone()))
+    }
 }
 
 /// A record as it is stored.
@@ -124,6 +141,7 @@ impl Sqlite {
             version: format::VERSION,
             keys: Keys::default(),
             lists_key: false,
+            journal_end: 0,
         })
     }
 
@@ -138,7 +156,28 @@ impl Sqlite {
     /// # Errors
     /// [`StoreError`] when it cannot be opened.
     pub fn reader(&self) -> Result<Self, StoreError> {
-        Ok(Self::open_read_only(Path::new(&self.place))?.with_keys(self.keys.clone()))
+        self.location().open()
+    }
+
+    pub(crate) fn location(&self) -> Location {
+        Location { path: PathBuf::from(&self.place), keys: self.keys.clone() }
+    }
+
+    /// The id after that of the last journal line that this connection wrote.
+    pub(crate) fn journal_end(&self) -> i64 {
+        self.journal_end
+    }
+
+    /// The journal lines with these ids, unless they have been pruned.
+    pub(crate) fn journal_lines(&self, ids: Range<i64>) -> Result<Vec<String>, StoreError> {
+        let line = |row: &rusqlite::Row<'_>| {
+            Ok(text(&self.keys, "journal", row.get_ref(0)?)?.into_owned())
+        };
+        let query = "SELECT body FROM journal WHERE id >= ?1 AND id < ?2 ORDER BY id";
+        let statement = self.connection.prepare_cached(query);
+        let lines = statement
+            .and_then(|mut statement| statement.query_map([ids.start, ids.end], line)?.collect());
+        lines.map_err(self.failed("be read"))
     }
 
     /// The path of the file.
@@ -210,7 +249,7 @@ impl Sqlite {
             .map_or((0, audit::GENESIS.to_owned()), |(number, hash)| {
                 (u64::try_from(number).unwrap_or(0), hash)
             });
-        Ok(Self { connection, place, first, last, version, keys, lists_key })
+        Ok(Self { connection, place, first, last, version, keys, lists_key, journal_end: 0 })
     }
 
     /// Copies the store to a new file, fsyncs it, and renames it over the current one. Afterwards,
@@ -315,6 +354,7 @@ impl Sqlite {
                     .prepare_cached("INSERT INTO journal (body) VALUES (?1)")?
                     .execute([stored(keys, "journal", entry)?])?;
                 let id = transaction.last_insert_rowid();
+                self.journal_end = id + 1;
                 if id % 1_000 == 0 {
                     transaction
                         .execute("DELETE FROM journal WHERE id <= ?1", [id - JOURNAL_MAX])?;
@@ -438,14 +478,6 @@ impl Store for Sqlite {
     }
 
     fn journal(&self) -> Result<Vec<String>, StoreError> {
-        let failed = self.failed("be read");
-        let mut statement = self
-            .connection
-            .prepare_cached("SELECT body FROM journal ORDER BY id")
-            .map_err(&failed)?;
-        let rows = statement
-            .query_map([], |row| Ok(text(&self.keys, "journal", row.get_ref(0)?)?.into_owned()))
-            .map_err(&failed)?;
-        rows.collect::<Result<_, _>>().map_err(&failed)
+        self.journal_lines(0..i64::MAX)
     }
 }

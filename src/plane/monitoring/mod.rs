@@ -128,7 +128,8 @@ fn liveness(id: &ClusterId, live: bool, leads: bool) -> Metrics {
     page
 }
 
-/// What the main loop last published, for other threads.
+/// What the main loop last published, for other threads. While a cluster is idle or executes a plan, its
+/// view may lack the audit records and the runbooks to start.
 #[derive(Clone)]
 pub(super) struct Published(watch::Receiver<Snapshot>);
 

@@ -18,13 +18,21 @@ const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the free space in the state directory is checked.
 const DISK_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Reloads renewed certificates, once for all clusters.
+pub(in crate::plane) async fn refresh_certificates(credentials: Credentials) {
+    let mut timer = every(CERTIFICATES_INTERVAL);
+    loop {
+        timer.tick().await;
+        credentials.refresh().await;
+    }
+}
+
 /// Tells the main loop whenever the reported validity of the certificates changes.
 pub(super) async fn watch_certificates(credentials: Credentials, requests: mpsc::Sender<Request>) {
     let mut told = vec![];
     let mut look = every(CERTIFICATES_INTERVAL);
     loop {
         look.tick().await;
-        credentials.refresh().await;
         let found = credentials.certificates(os::wall());
         if found == told {
             continue;

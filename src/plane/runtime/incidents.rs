@@ -34,9 +34,9 @@ impl Plane {
     }
 
     /// Hands over journal lines that have been stored.
-    pub(super) fn record_journal(&mut self, lines: Vec<String>) {
+    pub(super) fn record_journal(&mut self, lines: &[String]) {
         let open = self.controller.open_incident().and_then(|open| Incident::number_of(&open.id));
-        self.recorder.record(lines, open);
+        self.recorder.record(self.store.local(), lines, open);
     }
 
     pub(super) fn ask_historian(&self, request: HistoryRequest, caller: Caller) {

@@ -3,6 +3,8 @@
 
 mod fleet;
 mod host_checks;
+mod idle;
+mod inbox;
 mod incidents;
 mod notifications;
 mod probes;
@@ -19,6 +21,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub(super) use self::host_checks::refresh_certificates;
 use self::notifications::Notifications;
 use self::reload::{Reloader, Reviewed};
 use super::audit_log::AuditLog;
@@ -32,6 +35,7 @@ use super::monitoring::Monitoring;
 use super::recorder::Recorder;
 use super::running::{Approved, Running};
 use super::storage::{PlaneStore, Storage};
+use super::whatif::{Simulated, Simulations};
 use crate::config::PlaneConfig;
 use crate::control::{Answer, Controller, Saved, Setup};
 use crate::engine::{Decision, Effect, Input, rules};
@@ -116,8 +120,6 @@ const STEADY_INTERVAL: Span = Span::millis(950);
 /// Changes are batched for this long, because building a view costs more than a decision and would
 /// delay the next step of a failover.
 const PUBLISH_DELAY: Span = Span::millis(100);
-/// Inputs that decide nothing are journaled together at least this often.
-const JOURNAL_INTERVAL: Span = Span::secs(1);
 /// While the audit log grows, its head is signed and sent to the agents this often.
 const HEAD_INTERVAL: Duration = Duration::from_secs(1);
 /// How often incidents are opened, followed and resolved.
@@ -155,6 +157,7 @@ struct Plane {
     credentials: Credentials,
     historian: Historian,
     recorder: Recorder,
+    idle: idle::Idle,
     /// When the journal last got a checkpoint for the recorder.
     checkpointed: Timestamp,
     mismatches: Mismatches,
@@ -206,7 +209,7 @@ pub(super) async fn serve(
     let credentials = if config.in_directory { credentials.pinned(pins) } else { credentials };
     credentials.repin(pins);
     let (running, current) = watch::channel(Arc::new(running));
-    let (requests_in, mut requests) = mpsc::channel(256);
+    let (requests_in, mut requests) = inbox::Inbox::new();
     let exports = Exports::new(config.cluster.cluster_id.clone(), credentials.clone());
     let audit_log = AuditLog::open(store.local(), exports)?;
     let now = os::now();
@@ -231,8 +234,9 @@ pub(super) async fn serve(
         news_due: None,
         audit_log,
         credentials: credentials.clone(),
-        historian: Historian::start(store.local(), &config.state_dir)?,
-        recorder: Recorder::start(config.state_dir.clone(), storage.state.keys.clone(), open),
+        historian: Historian::start(store.local(), &config.state_dir),
+        recorder: Recorder::new(config.state_dir.clone(), open),
+        idle: idle::Idle::default(),
         store,
         storage,
         checkpointed: now,
@@ -263,12 +267,13 @@ pub(super) async fn serve(
     let _ = started.map(|started| started.send(()));
     let (forecasts, mut forecast) = mpsc::channel(1);
     // The simulator knows only quorate's own protocol, and cannot forecast what a Redis would lose.
-    let simulations = [super::whatif::simulate_plans, super::whatif::forecast_failures];
-    let count = if plane.controller.engine().cluster().engine.has_redis() { 1 } else { 2 };
-    for simulate in simulations.into_iter().take(count).filter(|_| plane.supervision.is_none()) {
-        let (running, views, forecasts) =
-            (current.clone(), plane.monitoring.published(), forecasts.clone());
-        std::thread::spawn(move || simulate(&running, &views, &forecasts));
+    if plane.supervision.is_none() {
+        let views = plane.monitoring.published();
+        let simulations = Simulations { running: current, views, results: forecasts };
+        if !plane.controller.engine().cluster().engine.has_redis() {
+            tokio::spawn(simulations.clone().forecast_failures(plane.feed.clone()));
+        }
+        tokio::spawn(simulations.simulate_plans());
     }
     let (mut heads, mut observe) = (every(HEAD_INTERVAL), every(OBSERVE_INTERVAL));
     loop {
@@ -283,17 +288,17 @@ pub(super) async fn serve(
         tokio::select! {
             biased;
             _ = stop.changed() => return Ok(()),
-            () = os::sleep_until(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
+            () = os::sleep_past(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
                 plane.publish();
             }
             Some(request) = requests.recv() => plane.take(request),
             Some(made) = forecast.recv() => match made {
-                super::whatif::Simulated::Death(made) => plane.controller.show_forecast(made),
-                super::whatif::Simulated::Plan(made) => plane.controller.show_simulation(made),
+                Simulated::Death(made) => plane.controller.show_forecast(made),
+                Simulated::Plan(made) => plane.controller.show_simulation(made),
             },
             _ = heads.tick() => plane.send_heads(),
             _ = observe.tick() => plane.tick(&clusters),
-            () = os::sleep_until(wakeup) => {
+            () = os::sleep_past(wakeup) => {
                 plane.decide(plane.now().max(wakeup), None);
                 assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");
             }
@@ -379,6 +384,12 @@ impl Plane {
 
     /// The periodic work. Its parts share one view, which is costly to build.
     fn tick(&mut self, clusters: &Clusters) {
+        self.coordinate();
+        let is_steady = matches!(self.told, (ClusterState::Healthy, Phase::Steady, ..));
+        self.idle.tick(is_steady && !self.feed.is_watched(), self.audit_log.count());
+        if self.idle.skips_tick() {
+            return;
+        }
         self.observe();
         self.tend_probes();
         self.watch_resilience();
@@ -386,7 +397,6 @@ impl Plane {
             self.settle(decision);
         }
         self.tend_notifications();
-        self.coordinate();
         self.tend_evacuation(clusters);
         self.record_transfers();
         self.day.note(self.controller.engine().view());
@@ -444,7 +454,7 @@ impl Plane {
         let now = decision.at();
         self.last = now;
         if decision.is_empty() {
-            if now.since(self.journaled) >= JOURNAL_INTERVAL {
+            if now.since(self.journaled) >= self.idle.journal_interval() {
                 self.flush_journal(now);
             }
             // A steady cluster that no client watches is left to the next tick.
@@ -475,7 +485,7 @@ impl Plane {
                 let engine = self.controller.engine();
                 self.monitoring.decided(engine.snapshot().run.is_some(), || engine.view());
                 self.trouble.clear();
-                self.record_journal(journal);
+                self.record_journal(&journal);
                 if let Err(error) = self.audit_log.catch_up(self.store.local()) {
                     tracing::error!("{error}");
                 }
@@ -514,7 +524,7 @@ impl Plane {
         match self.store.append(&Batch { at: now, journal: &journal, ..Batch::default() }) {
             Ok(_) => {
                 self.trouble.clear();
-                self.record_journal(journal);
+                self.record_journal(&journal);
             }
             Err(error) => {
                 self.store_failed(error);
@@ -547,9 +557,13 @@ impl Plane {
     }
 
     fn picture(&self) -> ClusterView {
-        let mut view = self.controller.view();
+        let records = self.audit_log.recent().cloned().collect();
+        self.completed(ClusterView { records, ..self.controller.view() })
+    }
+
+    /// Adds what only the plane knows.
+    fn completed(&self, mut view: ClusterView) -> ClusterView {
         view.simulated |= self.config.simulated;
-        view.records = self.audit_log.recent().cloned().collect();
         view.record_count = self.audit_log.count();
         view.channels = self.notifications.notifier.status();
         view.planes.clone_from(&self.storage.planes.borrow());
@@ -580,8 +594,14 @@ impl Plane {
     fn publish(&mut self) {
         (self.published, self.news_due) = (self.now(), None);
         self.told = view_summary(self.controller.engine().view());
-        let view = self.picture();
-        if self.feed.is_watched() {
+        let is_watched = self.feed.is_watched();
+        // Metrics and lists need neither runbooks nor old records.
+        let is_executing = self.controller.engine().snapshot().run.is_some();
+        let is_brief =
+            !is_watched && (is_executing || self.idle.is_idle_at(self.audit_log.count()));
+        let view =
+            if is_brief { self.completed(self.controller.brief_view()) } else { self.picture() };
+        if is_watched {
             self.feed.publish(&view);
         }
         self.monitoring.publish(view);
@@ -590,6 +610,9 @@ impl Plane {
     fn call(&mut self, who: &str, request: &CallRequest, caller: Caller) {
         let (answer, decision) = self.controller.request(self.now(), os::wall(), who, request);
         let stored = decision.is_empty() || self.settle(decision);
+        if request.is_change() {
+            self.idle = idle::Idle::default();
+        }
         // The view is published first, so that it already shows what the reply says.
         if request.is_change() || self.news_due.is_some() {
             self.publish();

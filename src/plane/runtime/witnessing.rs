@@ -32,9 +32,11 @@ impl Plane {
 
     /// Checks the newest head, and signs it for the agents that do not have it. Called once a second.
     pub(super) fn send_heads(&mut self) {
-        self.audit_log.check_head(self.store.local());
         let head = self.audit_log.head();
         let due = self.audit_log.witnesses().due(head.number);
+        if !due.is_empty() || !self.idle.skips_head_check() {
+            self.audit_log.check_head(self.store.local());
+        }
         let mut signed = None;
         for (node, accepted_loss) in due {
             let (cluster, head) = (self.config.cluster.cluster_id.clone(), head.clone());

@@ -1,0 +1,61 @@
+//! Slows the periodic work of an idle cluster: one that is healthy, has no console, and has written no
+//! audit record for 30 s. Reports and deadlines are handled as promptly as ever.
+
+use crate::model::Span;
+
+/// The ticks without news, at two a second, after which a cluster is idle.
+const IDLE_AFTER: u64 = 60;
+
+#[derive(Debug, Default)]
+pub(super) struct Idle {
+    /// The length of the audit log at the last tick.
+    records: u64,
+    ticks_without_news: u64,
+}
+
+impl Idle {
+    pub(super) fn tick(&mut self, is_steady_and_unwatched: bool, records: u64) {
+        let is_quiet =
+            std::mem::replace(&mut self.records, records) == records && is_steady_and_unwatched;
+        self.ticks_without_news = if is_quiet { self.ticks_without_news + 1 } else { 0 };
+    }
+
+    fn is_idle(&self) -> bool {
+        self.ticks_without_news >= IDLE_AFTER
+    }
+
+    /// Whether it is still idle with this many records, between two ticks.
+    pub(super) fn is_idle_at(&self, records: u64) -> bool {
+        self.is_idle() && self.records == records
+    }
+
+    pub(super) fn skips_tick(&self) -> bool {
+        self.is_idle() && self.ticks_without_news % 2 == 1
+    }
+
+    /// Whether to leave out this second's check of the store's last record. It then runs every 5 s.
+    pub(super) fn skips_head_check(&self) -> bool {
+        self.is_idle() && self.ticks_without_news % 10 >= 2
+    }
+
+    /// Inputs that decide nothing are journaled together at least this often.
+    pub(super) fn journal_interval(&self) -> Span {
+        Span::secs(if self.is_idle() { 3 } else { 1 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_a_console_or_a_fault_ends_idleness_at_once() {
+        for (is_steady_and_unwatched, records) in [(true, 8), (false, 7)] {
+            let mut idle = Idle::default();
+            (0..=IDLE_AFTER).for_each(|_| idle.tick(true, 7));
+            assert!(idle.is_idle_at(7) && !idle.is_idle_at(8));
+            idle.tick(is_steady_and_unwatched, records);
+            assert!(!idle.is_idle_at(records) && !idle.skips_tick() && !idle.skips_head_check());
+        }
+    }
+}

@@ -62,10 +62,10 @@ class Host:
                 --net=/run/netns/{self.name} setpriv --reuid {USER} --regid {USER} --init-groups
                 --inh-caps +net_admin,+net_raw --ambient-caps +net_admin,+net_raw env -C {self.files}""".split()
             environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": self.files, "DISK": self.disk}
-            # The kernel shares the CPU by session. In one of its own, a plane's simulations would not yield.
+            # The kernel shares the CPU by session. Each service has its own, as on separate hosts.
             with open(self.files / f"{name}.log", "a") as log:
                 self.children[name] = subprocess.Popen(
-                    enter + command, env=environment, start_new_session=name != "plane",
+                    enter + command, env=environment, start_new_session=True,
                     stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def pids(self, program=None):

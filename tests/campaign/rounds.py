@@ -1,6 +1,8 @@
 """One round: a new installation under load, its faults and requests, the healing, and the checks."""
 import itertools
 import json
+import os
+import subprocess
 import threading
 import time
 from datetime import datetime, timezone
@@ -10,6 +12,7 @@ from clients import ERRORS, Postgres, Redis
 from hosts import comes_true
 
 HEALS_WITHIN_S = 180
+STARVED_FOR_S = 420
 
 
 class Round:
@@ -80,6 +83,8 @@ class Round:
     def take(self, step):
         time.sleep(step.pause)
         self.installation.log(f"STEP {step}")
+        if step.action == "starve":
+            return self.starve()
         request = {
             "switchover": ["switchover", "--confirm", self.primary()],
             "drain": ["node", "drain", step.target, "--reason", "campaign"],
@@ -102,6 +107,16 @@ class Round:
                 host.fill_disk()
             else:
                 getattr(host, step.action)(step.part)
+
+    def starve(self):
+        """Runs 25 busy processes a core, and one more at a high priority. The kernel shares the CPU by session."""
+        script = "echo $0 >/proc/self/autogroup; while :; do :; done"
+        busy = [subprocess.Popen(["sh", "-c", script, nice], start_new_session=True)
+                for nice in (["0"] * 25 + ["-17"]) * os.cpu_count()]
+        time.sleep(STARVED_FOR_S)
+        for process in busy:
+            process.kill()
+            process.wait()
 
     def heal(self):
         # The faults last long enough for a false status to count.

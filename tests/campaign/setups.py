@@ -14,12 +14,28 @@ class Setup:
     # Further keys of cluster.yaml.
     keys: dict = field(default_factory=dict)
     has_virtual_ip: bool = False
+    # Fixed steps in place of random ones. Such a setup runs only if it is named.
+    steps: list = None
 
     def running(self, program):
         return [host for host, programs in self.hosts.items() if program in programs.split()]
 
     def region_of(self, host):
         return next((region for region, hosts in self.regions.items() if host in hosts), "local")
+
+
+@dataclass
+class Step:
+    """A fault or a request, after a pause in seconds."""
+    pause: float
+    action: str
+    # A host or a region.
+    target: str = None
+    # The program of a kill, freeze or restart, or the other side of a partition; None for all.
+    part: str = None
+
+    def __str__(self):
+        return " ".join(filter(None, [f"+{self.pause}s", self.action, self.target, self.part]))
 
 
 def databases(count, programs):
@@ -38,21 +54,8 @@ SETUPS = {
     "redis": Setup(databases(3, "redis-server") | {"c1": "plane"}, keys={"engine": "redis"}),
     "both": Setup(databases(3, "postgres redis-server") | {"c1": "plane"}, keys={"engine": "postgres+redis"}),
     "backups": Setup(databases(3, "postgres") | {"c1": "plane", "repository": ""}),
+    "starved": Setup(databases(3, "postgres") | {"c1": "plane"}, keys={"lease_ms": 1000}, steps=[Step(0, "starve")]),
 }
-
-
-@dataclass
-class Step:
-    """A fault or a request, after a pause in seconds."""
-    pause: float
-    action: str
-    # A host or a region.
-    target: str = None
-    # The program of a kill, freeze or restart, or the other side of a partition; None for all.
-    part: str = None
-
-    def __str__(self):
-        return " ".join(filter(None, [f"+{self.pause}s", self.action, self.target, self.part]))
 
 
 def steps_of(name, seed):
@@ -79,4 +82,4 @@ def steps_of(name, seed):
 
     steps = [fault() for _ in range(chance.randint(1, 3))] + [request() for _ in range(chance.randint(0, 2))]
     chance.shuffle(steps)
-    return steps
+    return setup.steps or steps

@@ -651,6 +651,7 @@ fn an_agent_that_has_just_started_does_not_vote_against_a_node_that_it_has_not_p
 
 #[test]
 fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
+    use crate::model::route::{RouteState, RouteStatus};
     use crate::model::writes::Writes;
     for (node, what, free, expected) in [
         ("n1", "data", 0, Writes::Unknown),
@@ -667,6 +668,9 @@ fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
         };
         world.hear(NodeReport { rooms: vec![disk], ..report(node) });
         assert_eq!(world.engine.view().writes(), expected, "{node} {what} {free}");
+        let (name, kind, why) = ("pooler".into(), "pgbouncer".into(), String::new());
+        let routes = vec![RouteStatus { name, kind, node: None, state: RouteState::Failed, why }];
+        assert_eq!(ClusterView { routes, ..world.engine.view().clone() }.writes(), Writes::No);
     }
 }
 

@@ -41,10 +41,20 @@ impl Writes {
 impl ClusterView {
     /// Whether applications can write, through the routes if the cluster has any.
     pub(crate) fn writes(&self) -> Writes {
-        match (self.database_writes(), through(&self.routes)) {
+        let tested = match (self.database_writes(), through(&self.routes)) {
             (Writes::Yes, routes) | (Writes::Partly, routes @ Writes::No) => routes,
             (database, _) => database,
-        }
+        };
+        // A test write needs only WAL that is already allocated, so it succeeds where no table can grow.
+        if tested.is_possible() && self.is_primary_full() { Writes::Unknown } else { tested }
+    }
+
+    /// Whether a disk with the primary's PostgreSQL data is full.
+    pub(crate) fn is_primary_full(&self) -> bool {
+        let primary = self.nodes.iter().filter(|node| Some(&node.node) == self.primary.as_ref());
+        let mut disks = primary.flat_map(|node| &node.report).flat_map(|report| &report.rooms);
+        matches!(self.engine, DatabaseKind::Postgres | DatabaseKind::PostgresRedis)
+            && disks.any(|disk| disk.what != "state" && disk.total > 0 && disk.free < FULL_BELOW)
     }
 
     /// Whether a client that connects directly can write.
@@ -55,17 +65,9 @@ impl ClusterView {
         });
         let sheds =
             |amiss: &Amiss| matches!(amiss, Amiss::Load { carried, wanted } if carried < wanted);
-        // A test write needs only WAL that is already allocated, so it succeeds where no table can grow.
-        let mut disks = primary
-            .and_then(|node| node.report.as_ref())
-            .into_iter()
-            .flat_map(|report| &report.rooms);
-        let is_full = matches!(self.engine, DatabaseKind::Postgres | DatabaseKind::PostgresRedis)
-            && disks.any(|disk| disk.what != "state" && disk.total > 0 && disk.free < FULL_BELOW);
-        let tested = if is_full { Writes::Unknown } else { Writes::Yes };
         match (self.state, &self.reason) {
             // An agent's view has no verdicts, only the primary's own recent report.
-            (_, StateReason::NoPlane { holder: Some(_), takes_writes: true }) => tested,
+            (_, StateReason::NoPlane { holder: Some(_), takes_writes: true }) => Writes::Yes,
             (ClusterState::Unknown, _)
             | (
                 _,
@@ -79,7 +81,7 @@ impl ClusterView {
             (ClusterState::Critical, _) => Writes::No,
             (_, StateReason::Unwell { list }) if list.iter().any(sheds) => Writes::Partly,
             _ if is_in_doubt && self.engine != DatabaseKind::Service => Writes::Unknown,
-            _ => tested,
+            _ => Writes::Yes,
         }
     }
 

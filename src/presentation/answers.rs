@@ -60,6 +60,9 @@ pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
         (Writes::Yes, Some(primary), _) if view.nodes.iter().all(|node| node.share.is_none()) => {
             said.say(Ink::Text, format!(" to {primary}"))
         }
+        (Writes::Unknown, Some(primary), _) if view.is_primary_full() => {
+            Said::new().say(Ink::Strong, format!("Writes may fail: the disk of {primary} is full"))
+        }
         (Writes::Unknown, Some(primary), _) if view.database_writes() == Writes::Yes => Said::new()
             .say(Ink::Strong, format!("{primary} accepts writes, but the routes are not tested")),
         _ => said,

@@ -338,6 +338,7 @@ impl Sqlite {
         documents: &[(&str, String)],
     ) -> Result<(), StoreError> {
         let (failed, keys) = (self.failed("make a decision durable"), &self.keys);
+        let mut journal_end = self.journal_end;
         let mut write = || {
             let transaction = self.connection.transaction()?;
             format::migrate(&transaction, self.version)?;
@@ -354,7 +355,7 @@ impl Sqlite {
                     .prepare_cached("INSERT INTO journal (body) VALUES (?1)")?
                     .execute([stored(keys, "journal", entry)?])?;
                 let id = transaction.last_insert_rowid();
-                self.journal_end = id + 1;
+                journal_end = id + 1;
                 if id % 1_000 == 0 {
                     transaction
                         .execute("DELETE FROM journal WHERE id <= ?1", [id - JOURNAL_MAX])?;
@@ -371,6 +372,7 @@ impl Sqlite {
             transaction.commit()
         };
         write().map_err(failed)?;
+        self.journal_end = journal_end;
         (self.version, self.lists_key) = (self.version.max(format::VERSION), true);
         if let Some(last) = records.last() {
             self.last = (last.number, last.hash.clone());

@@ -52,7 +52,9 @@ pub(super) async fn check(config: &AgentConfig, marker: &Marker) -> Result<(), S
     let tool = PgBackRest::of(config)?;
     if tool.is_primary() {
         // This also archives what a former primary could not.
-        let _ = tool.repository().await;
+        if let Err(why) = tool.repository().await {
+            tracing::warn!("cannot read the repository before the restore: {why}");
+        }
         // The archive may reach far enough anyway, which the recovery finds out.
         if let Err(why) = tool.archive_now().await {
             tracing::warn!("cannot archive the current WAL before the restore: {why}");

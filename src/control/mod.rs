@@ -376,6 +376,10 @@ impl Controller {
         self.engine.show_forecast(forecast);
     }
 
+    pub(crate) fn withdraw_forecast(&mut self) {
+        self.engine.withdraw_forecast();
+    }
+
     /// Sets the probes' states, for the view, runbooks and rollouts. No failover depends on them.
     pub fn show_probes(&mut self, probes: Vec<ProbeStatus>) {
         self.probes = probes;

@@ -485,6 +485,11 @@ impl Engine {
         self.view.take();
     }
 
+    pub(crate) fn withdraw_forecast(&mut self) {
+        self.simulated.forecast = None;
+        self.view.take();
+    }
+
     /// Sets the simulation result of the pending plan, also for display only.
     pub fn show_rehearsal(&mut self, rehearsed: Option<Rehearsed>) {
         self.simulated.rehearsed = rehearsed;

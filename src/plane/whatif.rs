@@ -27,6 +27,9 @@ const RUN_PAUSE: (Duration, Duration) = (Duration::from_millis(40), Duration::fr
 const PAUSE_FACTOR: u32 = 19;
 /// The forecast restarts from the current state after this, even if nothing changed.
 const FORECAST_MAX_AGE: Duration = Duration::from_secs(600);
+/// A forecast is withdrawn after this many views that are unlike its basis. It has to outlast the first signs
+/// of a failure, which is when an operator needs it.
+const UNLIKE_MAX: u32 = 10;
 
 /// However many clusters the plane has, one batch at a time runs in the background, and one for consoles.
 static BACKGROUND: Mutex<()> = Mutex::const_new(());
@@ -36,6 +39,8 @@ static AWAITED: Mutex<()> = Mutex::const_new(());
 pub(super) enum Simulated {
     /// A failure of the primary.
     Death(ForecastView),
+    /// The last forecast is for another state of the cluster.
+    Outdated,
     /// The pending plan.
     Plan(Option<Rehearsed>),
 }
@@ -175,9 +180,29 @@ impl Simulations {
 
     /// Forecasts a failure of the primary.
     pub(super) async fn forecast_failures(self, feed: Feed) {
+        let shown = watch::Sender::new(None);
+        tokio::join!(self.run_batches(feed, &shown), self.withdraw_outdated(&shown));
+    }
+
+    async fn withdraw_outdated(&self, shown: &watch::Sender<Option<Basis>>) {
+        let (mut timer, mut unlike) = (super::runtime::every(VIEW_INTERVAL), 0);
+        loop {
+            timer.tick().await;
+            let both = self.basis().filter(Basis::has_primary).zip(shown.borrow().clone());
+            unlike =
+                if both.is_some_and(|(now, shown)| !now.is_like(&shown)) { unlike + 1 } else { 0 };
+            if unlike == UNLIKE_MAX {
+                shown.send_replace(None);
+                let _ = self.results.send(Simulated::Outdated).await;
+            }
+        }
+    }
+
+    async fn run_batches(&self, feed: Feed, shown: &watch::Sender<Option<Basis>>) {
         let (mut timer, mut last) = (super::runtime::every(VIEW_INTERVAL), None::<Forecast>);
         loop {
             timer.tick().await;
+            last.take_if(|_| shown.borrow().is_none());
             let current = || {
                 last.as_ref().filter(|last| self.basis().is_some_and(|now| last.continues(&now)))
             };
@@ -213,6 +238,7 @@ impl Simulations {
                 (last.runs() / RUNS).is_power_of_two() || last.runs() >= RUNS_MAX
             };
             if let Some(forecast) = last.as_ref().filter(is_due) {
+                shown.send_replace(Some(forecast.basis.clone()));
                 let _ = self.results.send(Simulated::Death(forecast.view())).await;
             }
         }

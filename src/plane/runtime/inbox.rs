@@ -1,5 +1,5 @@
 //! The main loop's queue. A loop that has fallen behind skips the reports that newer ones have replaced.
-//! Otherwise it would take old reports for fresh ones, and might never catch up.
+//! Otherwise it might never catch up. The newest report that is waiting can still be old.
 
 use std::collections::{BTreeSet, VecDeque};
 

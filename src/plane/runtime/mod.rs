@@ -294,6 +294,7 @@ pub(super) async fn serve(
             Some(request) = requests.recv() => plane.take(request),
             Some(made) = forecast.recv() => match made {
                 Simulated::Death(made) => plane.controller.show_forecast(made),
+                Simulated::Outdated => plane.controller.withdraw_forecast(),
                 Simulated::Plan(made) => plane.controller.show_simulation(made),
             },
             _ = heads.tick() => plane.send_heads(),
@@ -599,8 +600,17 @@ impl Plane {
         let is_executing = self.controller.engine().snapshot().run.is_some();
         let is_brief =
             !is_watched && (is_executing || self.idle.is_idle_at(self.audit_log.count()));
-        let view =
-            if is_brief { self.completed(self.controller.brief_view()) } else { self.picture() };
+        let view = if is_brief {
+            // An API request may still be waiting for the outcome of the previous plan.
+            let outcomes =
+                self.audit_log.recent().filter(|r| is_executing && r.record.kind == "outcome");
+            self.completed(ClusterView {
+                records: outcomes.cloned().collect(),
+                ..self.controller.brief_view()
+            })
+        } else {
+            self.picture()
+        };
         if is_watched {
             self.feed.publish(&view);
         }

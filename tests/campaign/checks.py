@@ -57,9 +57,12 @@ def lost_writes(history, database, stored):
 
 def two_writers(history):
     for database in history.databases():
-        first = {}
+        first, nodes = {}, {}
         for write in sorted((w for w in history.acknowledged(database) if w.epoch), key=lambda w: w.ended):
             first.setdefault(write.epoch, write)
+            if write.node and nodes.setdefault(write.epoch, write.node) != write.node:
+                yield "safe/two-writers", f"{write} has the epoch of {nodes[write.epoch]}"
+                break
             if newer := [w for epoch, w in first.items() if epoch > write.epoch and w.ended < write.began]:
                 yield "safe/two-writers", f"{write} began after {newer[0]}"
                 break

@@ -13,6 +13,8 @@ from hosts import comes_true
 
 HEALS_WITHIN_S = 180
 STARVED_FOR_S = 420
+# A plane does less for a cluster without news.
+IDLE_AFTER_S = 35
 
 
 class Round:
@@ -67,6 +69,7 @@ class Round:
             for address in addresses:
                 self.spawn(self.write, Redis(address), False)
         assert comes_true(lambda: len(self.history.writes) > 30 and self.is_healthy(), 60), "the clients cannot write"
+        time.sleep(IDLE_AFTER_S * (self.seed % 10 == 9))
 
     def is_healthy(self):
         view, now = self.view, time.time()
@@ -184,6 +187,8 @@ class Round:
             yield "truthful/restore", f"{target} is shown as recoverable: {(done.stdout + done.stderr)[-400:].strip()}"
         elif missing := wanted - self.stored("postgres"):
             yield "truthful/restore", f"the restore to {target} lacks {len(missing)} earlier writes"
+        elif later := {write.number for write in self.history.writes if write.began > until + 0.01} & self.stored("postgres"):
+            yield "truthful/restore", f"the restore to {target} kept {len(later)} later writes"
 
     def finish(self):
         """Waits for the recovery, and returns the violations."""
@@ -195,6 +200,8 @@ class Round:
             thread.join()
         (self.installation.directory / "status.json").write_text(json.dumps(self.view))
         found = list(checks.violations(self.history))
+        logs = self.installation.directory.glob("*/*.log")
+        found += [("panic", str(log)) for log in logs if b"panicked" in log.read_bytes()]
         if not is_live:
             found.append(("live", f"{why}; the first recovery option is {option}"))
         for database in self.history.databases():

@@ -1,5 +1,6 @@
 //! One plane with many clusters, a failover beside a flapping cluster, and a change of leader.
-//! `cargo bench --bench fleet -- [scale|flapping|takeover]`.
+//! `cargo bench --bench fleet -- [scale|flapping|takeover]`. `CLUSTERS="200 1000"` sets the sizes of
+//! `scale`, and `QUORATE` may name another build of the program.
 //!
 //! The planes are real processes. A simulated agent has its own TLS connection, and repeats a real
 //! agent's report at a real agent's rate.
@@ -25,7 +26,6 @@ use quorate::wire::{self, CallReply, CallRequest, Client, FromAgent, tls};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 /// The default lease, which sets the agents' rates.
 const LEASE_MS: u64 = 5_000;
 const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -35,14 +35,17 @@ const FLAP: Duration = Duration::from_millis(50);
 const MEASURED: Duration = Duration::from_secs(30);
 const RUNS: usize = 15;
 
+fn program() -> PathBuf {
+    std::env::var_os("QUORATE").map_or(env!("CARGO_BIN_EXE_quorate").into(), PathBuf::from)
+}
+
 struct Running(Lab, tempfile::TempDir);
 
 impl Running {
     fn start(options: Options) -> Self {
         let directory = tempfile::Builder::new().prefix("qb-").tempdir_in("/tmp").unwrap();
         Self(
-            Lab::create(&directory.path().join("lab"), options, Path::new(PROGRAM), |_| {})
-                .unwrap(),
+            Lab::create(&directory.path().join("lab"), options, &program(), |_| {}).unwrap(),
             directory,
         )
     }
@@ -169,13 +172,14 @@ async fn scale() {
     let (view, files) = view;
     files.iter().for_each(|(name, text)| std::fs::write(top.path().join(name), text).unwrap());
     let mut ports = Block::reserve().unwrap();
-    for count in [20, 100, 200] {
+    let counts = std::env::var("CLUSTERS").unwrap_or("200".into());
+    for count in counts.split_whitespace().map(|count| count.parse::<usize>().unwrap()) {
         let (home, listen) =
             (top.path().join(count.to_string()), format!("127.0.0.1:{}", ports.take().unwrap()));
         let ids: Vec<_> = (0..count).map(|n| ClusterId::new(format!("c{n}"))).collect();
         write_fleet(&home, top.path(), &ids, &listen);
         let start = || {
-            let mut command = Command::new(PROGRAM);
+            let mut command = Command::new(program());
             command
                 .args(["plane", "--config", "plane.yaml"])
                 .current_dir(&home)

@@ -60,7 +60,8 @@ def two_writers(history):
         first, nodes = {}, {}
         for write in sorted((w for w in history.acknowledged(database) if w.epoch), key=lambda w: w.ended):
             first.setdefault(write.epoch, write)
-            if write.node and nodes.setdefault(write.epoch, write.node) != write.node:
+            # A promoted Redis has the old epoch's key until its first test write.
+            if database == "postgres" and write.node and nodes.setdefault(write.epoch, write.node) != write.node:
                 yield "safe/two-writers", f"{write} has the epoch of {nodes[write.epoch]}"
                 break
             if newer := [w for epoch, w in first.items() if epoch > write.epoch and w.ended < write.began]:

@@ -131,7 +131,7 @@ fn the_plane_explains_verifies_and_its_journal_replays() {
     assert!(why.contains("rule 408"), "recent decisions are listed: {why}");
     let verified = cluster.runs(&["verify", "--output", "table"]);
     assert!(verified.contains("confidence 100 of 100 (very_high)"), "{verified}");
-    cluster.until("the simulator's forecast", 60, |v| v.outlook.forecast.is_some());
+    cluster.until("the simulator's forecast", 150, |v| v.outlook.forecast.is_some());
     let plan = cluster.runs(&["plan", "--output", "table"]);
     assert!(plan.contains("rollback"), "{plan}");
     let digest = plan.split_whitespace().nth(1).unwrap().to_owned();

@@ -1,4 +1,4 @@
-//! `cargo bench`: the cost of one decision. Medians and targets are in docs/benchmarks.md.
+//! `cargo bench`: the cost of one decision.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
 //! Outages of each engine, with its usual failover tool measured in the same run.
-//! `cargo bench --bench engines -- [redis|both|patroni]`.
+//! `cargo bench --bench engines -- [redis|both]`.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark that fails has no result")]
 
@@ -90,10 +90,5 @@ async fn main() {
     }
     if wanted("both") {
         median(Engine::PostgresRedis, Event::Switchover).await;
-    }
-    if wanted("patroni") {
-        let ratio = median(Engine::Postgres, Event::Kill).await
-            / median(Engine::Patroni, Event::Kill).await;
-        println!("quorate ÷ Patroni after a kill: {ratio:.3}");
     }
 }

@@ -368,6 +368,26 @@ mod tests {
     }
 
     #[test]
+    fn a_cluster_is_degraded_as_soon_as_its_route_is_shown_as_failed() {
+        let route = |result| RouteReport {
+            epoch: Epoch(2),
+            to: Some("n1".into()),
+            result: Some(result),
+            ..Default::default()
+        };
+        let (mut world, mut failed) = (world(), report("n3"));
+        hear_route(&mut world, route(Ok(Written { system: None, timeline: None })));
+        failed.routes.insert("pool".into(), route(Err("connection refused".into())));
+        world.hear(failed);
+        assert_eq!(world.engine.state, ClusterState::Healthy, "the next evaluation is not due");
+        let view = world.engine.view();
+        assert_eq!(
+            (view.routes[0].state, view.state),
+            (RouteState::Failed, ClusterState::Degraded)
+        );
+    }
+
+    #[test]
     fn a_route_that_its_agent_does_not_know_has_failed() {
         let mut world = world();
         world.input(crate::engine::Input::Wakeup);

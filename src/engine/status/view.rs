@@ -7,6 +7,7 @@ use crate::model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
 use crate::model::plan::{Candidate, PlanKind};
 use crate::model::reason::StateReason;
 use crate::model::record::ChainVerdict;
+use crate::model::route::RouteState;
 use crate::model::topology::{Cluster, Detection, Policy, Role, Strategy};
 use crate::model::view::{
     AtDeadline, ClusterState, ClusterView, Maker, NodeView, Owner, Phase, PhaseView, RunView,
@@ -113,6 +114,13 @@ impl Engine {
         view.plan = self.durable.pending.as_ref().map(|p| p.plan.clone());
         view.run = self.draw_run();
         view.routes = self.routes(view.primary.as_ref());
+        // A route's result is shown as soon as it is reported, which can be before the next evaluation.
+        if self.state == ClusterState::Healthy
+            && view.routes.iter().any(|route| route.state == RouteState::Failed)
+            && let Some(warning) = primary.as_ref().and_then(|primary| self.route_warning(primary))
+        {
+            view.say(ClusterState::Degraded, StateReason::Words(warning));
+        }
         view.backup = self.backup_status();
         view.rollout = self.rollout().cloned();
         view.phase = self.draw_phase();

@@ -1012,6 +1012,19 @@ fn a_stall_of_the_plane_makes_no_node_healthy() {
     assert_eq!(verdict(&world), Verdict::Healthy);
 }
 
+#[test]
+fn a_long_backlog_does_not_show_a_dead_primary_as_writable() {
+    for (sent_ms, is_alive) in [(5_000, false), (15_600, true)] {
+        let mut world = World::calm(Strategy::Automatic);
+        let stalled_at = world.now;
+        world.now = world.now + Span::secs(15);
+        world.pass(600);
+        world.hear(NodeReport { sent: WallTime(sent_ms), ..report("n1") });
+        assert_eq!(world.engine.view().writes().is_possible(), is_alive);
+        assert_eq!(world.engine.last_primary.last_writable > stalled_at, is_alive);
+    }
+}
+
 /// With every node unreachable, the last reports must not be shown as the current state.
 #[test]
 fn an_unreachable_cluster_is_not_reported_as_accepting_writes() {

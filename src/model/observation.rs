@@ -20,7 +20,7 @@ pub struct NodeReport {
     pub process: u64,
     /// Rises by one with every report of this agent process.
     pub sequence: u64,
-    /// The sender's wall clock, for display.
+    /// The sender's wall clock. The plane compares it only with earlier reports, to recognise a backlog.
     pub sent: WallTime,
     /// Process ids, for operators and external tools.
     pub pids: Pids,
@@ -30,7 +30,7 @@ pub struct NodeReport {
     pub holding: Option<HoldingFacts>,
     /// The state of the database that the agent manages.
     pub resource: ResourceFacts,
-    /// The plan for which it is the candidate, and its progress.
+    /// The results of its probes of the other nodes.
     pub peers: Vec<PeerProbe>,
     /// The plan it was armed with, and how far it is.
     pub armed: Option<ArmedFacts>,

@@ -12,7 +12,7 @@ use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::reason::NodeReason;
 use crate::model::topology::Detection;
 use crate::model::view::Verdict;
-use crate::model::{NodeId, Span, Timestamp};
+use crate::model::{NodeId, Span, Timestamp, WallTime};
 
 /// The number of lag samples kept for the view.
 pub(crate) const LAGS_MAX: usize = 60;
@@ -23,12 +23,17 @@ const GRACE: Span = Span::secs(2);
 /// A node that has not reported this long after the plane starts is assessed by its observers
 /// alone.
 const FIRST_REPORT_TIMEOUT: Span = Span::secs(5);
+/// For this long after a stall of the plane, any report may be from its backlog.
+const BACKLOG: Span = Span::millis(400);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeEvidence {
     pub(crate) detector: Detector,
     pub(crate) report: Option<NodeReport>,
     pub(crate) heard: Option<Timestamp>,
+    /// When the report that arrived at that time was sent, by the agent's clock.
+    #[serde(default)]
+    last_sent: Option<WallTime>,
     pub(crate) verdict: Verdict,
     pub(crate) why: NodeReason,
     pub(crate) lags: VecDeque<Option<u64>>,
@@ -63,6 +68,7 @@ impl NodeEvidence {
             detector: Detector::new(detection.clone()),
             report: None,
             heard: None,
+            last_sent: None,
             verdict: Verdict::Unknown,
             why: NodeReason::NeverHeard,
             lags: VecDeque::with_capacity(LAGS_MAX),
@@ -103,7 +109,7 @@ impl NodeEvidence {
                 self.back_since = Some(now);
             }
             self.detector.heartbeat(now);
-            self.heard = Some(now);
+            (self.heard, self.last_sent) = (Some(now), Some(report.sent));
         }
         let server = report.pids.postmaster;
         if server.is_some() && self.report.as_ref().is_some_and(|r| r.pids.postmaster != server) {
@@ -119,6 +125,21 @@ impl NodeEvidence {
         self.stuck_since = if serves && !writes { self.stuck_since.or(now) } else { None };
         self.report = Some(report);
         news
+    }
+
+    /// Whether a report was queued during the plane's stall, which ended at `resumed`. The agent's
+    /// clock is compared only with itself, and only for a few seconds, because it may have been set.
+    pub(crate) fn is_from_backlog(
+        &self,
+        report: &NodeReport,
+        now: Timestamp,
+        resumed: Timestamp,
+    ) -> bool {
+        let is_delayed = self.heard.zip(self.last_sent).is_some_and(|(arrived, sent)| {
+            sent < report.sent
+                && now.since(arrived) > sent.until(report.sent) + crate::engine::STALL
+        });
+        now.since(resumed) < if is_delayed { FIRST_REPORT_TIMEOUT } else { BACKLOG }
     }
 
     /// Whether a suspect or failed node has not reported since the plane stalled. Its verdict then

@@ -11,9 +11,6 @@ use crate::model::view::Verdict;
 use crate::model::words::{CheckName, Moved, Refusal};
 use crate::model::{Digest, Member, NodeId, NotDone};
 
-/// For this long after the plane stalls, incoming reports may be from its backlog.
-const BACKLOG: crate::model::Span = crate::model::Span::millis(400);
-
 impl Engine {
     pub(crate) fn hear(&mut self, report: NodeReport) -> bool {
         let node = report.member.node.clone();
@@ -27,7 +24,7 @@ impl Engine {
         let now = self.now;
         let Some(mind) = self.nodes.get_mut(&node) else { return false };
         // A report that was queued during a stall does not show that the node is alive now.
-        let waited = self.plane.stalled && now.since(self.plane.started) < BACKLOG;
+        let waited = self.plane.stalled && mind.is_from_backlog(&report, now, self.plane.started);
         let news = mind.hear((!waited).then_some(now), report);
         let lag = primary_end
             .filter(|_| is_data)

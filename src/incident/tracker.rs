@@ -301,7 +301,7 @@ impl Incidents {
     pub(super) fn resolve(&mut self, wall: WallTime) -> Option<Event> {
         let mut incident = self.watch.open.take()?;
         (incident.status, incident.resolved) = (IncidentStatus::Resolved, Some(wall));
-        let (outage, loss) = (incident.outage(wall), incident.loss_text());
+        let (outage, loss) = (incident.application_outage(wall), incident.loss_text());
         let text = format!("{} resolved: outage {outage}, data loss {loss}", incident.id);
         let event = Event::of(rules::INCIDENT_RESOLVED, "plane", text, &incident);
         if self.past.len() >= PAST_MAX {

@@ -389,5 +389,7 @@ fn a_dead_or_frozen_pgbouncer_is_an_outage_for_applications() {
         incident["application_outages"][0]["until"].is_number() && incident["outages"][0].is_null(),
         "{incident}"
     );
-    assert!(cluster.runs(&["audit"]).contains("Applications cannot write: route pooler"));
+    let audit = cluster.runs(&["audit"]);
+    assert!(audit.contains("Applications cannot write: route pooler"));
+    assert!(!audit.contains("resolved: outage 0 ms"), "{audit}");
 }

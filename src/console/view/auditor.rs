@@ -162,7 +162,7 @@ fn list<T>(
 fn of_incident(incident: &Incident, now: WallTime) -> Vec<String> {
     let drill = if incident.drill.is_some() { " (drill)" } else { "" };
     let (id, status, outage) =
-        (&incident.id, incident.status.word(), number::span(incident.outage(now)));
+        (&incident.id, incident.status.word(), number::span(incident.application_outage(now)));
     vec![format!("{id}{drill} {status}; outage {outage}; loss {}", incident.loss_text())]
 }
 

@@ -210,11 +210,12 @@ pub async fn once(
             switchover_to(client, identity, &primary, to).await?;
         }
     }
-    // Patroni and Sentinel need no plan after a crash.
-    let is_unplanned =
-        calm.supervisor.is_some() && event != Event::Switchover || event == Event::StandbyRegion;
+    // Patroni and Sentinel need no plan after a crash. Until the plane has seen the crash, the next
+    // run would take the former primary for the current one.
+    let is_unplanned = calm.supervisor.is_some() && event != Event::Switchover;
     let moved = |v: &ClusterView| {
-        is_unplanned
+        event == Event::StandbyRegion
+            || is_unplanned && (v.primary != calm.primary || v.epoch != calm.epoch)
             || v.primary.as_ref().is_some_and(|p| *p != primary)
                 && v.run.as_ref().is_some_and(|r| r.outcome.is_some())
     };

@@ -5,7 +5,7 @@ use color_eyre::eyre::eyre;
 
 use super::files::Files;
 use super::output::{self, Format, Output, say};
-use crate::model::plan::{Plan, Proposal, StepKind};
+use crate::model::plan::{Plan, Proposal};
 use crate::model::view::{self, RunView};
 use crate::model::{Digest, Epoch, NodeId};
 
@@ -102,7 +102,7 @@ pub(super) fn print_result(run: &RunView, epoch: Epoch, primary: Option<&NodeId>
         say!("  reason: {}", output::text(&run.why));
     }
     let fenced =
-        |step: &view::StepView| step.kind >= StepKind::Fence && step.state == view::StepState::Done;
+        |step: &view::StepView| !step.kind.precedes_fence() && step.state == view::StepState::Done;
     let aborted = run.outcome == Some(view::Outcome::Aborted);
     if run.interrupted {
         say!(

@@ -24,6 +24,7 @@ pub mod input;
 pub mod journal;
 mod parts;
 pub mod planning;
+mod procedure;
 pub mod regions;
 pub mod requests;
 pub mod rules;

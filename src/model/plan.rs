@@ -39,6 +39,10 @@ impl PlanKind {
             PlanKind::Restore => "restore",
         }
     }
+    /// Whether the plan is the answer to an outage.
+    pub(crate) fn follows_failure(self) -> bool {
+        matches!(self, PlanKind::Failover | PlanKind::Resume)
+    }
     /// Whether the old primary is running and will be stopped cleanly.
     pub fn is_planned(self) -> bool {
         matches!(self, PlanKind::Switchover | PlanKind::Failback)
@@ -420,6 +424,20 @@ pub enum StepKind {
 }
 
 impl StepKind {
+    /// Whether it is the long step during which the old primary still serves.
+    pub(crate) fn ends_preparation(self) -> bool {
+        matches!(self, Self::Checkpoint | Self::Recover)
+    }
+    pub(crate) fn precedes_fence(self) -> bool {
+        self.ends_preparation()
+            || matches!(self, Self::Check | Self::Arm | Self::Pause | Self::Shift)
+    }
+    pub(crate) fn precedes_promotion(self) -> bool {
+        self.precedes_fence() || matches!(self, Self::Fence | Self::Claim)
+    }
+    pub(crate) fn follows_promotion(self) -> bool {
+        !self.precedes_promotion() && self != Self::Promote
+    }
     /// The word for screens.
     pub fn word(self) -> &'static str {
         match self {

@@ -712,7 +712,7 @@ fn after(kind: StepKind, run: &RunView) -> String {
 
 /// The elapsed time of a running plan, with a phrase for what is being measured.
 pub fn lasts(view: &ClusterView, run: &RunView, since: Span) -> (String, Span) {
-    let unplanned = !run.body.kind.is_planned() && run.body.restore.is_none();
+    let unplanned = run.body.kind.follows_failure();
     match silent(view, run.body.demoted()).filter(|_| unplanned) {
         Some((name, age)) => (format!("{name} unreachable for "), age + since),
         None => match run.times.filter(|_| unplanned) {
@@ -751,7 +751,7 @@ pub fn cost(view: &ClusterView, since: Span) -> Line {
             .outlook
             .forecast
             .as_ref()
-            .filter(|_| !plan.kind.is_planned() && plan.restore.is_none());
+            .filter(|_| plan.kind.follows_failure());
         if let Some(f) = death.filter(|f| f.read_only == 0) {
             said = said.then(0, " · ").and(0, "", outlook::rto(f, view.rto));
         }

@@ -1,8 +1,6 @@
-//! Backups and point-in-time recovery. The agents run pgBackRest; this module judges what they report, and
-//! passes operators' requests on. `plan` builds the plan of a restore, and `run` follows it.
+//! Backups. The agents run pgBackRest; this module judges what they report, and
+//! passes operators' requests on. A restore is a `procedure`.
 
-mod plan;
-mod run;
 #[cfg(test)]
 mod tests;
 

@@ -3,6 +3,7 @@
 use super::node::NodeEvidence;
 use super::{disk_space, health, observers};
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::procedure::restore::cancel_restores;
 use crate::engine::{Engine, rules};
 use crate::model::epoch_history::ReleaseNotice;
 use crate::model::observation::{Blocked, Found, NodeReport, ResourceState};
@@ -51,7 +52,7 @@ impl Engine {
         }
         self.disarm(making);
         self.unpause(making);
-        self.cancel_restores(making);
+        cancel_restores(self, making);
         self.record_backup_results(making);
     }
 

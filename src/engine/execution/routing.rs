@@ -2,8 +2,8 @@
 //! updates on their own; the engine only compares their reports with the primary.
 
 use super::run::step_id;
-use super::steps::StepStatus;
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::procedure::StepStatus;
 use crate::engine::{Engine, Run, rules};
 use crate::model::command::{Command, Order};
 use crate::model::plan::{PlanKind, Step, StepKind};
@@ -208,7 +208,7 @@ impl Engine {
         each.filter(|(.., pause)| *pause != Some(&Pause::Paused)).collect()
     }
 
-    pub(super) fn pause_step(&self, run: &Run) -> StepStatus {
+    pub(crate) fn pause_step(&self, run: &Run) -> StepStatus {
         let (open, say) = (self.unpaused(run), |said: String| Progress::Doing { said });
         let is_late = run
             .steps
@@ -234,7 +234,7 @@ impl Engine {
     }
 
     /// Tells each agent that has not begun to pause its poolers.
-    pub(super) fn send_pause(&self, making: &mut DecisionBuilder, run: &Run) {
+    pub(crate) fn send_pause(&self, making: &mut DecisionBuilder, run: &Run) {
         let waiting = self.unpaused(run).into_iter().filter(|(.., pause)| pause.is_none());
         let nodes: std::collections::BTreeSet<&NodeId> = waiting.map(|(_, node, _)| node).collect();
         let id = format!("{}/{}", step_id(run, StepKind::Pause), run.attempts);

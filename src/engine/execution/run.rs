@@ -1,18 +1,16 @@
 //! Running a plan: which step is due, whether it succeeded, and what to do if not. Progress is read
 //! from the agents' reports, so a plane that restarts during a run continues it.
 
-use super::steps::StepStatus;
 use super::verification::confidence;
 use crate::engine::decision::DecisionBuilder;
-use crate::engine::{Engine, Moved, RETRY_AFTER, Run, rules};
+use crate::engine::procedure::{Ending, StepStatus, Verification};
+use crate::engine::{Engine, Moved, RETRY_AFTER, Run, remember, rules};
 use crate::model::approval::Authority;
-use crate::model::backup::BackupTask;
 use crate::model::command::{Command, Order};
 use crate::model::observation::{ArmedStage, NodeReport};
 use crate::model::plan::{Approval, Plan, PlanKind, StepKind};
-use crate::model::restore::RestoreStage;
 use crate::model::view::{Outcome, Phase, RunView, StepState, StepView, Times};
-use crate::model::words::{Part, Proof, mark};
+use crate::model::words::{Proof, mark};
 use crate::model::{Digest, NodeId, Span, Timestamp};
 
 /// After this many refused commands in a row, an operator is asked and retries back off.
@@ -22,6 +20,30 @@ const REFUSED_MAX: u32 = 3;
 const RESEND: Span = Span::millis(300);
 /// After this many attempts the pause doubles, up to eight times [`RESEND`].
 const PROMPT_ATTEMPTS: u32 = 10;
+
+impl Run {
+    /// The first step that is not done.
+    pub(crate) fn due(&self) -> Option<StepKind> {
+        self.steps.iter().find(|step| step.state != StepState::Done).map(|step| step.kind)
+    }
+
+    pub(crate) fn was_sent_to_candidate(&self) -> bool {
+        match self.due() {
+            Some(StepKind::Check | StepKind::Recover | StepKind::Checkpoint) => false,
+            Some(StepKind::Arm) => self.attempts > 0,
+            _ => true,
+        }
+    }
+
+    fn is_command_due(&self, now: Timestamp) -> bool {
+        let pause = Span(RESEND.0 << self.attempts.saturating_sub(PROMPT_ATTEMPTS).min(3));
+        self.sent.0 == 0 || now.since(self.sent) >= pause
+    }
+
+    pub(crate) fn count_attempt(&mut self, now: Timestamp) {
+        (self.attempts, self.sent) = (self.attempts + 1, now);
+    }
+}
 
 impl Engine {
     /// Starts a run. `signed`: its authority and signatures, `None` if it is automatic. `waited`:
@@ -47,14 +69,9 @@ impl Engine {
                 found: String::new(),
             })
             .collect();
-        let heard = |from: &crate::model::Member| {
-            self.nodes.get(&from.node).and_then(|m| m.stuck_since.or(m.heard))
-        };
-        let outage_from = match &plan.from {
-            _ if plan.kind.is_planned() => self.now,
-            Some(from) if !plan.shares.is_empty() => heard(from).unwrap_or(self.now),
-            _ => self.last_primary.last_writable,
-        };
+        let procedure = self.procedure(&plan);
+        let outage_from =
+            if plan.kind.is_planned() { self.now } else { procedure.failed_since(self, &plan) };
         let (digest, now) = (plan.digest(), self.now);
         let other = self.durable.pending.take().filter(|p| p.digest != digest);
         let known_from = match (plan.kind.is_planned(), self.triggers.failed_at) {
@@ -72,8 +89,7 @@ impl Engine {
             ));
         }
         self.triggers.gathering_since = None;
-        self.begin_directed(making, &plan);
-        self.durable.run = Some(Run {
+        let run = Run {
             plan,
             digest,
             approvals: approvals.unwrap_or_default(),
@@ -87,39 +103,29 @@ impl Engine {
             sent: Timestamp(0),
             doubted: None,
             replays: None,
-        });
-        self.set_phase(phase_of(
-            self.durable
-                .run
-                .as_ref()
-                .and_then(|r| r.steps.first())
-                .map_or(StepKind::Arm, |s| s.kind),
-        ));
-        if let Some(tool) = self.supervisor() {
-            self.ask_supervisor(making, tool);
-        }
+        };
+        procedure.start(self, making, &run);
+        self.set_phase(phase_of(run.due().unwrap_or(StepKind::Arm)));
+        self.durable.run = Some(run);
         self.advance(making);
     }
 
     /// Completes every step that has succeeded, then sends the command for the next one.
     pub(crate) fn advance(&mut self, making: &mut DecisionBuilder) {
         while let Some(mut run) = self.durable.run.take() {
-            if let Some((rule, outcome, why)) = self.over(&run) {
-                self.end(making, run, rule, outcome, why);
-                return;
+            let procedure = self.procedure(&run.plan);
+            if let Some(ending) = procedure.superseded(self, &run) {
+                return self.end(making, run, ending);
             }
             let Some(index) = run.steps.iter().position(|s| s.state != StepState::Done) else {
                 self.conclude(making, run);
                 return;
             };
             let kind = run.steps[index].kind;
-            let mut standing = self.standing(&run, kind);
-            if kind == StepKind::Checkpoint && matches!(standing, StepStatus::Done(_)) {
-                standing = self.recheck_plan(&mut run, standing);
-            }
+            let status = procedure.step_status(self, &mut run, kind);
             let age = self.now.since(run.step_since);
             // The budget of a promotion restarts whenever its replay makes progress.
-            let left = self.won(&run).and_then(|r| r.resource.replays_first);
+            let left = procedure.replay_left(self, &run);
             if let Some(left) = left.filter(|left| run.replays.is_none_or(|(was, _)| was != *left))
             {
                 run.replays = Some((left, self.now));
@@ -127,14 +133,14 @@ impl Engine {
             let gets_on = run.replays.filter(|_| kind == StepKind::Promote);
             let waited = gets_on.map_or(age, |(_, at)| self.now.since(at));
             let step = &mut run.steps[index];
-            match standing {
+            match status {
                 StepStatus::Done(found) => {
                     (step.state, step.took, step.found) =
                         (StepState::Done, Some(age), found.to_string());
                     let text = format!("{} {}: {found} ({age})", kind.word(), step.node);
                     (run.step_since, run.attempts, run.sent) = (self.now, 0, Timestamp(0));
-                    // The outage starts here: neither step affected clients.
-                    if matches!(kind, StepKind::Checkpoint | StepKind::Recover) {
+                    // The outage starts here: no client was affected so far.
+                    if kind.ends_preparation() {
                         (run.since, run.outage_from, run.known_from) =
                             (self.now, self.now, self.now);
                     }
@@ -160,22 +166,13 @@ impl Engine {
                 StepStatus::Failed(why) => {
                     (step.state, step.took, step.found) =
                         (StepState::Failed, Some(age), why.to_string());
-                    let (rule, outcome) = match kind {
-                        _ if run.plan.restore.is_some() => (rules::ABANDONED, Outcome::Aborted),
-                        _ if !run.plan.shares.is_empty() && kind > StepKind::Shift => {
-                            (rules::STEP_LATE, Outcome::Unproved)
-                        }
-                        _ if kind <= StepKind::Claim
-                            && (self.durable.epoch <= run.plan.epoch
-                                || !run.plan.shares.is_empty()) =>
-                        {
-                            (rules::ABANDONED, Outcome::Aborted)
-                        }
-                        _ if kind >= StepKind::Redis => (rules::STEP_LATE, Outcome::Unproved),
-                        _ => (rules::STEP_LATE, Outcome::Unknown),
+                    let outcome = procedure.outcome_of_failure(self, &run, kind);
+                    let rule = if outcome == Outcome::Aborted {
+                        rules::ABANDONED
+                    } else {
+                        rules::STEP_LATE
                     };
-                    self.end(making, run, rule, outcome, why.to_string());
-                    return;
+                    return self.end(making, run, Ending::new(rule, outcome, why.to_string()));
                 }
                 StepStatus::Running(found) if waited > step.budget => {
                     (step.state, step.took, step.found) =
@@ -189,22 +186,16 @@ impl Engine {
                         step.node,
                         step.budget
                     );
-                    let shifted = !run.plan.shares.is_empty() && kind > StepKind::Shift;
-                    let outcome = if kind >= StepKind::Redis || shifted {
-                        Outcome::Unproved
-                    } else if kind <= StepKind::Recover {
-                        Outcome::Aborted
-                    } else {
-                        Outcome::Unknown
-                    };
-                    self.end(making, run, rules::STEP_LATE, outcome, why);
-                    return;
+                    let outcome = procedure.outcome_of_timeout(kind);
+                    return self.end(making, run, Ending::new(rules::STEP_LATE, outcome, why));
                 }
                 StepStatus::Running(found) => {
                     (step.state, step.took, step.found) =
                         (StepState::Running, Some(age), found.to_string());
                     self.set_phase(phase_of(kind));
-                    self.order(making, &mut run, kind);
+                    if run.is_command_due(self.now) {
+                        procedure.send_commands(self, making, &mut run, kind);
+                    }
                     self.durable.run = Some(run);
                     return;
                 }
@@ -246,46 +237,16 @@ impl Engine {
         making.command(node, Command { id, order: Order::Disarm { plan } });
     }
 
-    /// Sends the command that a step needs, unless it was just sent.
-    fn order(&mut self, making: &mut DecisionBuilder, run: &mut Run, kind: StepKind) {
-        if self.supervisor().is_some() {
-            return;
-        }
-        let pause = Span(RESEND.0 << run.attempts.saturating_sub(PROMPT_ATTEMPTS).min(3));
-        if run.sent.0 > 0 && self.now.since(run.sent) < pause {
-            return;
-        }
-        if run.plan.restore.is_some() && kind <= StepKind::Fence {
-            (run.attempts, run.sent) = (run.attempts + 1, self.now);
-            return self.send_restore_commands(making, run, kind);
-        }
-        if kind == StepKind::Pause {
-            (run.attempts, run.sent) = (run.attempts + 1, self.now);
-            return self.send_pause(making, run);
-        }
-        if !run.plan.shares.is_empty() {
-            run.attempts += 1;
-            run.sent = self.now;
-            self.send_share_commands(making, run, kind);
-            return;
-        }
-        let plan = Box::new(run.plan.clone());
-        let approvals = run.approvals.clone();
-        let (node, order) = match (kind, run.plan.kind, &run.plan.from) {
-            (StepKind::Arm, _, _) => (run.plan.to.node.clone(), Order::Arm { plan, approvals }),
-            (StepKind::Fence, PlanKind::Switchover | PlanKind::Failback, Some(from)) => {
-                (from.node.clone(), Order::Demote { plan, approvals })
-            }
-            // A candidate whose agent restarted has lost its plan.
-            (StepKind::Fence | StepKind::Claim, _, _) if self.armed(run).is_none() => {
-                (run.plan.to.node.clone(), Order::Arm { plan, approvals })
-            }
-            (StepKind::Checkpoint, _, Some(from)) => (from.node.clone(), Order::Checkpoint),
-            (StepKind::Verify, _, _) => (run.plan.to.node.clone(), Order::Prove),
-            _ => return,
-        };
-        run.attempts += 1;
-        run.sent = self.now;
+    /// Sends a step's command to one node. Only the first attempt is recorded.
+    pub(crate) fn send_step_command(
+        &mut self,
+        making: &mut DecisionBuilder,
+        run: &mut Run,
+        kind: StepKind,
+        node: NodeId,
+        order: Order,
+    ) {
+        run.count_attempt(self.now);
         let id = format!("{}/{}", step_id(run, kind), run.attempts);
         if run.attempts > 1 {
             return making.repeat(node, Command { id, order });
@@ -320,53 +281,15 @@ impl Engine {
             .filter(|a| a.plan == run.digest)
     }
 
-    /// The candidate's report, if it holds the lease of a newer epoch than the plan's.
-    pub(crate) fn won(&self, run: &Run) -> Option<&NodeReport> {
+    /// The report of the target's node, if it holds the lease of a newer epoch than the plan's.
+    pub(crate) fn target_with_new_lease(&self, run: &Run) -> Option<&NodeReport> {
         let report = self.report(&run.plan.to.node)?;
-        let newer = report.holding.as_ref().is_some_and(|h| h.epoch > run.plan.epoch);
-        // After a restore the node has a new identity.
-        let is_target = match run.plan.restore {
-            Some(_) => {
-                self.restore_stage(&run.plan.to.node, &run.digest) == Some(RestoreStage::Joined)
-            }
-            None => report.member == run.plan.to,
-        };
-        (newer && is_target).then_some(report)
+        (report.holding.as_ref()?.epoch > run.plan.epoch).then_some(report)
     }
 
-    /// The outcome if the former primary or a third node has won a newer epoch, which ends the run
-    /// at any step.
-    fn over(&self, run: &Run) -> Option<(u16, Outcome, String)> {
-        if let Some(tool) = self.supervisor() {
-            return self.supervised_run_over(run, tool);
-        }
-        if !run.plan.shares.is_empty() {
-            return self.share_run_over(run);
-        }
-        let holder = self.durable.holder.as_ref()?;
-        if run.plan.restore.is_some() {
-            let is_replaced = self.durable.epoch.0 > run.plan.restore.as_ref()?.new_timeline.into()
-                && holder.node != run.plan.to.node;
-            return is_replaced.then(|| {
-                (
-                    rules::OVERTAKEN,
-                    Outcome::Unknown,
-                    format!("{} won epoch {}", holder.node, self.durable.epoch),
-                )
-            });
-        }
-        if self.durable.epoch <= run.plan.epoch || *holder == run.plan.to {
-            return None;
-        }
-        if Some(holder) == run.plan.from.as_ref() {
-            let why = format!("{} resumed as primary in epoch {}", holder.node, self.durable.epoch);
-            return Some((rules::ROLLED_BACK, Outcome::RolledBack, why));
-        }
-        Some((
-            rules::OVERTAKEN,
-            Outcome::Aborted,
-            format!("{} won epoch {}", holder.node, self.durable.epoch),
-        ))
+    /// The same, unless the node was reinstalled since the plan was made.
+    pub(crate) fn won(&self, run: &Run) -> Option<&NodeReport> {
+        self.target_with_new_lease(run).filter(|report| report.member == run.plan.to)
     }
 
     pub(crate) fn command_refused(
@@ -383,19 +306,12 @@ impl Engine {
             mind.ordered_since = None;
         }
         let Some(run) = self.durable.run.take() else { return };
-        let due = run.steps.iter().find(|s| s.state != StepState::Done).map(|s| s.kind);
-        let nothing_changed = due.is_some_and(|kind| {
-            kind < StepKind::Fence || kind == StepKind::Fence && run.plan.restore.is_none()
-        }) && self.won(&run).is_none()
-            && !self.share_run_began(&run);
-        let nothing_changed =
-            nothing_changed && (!run.plan.kind.is_planned() || !self.is_released());
         let ours = id
             .starts_with(&format!("{}/{}/{}/", run.plan.cluster, run.plan.epoch, run.plan.number));
-        if ours && nothing_changed {
+        if ours && self.procedure(&run.plan).aborts_on_refusal(self, &run) {
             let by_policy = run.approvals.is_empty();
             let why = format!("{node} refused: {why}");
-            self.end(making, run, rules::ABANDONED, Outcome::Aborted, why.clone());
+            self.end(making, run, Ending::new(rules::ABANDONED, Outcome::Aborted, why.clone()));
             self.attempts.refused_in_a_row =
                 if by_policy { self.attempts.refused_in_a_row + 1 } else { 0 };
             // The same command would be refused again: the agent may have a different policy.
@@ -410,46 +326,18 @@ impl Engine {
         }
     }
 
-    /// Verifies the result of a run whose steps have all succeeded, and ends it.
-    pub(crate) fn conclude(&mut self, making: &mut DecisionBuilder, run: Run) {
-        if let Some(tool) = self.supervisor() {
-            let (took, loss, parts) = self.supervised_result(&run, tool);
-            return self.finish_verified_run(making, run, took, Some(loss), parts);
-        }
-        if !run.plan.shares.is_empty() {
-            let took = self.share_took(&run);
-            let parts = self.share_proof(&run, self.share_acted(&run));
-            let loss = Some(run.plan.loss.clone());
-            self.finish_verified_run(making, run, took, loss, parts);
-            return;
-        }
-        let Some(report) = self.won(&run).cloned() else {
-            let why = "the new primary no longer reports that it holds the lease".to_owned();
-            self.end(making, run, rules::UNPROVED, Outcome::Unproved, why);
-            return;
-        };
-        let took = self.now.since(run.outage_from);
-        if run.plan.restore.is_some() {
-            let (loss, parts) = (run.plan.loss.clone(), self.restore_proof(&run, &report));
-            self.finish_verified_run(making, run, took, Some(loss), parts);
-            // The newest backups are of the history that was discarded.
-            return self.start_backup_task(making, "plane", BackupTask::Full, None);
-        }
-        let loss = self.armed(&run).and_then(|a| a.loss.clone());
-        let parts = self.proof(&run, &report);
-        self.finish_verified_run(making, run, took, loss, parts);
-    }
-
     /// Ends a run whose steps have all succeeded. It is verified if every part of the verification
     /// passed.
-    fn finish_verified_run(
-        &mut self,
-        making: &mut DecisionBuilder,
-        run: Run,
-        took: Span,
-        loss: Option<crate::model::loss::LossAccount>,
-        mut parts: Vec<Part>,
-    ) {
+    pub(crate) fn conclude(&mut self, making: &mut DecisionBuilder, run: Run) {
+        let Verification { outage, loss, mut parts } = match self
+            .procedure(&run.plan)
+            .verify(self, &run)
+        {
+            Ok(verification) => verification,
+            Err(why) => {
+                return self.end(making, run, Ending::new(rules::UNPROVED, Outcome::Unproved, why));
+            }
+        };
         let all = parts.iter().all(|(_, held, _)| *held);
         let all = all
             && (run.plan.kind != PlanKind::Failback
@@ -470,21 +358,9 @@ impl Engine {
             .join("; ");
         let why =
             format!("confidence {confidence} ({}): {why}", crate::model::view::band(confidence));
-        self.attempts.record_outage(took);
-        self.finish_run(making, run, rule, outcome, why, Some(took), loss, parts);
-    }
-
-    /// Whether a switchover has told the primary to stop, and the primary has not gone on serving.
-    fn has_interrupted(&self, run: &Run) -> bool {
-        let was_told = |s: &StepView| s.kind == StepKind::Fence && s.state != StepState::Waiting;
-        let serves = |from: &NodeId| {
-            let report = self.report(from).filter(|_| self.has_fresh_report(from));
-            report.is_some_and(|report| report.holding.is_some() && report.activity.is_empty())
-        };
-        run.plan.kind.is_planned()
-            && self.supervisor().is_none()
-            && run.steps.iter().any(was_told)
-            && !run.plan.demoted().is_some_and(serves)
+        self.attempts.record_outage(outage);
+        let verification = Some(Verification { outage, loss, parts });
+        self.end(making, run, Ending { rule, outcome, why, verification });
     }
 
     /// The time spent so far on detection, decision and action.
@@ -493,44 +369,40 @@ impl Engine {
         Times {
             detect: known.since(run.outage_from),
             decide: run.since.since(known),
-            act: if run.plan.shares.is_empty() {
-                self.now.since(run.since)
-            } else {
-                self.share_acted(run)
-            },
+            act: self.procedure(&run.plan).acting_time(self, run),
         }
     }
 
-    pub(crate) fn end(
-        &mut self,
-        making: &mut DecisionBuilder,
-        run: Run,
-        rule: u16,
-        outcome: Outcome,
-        why: String,
-    ) {
-        self.finish_run(making, run, rule, outcome, why, None, None, vec![]);
+    /// Counts a run towards the cooldown and the rate limit.
+    pub(crate) fn remember_role_change(&mut self, run: &Run) {
+        let (from, to) = (run.plan.demoted().cloned(), run.plan.to.node.clone());
+        remember(
+            &mut self.durable.moves,
+            Moved { at: self.wall, from, to, by_itself: run.approvals.is_empty() },
+        );
     }
 
-    #[expect(clippy::too_many_arguments, reason = "each argument is a field of the run's outcome")]
-    fn finish_run(
-        &mut self,
-        making: &mut DecisionBuilder,
-        run: Run,
-        rule: u16,
-        outcome: Outcome,
-        why: String,
-        rto: Option<Span>,
-        rpo: Option<crate::model::loss::LossAccount>,
-        verification: Vec<Part>,
-    ) {
-        crate::engine::remember(&mut self.durable.ended, run.digest.clone());
-        self.clean_up_supervised(making, &run);
+    /// Has other candidates tried first if the target is the reason why a run has ended.
+    pub(crate) fn remember_failed_target(&mut self, run: &Run, ending: &Ending) {
+        // The primary's checkpoint and a pause are not up to the candidate.
+        let was_asked = !matches!(run.due(), Some(StepKind::Checkpoint | StepKind::Pause));
+        let has_failed = matches!(ending.outcome, Outcome::Aborted | Outcome::Unknown);
+        if was_asked && has_failed && ending.rule != rules::DISMISSED {
+            remember(&mut self.attempts.given_up, (run.plan.epoch, run.plan.to.node.clone()));
+        }
+    }
+
+    /// Records the outcome of a run.
+    pub(crate) fn end(&mut self, making: &mut DecisionBuilder, run: Run, ending: Ending) {
+        let (procedure, outcome, why) = (self.procedure(&run.plan), ending.outcome, &ending.why);
+        let rto = ending.verification.as_ref().map(|found| found.outage);
+        let rpo = ending.verification.as_ref().and_then(|found| found.loss.clone());
+        remember(&mut self.durable.ended, run.digest.clone());
         let fence = self.armed(&run).and_then(|a| a.fence);
-        let interrupted = outcome == Outcome::Aborted && self.has_interrupted(&run);
+        let interrupted = outcome == Outcome::Aborted && procedure.has_interrupted(self, &run);
         let why = match run.plan.demoted().filter(|_| interrupted) {
             Some(from) => format!("{from} had already stopped accepting writes; {why}"),
-            None => why,
+            None => why.clone(),
         };
         let took = self.now.since(run.since);
         let losses = self.losses(&run, rpo.as_ref());
@@ -552,45 +424,9 @@ impl Engine {
         if let Some(losses) = &losses {
             data["losses"] = serde_json::json!(losses);
         }
-        self.note(making, rule, "plane", "outcome", text, data);
-        // A switchover that was rolled back also caused an outage.
-        let began =
-            run.steps.iter().any(|s| s.kind == StepKind::Fence && s.state == StepState::Done)
-                || self.share_run_began(&run);
-        self.note_drained(&run, outcome);
-        self.end_directed(making, &run, outcome);
-        if !run.plan.directed && (outcome.is_promoted() || (began && run.plan.kind.is_planned())) {
-            let by_itself = run.approvals.is_empty();
-            let from = run.plan.demoted().cloned();
-            crate::engine::remember(
-                &mut self.durable.moves,
-                Moved { at: self.wall, from, to: run.plan.to.node.clone(), by_itself },
-            );
-        }
-        // Count an unhealthy primary as a failure, or it would be chosen again as soon as it is
-        // idle.
-        let unwell = run.plan.is_by_policy() && run.plan.kind == PlanKind::Switchover;
-        let from = run.plan.demoted().filter(|_| unwell && run.plan.shares.is_empty());
-        if let Some(from) =
-            from.filter(|_| matches!(outcome, Outcome::Verified | Outcome::NotRouted))
-        {
-            let fallen = crate::engine::Fallen { at: self.wall, node: from.clone() };
-            crate::engine::remember(&mut self.durable.fallen, fallen);
-        }
-        if outcome == Outcome::Aborted && run.plan.restore.is_none() {
-            self.note_refusal(&run);
-        }
-        // A run that ended during the primary's checkpoint or a pause is not the candidate's fault.
-        let due = run.steps.iter().find(|s| s.state != StepState::Done).map(|s| s.kind);
-        let asked = !matches!(due, Some(StepKind::Checkpoint | StepKind::Pause));
-        let failed =
-            asked && rule != rules::DISMISSED && !run.plan.directed && run.plan.restore.is_none();
-        if failed && matches!(outcome, Outcome::Aborted | Outcome::Unknown) {
-            crate::engine::remember(
-                &mut self.attempts.given_up,
-                (run.plan.epoch, run.plan.to.node.clone()),
-            );
-        }
+        self.note(making, ending.rule, "plane", "outcome", text, data);
+        procedure.finish(self, making, &run, &ending);
+        let verification = ending.verification.map_or(vec![], |found| found.parts);
         let confidence = confidence(&verification);
         self.durable.last_run = Some(RunView {
             interrupted,

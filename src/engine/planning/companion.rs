@@ -1,7 +1,7 @@
 //! The Redis beside PostgreSQL: its part in a plan, a run and the cluster's state. The promoted
 //! node's agent decides whether Redis is promoted; this module forecasts and reports that.
 
-use crate::engine::execution::steps::StepStatus;
+use crate::engine::procedure::StepStatus;
 use crate::engine::{Engine, Run};
 use crate::model::NodeId;
 use crate::model::database::{Companion, Losses};
@@ -47,7 +47,7 @@ impl Engine {
     }
 
     /// What Redis is expected to lose; `None` in a cluster without such a Redis.
-    pub(super) fn expected_redis_loss(
+    pub(crate) fn expected_redis_loss(
         &self,
         from: &NodeId,
         to: &NodeId,
@@ -77,7 +77,7 @@ impl Engine {
     }
 
     /// The plan's warning that Redis will not be promoted.
-    pub(super) fn redis_warning(
+    pub(crate) fn redis_warning(
         &self,
         loss: Option<&LossAccount>,
         accepted: bool,

@@ -20,5 +20,4 @@ pub(super) mod readiness;
 mod redis_primary;
 pub(super) mod resume;
 pub(super) mod stalemate;
-mod steps;
 pub(super) mod triggers;

@@ -9,12 +9,12 @@ use crate::engine::{
 };
 use crate::model::constraints::DecisionClass;
 use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::{self, Plan, PlanKind, Proposal};
+use crate::model::plan::{Plan, PlanKind, Proposal};
 use crate::model::record::shape;
 use crate::model::topology::Strategy;
 use crate::model::view::{ClusterState, Phase, Verdict};
-use crate::model::words::{self, joined};
-use crate::model::{Digest, NodeId, Span};
+use crate::model::words::joined;
+use crate::model::{Digest, NodeId, Span, plan, words};
 
 /// A pending plan is invalidated only by a change that lasts this long, not by a late report or a
 /// brief dip in a score.
@@ -210,7 +210,9 @@ impl Engine {
         let ours = |p: &Pending| p.plan.is_by_policy();
         let pointless = |p: &Pending| match p.plan.kind.is_planned() {
             true => p.plan.demoted().is_some_and(failed),
-            false => self.loss_change(&p.plan).is_some(),
+            false => {
+                self.moved(&p.plan).iter().any(|change| matches!(change, words::Moved::Loss { .. }))
+            }
         };
         // Approvers are not asked to sign a plan whose epoch is over.
         let outdated = |p: &Pending| p.expires.is_some() && p.plan.epoch != self.durable.epoch;

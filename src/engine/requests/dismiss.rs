@@ -1,11 +1,10 @@
 //! Dismissing a plan that is pending, or that is running but has not changed anything yet.
 
 use crate::engine::decision::DecisionBuilder;
-use crate::engine::{Engine, Run, rules};
-use crate::model::observation::ArmedStage;
-use crate::model::plan::StepKind;
-use crate::model::view::{Outcome, Phase, StepState};
-use crate::model::words::{Begun, Refusal};
+use crate::engine::procedure::Ending;
+use crate::engine::{Engine, rules};
+use crate::model::view::{Outcome, Phase};
+use crate::model::words::Refusal;
 use crate::model::{Digest, NotDone};
 
 impl Engine {
@@ -20,39 +19,13 @@ impl Engine {
         let Some(run) = self.durable.run.as_ref().filter(|r| r.digest == *plan) else {
             return Err(Refusal::NoSuchPlan { plan: plan.clone() }.into());
         };
-        if let Some(begun) = self.begun(run) {
+        if let Some(begun) = self.procedure(&run.plan).irreversible_action(self, run) {
             return Err(Refusal::TooLate { plan: plan.clone(), begun }.into());
         }
         if run.approvals.is_empty() && self.automation_off().is_none() {
             return Err(Refusal::WouldBeginAgain.into());
         }
         Ok(())
-    }
-
-    /// The irreversible action that the run has started, if any.
-    fn begun(&self, run: &Run) -> Option<Begun> {
-        let to = &run.plan.to.node;
-        let due = run.steps.iter().find(|s| s.state != StepState::Done).map(|s| s.kind);
-        let waits = self.armed(run).is_none_or(|armed| armed.stage == ArmedStage::Waiting);
-        // The candidate's report may predate a restart of its agent.
-        let claimed = due.is_none_or(|due| due > StepKind::Claim) || self.won(run).is_some();
-        match run.plan.demoted() {
-            // New shares are sent to the agents as soon as the run starts.
-            _ if !run.plan.shares.is_empty() => Some(Begun::Shares),
-            _ if run.plan.restore.is_some() => due
-                .is_none_or(|due| due >= StepKind::Fence)
-                .then(|| Begun::Stop { node: to.clone() }),
-            Some(from) if run.plan.kind.is_planned() && due >= Some(StepKind::Fence) => {
-                Some(Begun::Stop { node: from.clone() })
-            }
-            _ if !waits || claimed || self.durable.epoch > run.plan.epoch => {
-                Some(Begun::Claim { node: to.clone() })
-            }
-            _ if was_sent_to_candidate(run) && !self.has_fresh_report(to) => {
-                Some(Begun::OutOfReach { node: to.clone() })
-            }
-            _ => None,
-        }
     }
 
     /// Stops a running automatic plan when a hold is set, unless it is too late to dismiss it.
@@ -87,18 +60,18 @@ impl Engine {
         }
         let ran = self.durable.run.take_if(|run| run.digest == *plan);
         let unserved = match &ran {
-            Some(run) => !run.plan.kind.is_planned() && run.plan.restore.is_none(),
+            Some(run) => run.plan.kind.follows_failure(),
             None => self.durable.phase == Phase::AwaitingApproval,
         };
         if let Some(run) = ran {
             let (text, told) = (
                 format!("{who} stopped plan {}: {reason}", plan.short()),
-                was_sent_to_candidate(&run),
+                run.was_sent_to_candidate(),
             );
             self.note(making, rules::DISMISSED, who, "plan", text, serde_json::Value::Null);
             let to = run.plan.to.node.clone();
             let why = format!("stopped by {who} before any change was made");
-            self.end(making, run, rules::DISMISSED, Outcome::Aborted, why);
+            self.end(making, run, Ending::new(rules::DISMISSED, Outcome::Aborted, why));
             // `disarm` repeats this until the candidate's report confirms it.
             if told {
                 self.send_disarm(making, to, plan.clone());
@@ -113,12 +86,6 @@ impl Engine {
             self.ask_again_later();
         }
     }
-}
-
-/// Whether the plan was sent to its candidate.
-fn was_sent_to_candidate(run: &Run) -> bool {
-    let due = run.steps.iter().find(|s| s.state != StepState::Done);
-    due.is_none_or(|due| due.kind > StepKind::Arm || due.kind == StepKind::Arm && run.attempts > 0)
 }
 
 #[cfg(test)]

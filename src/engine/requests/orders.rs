@@ -6,9 +6,9 @@ use crate::engine::planning::plans::PlanRequest;
 use crate::engine::{Engine, Pending, rules};
 use crate::model::command::{Command, HistoryOrder, Order, OverrideOrder, VoterOrder};
 use crate::model::observation::NodeReport;
-use crate::model::plan::{Check, Plan, PlanKind, Proposal};
+use crate::model::plan::{Plan, Proposal};
 use crate::model::view::Verdict;
-use crate::model::words::{CheckName, Moved, Refusal};
+use crate::model::words::{Moved, Refusal};
 use crate::model::{Digest, Member, NodeId, NotDone};
 
 impl Engine {
@@ -72,16 +72,6 @@ impl Engine {
             return Err(Refusal::WrongName { typed: demoted.to_owned() }.into());
         }
         Ok(())
-    }
-
-    /// The change if the expected data loss now exceeds the plan's limit, for example because a
-    /// node that proved it is gone or was reinstalled.
-    pub(crate) fn loss_change(&self, plan: &Plan) -> Option<Moved> {
-        let from = plan.from.as_ref().filter(|_| {
-            plan.shares.is_empty() && !plan.kind.is_planned() && !plan.accept_unknown_loss
-        })?;
-        let now = self.expected_loss(from, &plan.to, plan.kind);
-        (!now.within(plan.max_loss_bytes)).then(|| Moved::Loss { then: plan.loss.clone(), now })
     }
 
     /// Checks that the voter set can be changed.
@@ -227,70 +217,7 @@ impl Engine {
 
     /// What has changed since the plan was made, as far as it invalidates the plan.
     pub(crate) fn moved(&self, plan: &Plan) -> Vec<Moved> {
-        if self.supervisor().is_some() {
-            return self.supervised_changes(plan);
-        }
-        if let Some(restore) = &plan.restore {
-            return self.restore_changes(plan, restore);
-        }
-        let mut moved = vec![];
-        if plan.epoch != self.durable.epoch {
-            moved.push(Moved::Epoch { then: plan.epoch, now: self.durable.epoch });
-        }
-        if plan.shares.is_empty() && plan.from != self.durable.holder {
-            let name = |m: Option<&Member>| m.map(|m| m.node.clone());
-            moved.push(Moved::Holder {
-                then: name(plan.from.as_ref()),
-                now: name(self.durable.holder.as_ref()),
-            });
-        }
-        moved.extend(self.loss_change(plan));
-        if let Some(from) = plan.from.as_ref().filter(|_| plan.kind == PlanKind::Resume) {
-            let failing = self.resume_checks(from).into_iter().filter(|c| !c.passed);
-            moved.extend(failing.map(|c| plan.moved(&from.node, &c)));
-            return moved;
-        }
-        if let Some(from) = &plan.from {
-            // A node that reports that it is not primary counts as failed here.
-            let gone = |m: &crate::engine::evidence::node::NodeEvidence| {
-                m.verdict == Verdict::Failed
-                    || plan.shares.is_empty()
-                        && self.has_fresh_report(&from.node)
-                        && m.report.as_ref().is_some_and(|r| r.holding.is_none())
-            };
-            let kind_holds = self.nodes.get(&from.node).is_some_and(gone) != plan.kind.is_planned();
-            if !kind_holds {
-                let verdict = self.nodes.get(&from.node).map_or(Verdict::Unknown, |m| m.verdict);
-                moved.push(Moved::Source { node: from.node.clone(), verdict, kind: plan.kind });
-            }
-        }
-        if !plan.shares.is_empty() {
-            moved.extend(self.carrier_changes(plan));
-            return moved;
-        }
-        let overruled = |c: &Check| {
-            plan.accept_unknown_loss && self.is_waived_by_accepted_loss(c)
-                || !plan.kind.is_planned()
-                    && crate::engine::planning::candidates::is_waived_in_outage(c)
-                || c.name == CheckName::Replays && plan.frees_replay()
-                || c.name == CheckName::CrashLoop
-        };
-        let now = self.candidates_unless(plan.demoted(), overruled);
-        match now.iter().find(|c| c.node == plan.to.node) {
-            Some(c) if c.eligible => {}
-            Some(c) => {
-                for check in c.checks.iter().filter(|k| !k.passed && !overruled(k)) {
-                    moved.push(plan.moved(&c.node, check));
-                }
-            }
-            None => moved.push(Moved::Gone { node: plan.to.node.clone() }),
-        }
-        let member =
-            self.nodes.get(&plan.to.node).and_then(|m| m.report.as_ref()).map(|r| &r.member);
-        if member.is_some_and(|m| *m != plan.to) {
-            moved.push(Moved::Reinstalled { node: plan.to.node.clone() });
-        }
-        moved
+        self.procedure(plan).changes(self, plan)
     }
 
     pub(crate) fn handle_request(

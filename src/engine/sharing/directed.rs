@@ -23,7 +23,7 @@ pub struct Traffic {
     /// The shares in `cluster.yaml` when it began. Once they are edited, they count again.
     pub(super) file: Declared,
     /// Why the shares have to change; `None` if they need not, or the plan for that is running.
-    pub(super) due: Option<String>,
+    pub(crate) due: Option<String>,
     /// When the rollout's clocks were last advanced.
     #[serde(default)]
     pub(super) counted: Timestamp,
@@ -179,7 +179,7 @@ impl Engine {
         run: &Run,
         outcome: Outcome,
     ) {
-        if !run.plan.directed || outcome == Outcome::Verified {
+        if outcome == Outcome::Verified {
             return;
         }
         self.roll_back(

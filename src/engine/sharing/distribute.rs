@@ -7,30 +7,26 @@ use crate::model::NodeId;
 
 /// A node that could carry load.
 #[derive(Clone, Debug)]
-pub(in crate::engine) struct Carrier {
-    pub(in crate::engine) node: NodeId,
+pub(crate) struct Carrier {
+    pub(crate) node: NodeId,
     /// The declared share; load is distributed in proportion to it.
-    pub(in crate::engine) declared: u64,
+    pub(crate) declared: u64,
     /// Units that it can carry.
-    pub(in crate::engine) capacity: u64,
+    pub(crate) capacity: u64,
 }
 
 /// The share of each node, and the load that is left over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::engine) struct Distribution {
-    pub(in crate::engine) of: BTreeMap<NodeId, u64>,
+pub(crate) struct Distribution {
+    pub(crate) of: BTreeMap<NodeId, u64>,
     /// Units that no node can carry.
-    pub(in crate::engine) shed: u64,
+    pub(crate) shed: u64,
 }
 
 /// Distributes `demand` over the active nodes in proportion to their declared shares, each up to
 /// its capacity. The remainder goes to as few reserve nodes as possible, in their order. What is
 /// still left is shed.
-pub(in crate::engine) fn distribute(
-    demand: u64,
-    active: &[Carrier],
-    reserve: &[Carrier],
-) -> Distribution {
+pub(crate) fn distribute(demand: u64, active: &[Carrier], reserve: &[Carrier]) -> Distribution {
     let mut of: BTreeMap<NodeId, u64> = active.iter().map(|c| (c.node.clone(), 0)).collect();
     let mut left = demand;
     // A node whose part exceeds its capacity gets its capacity; the others share the remainder.

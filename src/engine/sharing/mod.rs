@@ -2,7 +2,7 @@
 //!
 //! Each node carries a share of the traffic, and the agents store the current `Shares`. This module
 //! reads them from the reports and derives the cluster's state. When a node cannot carry its share,
-//! `distribute` computes a new `Distribution`, `plan` turns it into a plan, and `run` executes it.
+//! `targets` and `distribute` compute a new `Distribution`, which a traffic shift brings into force.
 //!
 //! `service` adapts all this to servers behind HAProxy, the only such cluster that agents run. A `rollout`
 //! or a drain changes the shares that nodes should have, and `directed` makes the plans for that.
@@ -10,11 +10,11 @@
 //! There is no lease and no fencing here. Conflicting writes are resolved by the conflict policy.
 
 mod directed;
-mod distribute;
-mod plan;
+pub(super) mod distribute;
 mod rollout;
-mod run;
 mod service;
+mod targets;
+mod verification;
 
 pub use directed::Traffic;
 
@@ -41,9 +41,6 @@ pub(super) const DISAGREEMENT_MAX: Span = Span::secs(3);
 pub(super) const UNRESPONSIVE_AFTER: Span = Span::secs(5);
 /// The interval at which the command is sent to such an agent again.
 pub(super) const UNRESPONSIVE_RETRY: Span = Span::secs(60);
-/// How long load is observed after a change. Routers need time to follow, and load is measured over
-/// seconds.
-pub(super) const KEEP_FOR: Span = Span::secs(3);
 
 /// What a node can carry, in whole units.
 #[expect(

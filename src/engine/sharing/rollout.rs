@@ -79,7 +79,7 @@ impl Engine {
     }
 
     /// What a plan says about the rest of its schedule.
-    pub(super) fn rollout_impact(&self, schedule: &Schedule) -> Vec<String> {
+    pub(crate) fn rollout_impact(&self, schedule: &Schedule) -> Vec<String> {
         let manual =
             "the strategy is manual, so every later stage and the rollback wait for an operator";
         let mut impact = vec![

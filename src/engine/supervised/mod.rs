@@ -1,12 +1,11 @@
 //! The engine's part for a cluster that Patroni, Sentinel or etcd runs.
 //!
 //! An `Observation` from the tool replaces the agents' reports. The engine starts nothing
-//! automatically. `state` derives the verdicts and the view, `plan` drafts an operator's switchover,
-//! and `run` follows it through later observations.
+//! automatically. `state` derives the verdicts and the view, and `checks` judges the candidates.
+//! An operator's switchover is a `procedure`.
 
-mod plan;
-mod run;
-mod state;
+mod checks;
+pub(super) mod state;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +23,7 @@ pub(super) struct Supervision {
     /// Why the last poll failed; empty if it did not.
     trouble: String,
     /// The plan that this process has sent to the tool, and the result once there is one.
-    sent: Option<(Digest, Option<Attempt>)>,
+    pub(super) sent: Option<(Digest, Option<Attempt>)>,
 }
 
 impl Supervision {
@@ -54,7 +53,7 @@ impl Engine {
         }
     }
 
-    fn observation(&self) -> Option<&Observation> {
+    pub(super) fn observation(&self) -> Option<&Observation> {
         let (observation, at) = self.supervision.observed.as_ref()?;
         (self.now.since(*at) < FRESH).then_some(observation)
     }

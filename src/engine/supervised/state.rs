@@ -15,7 +15,7 @@ use crate::model::{Epoch, Member, NodeId};
 const NODES_MAX: usize = 64;
 
 /// The tool does not say when a member was reinstalled.
-pub(super) fn member(node: &NodeId) -> Member {
+pub(crate) fn member(node: &NodeId) -> Member {
     Member::new(node.clone(), "")
 }
 

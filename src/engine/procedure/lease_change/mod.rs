@@ -1,0 +1,199 @@
+//! A failover, switchover, failback or resume: a candidate wins the lease of a new epoch.
+//!
+//! `plan` chooses the candidate, `steps` describes the steps, and `progress` follows them.
+
+mod plan;
+mod progress;
+mod steps;
+
+use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification};
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::planning::plans::{NoPlan, PlanRequest};
+use crate::engine::{Engine, Fallen, Run, remember, rules};
+use crate::model::command::Order;
+use crate::model::observation::ArmedStage;
+use crate::model::plan::{Plan, PlanKind, StepKind};
+use crate::model::view::{Outcome, StepState, StepView};
+use crate::model::words::{Begun, Moved};
+use crate::model::{NodeId, Span, Timestamp};
+
+pub(super) struct LeaseChange;
+
+impl Procedure for LeaseChange {
+    fn draft(&self, engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft(engine, wish)
+    }
+
+    fn summary(&self, plan: &Plan) -> String {
+        if plan.kind == PlanKind::Resume {
+            let from = plan.demoted().map_or("(none)", NodeId::as_str);
+            return format!("resume: {from} resumes as primary, loss {}", plan.loss.short());
+        }
+        let frees = if plan.frees_replay() { ", unblocking its replay" } else { "" };
+        format!("{} {}{frees}, loss {}", plan.kind.word(), plan.nodes("→"), plan.loss.short())
+    }
+
+    fn changes(&self, engine: &Engine, plan: &Plan) -> Vec<Moved> {
+        plan::changes(engine, plan)
+    }
+
+    fn failed_since(&self, engine: &Engine, _: &Plan) -> Timestamp {
+        engine.last_primary.last_writable
+    }
+
+    fn start(&self, _: &mut Engine, _: &mut DecisionBuilder, _: &Run) {}
+
+    fn superseded(&self, engine: &Engine, run: &Run) -> Option<Ending> {
+        let holder = engine.durable.holder.as_ref()?;
+        if engine.durable.epoch <= run.plan.epoch || *holder == run.plan.to {
+            return None;
+        }
+        if Some(holder) == run.plan.from.as_ref() {
+            let why =
+                format!("{} resumed as primary in epoch {}", holder.node, engine.durable.epoch);
+            return Some(Ending::new(rules::ROLLED_BACK, Outcome::RolledBack, why));
+        }
+        Some(Ending::new(
+            rules::OVERTAKEN,
+            Outcome::Aborted,
+            format!("{} won epoch {}", holder.node, engine.durable.epoch),
+        ))
+    }
+
+    fn step_status(&self, engine: &Engine, run: &mut Run, kind: StepKind) -> StepStatus {
+        match progress::step_status(engine, run, kind) {
+            done @ StepStatus::Done(_) if kind == StepKind::Checkpoint => {
+                progress::recheck_plan(engine, run, done)
+            }
+            status => status,
+        }
+    }
+
+    fn replay_left(&self, engine: &Engine, run: &Run) -> Option<u64> {
+        engine.won(run)?.resource.replays_first
+    }
+
+    fn send_commands(
+        &self,
+        engine: &mut Engine,
+        making: &mut DecisionBuilder,
+        run: &mut Run,
+        kind: StepKind,
+    ) {
+        if kind == StepKind::Pause {
+            run.count_attempt(engine.now);
+            return engine.send_pause(making, run);
+        }
+        let plan = Box::new(run.plan.clone());
+        let approvals = run.approvals.clone();
+        let (node, order) = match (kind, run.plan.kind, &run.plan.from) {
+            (StepKind::Arm, _, _) => (run.plan.to.node.clone(), Order::Arm { plan, approvals }),
+            (StepKind::Fence, PlanKind::Switchover | PlanKind::Failback, Some(from)) => {
+                (from.node.clone(), Order::Demote { plan, approvals })
+            }
+            // A candidate whose agent restarted has lost its plan.
+            (StepKind::Fence | StepKind::Claim, _, _) if engine.armed(run).is_none() => {
+                (run.plan.to.node.clone(), Order::Arm { plan, approvals })
+            }
+            (StepKind::Checkpoint, _, Some(from)) => (from.node.clone(), Order::Checkpoint),
+            (StepKind::Verify, _, _) => (run.plan.to.node.clone(), Order::Prove),
+            _ => return,
+        };
+        engine.send_step_command(making, run, kind, node, order);
+    }
+
+    fn outcome_of_failure(&self, engine: &Engine, run: &Run, kind: StepKind) -> Outcome {
+        if kind.precedes_promotion() && engine.durable.epoch <= run.plan.epoch {
+            return Outcome::Aborted;
+        }
+        self.outcome_of_timeout(kind)
+    }
+
+    fn outcome_of_timeout(&self, kind: StepKind) -> Outcome {
+        if kind.follows_promotion() { Outcome::Unproved } else { Outcome::Unknown }
+    }
+
+    fn aborts_on_refusal(&self, engine: &Engine, run: &Run) -> bool {
+        run.due().is_some_and(|due| due.precedes_fence() || due == StepKind::Fence)
+            && engine.won(run).is_none()
+            && !(run.plan.kind.is_planned() && engine.is_released())
+    }
+
+    fn irreversible_action(&self, engine: &Engine, run: &Run) -> Option<Begun> {
+        let to = &run.plan.to.node;
+        let due = run.due();
+        let waits = engine.armed(run).is_none_or(|armed| armed.stage == ArmedStage::Waiting);
+        // The candidate's report may predate a restart of its agent.
+        let claimed = due.is_none_or(|due| !due.precedes_promotion()) || engine.won(run).is_some();
+        match run.plan.demoted() {
+            Some(from)
+                if run.plan.kind.is_planned() && due.is_some_and(|due| !due.precedes_fence()) =>
+            {
+                Some(Begun::Stop { node: from.clone() })
+            }
+            _ if !waits || claimed || engine.durable.epoch > run.plan.epoch => {
+                Some(Begun::Claim { node: to.clone() })
+            }
+            _ if run.was_sent_to_candidate() && !engine.has_fresh_report(to) => {
+                Some(Begun::OutOfReach { node: to.clone() })
+            }
+            _ => None,
+        }
+    }
+
+    fn has_interrupted(&self, engine: &Engine, run: &Run) -> bool {
+        let was_told = |s: &StepView| s.kind == StepKind::Fence && s.state != StepState::Waiting;
+        let serves = |from: &NodeId| {
+            let report = engine.report(from).filter(|_| engine.has_fresh_report(from));
+            report.is_some_and(|report| report.holding.is_some() && report.activity.is_empty())
+        };
+        run.plan.kind.is_planned()
+            && run.steps.iter().any(was_told)
+            && !run.plan.demoted().is_some_and(serves)
+    }
+
+    fn acting_time(&self, engine: &Engine, run: &Run) -> Span {
+        engine.now.since(run.since)
+    }
+
+    fn verify(&self, engine: &Engine, run: &Run) -> Result<Verification, String> {
+        let report = engine.won(run).ok_or(NO_LEASE)?;
+        Ok(Verification {
+            outage: engine.now.since(run.outage_from),
+            loss: engine.armed(run).and_then(|armed| armed.loss.clone()),
+            parts: engine.proof(run, report),
+        })
+    }
+
+    fn finish(&self, engine: &mut Engine, _: &mut DecisionBuilder, run: &Run, ending: &Ending) {
+        let (plan, is_promoted) = (&run.plan, ending.outcome.is_promoted());
+        match plan.kind {
+            // The policy does not return to a node that an operator switched over from.
+            PlanKind::Switchover if is_promoted && !run.approvals.is_empty() => {
+                engine.durable.drained = plan.demoted().cloned().into_iter().collect()
+            }
+            PlanKind::Failback | PlanKind::Failover | PlanKind::Resume if is_promoted => {
+                engine.durable.drained.clear()
+            }
+            _ => {}
+        }
+        // A switchover that was rolled back also caused an outage.
+        let has_fenced =
+            run.steps.iter().any(|s| s.kind == StepKind::Fence && s.state == StepState::Done);
+        if is_promoted || has_fenced && plan.kind.is_planned() {
+            engine.remember_role_change(run);
+        }
+        // Count an unhealthy primary as a failure, or it would be chosen again as soon as it is
+        // idle.
+        let was_unhealthy = plan.is_by_policy() && plan.kind == PlanKind::Switchover;
+        if let Some(from) = plan.demoted().filter(|_| was_unhealthy)
+            && matches!(ending.outcome, Outcome::Verified | Outcome::NotRouted)
+        {
+            remember(&mut engine.durable.fallen, Fallen { at: engine.wall, node: from.clone() });
+        }
+        if ending.outcome == Outcome::Aborted {
+            engine.note_refusal(run);
+        }
+        engine.remember_failed_target(run, ending);
+    }
+}

@@ -1,0 +1,289 @@
+//! The plan of a lease change, and what makes it out of date.
+
+use super::steps::steps;
+use crate::engine::Engine;
+use crate::engine::planning::plans::{NoPlan, PlanRequest, choose};
+use crate::engine::planning::readiness;
+use crate::engine::procedure::{epoch_change, source_change};
+use crate::model::loss::FenceRung;
+use crate::model::plan::{Check, Plan, PlanKind};
+use crate::model::view::Verdict;
+use crate::model::words::{CheckName, Moved, Refusal};
+use crate::model::{Member, NodeId, plan};
+
+pub(super) fn draft(engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+    let what = &wish.what;
+    if let Some(away) = what.away.iter().find(|away| engine.primary().as_ref() != Some(away)) {
+        return Err(NoPlan::new(Refusal::NothingToMove { node: away.clone() }));
+    }
+    let from = engine.durable.holder.clone().ok_or_else(|| NoPlan::new(Refusal::NeverHeld))?;
+    if !engine.nodes.contains_key(&from.node) {
+        return Err(NoPlan::new(Refusal::HolderUndeclared { node: from.node }));
+    }
+    let kind = kind_of(engine, wish, &from)?;
+    let constraints = engine.permitted(wish, &from, kind)?;
+    let overruled = |c: &Check| {
+        what.accept_unknown_loss && engine.is_waived_by_accepted_loss(c)
+            || what.free_replay && c.name == CheckName::Replays
+    };
+    let table = match kind {
+        PlanKind::Resume => engine.resume_table(&from),
+        PlanKind::Failover | PlanKind::Restore => engine.targets(&from.node, overruled),
+        PlanKind::Switchover | PlanKind::Failback => {
+            engine.candidates_unless(Some(&from.node), overruled)
+        }
+    };
+    let home = if what.failback && what.to.is_none() {
+        Some(failback_target(engine, &from.node)?)
+    } else {
+        None
+    };
+    let own = (kind == PlanKind::Resume).then_some(&from.node);
+    let chosen = choose(&table, own.or(home.as_ref()).or(what.to.as_ref()))?;
+    if kind == PlanKind::Failback {
+        engine.failback_check(&chosen)?;
+    }
+    let member = engine.nodes[&chosen].report.as_ref().map(|r| r.member.clone());
+    let member = member.ok_or_else(|| NoPlan::new(Refusal::CandidateUnheard))?;
+    let loss = engine.expected_loss(&from, &member, kind);
+    let accept_unknown_loss = what.accept_unknown_loss
+        || matches!(kind, PlanKind::Failover | PlanKind::Switchover)
+            && plan::is_policy(wish.requested_by)
+            && engine.policy_accepts(&loss);
+    if !accept_unknown_loss && !loss.within(engine.policy.max_loss_bytes) {
+        return Err(NoPlan::new(Refusal::TooMuchLoss { loss, most: engine.policy.max_loss_bytes }));
+    }
+    let redis_loss = engine.expected_redis_loss(&from.node, &chosen, kind);
+    let kills_redis = kind.is_planned() && engine.hung_redis(&from.node).is_some();
+    if kills_redis && !accept_unknown_loss && !engine.policy.redis.accept_unknown_loss {
+        let loss = redis_loss.unwrap_or(loss);
+        return Err(NoPlan::new(Refusal::TooMuchLoss { loss, most: engine.policy.max_loss_bytes }));
+    }
+    let mut blast_radius = blast_radius(engine, kind, &from.node, &chosen);
+    blast_radius.extend(
+        kills_redis
+            .then(|| format!("Redis on {} is killed if it still does not respond", from.node)),
+    );
+    blast_radius.extend(engine.redis_warning(redis_loss.as_ref(), accept_unknown_loss));
+    let transfers = engine.cluster.node(&chosen).map_or(vec![], |n| engine.residency(n).1);
+    Ok(Plan {
+        number: engine.durable.plans + 1,
+        cluster: engine.cluster.cluster_id.clone(),
+        kind,
+        epoch: engine.durable.epoch,
+        steps: steps(engine, kind, &from.node, &chosen),
+        blast_radius,
+        way_back: way_back(kind, &from.node, &chosen),
+        from: Some(from),
+        to: member,
+        made: engine.wall,
+        requested_by: wish.requested_by.to_owned(),
+        reason: what.reason.clone(),
+        least_fence: if engine.database().durable_writes {
+            FenceRung::SyncFenced
+        } else {
+            FenceRung::Demoted
+        },
+        loss,
+        max_loss_bytes: engine.policy.max_loss_bytes,
+        accept_unknown_loss,
+        budget: engine.policy.max_failover_time,
+        candidates: table,
+        constraints,
+        transfers,
+        shares: vec![],
+        shed: 0,
+        conflicts: None,
+        redis_loss,
+        directed: false,
+        restore: None,
+        rollout: None,
+        supervised: None,
+    }
+    .in_words())
+}
+
+/// The kind of role change that fits the request, given the state of the last primary.
+fn kind_of(engine: &Engine, wish: &PlanRequest<'_>, from: &Member) -> Result<PlanKind, NoPlan> {
+    let what = &wish.what;
+    if what.resume && what.to.as_ref().is_some_and(|to| *to != from.node) {
+        return Err(NoPlan::new(Refusal::OnlyFormerHolder { node: from.node.clone() }));
+    }
+    let mind = &engine.nodes[&from.node];
+    // An unreachable primary cannot be told to stop.
+    let holds = engine.has_fresh_report(&from.node)
+        && mind.report.as_ref().is_some_and(|r| r.holding.is_some());
+    if what.resume || what.to.as_ref() == Some(&from.node) {
+        let already = || NoPlan::new(Refusal::AlreadyPrimary { node: from.node.clone() });
+        return if holds { Err(already()) } else { Ok(PlanKind::Resume) };
+    }
+    match mind.verdict {
+        Verdict::Failed => Ok(PlanKind::Failover),
+        // The node reports that it is not primary, so an operator need not wait for a verdict.
+        _ if !holds
+            && engine.has_fresh_report(&from.node)
+            && (!plan::is_policy(wish.requested_by) || engine.lease_recheck_elapsed()) =>
+        {
+            Ok(PlanKind::Failover)
+        }
+        _ if !holds => Err(NoPlan::new(Refusal::NoVerdict { node: from.node.clone() })),
+        _ if what.failback => Ok(PlanKind::Failback),
+        _ => Ok(PlanKind::Switchover),
+    }
+}
+
+/// The target of a failback: the policy's preferred node, unless it is already primary.
+fn failback_target(engine: &Engine, from: &NodeId) -> Result<NodeId, NoPlan> {
+    match engine.preferred() {
+        Some(home) if home == *from => Err(NoPlan::new(Refusal::AtHome { node: home })),
+        Some(home) => Ok(home),
+        None => Err(NoPlan::new(Refusal::NoData)),
+    }
+}
+
+/// What the promotion has to unblock and replay first on `to`; `None` if nothing.
+fn replay_warning(engine: &Engine, to: &NodeId) -> Option<String> {
+    let resource = &engine.nodes[to].report.as_ref()?.resource;
+    let serving = resource.serving.as_ref()?;
+    let left = resource.position.lsn.bytes_since(resource.replayed);
+    let waits = format!("clients wait until {to} has replayed {left} bytes of WAL");
+    match &serving.held {
+        Some(held) => Some(format!(
+            "the role change ends {} on {to}, and whatever keeps another standby from \
+             following it; {waits}",
+            held.by
+        )),
+        None => (!readiness::replays(resource, serving).passed)
+            .then(|| format!("{waits}; a session that blocks replay is terminated")),
+    }
+}
+
+/// Warns of a collation mismatch: an index on text that was built with another sort order
+/// misses rows.
+fn collation_warning(engine: &Engine, to: &NodeId) -> Option<String> {
+    let serving = engine.nodes[to].report.as_ref()?.resource.serving.as_ref()?;
+    let differ = Some(&serving.collations).filter(|c| !c.is_empty())?;
+    Some(format!(
+        "{to} has different collations than the host where the indexes were built: {differ}; \
+         run REINDEX there before relying on them"
+    ))
+}
+
+fn blast_radius(engine: &Engine, kind: PlanKind, from: &NodeId, to: &NodeId) -> Vec<String> {
+    let sessions = engine.nodes[from].report.as_ref().map(|r| r.resource.sessions);
+    let mut words = vec![match (kind.is_planned(), sessions) {
+        (true, Some(0)) => {
+            format!("no clients on {from}; new clients connect to {to}")
+        }
+        (true, Some(1)) => {
+            format!("1 client session on {from} is closed; it reconnects to {to}")
+        }
+        (true, Some(n)) => {
+            format!("{n} client sessions on {from} are closed; they reconnect to {to}")
+        }
+        (true, None) => format!("client sessions on {from} are closed; they reconnect to {to}"),
+        (false, _) => format!("no client can write now; clients reconnect to {to}"),
+    }];
+    let followers: Vec<&str> = engine
+        .cluster
+        .data_nodes()
+        .map(|n| &n.node_id)
+        .filter(|n| *n != from && *n != to)
+        .map(NodeId::as_str)
+        .collect();
+    if !followers.is_empty() {
+        words.push(format!(
+            "{} {} {to} afterwards; reads there continue",
+            followers.join(", "),
+            if followers.len() == 1 { "follows" } else { "follow" }
+        ));
+    }
+    words.extend(replay_warning(engine, to));
+    words.extend(engine.slot_warnings(from, to));
+    words.extend(collation_warning(engine, to));
+    let place =
+        |node: &NodeId| engine.cluster.node(node).map_or(String::new(), |n| n.region.clone());
+    let (here, there) = (place(from), place(to));
+    if here != there {
+        words.push(format!(
+            "writes move from region {here} to {there}: every commit from {here} has \
+             cross-region latency"
+        ));
+    }
+    let (old, new) = (
+        engine.cluster.node(from).map_or(0.0, |n| n.capacity),
+        engine.cluster.node(to).map_or(0.0, |n| n.capacity),
+    );
+    if new < old {
+        words.push(format!("{to} has {new:.0} of {old:.0} units of capacity"));
+    }
+    words
+}
+
+fn way_back(kind: PlanKind, from: &NodeId, to: &NodeId) -> String {
+    if kind == PlanKind::Resume {
+        format!("a switchover from {to}, or a failover, as a separate plan")
+    } else if kind.is_planned() {
+        format!(
+            "a switchover to {from} once it follows {to}; until {to} has won, {from} resumes as \
+             primary automatically"
+        )
+    } else {
+        format!(
+            "{from} rejoins as a standby of {to} when it returns; then a failback, as a separate \
+             plan"
+        )
+    }
+}
+
+pub(super) fn changes(engine: &Engine, plan: &Plan) -> Vec<Moved> {
+    let mut moved = Vec::from_iter(epoch_change(engine, plan));
+    if plan.from != engine.durable.holder {
+        let name = |m: Option<&Member>| m.map(|m| m.node.clone());
+        moved.push(Moved::Holder {
+            then: name(plan.from.as_ref()),
+            now: name(engine.durable.holder.as_ref()),
+        });
+    }
+    moved.extend(loss_change(engine, plan));
+    if let Some(from) = plan.from.as_ref().filter(|_| plan.kind == PlanKind::Resume) {
+        let failing = engine.resume_checks(from).into_iter().filter(|c| !c.passed);
+        moved.extend(failing.map(|c| plan.moved(&from.node, &c)));
+        return moved;
+    }
+    let has_stepped_down = plan.demoted().is_some_and(|from| {
+        engine.has_fresh_report(from) && engine.report(from).is_some_and(|r| r.holding.is_none())
+    });
+    moved.extend(source_change(engine, plan, has_stepped_down));
+    let overruled = |c: &Check| {
+        plan.accept_unknown_loss && engine.is_waived_by_accepted_loss(c)
+            || !plan.kind.is_planned()
+                && crate::engine::planning::candidates::is_waived_in_outage(c)
+            || c.name == CheckName::Replays && plan.frees_replay()
+            || c.name == CheckName::CrashLoop
+    };
+    let now = engine.candidates_unless(plan.demoted(), overruled);
+    match now.iter().find(|c| c.node == plan.to.node) {
+        Some(c) if c.eligible => {}
+        Some(c) => {
+            for check in c.checks.iter().filter(|k| !k.passed && !overruled(k)) {
+                moved.push(plan.moved(&c.node, check));
+            }
+        }
+        None => moved.push(Moved::Gone { node: plan.to.node.clone() }),
+    }
+    let member = engine.nodes.get(&plan.to.node).and_then(|m| m.report.as_ref()).map(|r| &r.member);
+    if member.is_some_and(|m| *m != plan.to) {
+        moved.push(Moved::Reinstalled { node: plan.to.node.clone() });
+    }
+    moved
+}
+
+/// The change if the expected data loss now exceeds the plan's limit, for example because a
+/// node that proved it is gone or was reinstalled.
+fn loss_change(engine: &Engine, plan: &Plan) -> Option<Moved> {
+    let from =
+        plan.from.as_ref().filter(|_| !plan.kind.is_planned() && !plan.accept_unknown_loss)?;
+    let now = engine.expected_loss(from, &plan.to, plan.kind);
+    (!now.within(plan.max_loss_bytes)).then(|| Moved::Loss { then: plan.loss.clone(), now })
+}

@@ -1,0 +1,166 @@
+//! Follows a restore through the agents' reports. Once its target is fenced, the agents finish it without
+//! the plane.
+
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::execution::run::step_id;
+use crate::engine::procedure::StepStatus;
+use crate::engine::{Engine, Run};
+use crate::model::command::{Command, Order};
+use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::plan::StepKind;
+use crate::model::restore::{RestoreReport, RestoreStage, RestoreStep};
+use crate::model::view::Verdict;
+use crate::model::words::{Part, PartName, Progress, joined};
+use crate::model::{Digest, NodeId};
+
+fn restore_report<'a>(engine: &'a Engine, node: &NodeId) -> Option<&'a RestoreReport> {
+    engine.report(node)?.backup.as_ref()?.restore.as_ref()
+}
+
+/// A node's last reported stage in this plan.
+fn restore_stage(engine: &Engine, node: &NodeId, plan: &Digest) -> Option<RestoreStage> {
+    restore_report(engine, node).filter(|report| report.plan == *plan).map(|report| report.stage)
+}
+
+fn restore_details(engine: &Engine, node: &NodeId) -> String {
+    restore_report(engine, node).map(|report| report.details.clone()).unwrap_or_default()
+}
+
+/// The target's report, once it is primary of the new cluster. It has a new identity by then.
+pub(super) fn new_primary<'a>(engine: &'a Engine, run: &Run) -> Option<&'a NodeReport> {
+    let has_joined =
+        restore_stage(engine, &run.plan.to.node, &run.digest) == Some(RestoreStage::Joined);
+    engine.target_with_new_lease(run).filter(|_| has_joined)
+}
+
+pub(super) fn restore_step(engine: &Engine, run: &Run, kind: StepKind) -> StepStatus {
+    let (to, say) = (&run.plan.to.node, |said: String| Progress::Doing { said });
+    let stage = |node: &NodeId| restore_stage(engine, node, &run.digest);
+    let before =
+        |least| Vec::from_iter(engine.nodes.keys().filter(|node| stage(node) < Some(least)));
+    let has_failed = |node: &&NodeId| {
+        stage(node) == Some(RestoreStage::Failed) && (kind.precedes_fence() || *node == to)
+    };
+    if let Some(node) = engine.nodes.keys().find(has_failed) {
+        return StepStatus::Failed(say(format!("{node}: {}", restore_details(engine, node))));
+    }
+    // Ending the plan lets a failover happen.
+    let is_gone = engine.nodes.get(to).is_none_or(|node| node.verdict == Verdict::Failed)
+        && !engine.has_fresh_report(to);
+    if kind.precedes_fence() && is_gone {
+        return StepStatus::Failed(say(format!("{to} has failed")));
+    }
+    let until_none = |waiting: Vec<&NodeId>, done: String| match waiting.is_empty() {
+        true => StepStatus::Done(say(done)),
+        false => StepStatus::Running(say(format!("waiting for {}", joined(waiting, ", ")))),
+    };
+    let primary =
+        new_primary(engine, run).filter(|report| report.resource.state == ResourceState::Primary);
+    match (kind, primary) {
+        (StepKind::Check, _) => {
+            until_none(before(RestoreStage::Checked), "every node is ready".into())
+        }
+        (StepKind::Recover, _) if stage(to) < Some(RestoreStage::Recovered) => {
+            StepStatus::Running(say(restore_details(engine, to)))
+        }
+        // The old cluster is not stopped while a node is away, since the new one could not start.
+        (StepKind::Recover, _) => until_none(
+            engine.nodes.keys().filter(|node| !engine.has_fresh_report(node)).collect(),
+            restore_details(engine, to),
+        ),
+        (StepKind::Fence, _) => until_none(
+            before(RestoreStage::Fenced),
+            format!("every server is stopped; {}", restore_details(engine, to)),
+        ),
+        (StepKind::Route, _) => engine.route_step(run),
+        (_, None) => StepStatus::Running(say(format!("{to} is not primary yet"))),
+        (StepKind::Promote, Some(report)) => StepStatus::Done(say(format!(
+            "primary on timeline {}",
+            report.resource.position.timeline
+        ))),
+        (StepKind::Follow, Some(report)) => {
+            let streaming = report
+                .resource
+                .standbys
+                .iter()
+                .filter(|standby| standby.streams() && engine.is_data(&standby.node));
+            let nodes: Vec<NodeId> = streaming.map(|standby| standby.node.clone()).collect();
+            match report.holding.as_ref().is_some_and(|holding| nodes.len() >= holding.sync.k) {
+                true if nodes.is_empty() => StepStatus::Done(Progress::NotNeeded),
+                true => StepStatus::Done(Progress::Stream { nodes }),
+                false => StepStatus::Running(say("the standbys are being cloned".into())),
+            }
+        }
+        (_, Some(report)) => match engine.proof_of(run, report) {
+            Some(proof) => StepStatus::Done(Progress::Proved { proof }),
+            None => StepStatus::Running(say("waiting for the test write".into())),
+        },
+    }
+}
+
+/// Sends a step to the nodes that are ready for it. The target is fenced first, because it may find
+/// that it cannot go on.
+pub(super) fn send_restore_commands(
+    engine: &Engine,
+    making: &mut DecisionBuilder,
+    run: &Run,
+    kind: StepKind,
+) {
+    let to = &run.plan.to.node;
+    let has_begun = restore_stage(engine, to, &run.digest) >= Some(RestoreStage::Stopping);
+    for node in engine.nodes.keys() {
+        let step = match (kind, restore_stage(engine, node, &run.digest)) {
+            (StepKind::Check, None) => RestoreStep::Check,
+            (StepKind::Recover, Some(RestoreStage::Checked)) if node == to => RestoreStep::Recover,
+            (StepKind::Fence, Some(RestoreStage::Recovered)) => RestoreStep::Fence,
+            (StepKind::Fence, Some(RestoreStage::Checked)) if has_begun => RestoreStep::Fence,
+            _ => continue,
+        };
+        let order = Order::Restore {
+            plan: Box::new(run.plan.clone()),
+            approvals: run.approvals.clone(),
+            step,
+        };
+        making.repeat(
+            node.clone(),
+            Command { id: format!("{}/{}", step_id(run, kind), run.attempts), order },
+        );
+    }
+}
+
+/// Has the agents discard a restore that was aborted.
+pub(in crate::engine) fn cancel_restores(engine: &Engine, making: &mut DecisionBuilder) {
+    let aborted = engine.durable.last_run.as_ref().filter(|run| run.body.restore.is_some());
+    let Some(run) = aborted.filter(|run| run.outcome == Some(crate::model::view::Outcome::Aborted))
+    else {
+        return;
+    };
+    for node in engine.nodes.keys().filter(|node| engine.has_fresh_report(node)) {
+        if restore_stage(engine, node, &run.plan)
+            .is_some_and(|stage| (RestoreStage::Checking..RestoreStage::Stopping).contains(&stage))
+        {
+            let id = format!(
+                "{}/{}/cancel/{}",
+                engine.cluster.cluster_id,
+                engine.durable.epoch,
+                run.plan.short()
+            );
+            making.repeat(
+                node.clone(),
+                Command { id, order: Order::CancelRestore { plan: run.plan.clone() } },
+            );
+        }
+    }
+}
+
+pub(super) fn restore_proof(engine: &Engine, run: &Run, report: &NodeReport) -> Vec<Part> {
+    let recovered =
+        run.steps.iter().find(|step| step.kind == StepKind::Recover).map(|step| step.found.clone());
+    let mut parts = engine.verify_role();
+    parts.retain(|(name, ..)| {
+        matches!(name, PartName::Consistency | PartName::Quorum | PartName::Freshness)
+    });
+    parts.push((PartName::Loss, true, format!("as approved: {}", recovered.unwrap_or_default())));
+    parts.extend(engine.proof_of(run, report).map(|written| written.part(true)));
+    parts
+}

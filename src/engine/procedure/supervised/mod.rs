@@ -1,0 +1,222 @@
+//! A switchover that the cluster's tool carries out. The request is sent once, and the outcome is read
+//! from the cluster's state, never from the tool's reply.
+
+mod plan;
+
+use super::lease_change::LeaseChange;
+use super::{Ending, Procedure, StepStatus, Verification};
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::planning::plans::{NoPlan, PlanRequest};
+use crate::engine::{Effect, Engine, Run, rules};
+use crate::model::plan::{Plan, StepKind};
+use crate::model::supervised::{Attempt, Tool};
+use crate::model::view::{Outcome, StepState, Verdict};
+use crate::model::words::{Basis, Begun, Moved, PartName, Progress};
+use crate::model::{Span, Timestamp};
+
+pub(super) struct SupervisedSwitchover(pub(super) Tool);
+
+impl Procedure for SupervisedSwitchover {
+    fn draft(&self, engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft_supervised(engine, wish, self.0)
+    }
+
+    fn summary(&self, plan: &Plan) -> String {
+        LeaseChange.summary(plan)
+    }
+
+    fn changes(&self, engine: &Engine, plan: &Plan) -> Vec<Moved> {
+        let changed = |what: String| vec![Moved::Supervisor { what }];
+        let Some(observation) = engine.observation() else {
+            return changed(engine.state_why.to_string());
+        };
+        if plan.supervised.as_ref() != Some(&observation.preconditions(&plan.to.node)) {
+            return changed("the leader, the members or their settings have changed".into());
+        }
+        let failing =
+            engine.supervised_constraints(observation).into_iter().filter(|check| !check.passed);
+        let mut moved: Vec<Moved> = failing.map(|now| Moved::Constraint { now }).collect();
+        match engine.supervised_candidates(observation).iter().find(|c| c.node == plan.to.node) {
+            Some(target) => {
+                moved.extend(target.failing().map(|check| plan.moved(&target.node, check)))
+            }
+            None => moved.push(Moved::Gone { node: plan.to.node.clone() }),
+        }
+        moved
+    }
+
+    fn failed_since(&self, engine: &Engine, _: &Plan) -> Timestamp {
+        // The tool handles failures, so every plan is a planned one.
+        engine.now
+    }
+
+    fn start(&self, engine: &mut Engine, making: &mut DecisionBuilder, run: &Run) {
+        let Self(tool) = *self;
+        let Run { plan, digest, .. } = run.clone();
+        let text =
+            format!("{} is asked to make {} the {}", tool.name(), plan.to.node, tool.leader());
+        engine.note(
+            making,
+            rules::COMMANDED,
+            "plane",
+            "command",
+            text,
+            serde_json::json!({"plan": digest}),
+        );
+        engine.supervision.sent = Some((digest, None));
+        making.effect(Effect::SwitchOver(Box::new(plan)));
+    }
+
+    fn superseded(&self, engine: &Engine, run: &Run) -> Option<Ending> {
+        let Self(tool) = *self;
+        let holder = engine.durable.holder.as_ref()?;
+        match attempt(engine, run) {
+            Some(None) => None,
+            Some(Some(Attempt::Refused(why))) => {
+                Some(Ending::new(rules::ABANDONED, Outcome::Aborted, why.clone()))
+            }
+            _ if *holder == run.plan.to => None,
+            _ if engine.durable.epoch == run.plan.epoch
+                && (!is_standby_cluster(engine) || run.plan.from.as_ref() == Some(holder)) =>
+            {
+                None
+            }
+            _ => {
+                let why =
+                    format!("{} made {} the {} instead", tool.name(), holder.node, tool.leader());
+                Some(Ending::new(rules::OVERTAKEN, Outcome::Unknown, why))
+            }
+        }
+    }
+
+    fn step_status(&self, engine: &Engine, run: &mut Run, kind: StepKind) -> StepStatus {
+        let Self(tool) = *self;
+        let doing = |said: String| Progress::Doing { said };
+        let Some(observation) = engine.observation() else {
+            return StepStatus::Running(doing(engine.state_why.to_string()));
+        };
+        let (to, name) = (&run.plan.to.node, tool.name());
+        let leads = observation.leading().is_some_and(|leader| {
+            leader.node == *to
+                && leader.verdict <= Verdict::Degraded
+                && leader.verdict != Verdict::Unknown
+        });
+        let others = observation.servers.iter().filter(|server| server.node != *to);
+        let following: Vec<_> =
+            others.filter(|s| s.verdict == Verdict::Healthy).map(|s| s.node.clone()).collect();
+        match (kind, attempt(engine, run)) {
+            (StepKind::Promote, Some(None)) => {
+                StepStatus::Running(doing(format!("waiting for {name}")))
+            }
+            (StepKind::Promote, _)
+                if leads && (observation.is_standby || observation.epoch > run.plan.epoch.0) =>
+            {
+                StepStatus::Done(doing(format!(
+                    "{} in {} {}",
+                    tool.leader(),
+                    tool.epoch(),
+                    observation.epoch
+                )))
+            }
+            (StepKind::Promote, Some(Some(Attempt::Unknown(why)))) => {
+                StepStatus::Running(doing(format!("outcome unknown: {why}")))
+            }
+            (StepKind::Promote, _) => {
+                StepStatus::Running(doing(format!("{name} does not name {to} yet")))
+            }
+            (StepKind::Follow, _) if following.is_empty() => {
+                StepStatus::Running(doing("no other member is healthy yet".into()))
+            }
+            (StepKind::Follow, _) => StepStatus::Done(Progress::Stream { nodes: following }),
+            _ if leads && observation.votes >= observation.quorum => {
+                StepStatus::Done(doing(format!("{to} is the {}", tool.leader())))
+            }
+            _ => StepStatus::Running(doing(engine.state_why.to_string())),
+        }
+    }
+
+    fn replay_left(&self, _: &Engine, _: &Run) -> Option<u64> {
+        None
+    }
+
+    fn send_commands(&self, _: &mut Engine, _: &mut DecisionBuilder, _: &mut Run, _: StepKind) {}
+
+    fn outcome_of_failure(&self, engine: &Engine, run: &Run, kind: StepKind) -> Outcome {
+        LeaseChange.outcome_of_failure(engine, run, kind)
+    }
+
+    fn outcome_of_timeout(&self, kind: StepKind) -> Outcome {
+        LeaseChange.outcome_of_timeout(kind)
+    }
+
+    fn aborts_on_refusal(&self, _: &Engine, _: &Run) -> bool {
+        false
+    }
+
+    fn irreversible_action(&self, _: &Engine, run: &Run) -> Option<Begun> {
+        Some(Begun::Stop { node: run.plan.demoted().unwrap_or(&run.plan.to.node).clone() })
+    }
+
+    fn has_interrupted(&self, _: &Engine, _: &Run) -> bool {
+        false
+    }
+
+    fn acting_time(&self, engine: &Engine, run: &Run) -> Span {
+        engine.now.since(run.since)
+    }
+
+    fn verify(&self, engine: &Engine, run: &Run) -> Result<Verification, String> {
+        let Self(tool) = *self;
+        let promoting =
+            run.steps.iter().find(|step| step.state == StepState::Done).and_then(|step| step.took);
+        let (took, proved) = match attempt(engine, run) {
+            Some(Some(Attempt::Made { took, loss })) => (*took, loss.clone()),
+            _ => (promoting.unwrap_or_default(), None),
+        };
+        let loss = match tool {
+            Tool::Sentinel => proved.unwrap_or_else(|| Basis::NoFinalOffset.unknown()),
+            Tool::Patroni | Tool::Etcd => run.plan.loss.clone(),
+        };
+        let mut parts = engine.verify_supervised(tool);
+        // A second election in between may have lost what the first one kept.
+        let expected =
+            if is_standby_cluster(engine) { run.plan.epoch } else { run.plan.epoch.next() };
+        if tool == Tool::Patroni && engine.durable.epoch != expected {
+            let found =
+                format!("the timeline went from {} to {}", run.plan.epoch, engine.durable.epoch);
+            parts.push((PartName::Consistency, false, found));
+        }
+        if tool != Tool::Patroni {
+            parts.push((PartName::Loss, loss.within(0), loss.short()));
+        }
+        Ok(Verification { outage: took, loss: Some(loss), parts })
+    }
+
+    fn finish(
+        &self,
+        engine: &mut Engine,
+        making: &mut DecisionBuilder,
+        run: &Run,
+        ending: &Ending,
+    ) {
+        // If the request has no known result, its temporary settings have to be restored.
+        let has_ended =
+            matches!(attempt(engine, run), Some(Some(Attempt::Refused(_) | Attempt::Made { .. })));
+        if let Some(before) =
+            run.plan.supervised.as_ref().filter(|p| !has_ended && !p.restore.is_empty())
+        {
+            making.effect(Effect::Restore(before.restore.clone()));
+        }
+        LeaseChange.finish(engine, making, run, ending);
+    }
+}
+
+/// The result of this run's request: `None` if this process has not sent it.
+fn attempt<'a>(engine: &'a Engine, run: &Run) -> Option<Option<&'a Attempt>> {
+    let (plan, result) = engine.supervision.sent.as_ref()?;
+    (*plan == run.digest).then_some(result.as_ref())
+}
+
+fn is_standby_cluster(engine: &Engine) -> bool {
+    engine.observation().is_some_and(|observation| observation.is_standby)
+}

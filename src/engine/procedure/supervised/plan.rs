@@ -1,0 +1,141 @@
+//! The plan of a switchover that the tool carries out.
+
+use crate::engine::Engine;
+use crate::engine::planning::plans::{NoPlan, PlanRequest, choose};
+use crate::engine::supervised::state::member;
+use crate::model::loss::{FenceRung, LossAccount};
+use crate::model::plan::{Plan, PlanKind, Step, StepKind};
+use crate::model::supervised::Tool;
+use crate::model::view::Verdict;
+use crate::model::words::{Basis, Refusal};
+use crate::model::{NodeId, Span};
+
+fn unsupported(why: String) -> NoPlan {
+    NoPlan::new(Refusal::Supervised { why })
+}
+
+pub(super) fn draft_supervised(
+    engine: &Engine,
+    wish: &PlanRequest<'_>,
+    tool: Tool,
+) -> Result<Plan, NoPlan> {
+    let (what, name) = (&wish.what, tool.name());
+    let observation =
+        engine.observation().ok_or_else(|| unsupported(engine.state_why.to_string()))?;
+    let serving = observation
+        .leading()
+        .filter(|leader| matches!(leader.verdict, Verdict::Healthy | Verdict::Degraded));
+    let from = &serving
+        .filter(|_| !what.resume && !what.accept_unknown_loss)
+        .ok_or_else(|| unsupported(format!(
+            "{name} handles failures in this cluster; quorate only switches over from a working {}",
+            tool.leader()
+        )))?
+        .node;
+    if let Some(away) = what.away.iter().find(|away| *away != from) {
+        return Err(NoPlan::new(Refusal::NothingToMove { node: away.clone() }));
+    }
+    let wanted = what.to.clone().or_else(|| engine.preferred().filter(|_| what.failback));
+    if wanted.as_ref() == Some(from) {
+        return Err(NoPlan::new(Refusal::AlreadyPrimary { node: from.clone() }));
+    }
+    let constraints = engine.supervised_constraints(observation);
+    if let Some(check) = constraints.iter().find(|check| !check.passed).cloned() {
+        return Err(NoPlan { checks: constraints, ..NoPlan::new(Refusal::HeldBack { check }) });
+    }
+    let candidates = engine.supervised_candidates(observation);
+    let to = choose(&candidates, wanted.as_ref())?;
+    let mut blast_radius = vec![match tool {
+        Tool::Etcd => "writes wait during the election; connections stay open".to_owned(),
+        Tool::Patroni | Tool::Sentinel => {
+            format!("client sessions on {from} are closed; they reconnect to {to}")
+        }
+    }];
+    blast_radius
+        .push(format!("{name} makes the change; once it is asked, the plan cannot be stopped"));
+    Ok(Plan {
+        number: engine.durable.plans + 1,
+        cluster: engine.cluster.cluster_id.clone(),
+        kind: PlanKind::Switchover,
+        epoch: engine.durable.epoch,
+        steps: steps(tool, from, &to, observation.is_standby),
+        loss: expected_loss(tool, from, &to),
+        way_back: format!("another switchover, to {from}, once it has caught up"),
+        transfers: engine.cluster.node(&to).map_or(vec![], |node| engine.residency(node).1),
+        supervised: Some(observation.preconditions(&to)),
+        from: Some(member(from)),
+        to: member(&to),
+        made: engine.wall,
+        requested_by: wish.requested_by.to_owned(),
+        reason: what.reason.clone(),
+        least_fence: FenceRung::LeaseExpired,
+        max_loss_bytes: engine.policy.max_loss_bytes,
+        accept_unknown_loss: false,
+        budget: engine.policy.max_failover_time,
+        candidates,
+        constraints,
+        blast_radius,
+        shares: vec![],
+        shed: 0,
+        conflicts: None,
+        redis_loss: None,
+        directed: false,
+        restore: None,
+        rollout: None,
+    }
+    .in_words())
+}
+
+fn expected_loss(tool: Tool, from: &NodeId, to: &NodeId) -> LossAccount {
+    match tool {
+        Tool::Patroni => Basis::PatroniStops.unknown(),
+        Tool::Sentinel => {
+            Basis::HandsOver { from: from.clone(), to: to.clone() }.proves(vec![from.clone()], &[])
+        }
+        Tool::Etcd => Basis::Raft.proves(vec![], &[]),
+    }
+}
+
+fn steps(tool: Tool, from: &NodeId, to: &NodeId, is_standby: bool) -> Vec<Step> {
+    let (name, leader) = (tool.name(), tool.leader());
+    let epoch = if is_standby { String::new() } else { format!(", in a new {}", tool.epoch()) };
+    let step = |kind, action: String, precondition: &str, verification: String, seconds| Step {
+        kind,
+        node: to.clone(),
+        action,
+        precondition: precondition.into(),
+        verification,
+        compensation: "none: the request is never repeated".into(),
+        budget: Span::secs(seconds),
+    };
+    let ask = match tool {
+        Tool::Patroni => format!("ask Patroni to switch over from {from} to {to}"),
+        Tool::Sentinel => format!(
+            "raise the priority of {to}, pause {from} until {to} has its writes, run SENTINEL FAILOVER, demote {from}"
+        ),
+        Tool::Etcd => format!("ask {from} to transfer its leadership to {to}"),
+    };
+    vec![
+        step(
+            StepKind::Promote,
+            ask,
+            "a new poll shows the cluster unchanged",
+            format!("{name} names {to} as {leader}{epoch}"),
+            90,
+        ),
+        step(
+            StepKind::Follow,
+            format!("the other members follow {to}"),
+            "the role has changed",
+            "another member is healthy".into(),
+            90,
+        ),
+        step(
+            StepKind::Verify,
+            "check the cluster's state".into(),
+            "a member follows",
+            format!("the {leader} is healthy, and a quorum answers"),
+            15,
+        ),
+    ]
+}

@@ -1,0 +1,176 @@
+//! A change of the traffic shares, where several nodes serve. It has no lease and no fence.
+
+mod plan;
+mod progress;
+
+use super::{Ending, Procedure, StepStatus, Verification, epoch_change, source_change};
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::planning::plans::{NoPlan, PlanRequest};
+use crate::engine::{Engine, Run, rules};
+use crate::model::plan::{Plan, PlanKind, StepKind};
+use crate::model::view::Outcome;
+use crate::model::words::{Begun, Moved, joined};
+use crate::model::{NodeId, Span, Timestamp};
+
+pub(super) struct TrafficShift;
+
+impl Procedure for TrafficShift {
+    fn draft(&self, engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft_shares(engine, wish)
+    }
+
+    fn summary(&self, plan: &Plan) -> String {
+        if plan.directed {
+            let what = plan.rollout.as_ref().map_or("traffic shift".into(), ToString::to_string);
+            return format!("{what}: {}", joined(&plan.shares, ", "));
+        }
+        let from = plan.demoted().map_or("(none)", NodeId::as_str);
+        let shed =
+            if plan.shed > 0 { format!(", {} units refused", plan.shed) } else { String::new() };
+        format!(
+            "{} away from {from}: {}{shed}, loss {}",
+            plan.kind.word(),
+            joined(&plan.shares, ", "),
+            plan.loss.short()
+        )
+    }
+
+    fn changes(&self, engine: &Engine, plan: &Plan) -> Vec<Moved> {
+        let away = plan
+            .demoted()
+            .filter(|from| plan.shares.iter().all(|s| s.node != **from || s.after < s.before));
+        let now = engine.candidates(away);
+        let gains = |c: &&crate::model::plan::Candidate| {
+            plan.shares.iter().any(|s| s.node == c.node && s.after > s.before)
+        };
+        let mut moved = Vec::from_iter(epoch_change(engine, plan));
+        moved.extend(source_change(engine, plan, false));
+        // A node that would get more load must still be eligible.
+        for candidate in now.iter().filter(gains).filter(|c| !c.eligible) {
+            let failed = candidate.checks.iter().filter(|k| !k.passed);
+            moved.extend(failed.map(|k| plan.moved(&candidate.node, k)));
+        }
+        moved
+    }
+
+    fn failed_since(&self, engine: &Engine, plan: &Plan) -> Timestamp {
+        let source = plan.demoted().and_then(|node| engine.nodes.get(node));
+        source.and_then(|source| source.stuck_since.or(source.heard)).unwrap_or(engine.now)
+    }
+
+    fn start(&self, engine: &mut Engine, making: &mut DecisionBuilder, run: &Run) {
+        engine.begin_directed(making, &run.plan);
+    }
+
+    fn superseded(&self, engine: &Engine, run: &Run) -> Option<Ending> {
+        // The rollback must not wait for a stage's remaining steps.
+        if run.plan.directed && engine.durable.traffic.due.is_some() && has_begun(engine, run) {
+            return Some(Ending::new(
+                rules::OVERTAKEN,
+                Outcome::Aborted,
+                "newer shares are due".into(),
+            ));
+        }
+        let in_force = engine.durable.shares.as_ref()?;
+        let ours = in_force.epoch <= run.plan.epoch || in_force.plan.as_ref() == Some(&run.digest);
+        (!ours).then(|| {
+            Ending::new(
+                rules::OVERTAKEN,
+                Outcome::Aborted,
+                format!("another plan set the shares of epoch {}", in_force.epoch),
+            )
+        })
+    }
+
+    fn step_status(&self, engine: &Engine, run: &mut Run, kind: StepKind) -> StepStatus {
+        progress::share_step_status(engine, run, kind)
+    }
+
+    fn replay_left(&self, _: &Engine, _: &Run) -> Option<u64> {
+        None
+    }
+
+    fn send_commands(
+        &self,
+        engine: &mut Engine,
+        making: &mut DecisionBuilder,
+        run: &mut Run,
+        kind: StepKind,
+    ) {
+        run.count_attempt(engine.now);
+        progress::send_share_commands(engine, making, run, kind);
+    }
+
+    fn outcome_of_failure(&self, _: &Engine, _: &Run, kind: StepKind) -> Outcome {
+        if kind == StepKind::Shift { Outcome::Aborted } else { Outcome::Unproved }
+    }
+
+    fn outcome_of_timeout(&self, kind: StepKind) -> Outcome {
+        if kind == StepKind::Shift { Outcome::Unknown } else { Outcome::Unproved }
+    }
+
+    fn aborts_on_refusal(&self, engine: &Engine, run: &Run) -> bool {
+        run.due() == Some(StepKind::Shift) && !has_begun(engine, run)
+    }
+
+    fn irreversible_action(&self, _: &Engine, _: &Run) -> Option<Begun> {
+        // New shares are sent to the agents as soon as the run starts.
+        Some(Begun::Shares)
+    }
+
+    fn has_interrupted(&self, _: &Engine, _: &Run) -> bool {
+        false
+    }
+
+    fn acting_time(&self, _: &Engine, run: &Run) -> Span {
+        // The later steps do not affect clients.
+        let shifting =
+            run.steps.iter().filter(|s| matches!(s.kind, StepKind::Shift | StepKind::Promote));
+        Span(shifting.filter_map(|s| s.took).map(|t| t.0).sum())
+    }
+
+    fn verify(&self, engine: &Engine, run: &Run) -> Result<Verification, String> {
+        let acted = self.acting_time(engine, run);
+        Ok(Verification {
+            outage: run.since.since(run.outage_from) + acted,
+            loss: Some(run.plan.loss.clone()),
+            parts: progress::share_proof(engine, run, acted),
+        })
+    }
+
+    fn finish(
+        &self,
+        engine: &mut Engine,
+        making: &mut DecisionBuilder,
+        run: &Run,
+        ending: &Ending,
+    ) {
+        let (plan, is_promoted) = (&run.plan, ending.outcome.is_promoted());
+        if plan.directed {
+            return engine.end_directed(making, run, ending.outcome);
+        }
+        match plan.kind {
+            // The policy does not return to a node that an operator switched over from.
+            PlanKind::Switchover if is_promoted && !run.approvals.is_empty() => {
+                let left = plan.shares.iter().filter(|s| s.before > 0 && s.after == 0);
+                engine.durable.drained.extend(left.map(|s| s.node.clone()));
+            }
+            // The nodes of a rollout that failed stay out.
+            PlanKind::Failback if is_promoted => {
+                let failed = engine.rollout().filter(|rollout| rollout.percent() == 0);
+                engine.durable.drained =
+                    failed.iter().flat_map(|rollout| rollout.schedule.to.clone()).collect();
+            }
+            _ => {}
+        }
+        if is_promoted || plan.kind.is_planned() && has_begun(engine, run) {
+            engine.remember_role_change(run);
+        }
+        engine.remember_failed_target(run, ending);
+    }
+}
+
+/// Whether any agent has stored this run's shares, after which it cannot be cancelled.
+fn has_begun(engine: &Engine, run: &Run) -> bool {
+    engine.keepers(&run.plan.sets()).next().is_some()
+}

@@ -13,9 +13,12 @@ pub mod alerts;
 mod event;
 mod payload;
 mod progress;
-pub mod secrets;
 mod transport;
 mod worker;
+
+// The path of earlier releases.
+#[doc(hidden)]
+pub use crate::os::secrets;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -19,14 +19,15 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::event::Event;
+use super::payload;
 use super::progress::Failure;
-use super::{payload, secrets};
 use crate::config::notifications::{
     Channel, Endpoint, Mail, MailTls, Server, SyslogTransport, Target, http_url, is_loopback,
 };
 use crate::config::secret::Secret;
 use crate::model::{Span, WallTime};
 use crate::os;
+use crate::os::secrets;
 use crate::wire::credentials::certificates;
 use crate::wire::outbound::{cause, tls, tls_as};
 

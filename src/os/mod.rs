@@ -15,6 +15,7 @@ pub(crate) mod managers;
 pub mod memory;
 pub mod mounts;
 pub mod processes;
+pub mod secrets;
 pub mod stillness;
 
 pub use alarm::{Alarm, Timer};
@@ -94,6 +95,15 @@ pub(crate) async fn sleep_past(until: Timestamp) {
     while now() < until {
         tokio::time::sleep(now().until(until).min(Span::millis(500)).std()).await;
     }
+}
+
+/// Runs a task on a thread of its own, so that a hung disk cannot stall the caller's loop.
+pub(crate) fn on_own_thread<F: Future<Output = ()>>(
+    name: &str,
+    run: impl FnOnce() -> F + Send + 'static,
+) -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    std::thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(run())).map(drop)
 }
 
 /// The processor time that this thread has used.

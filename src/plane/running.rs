@@ -12,7 +12,7 @@ use crate::control::Setup;
 use crate::model::notification::{EventKind, Severity};
 use crate::model::reload::Change;
 use crate::model::{NotDone, WallTime};
-use crate::notify::secrets;
+use crate::os::secrets;
 use crate::runbook::{Library, Runbook};
 use crate::wire::credentials::certificates;
 use crate::wire::tls::Credentials;

@@ -10,7 +10,7 @@ use crate::config::plane::PlaneFiles;
 use crate::config::secret::Secret;
 use crate::model::ClusterId;
 use crate::model::leader::{LeaderToken, PlaneStatus};
-use crate::notify::secrets;
+use crate::os::secrets;
 use crate::store::etcd::{self, Etcd, Term};
 use crate::store::{self, Batch, Key, Keys, Sqlite, StateDir, Store, StoreError};
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::config::probes::{Check, Probe, Request};
 use crate::model::probe::{Limits, ProbeState, Reading};
 use crate::model::text::visible;
-use crate::notify::secrets;
+use crate::os::secrets;
 use crate::wire::outbound::{Postgres, cause, tls};
 
 const BODY_BYTES_MAX: usize = 1 << 20;

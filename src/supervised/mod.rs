@@ -44,8 +44,7 @@ pub struct Client {
 }
 
 fn password(file: Option<&PathBuf>) -> Result<Option<SecretString>, String> {
-    file.and_then(|file| crate::notify::secrets::read_local(&Secret::File(file.clone())))
-        .transpose()
+    file.and_then(|file| crate::os::secrets::read_local(&Secret::File(file.clone()))).transpose()
 }
 
 /// Runs the futures concurrently, and returns their results in order.

@@ -94,7 +94,7 @@ impl Routing {
             });
         }
         if !workers.is_empty() {
-            super::runtime::on_own_thread("routes", || async {
+            crate::os::on_own_thread("routes", || async {
                 futures_util::future::join_all(workers).await;
             })?;
         }

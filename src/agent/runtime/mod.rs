@@ -31,7 +31,6 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub(super) use self::start::on_own_thread;
 use self::start::{
     adopt, fence_unrecorded, kill_unguarded, own_redis, own_server, setup, start_adapter,
 };

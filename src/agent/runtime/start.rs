@@ -169,15 +169,6 @@ pub(super) async fn own_redis(
     adapter::redis::Setup::new(config, redis, ours).map_err(StartError::Other)
 }
 
-/// Runs an adapter or the routes on a thread of its own, so that a hung disk cannot stall the agent's loop.
-pub(in crate::agent) fn on_own_thread<F: Future<Output = ()>>(
-    name: &str,
-    run: impl FnOnce() -> F + Send + 'static,
-) -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(run())).map(drop)
-}
-
 pub(super) fn start_adapter(
     config: &AgentConfig,
     programs: Option<adapter::postgres::Programs>,
@@ -188,12 +179,12 @@ pub(super) fn start_adapter(
     let me = config.node.node_id.clone();
     if let Some(redis) = redis {
         if config.postgres.is_none() {
-            return on_own_thread("redis", move || adapter::redis::run(redis, port));
+            return os::on_own_thread("redis", move || adapter::redis::run(redis, port));
         }
         let (combined, postgres_port, redis_port) =
             Combined::new(me.clone(), redis.peers().cloned().collect(), port);
         tokio::spawn(combined.run());
-        on_own_thread("redis", move || adapter::redis::run(redis, redis_port))?;
+        os::on_own_thread("redis", move || adapter::redis::run(redis, redis_port))?;
         port = postgres_port;
     }
     match (config.resource, &config.postgres, programs.zip(ours)) {
@@ -211,13 +202,13 @@ pub(super) fn start_adapter(
                 write_checks: adapter::postgres::WriteChecks::for_lease(config.cluster.lease),
                 me,
             };
-            on_own_thread("database", move || adapter::postgres::run(setup, port))?;
+            os::on_own_thread("database", move || adapter::postgres::run(setup, port))?;
         }
         (ResourceKind::Service, ..) => {
             let service = config.cluster.service.clone().unwrap_or_default();
             let address =
                 (config.node.hostname.clone(), config.node.service_port.unwrap_or_default());
-            on_own_thread("service", move || adapter::service::run(service, address, port))?;
+            os::on_own_thread("service", move || adapter::service::run(service, address, port))?;
         }
         (ResourceKind::Sim, Some(postgres), _) => {
             tokio::spawn(adapter::sim::run(me, postgres.clone(), config.routes.clone(), port));

@@ -58,7 +58,7 @@ impl Backups {
             (mpsc::unbounded_channel(), watch::channel(State { marker, ..State::default() }));
         if config.cluster.backup.is_some() {
             let (config, state) = (config.clone(), state.clone());
-            crate::agent::runtime::on_own_thread("backups", || async move {
+            crate::os::on_own_thread("backups", || async move {
                 tokio::join!(watch_repository(&config, &state), work(&config, &state, queue));
             })?;
         }

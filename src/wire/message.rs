@@ -291,11 +291,36 @@ pub enum HistoryRequest {
 impl CallRequest {
     /// Whether it asks for a change; the others only read.
     pub fn is_change(&self) -> bool {
-        matches!(self, Self::Order(_) | Self::Approval(_) | Self::Runbook(_))
-            || matches!(self, Self::AcceptAuditLoss { .. } | Self::Incident(_) | Self::Drill(_))
-            || matches!(self, Self::Relay { .. })
-            || matches!(self, Self::Evacuation(request) if *request != EvacuationRequest::Check)
-            || matches!(self, Self::Reload(request) if !request.dry_run)
+        match self {
+            Self::Order(_)
+            | Self::Approval(_)
+            | Self::Runbook(_)
+            | Self::AcceptAuditLoss { .. }
+            | Self::Incident(_)
+            | Self::Drill(_)
+            | Self::Relay { .. } => true,
+            Self::Evacuation(request) => *request != EvacuationRequest::Check,
+            Self::Reload(request) => !request.dry_run,
+            Self::View
+            | Self::Why { .. }
+            | Self::DryRun { .. }
+            | Self::Verify
+            | Self::Audit { .. }
+            | Self::Lags { .. }
+            | Self::Approvals
+            | Self::RunbookSource { .. }
+            | Self::Export(_)
+            | Self::AuditHeads { .. }
+            | Self::History(_)
+            | Self::Configuration
+            | Self::Simulation
+            | Self::Clusters
+            | Self::ReloadClusters(_)
+            | Self::Regions
+            | Self::Settings
+            | Self::Backups
+            | Self::TestChannel { .. } => false,
+        }
     }
 
     /// Whether sending it twice could do something twice.

@@ -1,6 +1,7 @@
 //! The plane's main loop. It turns events into inputs, stores each decision, and only then carries
 //! out its effects.
 
+mod calls;
 mod fleet;
 mod host_checks;
 mod idle;
@@ -37,15 +38,14 @@ use super::running::{Approved, Running};
 use super::storage::{PlaneStore, Storage};
 use super::whatif::{Simulated, Simulations};
 use crate::config::PlaneConfig;
-use crate::control::{Answer, Controller, Saved, Setup};
+use crate::control::{Controller, Saved, Setup};
 use crate::engine::{Decision, Effect, Input, rules};
 use crate::model::incident::Incident;
 use crate::model::observation::{Certificate, Room};
 use crate::model::reason::StateReason;
-use crate::model::record::ChainedRecord;
 use crate::model::text::visible;
 use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
-use crate::model::{NodeId, NotDone, Span, Timestamp};
+use crate::model::{NodeId, Span, Timestamp};
 use crate::os;
 use crate::probe::Prober;
 use crate::store::{Batch, Sqlite, Store as _, StoreError};
@@ -615,75 +615,6 @@ impl Plane {
             self.feed.publish(&view);
         }
         self.monitoring.publish(view);
-    }
-
-    fn call(&mut self, who: &str, request: &CallRequest, caller: Caller) {
-        let (answer, decision) = self.controller.request(self.now(), os::wall(), who, request);
-        let stored = decision.is_empty() || self.settle(decision);
-        if request.is_change() {
-            self.idle = idle::Idle::default();
-        }
-        // The view is published first, so that it already shows what the reply says.
-        if request.is_change() || self.news_due.is_some() {
-            self.publish();
-        }
-        let reply = match (answer, request) {
-            (Answer::Denied(why), _) => Err(why),
-            (Answer::Permitted, &CallRequest::Audit { first, limit }) => {
-                return self.audit_log.page(first, limit, |page| _ = caller.send(Ok(page)));
-            }
-            (Answer::Permitted, CallRequest::Export(request)) => {
-                let reply = |page| _ = caller.send(Ok(page));
-                return self.audit_log.export(who.to_owned(), request.clone(), reply);
-            }
-            (Answer::Permitted, CallRequest::History(request)) => {
-                return self.ask_historian(request.clone(), caller);
-            }
-            (Answer::Permitted, CallRequest::Reload(request)) => {
-                return self.reloader.ask(who, request.clone(), Some(caller));
-            }
-            (Answer::Permitted, CallRequest::TestChannel { channel }) => {
-                return self.test_channel(who, channel, caller);
-            }
-            (Answer::Permitted, CallRequest::AcceptAuditLoss { reason }) => {
-                Ok(self.accept_audit_loss(who, reason))
-            }
-            (Answer::Permitted, _) => Ok(self.read(request)),
-            (Answer::Reply(reply), _) if stored || matches!(reply, CallReply::Refused(_)) => {
-                Ok(reply)
-            }
-            (Answer::Reply(_), _) => {
-                Ok(CallReply::Refused(NotDone::new("store", self.trouble.clone())))
-            }
-        };
-        // The caller may have gone.
-        let _ = caller.send(reply);
-    }
-
-    /// Answers a permitted read from the data that this loop keeps.
-    fn read(&self, request: &CallRequest) -> CallReply {
-        match *request {
-            CallRequest::Why { within } => {
-                let mut explanation = self.controller.engine().explain();
-                let since = os::wall().0 - i64::try_from(within.as_millis()).unwrap_or(i64::MAX);
-                let lately =
-                    |r: &&ChainedRecord| r.record.wall.0 >= since && r.record.kind != "command";
-                explanation.recent = self.audit_log.recent().filter(lately).cloned().collect();
-                let e = &mut explanation;
-                if let Some((state, reason)) = self.mismatches.show(&mut e.nodes, e.state, &e.why) {
-                    (e.state, e.why, e.reason) = (state, reason.to_string(), reason);
-                }
-                CallReply::Why(Box::new(explanation))
-            }
-            CallRequest::Configuration => CallReply::Configuration(Box::new(self.configuration())),
-            CallRequest::Settings => {
-                CallReply::Settings(crate::config::drift::settings(self.running().sources.texts()))
-            }
-            CallRequest::Lags { ref node } => {
-                CallReply::Lags { cell: super::lag_history::CELL, worst: self.day.of(node) }
-            }
-            _ => CallReply::View(Box::new(self.picture())),
-        }
     }
 }
 

@@ -1,0 +1,95 @@
+//! Answers users' requests about one cluster.
+
+use super::{Caller, Plane, idle};
+use crate::control::Answer;
+use crate::model::NotDone;
+use crate::model::record::ChainedRecord;
+use crate::os;
+use crate::wire::message::{CallReply, CallRequest};
+
+impl Plane {
+    pub(super) fn call(&mut self, who: &str, request: &CallRequest, caller: Caller) {
+        let (answer, decision) = self.controller.request(self.now(), os::wall(), who, request);
+        let stored = decision.is_empty() || self.settle(decision);
+        if request.is_change() {
+            self.idle = idle::Idle::default();
+        }
+        // The view is published first, so that it already shows what the reply says.
+        if request.is_change() || self.news_due.is_some() {
+            self.publish();
+        }
+        let reply = match answer {
+            Answer::Denied(why) => Err(why),
+            Answer::Permitted => return self.answer(who, request, caller),
+            Answer::Reply(reply) if stored || matches!(reply, CallReply::Refused(_)) => Ok(reply),
+            Answer::Reply(_) => Ok(CallReply::Refused(NotDone::new("store", self.trouble.clone()))),
+        };
+        // The caller may have gone.
+        let _ = caller.send(reply);
+    }
+
+    /// Answers a request that the controller has permitted and left to this loop.
+    fn answer(&mut self, who: &str, request: &CallRequest, caller: Caller) {
+        let reply = match request {
+            CallRequest::View => CallReply::View(Box::new(self.picture())),
+            &CallRequest::Audit { first, limit } => {
+                return self.audit_log.page(first, limit, |page| _ = caller.send(Ok(page)));
+            }
+            CallRequest::Export(request) => {
+                let reply = |page| _ = caller.send(Ok(page));
+                return self.audit_log.export(who.to_owned(), request.clone(), reply);
+            }
+            CallRequest::History(request) => {
+                return self.ask_historian(request.clone(), caller);
+            }
+            CallRequest::Reload(request) => {
+                return self.reloader.ask(who, request.clone(), Some(caller));
+            }
+            CallRequest::TestChannel { channel } => {
+                return self.test_channel(who, channel, caller);
+            }
+            CallRequest::AcceptAuditLoss { reason } => self.accept_audit_loss(who, reason),
+            CallRequest::Why { within } => {
+                let mut explanation = self.controller.engine().explain();
+                let since = os::wall().0 - i64::try_from(within.as_millis()).unwrap_or(i64::MAX);
+                let lately =
+                    |r: &&ChainedRecord| r.record.wall.0 >= since && r.record.kind != "command";
+                explanation.recent = self.audit_log.recent().filter(lately).cloned().collect();
+                let e = &mut explanation;
+                if let Some((state, reason)) = self.mismatches.show(&mut e.nodes, e.state, &e.why) {
+                    (e.state, e.why, e.reason) = (state, reason.to_string(), reason);
+                }
+                CallReply::Why(Box::new(explanation))
+            }
+            CallRequest::Configuration => CallReply::Configuration(Box::new(self.configuration())),
+            CallRequest::Settings => {
+                CallReply::Settings(crate::config::drift::settings(self.running().sources.texts()))
+            }
+            CallRequest::Lags { node } => {
+                CallReply::Lags { cell: crate::plane::lag_history::CELL, worst: self.day.of(node) }
+            }
+            // The controller or the gRPC server answers these.
+            CallRequest::Order(_)
+            | CallRequest::Approval(_)
+            | CallRequest::Approvals
+            | CallRequest::Runbook(_)
+            | CallRequest::RunbookSource { .. }
+            | CallRequest::Incident(_)
+            | CallRequest::Drill(_)
+            | CallRequest::Relay { .. }
+            | CallRequest::Evacuation(_)
+            | CallRequest::Simulation
+            | CallRequest::DryRun { .. }
+            | CallRequest::Verify
+            | CallRequest::Backups
+            | CallRequest::AuditHeads { .. }
+            | CallRequest::Clusters
+            | CallRequest::Regions
+            | CallRequest::ReloadClusters(_) => {
+                let why = format!("{} cannot be requested in this way", request.words());
+                CallReply::Refused(NotDone::new("plane", why))
+            }
+        };
+        let _ = caller.send(Ok(reply));
+    }
+}

@@ -4,6 +4,9 @@
 //! An adapter is a task that drives the local database towards a `Goal` and reports what it
 //! observes. A goal is a desired state, not an event: only the latest one counts.
 //!
+//! `database::Database` is the interface for everything before and after that task: start-up,
+//! fencing a server that was left behind, and exit.
+//!
 //! `pair` creates the channels between the agent's runtime and the adapter. The runtime holds the
 //! `Handle`, through which it sends goals, requests and the peers' reports (`Words`). The adapter
 //! holds the `Port`, through which it sends `Seen` messages back.
@@ -11,6 +14,7 @@
 mod background;
 mod catch_up;
 pub mod combined;
+pub(super) mod database;
 mod idle;
 pub mod none;
 pub mod postgres;
@@ -20,6 +24,8 @@ pub mod sim;
 pub(crate) mod stalls;
 
 pub use idle::Rest;
+// One database has backups and adoption, so they need no interface yet.
+pub(super) use postgres::{backup, unmanaged};
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ use super::audit_heads::AuditHeads;
 use super::reload::Reloader;
 use super::{Request as Inward, Shown, StartError};
 use crate::access::reload;
-use crate::agent::adapter::postgres::backup::pgbackrest::PgBackRest;
+use crate::agent::adapter::backup;
 use crate::config::Allowlist;
 use crate::config::allowlist::Permission;
 use crate::config::rbac::Privilege;
@@ -223,7 +223,7 @@ impl Console for Service {
             }
             CallRequest::Backups => {
                 let config = self.reloader.config();
-                let list = async move { PgBackRest::of(&config)?.list().await };
+                let list = async move { backup::list(&config).await };
                 // Finding the programs blocks, which this thread must not.
                 let runtime = tokio::runtime::Handle::current();
                 match tokio::task::spawn_blocking(move || runtime.block_on(list)).await {

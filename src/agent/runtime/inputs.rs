@@ -1,14 +1,14 @@
 //! Passes input from peers, the plane and the adapter to the machine, and builds the agent's
 //! report.
 
+use super::peers::Answered;
 use super::{Agent, Request};
+use crate::agent::adapter::combined::Acceptance;
+use crate::agent::adapter::unmanaged::UnmanagedServer;
 use crate::agent::adapter::{Seen, Word};
-use crate::agent::runtime::peers::Answered;
-use crate::agent::runtime::unmanaged::UnmanagedServer;
 use crate::model::Timestamp;
 use crate::model::command::{CommandReply, Order};
 use crate::model::database::Companion;
-use crate::model::loss::LossAccount;
 use crate::model::observation::{NodeReport, Pids};
 use crate::wire::message::{PeerMessage, PeerReply};
 use crate::{access, os};
@@ -53,12 +53,8 @@ impl Agent {
                     return;
                 }
                 if let Order::Demote { plan, .. } = &command.order {
-                    let is_accepted =
-                        plan.accept_unknown_loss || self.config.policy.redis.accept_unknown_loss;
-                    let loss = plan.redis_loss.as_ref().unwrap_or(&plan.loss);
-                    let kills = authority.is_ok()
-                        && is_accepted
-                        && matches!(loss, LossAccount::Unknown { .. });
+                    let kills =
+                        authority.is_ok() && Acceptance::allows_kill(plan, &self.config.policy);
                     self.adapter.acceptance.send_modify(|accepted| accepted.kills = kills);
                 }
                 let pause = self.routing.request(&command.order);
@@ -74,10 +70,10 @@ impl Agent {
         }
     }
 
-    /// Tells the adapter who accepts that Redis loses writes.
+    /// Tells the adapter who accepts an unknown data loss.
     pub(super) fn publish_acceptance(&self) {
         self.adapter.acceptance.send_modify(|accepted| {
-            accepted.by_policy = self.config.policy.redis.accept_unknown_loss;
+            accepted.by_policy = Acceptance::is_in(&self.config.policy);
             accepted.by_operator = self.machine.accepts_unknown_loss();
         });
     }
@@ -110,7 +106,7 @@ impl Agent {
     }
 
     pub(super) fn seen(&mut self, seen: Seen) {
-        let (resource, facts, postmaster) = match seen {
+        let (resource, facts, server_pid) = match seen {
             Seen::Now(now) => *now,
             Seen::Asks(peer) => return self.peers.send(&peer, PeerMessage::Hello),
         };
@@ -127,7 +123,7 @@ impl Agent {
             || facts.trouble != self.facts.trouble;
         self.report_due |= changed;
         self.facts = facts;
-        self.postmaster = postmaster;
+        self.server_pid = server_pid;
         if resource.settled > 0
             && !resource.writable
             && let Some(keeper) = &mut self.keeper
@@ -187,7 +183,7 @@ impl Agent {
             pids: Pids {
                 agent: std::process::id(),
                 guard: self.guard,
-                postmaster: self.postmaster,
+                postmaster: self.server_pid,
             },
             vote,
             holding,
@@ -208,12 +204,7 @@ impl Agent {
                 all
             },
             beside: self.beside.as_ref().map_or(String::new(), |b| b.role().to_owned()),
-            other_manager: self
-                .beside
-                .as_ref()
-                .and(self.config.postgres.as_ref())
-                .and_then(|postgres| os::managers::of(&postgres.data_dir))
-                .map(Into::into),
+            other_manager: self.beside.as_ref().and_then(UnmanagedServer::other_manager),
             sentinel: self.config.sentinel.as_ref().map(|sentinel| sentinel.listen.clone()),
             activity: self.machine.activity(),
             complaint,

@@ -20,8 +20,12 @@ mod restore;
 mod settings;
 mod shutdown;
 mod start;
-pub mod unmanaged;
 pub mod voter_store;
+
+pub use super::start_error::StartError;
+// The path of earlier releases.
+#[doc(hidden)]
+pub use super::beside as unmanaged;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -31,17 +35,17 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::start::{
-    adopt, fence_unrecorded, kill_unguarded, own_redis, own_server, setup, start_adapter,
-};
+use self::start::{adopt, fence_unrecorded, setup};
 use super::adapter;
-use super::adapter::postgres::backup::{Backups, switch};
+use super::adapter::backup::{Backups, switch};
+use super::adapter::database::{self, Database};
+use super::adapter::unmanaged::{BEGUN, UNMANAGED_POLL_INTERVAL, UnmanagedServer};
 use super::fencing::guard_supervisor::{Keeper, Kept};
-use super::fencing::managed_server::ManagedServer;
 use super::fencing::self_fence::Fence;
 use super::http::{self, RouterFacts};
 use super::machine::{Effect, Found, Goal, LeaseState, Machine, Output, Setup};
 use super::routing::Routing;
+use super::start_error::other;
 use crate::config::AgentConfig;
 use crate::lease::VoterRecord;
 use crate::model::command::{Command, CommandReply};
@@ -57,34 +61,7 @@ use host_checks::Rooms;
 use peers::Peers;
 use reload::Reloader;
 use shutdown::Leaving;
-use unmanaged::{UNMANAGED_POLL_INTERVAL, UnmanagedServer};
 use voter_store::Record;
-
-/// Why an agent does not start, or has to exit.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The voter's store cannot be used.
-    #[error(transparent)]
-    Store(#[from] crate::store::StoreError),
-    /// PostgreSQL is missing or not supported.
-    #[error(transparent)]
-    Program(#[from] adapter::postgres::ProgramError),
-    /// An address or certificate cannot be used.
-    #[error(transparent)]
-    Wire(#[from] crate::wire::Refused),
-    /// The TLS files cannot be used.
-    #[error(transparent)]
-    Tls(#[from] crate::wire::tls::TlsError),
-    /// The node was released with `quorate release`. Restarting the agent does not help.
-    #[error("{0}")]
-    Released(String),
-    /// A restore has stopped the server. The next agent process replaces the node's data.
-    #[error("the agent has to be started again to complete a restore")]
-    Restart,
-    /// Any other error, as a message.
-    #[error("{0}")]
-    Other(String),
-}
 
 /// An agent that can no longer control its database must not keep reporting on it.
 const ADAPTER_STOPPED: &str = "the database adapter stopped because of an internal error (see the \
@@ -122,9 +99,10 @@ struct Agent {
     credentials: Credentials,
     peers: Peers,
     beats: HeartbeatSchedule,
+    database: Box<dyn Database>,
     adapter: adapter::Handle,
     facts: ResourceFacts,
-    postmaster: Option<u32>,
+    server_pid: Option<u32>,
     guard: Option<u32>,
     process: u64,
     sequence: u64,
@@ -156,46 +134,28 @@ struct Agent {
 /// # Errors
 /// [`StartError`], if the agent cannot start or cannot continue.
 pub async fn run(config: AgentConfig) -> Result<(), StartError> {
-    let postgres = config.resource.has_postgres();
-    check_startable(&config)?;
+    database::check_startable(&config)?;
+    let mut database = database::of(&config);
     // Deal with an unguarded server before anything else that may fail the startup.
-    let records = || {
-        let restored = switch::finish(&config).map_err(StartError::Other)?;
-        let ours = config.postgres.as_ref().map(|p| own_server(&config, p)).transpose()?;
-        let redis =
-            config.redis.as_ref().map(|redis| ManagedServer::open_redis(&config.state_dir, redis));
-        Ok((restored, ours, redis.transpose().map_err(StartError::Other)?))
-    };
-    let (restored, ours, redis) = match records() {
+    let restored = switch::finish(&config).map_err(StartError::Other);
+    let (restored, fenced) = match restored.and_then(|marker| Ok((marker, database.open(&config)?)))
+    {
         Ok(records) => records,
         Err(error) => {
-            fence_unrecorded(&config).await;
+            fence_unrecorded(&config, &*database).await;
             return Err(error);
         }
     };
     let joins = restored.as_ref().filter(|marker| marker.stage >= RestoreStage::Fenced);
-    ours.iter().chain(&redis).for_each(|server| server.listens_at(&config.node.hostname));
-    let fenced = ours.as_ref().map(|ours| ours.and(redis.clone())).or_else(|| redis.clone());
     let (found, adopted, armed) = match &fenced {
         Some(ours) => adopt(&config, ours),
         None => (Found::default(), None, None),
     };
-    let begun = config.state_dir.join(unmanaged::BEGUN).exists();
-    if let Some((ours, postgres)) = ours.as_ref().zip(config.postgres.as_ref())
-        && !found.running_guarded
-    {
-        kill_unguarded(ours, postgres);
+    let begun = config.state_dir.join(BEGUN).exists();
+    if !found.running_guarded {
+        database.fence_unguarded().await;
     }
-    let redis = match config.redis.as_ref().zip(redis) {
-        Some((section, ours)) => {
-            Some(own_redis(&config, section, ours, found.running_guarded).await?)
-        }
-        None => None,
-    };
-    let programs = match (&config.postgres, postgres) {
-        (Some(p), true) => Some(adapter::postgres::Programs::of(p)?),
-        _ => None,
-    };
+    database.prepare(&config)?;
     resolver::system().persist(config.state_dir.join("addresses.json"));
     let listener = bind(&config.listen).await?;
     let door = match &config.http {
@@ -212,14 +172,10 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     if let Some(marker) = joins.filter(|marker| marker.floor > record.saved().taken) {
         record.keep(VoterRecord { taken: marker.floor, ..record.saved().clone() })?;
     }
-    let data_dir = config.postgres.as_ref().map(|p| p.data_dir.clone());
     let saved = record.saved();
     let never_managed = saved.voters.is_none() && saved.epoch == crate::model::Epoch(0);
-    let beside = match data_dir.as_ref().filter(|_| never_managed) {
-        Some(dir) => UnmanagedServer::find(&config.state_dir, dir, config.node.role)
-            .map_err(StartError::Other)?,
-        None => None,
-    };
+    let beside =
+        if never_managed { database.unmanaged(&config).map_err(StartError::Other)? } else { None };
     let found = Found {
         beside: beside.is_some(),
         adopted: begun || joins.is_some_and(|marker| marker.is_target),
@@ -236,17 +192,16 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
             Some(Keeper::start(&config.state_dir, ours.clone(), adopted, armed).map_err(threads)?);
     }
     let reloader = Reloader::new(&config, &credentials);
-    let rooms = Rooms::watching(reloader.running(), credentials.clone(), ours.as_ref())
-        .map_err(|e| other("cannot start the agent's threads", e))?;
+    let rooms =
+        Rooms::watching(reloader.running(), credentials.clone(), database.searched_for_copies())
+            .map_err(|e| other("cannot start the agent's threads", e))?;
     let mut setup = setup(&config, record.saved());
     setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
     let (machine, turn) = Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
     let (answers_in, mut answers) = mpsc::channel(64);
     let peers = Peers::start(&config, &credentials, &answers_in)?;
     let (adapter, port) = adapter::pair();
-    let leftovers = programs.clone().map(|programs| programs.of_agent(&config.state_dir));
-    start_adapter(&config, programs, ours, redis, port)
-        .map_err(|e| other("cannot start the agent's threads", e))?;
+    database.spawn(&config, port).map_err(|e| other("cannot start the agent's threads", e))?;
     let (requests_in, mut requests) = mpsc::channel(64);
     let (shown, shown_out) = watch::channel(Shown::default());
     let (leaderless, reason) = watch::channel(None);
@@ -281,9 +236,10 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         credentials,
         peers,
         beats,
+        database,
         adapter,
         facts: ResourceFacts::default(),
-        postmaster: None,
+        server_pid: None,
         guard: None,
         process: os::now().0,
         sequence: 0,
@@ -306,47 +262,11 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     agent.sync_store_status();
     agent.hear_of_restore(None);
     serve(&mut agent, &mut requests, &mut answers, &mut timer).await?;
-    // Stop any rebuild programs. The database keeps running, unless the host is shutting down.
-    if let Some(programs) = &leftovers
-        && let Err(error) = programs.end_leftovers().await
-    {
-        tracing::error!("{error}");
-    }
+    agent.database.close().await;
     match agent.restoring.backups.stage() {
         Some(RestoreStage::Stopping) => Err(StartError::Restart),
         _ => Ok(()),
     }
-}
-
-fn other(what: &str, error: std::io::Error) -> StartError {
-    StartError::Other(format!("{what}: {error}"))
-}
-
-/// Refuses to run as root or on a released node, and creates the state directory.
-fn check_startable(config: &AgentConfig) -> Result<(), StartError> {
-    if config.resource.has_postgres() && rustix::process::geteuid().is_root() {
-        let why = "PostgreSQL refuses to run as root: start the agent as the user that owns the \
-            data directory (postgres)";
-        return Err(StartError::Other(why.into()));
-    }
-    std::fs::create_dir_all(&config.state_dir)
-        .map_err(|e| other(&config.state_dir.display().to_string(), e))?;
-    let released = config.state_dir.join(adapter::postgres::release::RELEASED);
-    match std::fs::read_to_string(&released) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => return Err(other(&released.display().to_string(), error)),
-        Ok(text) => {
-            let why = format!(
-                "this node was released ({}): quorate no longer manages its PostgreSQL, and \
-                 nothing was changed. Disable this unit; to adopt the server again, start with \
-                 an empty {}",
-                text.trim(),
-                config.state_dir.display()
-            );
-            return Err(StartError::Released(why));
-        }
-    }
-    Ok(())
 }
 
 async fn bind(address: &str) -> Result<std::net::TcpListener, StartError> {
@@ -376,7 +296,7 @@ async fn serve(
             return Err(broken.into());
         }
         let ended =
-            matches!(agent.machine.tenure(), LeaseState::None) && agent.postmaster.is_none();
+            matches!(agent.machine.tenure(), LeaseState::None) && agent.server_pid.is_none();
         if agent.leaving.as_mut().is_some_and(|leaving| leaving.is_over(ended)) {
             break;
         }
@@ -391,7 +311,7 @@ async fn serve(
             biased;
             () = tokio::time::sleep(shutdown::LOOK), if agent.leaving.is_some() => {}
             _ = end.recv(), if agent.leaving.is_none() && asked.is_none() => {
-                if agent.postmaster.is_none() || agent.beside.is_some() {
+                if agent.server_pid.is_none() || agent.beside.is_some() {
                     break;
                 }
                 // The lease is still renewed during this check.
@@ -546,15 +466,10 @@ impl Agent {
                 });
             }
             Effect::Restart => {
-                let postgres = self.config.postgres.clone();
-                if let Some((postmaster, postgres)) = self.postmaster.zip(postgres) {
-                    tracing::info!(postmaster, "restarting the server at an operator's request");
-                    let ends = adapter::postgres::end_for_restart(postmaster, postgres);
-                    let before = self.restarting.replace(tokio::spawn(ends).abort_handle());
-                    before.inspect(|before| before.abort());
-                } else if let Some(redis) = self.postmaster {
-                    tracing::info!(redis, "restarting Redis at an operator's request");
-                    os::signal(redis, rustix::process::Signal::TERM);
+                if let Some(pid) = self.server_pid {
+                    tracing::info!(pid, "restarting the server at an operator's request");
+                    let stop = tokio::spawn(self.database.stop_for_restart(pid));
+                    self.restarting.replace(stop.abort_handle()).inspect(|earlier| earlier.abort());
                 }
             }
             Effect::Renounce(why) => self.renounce(&why),

@@ -103,9 +103,9 @@ impl Reloader {
 impl Agent {
     /// Handles SIGHUP: both the agent and its server reread their files.
     pub(super) fn hung_up(&self) {
-        if let Some(postmaster) = self.postmaster {
-            tracing::info!(postmaster, "reloading the server's configuration files");
-            os::signal(postmaster, rustix::process::Signal::HUP);
+        if let Some(server_pid) = self.server_pid {
+            tracing::info!(server_pid, "reloading the server's configuration files");
+            os::signal(server_pid, rustix::process::Signal::HUP);
         }
         let reloader = self.reloader.clone();
         tokio::spawn(async move {

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use super::Agent;
 use super::shutdown::Leaving;
-use crate::agent::adapter::postgres::backup::marker::Marker;
-use crate::agent::adapter::postgres::backup::{Backups, switch};
+use crate::agent::adapter::backup::marker::Marker;
+use crate::agent::adapter::backup::{Backups, switch};
 use crate::model::command::Order;
 use crate::model::observation::NodeReport;
 use crate::model::plan::{Plan, PlanKind};

@@ -20,10 +20,10 @@ use super::Outcome;
 use super::doctor::{self, Finding, Verdict};
 use super::output::{self, Format, say};
 use crate::agent::adapter::postgres::session::Session;
+use crate::agent::adapter::postgres::unmanaged::BEGUN;
 use crate::agent::adapter::postgres::{
     Programs, sql, try_login, unarchived, waits_for_its_archiver, waits_for_receivers,
 };
-use crate::agent::runtime::unmanaged::BEGUN;
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::model::observation::NodeReport;

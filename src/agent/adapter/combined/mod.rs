@@ -5,6 +5,7 @@
 //! still be cancelled, and is promoted last (`promotion`). If it cannot be, PostgreSQL serves without
 //! it. The node counts as stopped only once Redis is read-only too.
 
+pub(super) mod database;
 mod promotion;
 
 pub use promotion::Acceptance;

@@ -3,6 +3,8 @@
 use crate::agent::adapter::RedisWord;
 use crate::agent::machine::Resource;
 use crate::model::loss::LossAccount;
+use crate::model::plan::Plan;
+use crate::model::topology::Policy;
 use crate::model::words::Basis;
 use crate::model::{NodeId, TimelineHistory};
 
@@ -15,6 +17,19 @@ pub struct Acceptance {
     pub by_operator: bool,
     /// The plan that demotes this node accepts that a Redis which does not respond is killed.
     pub kills: bool,
+}
+
+impl Acceptance {
+    pub(in crate::agent) fn is_in(policy: &Policy) -> bool {
+        policy.redis.accept_unknown_loss
+    }
+
+    /// Whether a plan that demotes this node expects an unknown loss, and that is accepted.
+    pub(in crate::agent) fn allows_kill(plan: &Plan, policy: &Policy) -> bool {
+        let loss = plan.redis_loss.as_ref().unwrap_or(&plan.loss);
+        (plan.accept_unknown_loss || Self::is_in(policy))
+            && matches!(loss, LossAccount::Unknown { .. })
+    }
 }
 
 /// What the decision rests on.

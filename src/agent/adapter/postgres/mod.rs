@@ -12,6 +12,7 @@
 
 pub mod archive;
 pub mod backup;
+pub(super) mod database;
 mod files;
 pub mod lifecycle;
 mod monitor;
@@ -23,6 +24,7 @@ mod secrets;
 pub mod session;
 pub mod settings;
 pub mod sql;
+pub mod unmanaged;
 
 // Paths of earlier releases.
 #[doc(hidden)]

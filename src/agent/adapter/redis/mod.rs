@@ -8,6 +8,7 @@
 //! `poll` turns `INFO` into observations, `lineage` gives the data a position, and `diverged` saves
 //! data that a full synchronisation would overwrite. `fitness` checks the server's own configuration.
 
+pub(super) mod database;
 mod diverged;
 mod fitness;
 mod lineage;

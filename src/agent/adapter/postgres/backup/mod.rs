@@ -21,7 +21,7 @@ use self::pgbackrest::PgBackRest;
 pub(crate) use self::recovery::CONFIGURATION as RECOVERY_CONFIGURATION;
 use crate::agent::adapter::postgres::{files, is_in_production};
 use crate::config::AgentConfig;
-use crate::model::backup::{BackupReport, BackupTask, TaskReport};
+use crate::model::backup::{Backup, BackupReport, BackupTask, TaskReport};
 use crate::model::restore::RestoreStage;
 
 /// How often the repository is read, unless that takes more than a tenth of the time.
@@ -39,6 +39,10 @@ enum Job {
 pub(in crate::agent) struct State {
     report: BackupReport,
     pub(in crate::agent) marker: Option<Marker>,
+}
+
+pub(in crate::agent) async fn list(config: &AgentConfig) -> Result<Vec<Backup>, String> {
+    PgBackRest::of(config)?.list().await
 }
 
 /// The main loop's handle.

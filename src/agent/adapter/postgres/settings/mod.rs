@@ -17,6 +17,7 @@ pub(super) mod monitored;
 pub mod overrides;
 pub(super) mod pending;
 pub(super) mod reconcile;
+pub(super) mod running;
 pub(super) mod sync_active;
 
 use std::ops::RangeInclusive;

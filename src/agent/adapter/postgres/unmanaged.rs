@@ -103,6 +103,11 @@ impl UnmanagedServer {
         }
     }
 
+    /// Another tool that manages the server, and how to stop that.
+    pub(crate) fn other_manager(&self) -> Option<String> {
+        os::managers::of(&self.data_dir).map(Into::into)
+    }
+
     /// Checked on each call, because the server may have been promoted.
     pub(crate) fn takes_writes(&self) -> bool {
         let runs = os::postmaster(&self.data_dir).is_some();

@@ -1,0 +1,73 @@
+//! Start-up and fencing of a PostgreSQL and a Redis under one guard.
+
+use futures_util::future::BoxFuture;
+
+use super::Combined;
+use crate::agent::adapter::Port;
+use crate::agent::adapter::database::Database;
+use crate::agent::adapter::postgres::database::Postgres;
+use crate::agent::adapter::postgres::unmanaged::UnmanagedServer;
+use crate::agent::adapter::redis::database::Redis;
+use crate::agent::fencing::managed_server::ManagedServer;
+use crate::agent::start_error::StartError;
+use crate::config::AgentConfig;
+use crate::model::drift::Settings;
+
+pub(in crate::agent) struct Both {
+    pub(in crate::agent) postgres: Postgres,
+    pub(in crate::agent) redis: Redis,
+}
+
+impl Database for Both {
+    fn open(&mut self, config: &AgentConfig) -> Result<Option<ManagedServer>, StartError> {
+        let (postgres, redis) = (self.postgres.open(config)?, self.redis.open(config)?);
+        Ok(postgres.map(|postgres| postgres.and(redis)))
+    }
+
+    fn fence_unrecorded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.postgres.fence_unrecorded().await;
+            self.redis.fence_unrecorded().await;
+        })
+    }
+
+    fn fence_unguarded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.postgres.fence_unguarded().await;
+            self.redis.fence_unguarded().await;
+        })
+    }
+
+    fn prepare(&mut self, config: &AgentConfig) -> Result<(), StartError> {
+        self.redis.prepare(config)?;
+        self.postgres.prepare(config)
+    }
+
+    fn unmanaged(&self, config: &AgentConfig) -> Result<Option<UnmanagedServer>, String> {
+        self.postgres.unmanaged(config)
+    }
+
+    fn searched_for_copies(&self) -> Option<&ManagedServer> {
+        self.postgres.searched_for_copies()
+    }
+
+    fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()> {
+        let (combined, postgres_port, redis_port) =
+            Combined::new(config.node.node_id.clone(), self.redis.peers().cloned().collect(), port);
+        tokio::spawn(combined.run());
+        self.redis.spawn(config, redis_port)?;
+        self.postgres.spawn(config, postgres_port)
+    }
+
+    fn stop_for_restart(&self, pid: u32) -> BoxFuture<'static, ()> {
+        self.postgres.stop_for_restart(pid)
+    }
+
+    fn add_settings<'a>(&'a self, settings: &'a mut Settings) -> BoxFuture<'a, ()> {
+        self.postgres.add_settings(settings)
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        self.postgres.close()
+    }
+}

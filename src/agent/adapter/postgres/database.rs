@@ -1,0 +1,177 @@
+//! Start-up and fencing of a PostgreSQL that may have outlived the previous agent.
+
+use futures_util::future::BoxFuture;
+
+use super::unmanaged::UnmanagedServer;
+use crate::agent::adapter;
+use crate::agent::adapter::Port;
+use crate::agent::adapter::database::Database;
+use crate::agent::fencing::managed_server::{ManagedServer, Server};
+use crate::agent::start_error::StartError;
+use crate::config::AgentConfig;
+use crate::config::agent::PostgresConfig;
+use crate::model::Span;
+use crate::model::drift::Settings;
+use crate::os;
+
+pub(in crate::agent) struct Postgres {
+    config: PostgresConfig,
+    /// The simulated database has the same data directory, and is fenced in the same way.
+    is_simulated: bool,
+    /// Set by `open`.
+    server: Option<ManagedServer>,
+    /// Set by `prepare`.
+    programs: Option<super::Programs>,
+}
+
+impl Postgres {
+    pub(in crate::agent) fn of(config: &AgentConfig) -> Option<Self> {
+        let is_simulated = !config.resource.has_postgres();
+        Some(Self { config: config.postgres.clone()?, is_simulated, server: None, programs: None })
+    }
+}
+
+impl Database for Postgres {
+    fn open(&mut self, config: &AgentConfig) -> Result<Option<ManagedServer>, StartError> {
+        self.server.insert(open_server(config, &self.config)?).listens_at(&config.node.hostname);
+        Ok(self.server.clone())
+    }
+
+    fn fence_unrecorded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async { kill_unrecorded(&self.config) })
+    }
+
+    fn fence_unguarded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let Some(server) = &self.server {
+                kill_unguarded(server, &self.config);
+            }
+        })
+    }
+
+    fn prepare(&mut self, config: &AgentConfig) -> Result<(), StartError> {
+        if !self.is_simulated {
+            self.programs = Some(super::Programs::of(&self.config)?.of_agent(&config.state_dir));
+        }
+        Ok(())
+    }
+
+    fn unmanaged(&self, config: &AgentConfig) -> Result<Option<UnmanagedServer>, String> {
+        UnmanagedServer::find(&config.state_dir, &self.config.data_dir, config.node.role)
+    }
+
+    fn searched_for_copies(&self) -> Option<&ManagedServer> {
+        self.server.as_ref()
+    }
+
+    fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()> {
+        let me = config.node.node_id.clone();
+        if self.is_simulated {
+            tokio::spawn(adapter::sim::run(me, self.config.clone(), config.routes.clone(), port));
+            return Ok(());
+        }
+        let prepared = self.programs.clone().zip(self.server.clone());
+        let (programs, ours) =
+            prepared.ok_or(std::io::Error::other("PostgreSQL is not prepared"))?;
+        let others = config.cluster.data_nodes().filter(|n| n.node_id != me);
+        let setup = super::Setup {
+            config: self.config.clone(),
+            programs,
+            routes: config.routes.clone(),
+            state_dir: config.state_dir.clone(),
+            unsynchronised: config.policy.unsynchronised.clone(),
+            default_sync: others.map(|n| n.node_id.clone()).collect(),
+            synchronous_standbys: config.cluster.synchronous_standbys,
+            ours,
+            write_checks: super::WriteChecks::for_lease(config.cluster.lease),
+            me,
+        };
+        os::on_own_thread("database", move || super::run(setup, port))
+    }
+
+    fn stop_for_restart(&self, pid: u32) -> BoxFuture<'static, ()> {
+        Box::pin(super::end_for_restart(pid, self.config.clone()))
+    }
+
+    fn add_settings<'a>(&'a self, settings: &'a mut Settings) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            if !self.is_simulated {
+                super::settings::running::add(&self.config, settings).await;
+            }
+        })
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let Some(programs) = &self.programs
+                && let Err(error) = programs.end_leftovers().await
+            {
+                tracing::error!("{error}");
+            }
+        })
+    }
+}
+
+/// Loads the record of this node's server. If the server runs in a directory other than the
+/// configured one (it was renamed, or `data_dir` was edited), it is killed first. Its guard stays
+/// armed until then.
+fn open_server(
+    config: &AgentConfig,
+    postgres: &PostgresConfig,
+) -> Result<ManagedServer, StartError> {
+    let ours = ManagedServer::open(
+        &config.state_dir,
+        &postgres.data_dir,
+        &postgres.socket_dir,
+        postgres.port,
+    )
+    .map_err(StartError::Other)?;
+    if let Some(server) = ours.server()
+        && ours.moved_away()
+        && !ours.remaining().is_empty()
+    {
+        tracing::error!(
+            pid = server.process.pid,
+            "this node's server is running in a directory other than {}: killing it",
+            postgres.data_dir.display()
+        );
+        let ended = ours.kill(os::now() + Span::secs(10)).map_err(|why| {
+            StartError::Other(format!(
+                "this node's server (process {}) is running in a directory other than {} and \
+                 could not be killed: {why}. Nothing else was changed",
+                server.process.pid,
+                postgres.data_dir.display()
+            ))
+        })?;
+        tracing::info!("killed the server: {}", ended.looked);
+    }
+    Ok(ours)
+}
+
+/// Kills a writable server whose agent and guard both died, since nothing would stop it when its
+/// lease expires.
+fn kill_unguarded(ours: &ManagedServer, postgres: &PostgresConfig) {
+    let runs = |server: &Server| server.process.still_runs();
+    let Some(server) = ours.server().filter(runs) else { return };
+    if !super::is_in_production(&postgres.data_dir) {
+        return;
+    }
+    let pid = server.process.pid;
+    match ours.kill(os::now() + Span::secs(10)) {
+        Ok(ended) => {
+            tracing::warn!(pid, "killed a writable server that had no guard; {}", ended.looked)
+        }
+        Err(why) => {
+            tracing::error!(pid, "could not kill a writable server that has no guard: {why}")
+        }
+    }
+}
+
+fn kill_unrecorded(postgres: &PostgresConfig) {
+    if !super::is_in_production(&postgres.data_dir) {
+        return;
+    }
+    let folders = os::FolderId::of(&postgres.data_dir).ok().into_iter().collect();
+    let (killed, left) = os::kill_all_in(&folders, None, os::now() + Span::secs(10));
+    tracing::warn!(?left, "the server was writable without a guard: killed {killed} processes");
+}

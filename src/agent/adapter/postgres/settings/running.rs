@@ -1,0 +1,67 @@
+//! The settings that the server is running with, for `quorate config drift`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Kind;
+use crate::agent::adapter::postgres::session::Session;
+use crate::agent::adapter::postgres::{settings, without_secrets};
+use crate::config::agent::PostgresConfig;
+use crate::config::drift;
+use crate::model::drift::{Setting, Settings};
+
+const READ_MAX: Duration = Duration::from_secs(3);
+/// `reset_val` is a value before this session's own options changed it.
+const QUERY: &str = "SELECT name::text, coalesce(reset_val, '') || coalesce(' ' || unit, '') AS value, \
+    vartype, source FROM pg_catalog.pg_settings";
+/// These differ between servers by design, or depend on the role.
+const PER_NODE: [&str; 12] = [
+    "cluster_name",
+    "config_file",
+    "data_directory",
+    "external_pid_file",
+    "hba_file",
+    "ident_file",
+    "in_hot_standby",
+    "listen_addresses",
+    "port",
+    "transaction_read_only",
+    "unix_socket_directories",
+    "application_name",
+];
+
+pub(in crate::agent) async fn add(postgres: &PostgresConfig, found: &mut Settings) {
+    match tokio::time::timeout(READ_MAX, of_server(postgres)).await {
+        Ok(Ok(section)) => _ = found.sections.insert("postgresql".into(), section),
+        Ok(Err(why)) => found.unknown = Some(without_secrets(&why)),
+        Err(_) => found.unknown = Some("the server did not answer within 3 s".into()),
+    }
+}
+
+async fn of_server(postgres: &PostgresConfig) -> Result<BTreeMap<String, Setting>, String> {
+    let session = Session::connect(postgres).await.map_err(|error| error.to_string())?;
+    let rows = session.query(QUERY, &[]).await.map_err(|error| error.to_string())?;
+    let version = rows.iter().find(|row| row.get::<_, String>("name") == "server_version_num");
+    let version = version.and_then(|row| row.get::<_, String>("value").parse::<u32>().ok());
+    let known = settings::known(version.ok_or("the server reported no version")? / 10_000);
+    let managed: Vec<_> = known.filter(|s| s.kind == Kind::Moving).map(|s| s.name).collect();
+    let mut section = BTreeMap::new();
+    for row in rows {
+        let [name, value, kind, source] =
+            ["name", "value", "vartype", "source"].map(|at| row.get::<_, String>(at));
+        // The agent's connection options hide the server's own value.
+        if source == "client" || PER_NODE.contains(&&*name) || managed.contains(&&*name) {
+            continue;
+        }
+        // Nothing is known about what an extension keeps in its settings.
+        let is_text = kind == "string";
+        let may_hold_secret = is_text && (name.contains('.') || without_secrets(&value) != value);
+        let value = if is_text {
+            drift::setting(&name, &value, may_hold_secret)
+        } else {
+            Setting::Text(value)
+        };
+        section.insert(name, value);
+    }
+    Ok(section)
+}

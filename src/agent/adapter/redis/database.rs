@@ -1,0 +1,76 @@
+//! Start-up and fencing of a Redis that may have outlived the previous agent.
+
+use futures_util::future::BoxFuture;
+
+use crate::agent::adapter::Port;
+use crate::agent::adapter::database::Database;
+use crate::agent::fencing::managed_server::ManagedServer;
+use crate::agent::start_error::StartError;
+use crate::config::AgentConfig;
+use crate::config::redis::RedisConfig;
+use crate::model::NodeId;
+use crate::os;
+
+pub(in crate::agent) struct Redis {
+    config: RedisConfig,
+    /// Set by `open`.
+    server: Option<ManagedServer>,
+    /// Set by `prepare`.
+    setup: Option<super::Setup>,
+}
+
+impl Redis {
+    pub(in crate::agent) fn of(config: &AgentConfig) -> Option<Self> {
+        Some(Self { config: config.redis.clone()?, server: None, setup: None })
+    }
+
+    pub(in crate::agent) fn peers(&self) -> impl Iterator<Item = &NodeId> {
+        self.setup.iter().flat_map(super::Setup::peers)
+    }
+}
+
+impl Database for Redis {
+    fn open(&mut self, config: &AgentConfig) -> Result<Option<ManagedServer>, StartError> {
+        let server = ManagedServer::open_redis(&config.state_dir, &self.config)
+            .map_err(StartError::Other)?;
+        server.listens_at(&config.node.hostname);
+        self.server = Some(server);
+        Ok(self.server.clone())
+    }
+
+    fn fence_unrecorded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(super::demote_unrecorded(&self.config))
+    }
+
+    fn fence_unguarded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let Some(server) = &self.server {
+                super::demote_unguarded(&self.config, server).await;
+            }
+        })
+    }
+
+    fn prepare(&mut self, config: &AgentConfig) -> Result<(), StartError> {
+        let Some(server) = self.server.clone() else { return Ok(()) };
+        // Once it has managed a server here, the agent replaces any other in its data directory.
+        if let Some(foreign) = server.foreign().filter(|_| !super::was_managed(&self.config)) {
+            return Err(StartError::Other(format!(
+                "{foreign}, and no agent started it. Nothing was changed. Hint: stop it with SHUTDOWN \
+                 SAVE and disable its service (docs/redis.md, \"Taking over a server\")"
+            )));
+        }
+        self.setup =
+            Some(super::Setup::new(config, &self.config, server).map_err(StartError::Other)?);
+        Ok(())
+    }
+
+    fn spawn(&mut self, _config: &AgentConfig, port: Port) -> std::io::Result<()> {
+        let setup = self.setup.take().ok_or(std::io::Error::other("Redis is not prepared"))?;
+        os::on_own_thread("redis", move || super::run(setup, port))
+    }
+
+    fn stop_for_restart(&self, pid: u32) -> BoxFuture<'static, ()> {
+        os::signal(pid, rustix::process::Signal::TERM);
+        Box::pin(async {})
+    }
+}

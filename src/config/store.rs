@@ -16,7 +16,7 @@ use super::{Problem, beside};
 pub(super) struct StoreEntry {
     /// Shares the state between [several planes](planes.md). Default: one plane with embedded SQLite.
     etcd: Option<Spanned<EtcdEntry>>,
-    /// [Encrypts](encryption.md) the plane's stored data. Default: none.
+    /// [Encrypts](certificates.md#encryption-at-rest) the plane's stored data. Default: none.
     encryption: Option<EncryptionEntry>,
 }
 

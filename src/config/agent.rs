@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::number::{Mebibytes, Millis, Whole};
 use super::planes::Planes;
+use super::problem::Spanned;
 use super::redis::{RedisConfig, RedisEntry, SentinelConfig};
 pub use super::sources::Sources;
 use super::{Allowlist, Problem, TlsFiles, beside, real};
@@ -16,6 +16,7 @@ use crate::model::{DatabaseKind, NodeId, Span};
 
 /// The kind of database that the agent manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ResourceKind {
     /// A PostgreSQL instance.
@@ -52,8 +53,9 @@ impl ResourceKind {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// This node's `node_id` in `cluster.yaml`. Required.
     node_id: Spanned<String>,
     /// Path of `cluster.yaml`. Required.
@@ -104,6 +106,7 @@ struct File {
 }
 
 #[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct PostgresEntry {
     /// The directory that contains `postgres`, `pg_rewind` and the other PostgreSQL programs.
@@ -154,6 +157,7 @@ struct PostgresEntry {
 
 /// Addresses of a peer that override those in `cluster.yaml`.
 #[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Route {
     /// The `host:port` of the peer's agent. Required.

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::pins::{Pins, SecuritySettings};
+use super::problem::Spanned;
 use super::rbac::{Privilege, Rbac, Workflow};
 use super::{Problem, token};
 use crate::model::ClusterId;
@@ -35,8 +35,9 @@ pub enum Permission {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// Every user, node and control plane that may connect. Unlisted names are refused. Required
     /// unless there is `allowed_nodes`.
     identities: Option<Vec<Entry>>,
@@ -48,6 +49,7 @@ struct File {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[expect(dead_code, reason = "the descriptive keys are accepted but not used")]
 struct NodeEntry {
@@ -79,6 +81,7 @@ impl From<NodeEntry> for Entry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Entry {
     /// The common name in the identity's certificate. It must be unique, and may not begin with

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::number::SecondsUpTo;
+use super::problem::Spanned;
 use super::routes::within;
 use super::{Problem, beside, names};
 use crate::model::backup::BackupSettings;
@@ -15,6 +15,7 @@ use crate::model::{DatabaseKind, Span};
 const AGE_S_MAX: u64 = 366 * 86_400;
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct BackupEntry {
     /// The pgBackRest stanza. Required.

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::backup::BackupEntry;
 use super::number::Millis;
+use super::problem::Spanned;
 use super::routes::RouteEntry;
 use super::{Problem, names};
 use crate::model::protection::{Domain, Fallback, Protection};
@@ -17,8 +17,9 @@ use crate::model::topology::{Cluster, DeclaredStatus, Node, Role};
 use crate::model::{ClusterId, DatabaseKind, NodeId, Span};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// The cluster's identifier: 1 to 63 letters, digits, `-`, `_` or `.`. Required.
     cluster_id: Spanned<String>,
     /// The cluster's display name. Required.
@@ -83,6 +84,7 @@ struct File {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct ServiceEntry {
     /// The path of a GET request that must return a 2xx status, such as `/health`. Required.
@@ -92,6 +94,7 @@ struct ServiceEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct NodeEntry {
     /// The node's unique name: 1 to 63 letters, digits, `-`, `_` or `.`. It is also the name in the

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::Problem;
 use super::number::{Mebibytes, Millis, Percent, Seconds};
+use super::problem::Spanned;
 use crate::model::constraints::{
     AutomationOff, Constraints, DecisionClasses, Failback, HealthLimits, Promotion, PromotionRule,
     Residency, TransferBasis, TransferException, Window,
@@ -17,6 +17,7 @@ use crate::model::{NodeId, WallTime};
 
 /// The `constraints` section as written in the file. Every key is optional.
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Sections {
     /// Latency limits of the health checks. A check within its limit counts fully in the health
@@ -61,6 +62,7 @@ pub(super) struct Sections {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct HealthEntry {
     /// The limit on the time to answer a query, in milliseconds. Default: 100.
@@ -73,6 +75,7 @@ struct HealthEntry {
 }
 
 #[derive(Clone, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct DecisionEntry {
     /// The health score, from 0 to 1, below which the primary is replaced as soon as it steps down
@@ -89,6 +92,7 @@ struct DecisionEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct PromotionEntry {
     /// The `node_id` of the node that the rule applies to. Required.
@@ -104,6 +108,7 @@ struct PromotionEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct AutomationEntry {
     /// Whom to contact about the suspension; must not be empty. Required.
@@ -115,6 +120,7 @@ struct AutomationEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct WindowEntry {
     /// The days on which the window opens: a list of `mon`, `tue`, `wed`, `thu`, `fri`, `sat` and
@@ -128,6 +134,7 @@ struct WindowEntry {
 }
 
 #[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 enum Day {
     /// Monday.
@@ -147,6 +154,7 @@ enum Day {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct CrashLoopEntry {
     /// The number of failures as primary that count as a crash loop; 0 is treated as 1. Required.
@@ -156,6 +164,7 @@ struct CrashLoopEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct ResidencyEntry {
     /// Maps each data class to the `regions` and `countries` where it may reside. A class needs at
@@ -171,6 +180,7 @@ struct ResidencyEntry {
 }
 
 #[derive(Clone, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct ClassEntry {
     /// The regions where data of this class may reside. Default: none.
@@ -183,6 +193,7 @@ struct ClassEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct ExceptionEntry {
     /// The data class, which must have a rule in `classes`. Required.
@@ -201,6 +212,7 @@ struct ExceptionEntry {
 }
 
 #[derive(Clone, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct FailbackEntry {
     /// Whether to fail back without an operator. Automatic failback never undoes an operator's

@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::planes::Planes;
+use super::problem::Spanned;
 use super::{Problem, TlsFiles};
 use crate::model::{ClusterId, NodeId};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// The user's name, which must match the common name in `cert.pem` and an entry in
     /// `allowlist.yaml`. Required.
     name: String,

@@ -173,6 +173,7 @@ pub fn whole(path: &Path) -> PathBuf {
 
 /// Certificate files of one identity.
 #[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TlsFiles {
     /// Path of the CA certificate (PEM) that must have issued every peer's certificate. Required.
@@ -196,5 +197,7 @@ impl TlsFiles {
 
 #[cfg(test)]
 mod rbac_tests;
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

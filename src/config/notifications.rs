@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use lettre::message::Mailbox;
 use reqwest::Url;
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::number::{Days, Decimal, Facility, Seconds};
+use super::problem::Spanned;
 use super::secret::{Secret, SecretEntry};
 use super::{Problem, beside, names};
 use crate::model::Span;
@@ -21,8 +21,9 @@ const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
 pub const HEARTBEAT: &str = "heartbeat";
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// At most 32 channels, each with exactly one of `webhook`, `slack`, `pagerduty`, `mail` and
     /// `syslog`. Default: none.
     #[serde(default)]
@@ -35,6 +36,7 @@ struct File {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct ChannelEntry {
     /// A unique name. A renamed channel starts again with the next event. Required.
@@ -62,6 +64,7 @@ struct ChannelEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct WebhookEntry {
     /// The receiver's URL. Required unless there is `url_from`.
@@ -75,6 +78,7 @@ struct WebhookEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct SlackEntry {
     /// The incoming webhook's URL, which is a secret. Required.
@@ -82,6 +86,7 @@ struct SlackEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct PagerDutyEntry {
     /// The integration key, which is a secret. Required.
@@ -91,6 +96,7 @@ struct PagerDutyEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct MailEntry {
     /// The SMTP server as `host:port`. Required.
@@ -108,6 +114,7 @@ struct MailEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct SyslogEntry {
     /// The collector as `host:port`. Required.
@@ -123,6 +130,7 @@ struct SyslogEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct HeartbeatEntry {
     /// The URL for a GET request. Required unless there is `url_from`.
@@ -134,6 +142,7 @@ struct HeartbeatEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct BudgetEntry {
     /// The availability objective in percent, above 0 and below 100, such as 99.99. Required.
@@ -144,6 +153,7 @@ struct BudgetEntry {
 
 /// How a connection to an SMTP server is encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum MailTls {
     /// With STARTTLS, which the server has to offer.
@@ -156,6 +166,7 @@ pub enum MailTls {
 
 /// How messages reach a syslog collector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SyslogTransport {
     /// TCP with octet counting (RFC 6587).

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 use sha2::{Digest as _, Sha256};
 
 use super::Problem;
+use super::problem::Spanned;
 use crate::model::ClusterId;
 
 /// The TLS 1.3 cipher suites. quorate's own processes always agree on the first.
@@ -16,6 +16,7 @@ const SUITES: [&str; 3] =
     ["TLS_AES_256_GCM_SHA384", "TLS_AES_128_GCM_SHA256", "TLS_CHACHA20_POLY1305_SHA256"];
 
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct SecuritySettings {
     /// Whether fingerprints are enforced. Default: `true`.

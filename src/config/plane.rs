@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::notifications::{Notifications, is_loopback};
 use super::number::Whole;
 use super::probes::Probe;
+use super::problem::Spanned;
 use super::rbac::Rbac;
 use super::sources::{Sources, Texts};
 use super::store::{StoreConfig, StoreEntry};
@@ -17,8 +17,9 @@ use crate::model::ClusterId;
 use crate::model::topology::{Cluster, Policy};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// Path of `cluster.yaml`. Required unless there is `clusters`.
     cluster: Option<PathBuf>,
     /// A directory with one subdirectory for [each cluster](clusters.md). Default: none.
@@ -65,6 +66,7 @@ struct File {
 
 /// The addresses at which the plane serves HTTP.
 #[derive(Clone, Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Http {
     /// The `host:port` for `/metrics` and `/health/live`, `/health/ready` and `/health/deep`, which

@@ -3,18 +3,19 @@
 use std::path::Path;
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::Problem;
 use super::constraints::Sections;
 use super::number::{Bytes, Millis, Percent, Seconds, Whole};
+use super::problem::Spanned;
 use crate::model::Span;
 use crate::model::protection::Domain;
 use crate::model::topology::{Cluster, Detection, Policy, RedisPolicy, Strategy, Unsynchronised};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// The policy's identifier. Automatic plans name `policy ID` as their requester. Required.
     policy_id: String,
     /// The policy's display name. Required.
@@ -98,6 +99,7 @@ struct File {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, tag = "mode", rename_all = "snake_case")]
 enum DetectionEntry {
     /// The phi accrual detector, which adapts to the observed intervals between heartbeats.

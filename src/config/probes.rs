@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use reqwest::Url;
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::notifications::http_url;
 use super::number::{Decimal, Millis, Whole};
+use super::problem::Spanned;
 use super::routes::{LoginEntry, within};
 use super::secret::{Secret, SecretEntry};
 use super::{Problem, beside, names};
@@ -20,13 +20,15 @@ const PROBES_MAX: usize = 64;
 const INTERVAL_MIN: Span = Span::millis(100);
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// At most 64 probes, each with exactly one of `http`, `tcp`, `sql` and `prometheus`. Required.
     probes: Vec<ProbeEntry>,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct ProbeEntry {
     /// A unique name. Required.
@@ -62,6 +64,7 @@ struct ProbeEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct HttpEntry {
     /// The URL. Redirects are not followed. Required.
@@ -75,6 +78,7 @@ struct HttpEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct SqlEntry {
     /// The server and the login. Required.
@@ -84,6 +88,7 @@ struct SqlEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct PrometheusEntry {
     /// The server's base URL, such as `http://prometheus:9090`. Required.

@@ -6,7 +6,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use serde_saphyr::{Location, Spanned};
+use serde::{Deserialize, Deserializer};
+use serde_saphyr::Location;
 
 thread_local! {
     static WARNINGS: RefCell<Option<Vec<Problem>>> = const { RefCell::new(None) };
@@ -23,6 +24,29 @@ pub struct Problem {
     pub what: String,
     /// A suggested correction; empty if no valid word is close.
     pub hint: String,
+}
+
+/// A value and its place in a file. Unlike the YAML library's type, it can have a JSON Schema.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Spanned<T> {
+    pub(crate) value: T,
+    /// Where the value is used.
+    pub(crate) referenced: Location,
+    /// Where it is written, which differs for an alias.
+    pub(crate) defined: Location,
+}
+
+impl<T> Spanned<T> {
+    pub(crate) fn new(value: T, referenced: Location, defined: Location) -> Self {
+        Self { value, referenced, defined }
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Spanned<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let found = serde_saphyr::Spanned::deserialize(from)?;
+        Ok(Self::new(found.value, found.referenced, found.defined))
+    }
 }
 
 impl Problem {

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::Problem;
 use super::number::{SecondsUpTo, Whole};
+use super::problem::Spanned;
 use crate::model::Span;
 use crate::model::text::counted;
 
@@ -92,14 +92,16 @@ fn built_in(role: &str) -> BTreeSet<Privilege> {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct File {
+pub(super) struct File {
     /// The file's only top-level key. It must not be empty; to require no approvals, remove the
     /// file. Required.
     rbac: Spanned<Section>,
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Section {
     /// Roles in addition to the built-in ones, which `allowlist.yaml` can assign. Default: none.
@@ -115,6 +117,7 @@ struct Section {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct RoleEntry {
     /// The role's unique name. Of the built-in roles, only `sre_oncall` and `service` may be
@@ -131,6 +134,7 @@ struct RoleEntry {
 }
 
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct Workflows {
     /// The workflow for every plan that an operator executes. Automatic failovers need no approval.
@@ -156,6 +160,7 @@ fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct WorkflowEntry {
     /// The number of approvers, from 1 to 16. The requester and the executor do not count.
@@ -169,6 +174,7 @@ struct WorkflowEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct BreakGlassEntry {
     /// The roles whose users may use break-glass; `node` and `plane` are not allowed. At least one

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use super::{TlsFiles, beside};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct RedisEntry {
     /// The directory of the server's RDB and AOF files. Use it for nothing else: fencing kills every
@@ -68,6 +69,7 @@ impl RedisEntry {
 
 /// The endpoint at which an agent answers Sentinel clients.
 #[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SentinelConfig {
     /// The `host:port` to listen on, such as `0.0.0.0:26379`. Required.

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::number::{Millis, Seconds};
+use super::problem::Spanned;
 use super::{Problem, beside, names};
 use crate::model::route::{Backend, DnsName, Login, Method, Pooler, Route, VirtualIp};
 use crate::model::topology::Cluster;
@@ -18,6 +18,7 @@ const ROUTES_MAX: usize = 16;
 const UPDATERS_MAX: usize = 16;
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct RouteEntry {
     /// A unique name. Required.
@@ -47,6 +48,7 @@ pub(super) struct RouteEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct LoginEntry {
     /// `host:port`. Required.
@@ -62,6 +64,7 @@ pub(super) struct LoginEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct PoolerEntry {
     /// The file that the agent writes. Include it in the `[databases]` section. Required.
@@ -84,6 +87,7 @@ struct PoolerEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct BackendEntry {
     /// The path of a `stats socket` with `level admin`. Required.
@@ -96,6 +100,7 @@ struct BackendEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct DnsEntry {
     /// The zone's primary server, as `host:port`. Required.
@@ -109,6 +114,7 @@ struct DnsEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct VirtualIpEntry {
     /// The IPv4 address, without a prefix length. Required.

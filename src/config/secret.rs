@@ -4,11 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
+use super::problem::Spanned;
 use super::{Problem, beside};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct SecretEntry {
     /// A file that contains the secret. Give exactly one of `file`, `env` and `command`.

@@ -4,14 +4,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::notifications::is_loopback;
 use super::number::SecondsUpTo;
+use super::problem::Spanned;
 use super::secret::{Secret, SecretEntry};
 use super::{Problem, beside};
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct StoreEntry {
     /// Shares the state between [several planes](planes.md). Default: one plane with embedded SQLite.
@@ -21,6 +22,7 @@ pub(super) struct StoreEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct EtcdEntry {
     /// The client URLs of etcd's members, such as `https://10.0.0.1:2379`. `http` is allowed on
@@ -52,6 +54,7 @@ struct EtcdEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 struct EncryptionEntry {
     /// The key for new data: 32 bytes in hex or base64. Default: new data is not encrypted.
@@ -62,6 +65,7 @@ struct EncryptionEntry {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged, expecting = "a region, or a list of them")]
 enum Regions {
     All(String),

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use super::definition::{Drill, Fault, Goal, Inject, Objective, Place, Trigger};
+use crate::config::problem::Spanned;
 use crate::config::{self, Problem};
 use crate::lab::{Options, What};
 use crate::model::Span;

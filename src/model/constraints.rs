@@ -126,6 +126,7 @@ impl DecisionClasses {
 
 /// Whether a node should become primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Promotion {
     /// Rank it before all other nodes.
@@ -247,6 +248,7 @@ pub struct TransferException {
 
 /// The legal basis of a data transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum TransferBasis {
     /// The data subjects gave explicit consent.

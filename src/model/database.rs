@@ -11,6 +11,7 @@ use super::{Position, TimelineHistory};
 
 /// The database of a cluster: `engine` in `cluster.yaml`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum DatabaseKind {
     /// PostgreSQL, or the simulated database.

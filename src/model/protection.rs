@@ -15,6 +15,7 @@ pub(crate) fn stall_limit(lease: Span) -> Span {
 
 /// A failure domain: a group of nodes that may be lost together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Domain {
@@ -48,6 +49,7 @@ impl Domain {
 
 /// What a primary does when too few standbys outside its failure domain acknowledge commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Fallback {

@@ -9,6 +9,7 @@ use super::{Digest, Epoch, NodeId};
 
 /// Which nodes accept writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Pattern {
     /// One node, under a lease.
@@ -37,6 +38,7 @@ impl Pattern {
 
 /// How conflicting writes to the same key on two nodes are resolved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ConflictPolicy {
     /// The write with the later timestamp is kept, and the other is lost.

@@ -11,6 +11,7 @@ use super::{Digest, NodeId, Position, Span};
 
 /// The tool that runs a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Tool {
     /// Patroni, which runs PostgreSQL.
@@ -60,6 +61,7 @@ impl Tool {
 
 /// How to reach the tool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Supervisor {
     /// `patroni`, `sentinel` or `etcd`. Required.

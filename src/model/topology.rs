@@ -8,6 +8,7 @@ use super::{ClusterId, DatabaseKind, Epoch, NodeId, Span};
 
 /// A node's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// The primary. In `cluster.yaml`, the node that starts as primary.
@@ -31,6 +32,7 @@ impl Role {
 
 /// A node's declared status. Live reports replace it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum DeclaredStatus {
     /// The node is assumed to work normally.
@@ -205,6 +207,7 @@ impl Cluster {
 
 /// Who decides to fail over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
     /// The plane, when every check passes.
@@ -331,6 +334,7 @@ impl Policy {
 
 /// The part of a policy that applies only to Redis.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RedisPolicy {
     /// Whether a crashed Redis primary is replaced automatically, although the writes that it had
@@ -349,6 +353,7 @@ impl RedisPolicy {
 /// Roles and databases whose commits need not wait for a standby. The data-loss assessment excludes
 /// them and names them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Unsynchronised {
     /// PostgreSQL roles that may weaken `synchronous_commit` with `ALTER ROLE`. Default: none.

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 use sha2::{Digest as _, Sha256};
 
 use super::definition::{Action, Choice, Move, Param, Resolved, Runbook, Step, StepBody};
 use super::expression::{Expression, Template};
 use super::lint::{Fault, Scope};
+use crate::config::problem::Spanned;
 use crate::config::{self, Problem};
 use crate::engine::requests::hold::HOLD_MAX;
 use crate::model::plan::PlanKind;

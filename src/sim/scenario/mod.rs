@@ -13,9 +13,9 @@ pub mod requirements;
 use std::path::Path;
 
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 
 use crate::config::Problem;
+use crate::config::problem::Spanned;
 use crate::model::topology::Cluster;
 use crate::model::{NodeId, Span};
 use fault::{Fault, Whom};

@@ -329,6 +329,12 @@ pub fn main() -> ExitCode {
     color_eyre::config::HookBuilder::default().into_hooks().0.install();
     let arguments =
         Arguments::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|e| e.exit());
+    if arguments.command.as_ref().is_some_and(Command::runs_on_server)
+        && let Err(why) = crate::os::require_linux("this command")
+    {
+        eprintln!("quorate: {why}; run it on the server");
+        return ExitCode::from(1);
+    }
     let result = match arguments.command {
         Some(Command::Agent { config }) => {
             log();
@@ -424,6 +430,16 @@ pub fn main() -> ExitCode {
             eprintln!("quorate: {}", output::lines(&format!("{error:#}")));
             ExitCode::from(1)
         }
+    }
+}
+
+impl Command {
+    fn runs_on_server(&self) -> bool {
+        use Command::{Adopt, Agent, Doctor, Guard, Plane, Release};
+        matches!(
+            self,
+            Agent { .. } | Plane { .. } | Guard { .. } | Doctor(_) | Adopt(_) | Release(_)
+        )
     }
 }
 

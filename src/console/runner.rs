@@ -18,7 +18,7 @@ use super::event::{Command, Event, Moment};
 use super::input::keymap::Keymap;
 use super::model::{Access, Door, Model, Screen};
 use super::output::paint::Paint;
-use super::output::ticker::Alarm;
+use super::output::ticker::Ticker;
 use super::output::{clipboard, export, keyboard, terminal};
 use super::theme::background::{Ground, Taken};
 use super::theme::reload::Watched;
@@ -191,11 +191,11 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     let over_ssh = std::env::var_os("SSH_CONNECTION").is_some();
     let mut frame = FRAME;
     let mut keys = keyboard::read().map_err(|e| format!("cannot read the terminal: {e}"))?;
-    let alarm = Alarm::new().map_err(|e| format!("timer failed: {e}"))?;
+    let mut ticker = Ticker::new();
     let mut dirty = false;
     let mut drawn = tokio::time::Instant::now();
     while !runner.quit {
-        alarm.set(wake(&runner.model)).map_err(|e| format!("timer failed: {e}"))?;
+        let tick = crate::os::now() + wake(&runner.model).max(Span::millis(1));
         let mut together = false;
         // Unbiased, so that a held key cannot starve signals or views.
         let event = tokio::select! {
@@ -242,11 +242,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
                 None if runner.drill.is_some() => break,
                 None => { starting = None; None }
             },
-            rung = alarm.rings() => match rung {
-                Ok(()) if keyboard::is_closed() => break,
-                Ok(()) => Some(Event::Tick),
-                Err(e) => return Err(format!("timer failed: {e}")),
-            },
+            () = ticker.until(tick) => if keyboard::is_closed() { break } else { Some(Event::Tick) },
             () = tokio::time::sleep_until(drawn + frame), if dirty => None,
         };
         let typed = matches!(event, Some(Event::Key(_) | Event::Paste(_) | Event::Resize(..)));

@@ -123,6 +123,7 @@ impl Lab {
         program: &Path,
         mut said: impl FnMut(&str),
     ) -> Result<Self, LabError> {
+        crate::os::require_linux("a lab").map_err(LabError)?;
         if dir.join("lab.json").exists() {
             return Err(LabError(format!(
                 "a lab already exists in {}; remove it with `quorate lab down --dir {}`",

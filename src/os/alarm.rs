@@ -1,16 +1,11 @@
 //! Kernel timers (timerfd_create(2)). Postponing one does not wake its waiter, and one that expired
 //! during a suspend fires as soon as the machine resumes.
 
-use std::os::fd::{AsFd, OwnedFd};
-use std::time::Duration;
+use std::os::fd::OwnedFd;
 
-use rustix::time::{
-    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-    timerfd_settime,
-};
 use tokio::net::unix::pipe;
 
-use super::{nanos, now, short_of};
+use super::{now, short_of, sys};
 use crate::model::Timestamp;
 
 /// A blocking timer that any thread may set.
@@ -23,32 +18,19 @@ impl Alarm {
     /// # Errors
     /// If no file descriptor is available.
     pub fn new() -> std::io::Result<Self> {
-        Ok(Self(timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?))
+        sys::timer().map(Self)
     }
 
     /// Sets the alarm to fire no later than `by`, usually a little earlier. Replaces any earlier
     /// setting.
     pub fn set(&self, by: Timestamp) {
-        set_in(&self.0, || short_of(now().until(by)));
+        sys::set_timer(&self.0, || short_of(now().until(by)));
     }
 
     /// Blocks until the alarm fires or a signal arrives. The caller must check the clock.
     pub fn wait(&self) {
         let _ = rustix::io::read(&self.0, &mut [0_u8; 8]);
     }
-}
-
-fn set_in(alarm: impl AsFd, left: impl FnOnce() -> Duration) {
-    // Read the timer's clock first and set an absolute time, so that a delay here cannot make the
-    // alarm late.
-    let at = Duration::from_nanos(nanos(ClockId::Boottime)) + left();
-    let it_value = Timespec {
-        tv_sec: i64::try_from(at.as_secs()).unwrap_or(i64::MAX),
-        tv_nsec: at.subsec_nanos().into(),
-    };
-    let once = Itimerspec { it_interval: Timespec::default(), it_value };
-    // Fails only for an invalid descriptor or time.
-    let _ = timerfd_settime(alarm, TimerfdTimerFlags::ABSTIME, &once);
 }
 
 /// An async `Alarm` for a permanent loop that waits several times a second. Tokio's timers would
@@ -74,7 +56,7 @@ impl Timer {
     pub async fn until(&mut self, moment: Timestamp) {
         while now() < moment {
             if self.set_for.replace(moment) != Some(moment) {
-                set_in(&self.alarm, || now().until(moment).std());
+                sys::set_timer(&self.alarm, || now().until(moment).std());
             }
             // This fails only when the runtime shuts down.
             if self.alarm.readable().await.is_err() {
@@ -89,6 +71,8 @@ impl Timer {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::model::Span;
 

@@ -3,8 +3,6 @@
 use std::io;
 use std::path::Path;
 
-use landlock::{ABI, AccessFs, Ruleset, RulesetAttr as _, RulesetCreatedAttr as _, RulesetStatus};
-
 /// Calls `start` on a thread that can write only below `directories`, a limit that its child processes
 /// inherit. `start` is told whether the kernel enforces that.
 ///
@@ -14,12 +12,7 @@ pub fn writing_only_in<T: Send>(
     directories: &[&Path],
     start: impl FnOnce(bool) -> io::Result<T> + Send,
 ) -> io::Result<T> {
-    let confine = || {
-        let writes = AccessFs::from_write(ABI::V3);
-        let rules = landlock::path_beneath_rules(directories, writes);
-        Ruleset::default().handle_access(writes)?.create()?.add_rules(rules)?.restrict_self()
-    };
-    let run = || start(confine().map_err(io::Error::other)?.ruleset != RulesetStatus::NotEnforced);
+    let run = || start(super::sys::confine_writes(directories)?);
     std::thread::scope(|scope| scope.spawn(run).join())
         .map_err(|_| io::Error::other("the thread panicked"))?
 }

@@ -6,6 +6,7 @@
 //! - `now` is the suspend-aware clock that leases use. `Alarm` and `Timer` wait on it.
 //! - `Process` identifies a process by PID and start time.
 //! - `FolderId` identifies a directory by device, inode and creation time.
+//! - `sys` has the system calls that only Linux offers. Elsewhere they fail, and only clients run.
 
 mod alarm;
 pub mod confined;
@@ -17,6 +18,9 @@ pub mod mounts;
 pub mod processes;
 pub mod secrets;
 pub mod stillness;
+#[cfg_attr(target_os = "linux", path = "sys/linux.rs")]
+#[cfg_attr(not(target_os = "linux"), path = "sys/other.rs")]
+pub(crate) mod sys;
 
 pub use alarm::{Alarm, Timer};
 pub use hangup::Hangup;
@@ -26,12 +30,16 @@ pub use processes::{
 };
 
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustix::time::ClockId;
 
 use crate::model::{Span, Timestamp, WallTime};
+
+/// Refuses to manage or inspect servers on a system without `/proc`, where none would be found.
+pub(crate) fn require_linux(what: &str) -> Result<(), String> {
+    cfg!(target_os = "linux").then_some(()).ok_or_else(|| format!("{what} needs Linux"))
+}
 
 /// Raises the limit on open files as far as is permitted.
 pub fn raise_file_limit() {
@@ -46,13 +54,7 @@ pub fn raise_file_limit() {
 /// other clocks run up to a tenth faster or slower (adjtimex(2); chrony.conf(5), `maxslewrate`),
 /// and two hosts would disagree on the length of a lease.
 pub fn now() -> Timestamp {
-    // These two clocks differ by the time spent suspended. Reading them in this order never
-    // overestimates it.
-    static SLEPT: AtomicU64 = AtomicU64::new(0);
-    let (boot, awake) = (nanos(ClockId::Boottime), nanos(ClockId::Monotonic));
-    let slept = boot.saturating_sub(awake);
-    let slept = SLEPT.fetch_max(slept, Ordering::Relaxed).max(slept);
-    Timestamp(nanos(ClockId::MonotonicRaw) + slept)
+    sys::now()
 }
 
 fn nanos(clock: ClockId) -> u64 {

@@ -28,7 +28,7 @@ pub(super) fn listed(text: &str) -> Vec<Mount> {
         let distant = NETWORK_FILE_SYSTEMS.iter().any(|name| kind.starts_with(name));
         let mut fields = own.split(' ').skip(2);
         let (major, minor) = fields.next()?.split_once(':')?;
-        let dev = rustix::fs::makedev(major.parse().ok()?, minor.parse().ok()?);
+        let dev = super::sys::device(major.parse().ok()?, minor.parse().ok()?);
         Some(Mount { point: plain(fields.nth(1)?), dev, distant })
     };
     text.lines().filter_map(mount).collect()

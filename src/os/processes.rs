@@ -405,8 +405,7 @@ pub fn kill_all_in(
 
 /// Becomes true as soon as the process exits (pidfd). `None` if the process does not exist.
 pub fn watch_exit(raw: u32) -> Option<tokio::sync::watch::Receiver<bool>> {
-    let process =
-        rustix::process::pidfd_open(pid(raw)?, rustix::process::PidfdFlags::empty()).ok()?;
+    let process = super::sys::open_process(pid(raw)?).ok()?;
     let (sender, receiver) = tokio::sync::watch::channel(false);
     std::thread::spawn(move || {
         let mut waits = [rustix::event::PollFd::new(&process, rustix::event::PollFlags::IN)];

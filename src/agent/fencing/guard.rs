@@ -53,7 +53,7 @@ pub fn evidence(state_dir: &Path) -> PathBuf {
 /// If the socket cannot be created.
 pub fn run(state_dir: &Path) -> std::io::Result<()> {
     // The process was started as /proc/self/exe and would otherwise be listed as `exe`.
-    let _ = rustix::thread::set_name(c"quorate-guard");
+    let _ = os::sys::name_thread(c"quorate-guard");
     let path = socket(state_dir);
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path)?;
@@ -204,8 +204,8 @@ impl Guard {
         let stream = UnixStream::connect(socket(state_dir))?;
         stream.set_read_timeout(Some(ANSWERS_WITHIN))?;
         stream.set_write_timeout(Some(ANSWERS_WITHIN))?;
-        let peer = rustix::net::sockopt::socket_peercred(&stream)?;
-        let pid = u32::try_from(peer.pid.as_raw_nonzero().get()).unwrap_or(0);
+        let peer = os::sys::peer_pid(&stream)?;
+        let pid = u32::try_from(peer.as_raw_nonzero().get()).unwrap_or(0);
         let mut guard = Self { stream, pid };
         let armed = guard.say("status")?;
         Ok((guard, armed))

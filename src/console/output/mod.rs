@@ -1,7 +1,7 @@
 //! Writing to the terminal, the clipboard and files.
 //!
 //! `terminal::Guard` sets up and restores the terminal's modes. `Paint` is the ratatui backend that
-//! writes frames, and `Alarm` (in `ticker`) schedules redraws. `export` converts a rendered frame
+//! writes frames, and `Ticker` schedules redraws. `export` converts a rendered frame
 //! to text, ANSI or SVG; `screenshot` does so without a terminal; and `clipboard` builds the escape
 //! sequence for copying.
 

@@ -1,47 +1,21 @@
 //! A timer that wakes the process only once per tick. Tokio's timers wake it an extra time for any
 //! delay over 64 ms, which would be half the cost of an idle console.
 
-use std::io::{Error, ErrorKind};
+use crate::model::Timestamp;
+use crate::os;
 
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-    timerfd_settime,
-};
-use tokio::net::unix::pipe::Receiver;
+/// `None` where there is no kernel timer, as on macOS.
+pub(crate) struct Ticker(Option<os::Timer>);
 
-use crate::model::Span;
-
-/// A one-shot timerfd, registered with Tokio as the read end of a pipe.
-pub(crate) struct Alarm(Receiver);
-
-impl Alarm {
-    pub(crate) fn new() -> std::io::Result<Self> {
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        Receiver::from_owned_fd_unchecked(timer).map(Self)
+impl Ticker {
+    pub(crate) fn new() -> Self {
+        Self(os::Timer::new().ok())
     }
 
-    /// Sets the timer to fire after `after`, replacing any earlier deadline.
-    pub(crate) fn set(&self, after: Span) -> std::io::Result<()> {
-        // A zero value would disarm the timer.
-        let after = after.std().max(std::time::Duration::from_millis(1));
-        let once = Itimerspec {
-            it_interval: Timespec { tv_sec: 0, tv_nsec: 0 },
-            it_value: Timespec::try_from(after).map_err(Error::other)?,
-        };
-        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
-        Ok(())
-    }
-
-    /// Waits until the timer fires.
-    pub(crate) async fn rings(&self) -> std::io::Result<()> {
-        loop {
-            self.0.readable().await?;
-            match self.0.try_read(&mut [0_u8; 8]) {
-                Ok(_) => return Ok(()),
-                Err(e) if e.kind() == ErrorKind::WouldBlock => {}
-                Err(e) => return Err(e),
-            }
+    pub(crate) async fn until(&mut self, moment: Timestamp) {
+        match &mut self.0 {
+            Some(timer) => timer.until(moment).await,
+            None => os::sleep_past(moment).await,
         }
     }
 }

@@ -9,7 +9,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::net::unix::pipe;
 
 use crate::agent::adapter::postgres::lifecycle::data_identity::is_in_production;
@@ -18,7 +17,7 @@ use crate::agent::machine::{Goal, MARK_INTERVAL};
 use crate::model::observation::ResourceState;
 use crate::model::{Lsn, Span, Timestamp};
 use crate::os;
-use crate::os::processes;
+use crate::os::{processes, sys};
 
 /// The poll interval for a server that is not steady.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -66,18 +65,9 @@ struct Events {
 impl Events {
     /// `None` if inotify is unavailable or at its limit; the server is then always polled quickly.
     fn of(files: &[PathBuf; 3], data_dir: &Path) -> Option<Self> {
-        let notify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?;
-        let changes = WatchFlags::MODIFY
-            | WatchFlags::CREATE
-            | WatchFlags::MOVED_TO
-            | WatchFlags::DELETE
-            | WatchFlags::MOVE_SELF
-            | WatchFlags::DELETE_SELF;
         let global = data_dir.join("global");
         let folders = files.iter().filter_map(|f| f.parent()).chain([global.as_path()]);
-        for folder in folders {
-            inotify::add_watch(&notify, folder, changes).ok()?;
-        }
+        let notify = sys::watch_directories(folders).ok()?;
         Some(Self { told: pipe::Receiver::from_owned_fd_unchecked(notify).ok()?, log: None })
     }
 
@@ -85,11 +75,10 @@ impl Events {
     /// idle, because it adds a cost to every WAL write.
     fn watch_log(&mut self, data_dir: &Path, wanted: bool) -> bool {
         if wanted && self.log.is_none() {
-            self.log =
-                inotify::add_watch(&self.told, data_dir.join("pg_wal"), WatchFlags::MODIFY).ok();
+            self.log = sys::watch_writes(&self.told, &data_dir.join("pg_wal")).ok();
         } else if let Some(log) = self.log.take_if(|_| !wanted) {
             // Fails if the watch was already removed with its directory.
-            let _ = inotify::remove_watch(&self.told, log);
+            let _ = sys::remove_watch(&self.told, log);
         }
         self.log.is_some()
     }

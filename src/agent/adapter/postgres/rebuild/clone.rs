@@ -287,19 +287,11 @@ pub(crate) fn progress(line: &str, passed: Span) -> Option<String> {
 
 /// Whether `path` is a mount point, which cannot be renamed.
 pub(crate) fn is_mount_point(path: &Path) -> bool {
-    use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
-    let root = StatxAttributes::MOUNT_ROOT;
-    match statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS) {
-        Ok(found) if found.stx_attributes_mask.contains(root) => {
-            found.stx_attributes.contains(root)
-        }
-        // Linux before 5.8, or statx is not permitted.
-        _ => {
-            let device = |path: &Path| std::fs::symlink_metadata(path).ok().map(|m| m.dev());
-            let own = device(path);
-            own.is_some() && own != path.parent().and_then(device)
-        }
-    }
+    crate::os::sys::is_mount_root(path).unwrap_or_else(|| {
+        let device = |path: &Path| std::fs::symlink_metadata(path).ok().map(|m| m.dev());
+        let own = device(path);
+        own.is_some() && own != path.parent().and_then(device)
+    })
 }
 
 /// Fails if a mount point is in the way. A clone cannot replace a mounted volume, and a volume
@@ -384,7 +376,7 @@ impl Disks {
 
     fn flush(&self) -> Done {
         for (folder, file) in &self.0 {
-            rustix::fs::syncfs(file).map_err(|error| {
+            crate::os::sys::sync_file_system(file).map_err(|error| {
                 Failed(format!(
                     "could not flush the clone to {} ({error}): the old data is kept; check that \
                      disk",

@@ -171,7 +171,7 @@ fn compare(statement: &Statement, found: &Checked, checksum: &Checksum) -> Resul
             let head = &statement.head;
             let differs = |(_, of): &(_, &Head)| of.number >= head.number && *of != head;
             let Some((node, of)) = export.witnesses.iter().find(differs) else { return Ok(()) };
-            format!("it lacks record {} as {node} witnessed it", of.number)
+            format!("its record {} does not match the signed head on {node}", of.number)
         }
     }))
 }

@@ -114,7 +114,7 @@ rules! {
     AUDIT_CONFLICT = 902, "An agent has a signed head that the audit log does not contain: the log \
                            was truncated, rolled back, rewritten or replaced.";
     AUDIT_LOSS_ACCEPTED = 903, "An operator accepted that audit records were lost. The agents \
-                                witness the current log from here on.";
+                                store signed heads of the current log from here on.";
     RECONFIGURED = 904, "The plane or an agent applied changed configuration files. The record has \
                          the author, the reason, the diff and any sign-off.";
     ALERT_RAISED = 905, "A certificate expires soon, a disk is nearly full, the audit log does not \

@@ -62,12 +62,12 @@ impl Witnesses {
         }
         let why = match logged {
             None => format!(
-                "the audit log was truncated or replaced: {node} witnessed record {number}, but the \
+                "the audit log was truncated or replaced: {node} has a signed head for record {number}, but the \
                  log had only {count}"
             ),
             Some(_) => format!(
-                "the audit log was rewritten or replaced: record {number} is not the one that \
-                 {node} witnessed"
+                "the audit log was rewritten or replaced: record {number} does not match the \
+                 signed head on {node}"
             ),
         };
         *witness = Witness { head: None, state: State::Conflict(why.clone()) };

@@ -343,7 +343,7 @@ impl CallRequest {
             CallRequest::Runbook(request) => request.words(),
             CallRequest::RunbookSource { .. } => "the text of a runbook".into(),
             CallRequest::Export(_) => "an export of the audit log".into(),
-            CallRequest::AuditHeads { .. } => "the witnessed heads of the audit log".into(),
+            CallRequest::AuditHeads { .. } => "the signed heads of the audit log".into(),
             CallRequest::AcceptAuditLoss { .. } => "the acceptance of lost audit records".into(),
             CallRequest::Incident(request) => request.words(),
             CallRequest::Drill(_) => "a drill".into(),

@@ -104,7 +104,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
                 let request = CallRequest::AcceptAuditLoss { reason: reason.clone() };
                 let accepted = IdentityArguments::change(&client, request).await?;
                 return Ok(accepted.err().unwrap_or_else(|| {
-                    say!("accepted; the agents witness the current audit log from now on");
+                    say!("accepted; the agents store signed heads of the current audit log from now on");
                     Outcome::Done
                 }));
             }

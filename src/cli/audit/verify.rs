@@ -86,10 +86,10 @@ fn print_witnesses<'a>(heads: impl Iterator<Item = (&'a NodeId, u64)>, last: u64
     if newest > 0 {
         let nodes = heads.iter().filter(|(_, number)| *number == newest);
         let nodes: Vec<&str> = nodes.map(|(node, _)| node.as_str()).collect();
-        say!("witnessed up to record {newest} by {}", nodes.join(", "));
+        say!("signed heads up to record {newest} are stored on {}", nodes.join(", "));
     }
     if newest < last {
-        say!("records {} to {last} are not yet witnessed by an agent", newest + 1);
+        say!("no agent has a signed head for records {} to {last} yet", newest + 1);
     }
 }
 
@@ -135,7 +135,8 @@ impl Heads {
     fn compare(&mut self, record: &Stored<'_>) -> Result<(), Broken> {
         let mut witnessed = self.by_number.remove(&record.number).into_iter().flatten();
         witnessed.find(|(_, hash)| hash != record.hash).map_or(Ok(()), |(node, _)| {
-            let how = format!("it, or a record before it, is not the one that {node} witnessed");
+            let how =
+                format!("it, or a record before it, does not match the signed head on {node}");
             Err(Broken { number: record.number, how })
         })
     }
@@ -146,7 +147,8 @@ impl Heads {
         beyond.and_then(|(number, by)| Some((number, &by.first()?.0))).map_or(
             Ok(()),
             |(n, node)| {
-                let how = format!("it is missing, although {node} witnessed record {n}");
+                let how =
+                    format!("it is missing, although {node} has a signed head for record {n}");
                 Err(Broken { number: count + 1, how })
             },
         )

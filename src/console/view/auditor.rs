@@ -19,7 +19,7 @@ pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let newest = view.witnessed.values().copied().max().unwrap_or(0);
     let agents = view.witnessed.values().filter(|number| **number == newest).count();
     let witnessed = match newest {
-        0 => "not yet witnessed by an agent".to_owned(),
+        0 => "no agent has a signed head yet".to_owned(),
         _ => {
             format!("{agents} of {} agents have record {}", view.nodes.len(), number::count(newest))
         }

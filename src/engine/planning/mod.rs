@@ -1,7 +1,8 @@
 //! Decides whether the primary has to change, to which node, and at what data loss.
 //!
 //! `triggers` reacts to a failed, unhealthy or non-preferred primary with a `PlanRequest`, as an
-//! operator's request does. `plans` turns that into a `Plan`, or a `NoPlan` with the failed check.
+//! operator's request does. `plans` has a procedure turn that into a `Plan`, or a `NoPlan` with the
+//! failed check.
 //!
 //! For that, `constraints` applies the policy, `candidates`, `readiness` and `resume` check and
 //! rank the targets, and `loss` assesses the data loss. `stalemate` stops retries that cannot

@@ -10,6 +10,9 @@
 //! `requests` handles operators' requests, and `sharing` handles clusters with several writable
 //! nodes. `supervised` handles clusters that another tool runs, and `backup` backups and restores.
 //!
+//! `Engine` owns the state, and the `handlers` borrow parts of it to do the work. What differs between
+//! kinds of plan is in `procedure`.
+//!
 //! The engine has no I/O, clock, randomness, callbacks or retries within a call, and knows no other
 //! cluster. The same state and input give the same decision, byte for byte.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -20,6 +23,7 @@ pub mod evacuation;
 pub mod evidence;
 mod execution;
 pub mod fleet;
+mod handlers;
 pub mod input;
 pub mod journal;
 mod parts;
@@ -65,6 +69,7 @@ use crate::model::view::{ClusterState, ClusterView, Drained, Phase, RunView, Ste
 use crate::model::{Digest, Epoch, Member, NodeId, Span, Timestamp, WallTime};
 use decision::DecisionBuilder;
 use evidence::node::NodeEvidence;
+use handlers::{Evidence, Phases};
 use parts::{Attempts, PendingPlanState, PlaneState, PrimaryHistory, Simulated, Triggers};
 use supervised::Supervision;
 
@@ -321,7 +326,7 @@ impl Engine {
             || "control plane restarted; no plan was running".to_owned(),
             |run| format!("control plane restarted and continues plan {}", run.digest.short()),
         );
-        engine.note(
+        engine.evidence().note(
             &mut making,
             rules::RESTORED,
             "plane",
@@ -388,20 +393,26 @@ impl Engine {
             || self.durable.run.is_some()
             || self.triggers.gathering_since.is_some();
         match input {
-            Input::Report(report) => judge |= self.hear(*report),
+            Input::Report(report) => judge |= self.assessor().hear(*report),
             Input::Reply { node, reply } => {
                 if let Err(why) = &reply.outcome {
                     judge = true;
-                    self.command_refused(&mut making, &node, &reply.id, why);
+                    self.runner().command_refused(&mut making, &node, &reply.id, why);
                 }
             }
             Input::Person { who, order } => {
                 judge = true;
-                self.handle_request(&mut making, &who, order);
+                self.requests().handle_request(&mut making, &who, order);
             }
             Input::Authorized { plan, demoted, requested_by, signatures } => {
                 judge = true;
-                self.execute(&mut making, &plan, &demoted, Some(requested_by), signatures);
+                self.requests().execute(
+                    &mut making,
+                    &plan,
+                    &demoted,
+                    Some(requested_by),
+                    signatures,
+                );
             }
             Input::Deadline { plan, expires } => {
                 if let Some(pending) = self.durable.pending.as_mut().filter(|p| p.digest == plan) {
@@ -416,7 +427,7 @@ impl Engine {
                     } else {
                         format!("automatic role changes paused: {why}")
                     };
-                    self.note(
+                    self.evidence().note(
                         &mut making,
                         rules::FLEET_PAUSED,
                         "plane",
@@ -427,7 +438,7 @@ impl Engine {
                 }
                 self.plane.fleet_pause = Some(why);
             }
-            Input::Refused(refused) => self.request_refused(&mut making, refused),
+            Input::Refused(refused) => self.requests().request_refused(&mut making, refused),
             Input::Certificates(found) => {
                 judge = true;
                 self.plane.certificates = found;
@@ -438,11 +449,11 @@ impl Engine {
             }
             Input::Supervisor(event) => {
                 judge = true;
-                self.hear_supervisor(event);
+                self.assessor().hear_supervisor(event);
             }
             Input::Gates(gates) => {
                 judge = true;
-                self.hear_gates(gates);
+                self.rollouts().hear_gates(gates);
             }
             Input::Wakeup => judge = true,
         }
@@ -504,20 +515,19 @@ impl Engine {
 
     /// The current view of the cluster, for consoles and the CLI.
     pub fn view(&self) -> &ClusterView {
-        self.view.get_or_init(|| self.draw())
+        self.view.get_or_init(|| self.status().draw())
     }
+
     /// The cluster's topology.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
-    /// What the cluster's database can do.
-    pub(crate) fn database(&self) -> crate::model::Capabilities {
-        self.cluster.engine.capabilities()
-    }
+
     /// The policy in effect.
     pub fn policy(&self) -> &Policy {
         &self.policy
     }
+
     /// The number of nodes that are unusually silent, and the total number of nodes.
     pub fn silent(&self, now: Timestamp) -> (usize, usize) {
         let silent = |m: &&NodeEvidence| {
@@ -527,25 +537,22 @@ impl Engine {
         };
         (self.nodes.values().filter(silent).count(), self.nodes.len())
     }
+
     /// The state that must survive a restart.
     pub fn snapshot(&self) -> &Snapshot {
         &self.durable
     }
 
-    fn enter(&mut self, making: &mut DecisionBuilder, rule: RuleId, phase: Phase, why: String) {
-        let text = match self.durable.phase {
-            before if before == phase => format!("still {}: {why}", phase.word()),
-            before => format!("{} → {}: {why}", before.word(), phase.word()),
-        };
-        self.note(making, rule, "plane", "phase", text, serde_json::Value::Null);
-        self.set_phase(phase);
+    fn finish(&mut self, making: DecisionBuilder) -> Decision {
+        self.durable.at = self.now;
+        making.done()
     }
+}
 
-    fn set_phase(&mut self, phase: Phase) {
-        if self.durable.phase != phase {
-            self.durable.phase = phase;
-            self.durable.phase_since = self.now;
-        }
+impl Evidence<'_> {
+    /// What the cluster's database can do.
+    pub(crate) fn database(&self) -> crate::model::Capabilities {
+        self.cluster.engine.capabilities()
     }
 
     fn note(
@@ -560,13 +567,26 @@ impl Engine {
         making.record(&self.cluster.cluster_id, self.durable.epoch, rule, actor, kind, text, data);
     }
 
-    fn finish(&mut self, making: DecisionBuilder) -> Decision {
-        self.durable.at = self.now;
-        making.done()
-    }
-
     fn is_data(&self, node: &NodeId) -> bool {
         self.cluster.node(node).is_some_and(|n| n.role != Role::Witness)
+    }
+}
+
+impl Phases<'_> {
+    fn enter(&mut self, making: &mut DecisionBuilder, rule: RuleId, phase: Phase, why: String) {
+        let text = match self.durable.phase {
+            before if before == phase => format!("still {}: {why}", phase.word()),
+            before => format!("{} → {}: {why}", before.word(), phase.word()),
+        };
+        self.evidence().note(making, rule, "plane", "phase", text, serde_json::Value::Null);
+        self.set_phase(phase);
+    }
+
+    fn set_phase(&mut self, phase: Phase) {
+        if self.durable.phase != phase {
+            self.durable.phase = phase;
+            self.durable.phase_since = self.now;
+        }
     }
 }
 

@@ -90,7 +90,7 @@ impl World {
             break_glass: false,
         };
         let mut making = decision::DecisionBuilder::new(self.now, WallTime(0), "test");
-        self.engine.begin(&mut making, plan, Some((authority, vec![approval])), None);
+        self.engine.runner().begin(&mut making, plan, Some((authority, vec![approval])), None);
         let decision = self.engine.finish(making);
         self.take(decision);
     }
@@ -886,7 +886,7 @@ fn a_switchover_begins_after_the_primarys_checkpoint() {
     world.input(Input::Person { who: "alice".into(), order: asked });
     let plan = world.engine.view().plan.clone().expect("it waits");
     let mut making = DecisionBuilder::new(world.now, WallTime(0), "test");
-    world.engine.begin(&mut making, plan, None, None);
+    world.engine.runner().begin(&mut making, plan, None, None);
     let decision = world.engine.finish(making);
     world.take(decision);
     let asked = step_id(world.engine.durable.run.as_ref().unwrap(), StepKind::Checkpoint);
@@ -944,7 +944,7 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
     let crate::model::outlook::IfDied::Judged(death) = death else { panic!("{death:?}") };
     assert!(!format!("{:?}", death.then).contains("None {"), "{death:?}");
     let holder = member("n1");
-    let expected = world.engine.expected_loss(&holder, &member("n2"), PlanKind::Failover);
+    let expected = world.engine.ranking().expected_loss(&holder, &member("n2"), PlanKind::Failover);
     assert!(matches!(expected, crate::model::loss::LossAccount::Unknown { .. }), "{expected:?}");
     // An operator may accept an unknown data loss.
     let what = crate::model::plan::Proposal {
@@ -953,11 +953,11 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
         ..Default::default()
     };
     let wish = plans::PlanRequest::of("alice", what);
-    assert!(world.engine.make_plan(&wish).is_ok());
+    assert!(world.engine.runner().make_plan(&wish).is_ok());
     // New evidence allows another attempt.
     world.engine.nodes.get_mut(&"n3".into()).unwrap().report.as_mut().unwrap().member.incarnation =
         "b".into();
-    assert!(world.engine.candidates(Some(&"n1".into())).iter().any(|c| c.eligible));
+    assert!(world.engine.ranking().candidates(Some(&"n1".into())).iter().any(|c| c.eligible));
 }
 
 /// The crash-loop limit must not keep the cluster down when every candidate has reached it.
@@ -1050,11 +1050,11 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     let plan = world.engine.snapshot().pending.clone().unwrap().plan;
     let begun = world.now;
     let mut making = DecisionBuilder::new(world.now, WallTime(0), "test");
-    world.engine.begin(&mut making, plan.clone(), None, None);
+    world.engine.runner().begin(&mut making, plan.clone(), None, None);
     drop(world.engine.finish(making));
     world.pass(600);
     let run = world.engine.durable.run.take().unwrap();
-    let times = world.engine.times(&run);
+    let times = world.engine.planner().times(&run);
     assert_eq!(times.act, world.now.since(begun));
     assert!(times.decide > Span::secs(69) && times.detect < Span::secs(1), "{times}");
     let mut report = report("n2");
@@ -1063,7 +1063,7 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     let mut making = DecisionBuilder::new(world.now, WallTime(0), "test");
     let decided = world.engine.nodes.get_mut(&"n2".into()).unwrap();
     decided.report = Some(report);
-    world.engine.conclude(&mut making, run);
+    world.engine.runner().conclude(&mut making, run);
     let last = world.engine.snapshot().last_run.clone().unwrap();
     let policy = last.verification.iter().find(|(name, ..)| name.word() == "policy").unwrap();
     assert!(policy.1, "{policy:?}");
@@ -1086,7 +1086,7 @@ fn a_node_is_drained_only_where_the_others_are_enough() {
     let view = world.engine.view();
     let drained = view.nodes.iter().find(|n| n.node.as_str() == "n3").unwrap();
     assert!(drained.why.contains("drained by alice") && drained.why.contains("a new kernel"));
-    let table = world.engine.candidates(Some(&"n1".into()));
+    let table = world.engine.ranking().candidates(Some(&"n1".into()));
     let check = |node: &str| {
         let candidate = table.iter().find(|c| c.node.as_str() == node).unwrap();
         candidate.checks.iter().any(|k| k.name.word() == "drained" && !k.passed)
@@ -1121,8 +1121,8 @@ fn the_last_report_of_a_lost_node_blocks_nothing() {
             Proposal { accept_unknown_loss, reason, ..Proposal::default() },
         )
     };
-    assert!(world.engine.make_plan(&wish(false)).is_err());
-    let plan = world.engine.make_plan(&wish(true)).map_err(|no| no.why).unwrap();
+    assert!(world.engine.runner().make_plan(&wish(false)).is_err());
+    let plan = world.engine.runner().make_plan(&wish(true)).map_err(|no| no.why).unwrap();
     assert_eq!(plan.to.node.as_str(), "n2");
 
     // The primary is lost, and the standbys' data is below their high-water marks.
@@ -1187,9 +1187,9 @@ fn an_accepted_loss_waives_the_timeline_of_redis_only() {
         let mut older = gave_back("n3");
         older.resource.position.timeline = 1;
         [gave_back("n1"), older].into_iter().for_each(|report| world.hear(report));
-        let table = world
-            .engine
-            .targets(&"n1".into(), |check| world.engine.is_waived_by_accepted_loss(check));
+        let table = world.engine.ranking().targets(&"n1".into(), |check| {
+            world.engine.ranking().is_waived_by_accepted_loss(check)
+        });
         table.iter().any(|candidate| candidate.node.as_str() == "n3" && candidate.eligible)
     };
     assert_eq!([DatabaseKind::Redis, DatabaseKind::Postgres].map(is_eligible), [true, false]);

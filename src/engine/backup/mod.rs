@@ -7,8 +7,9 @@ mod tests;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::decision::DecisionBuilder;
-use super::{Engine, rules};
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{BackupTasks, Backups};
+use crate::engine::{Engine, rules};
 use crate::model::backup::{BackupReport, BackupStatus, BackupTask};
 use crate::model::command::{Command, Order};
 use crate::model::notification::{Condition, EventKind};
@@ -45,15 +46,30 @@ impl BackupFailures {
 }
 
 impl Engine {
-    fn backup_report(&self, node: &NodeId) -> Option<&BackupReport> {
+    /// The node that would carry out a task: the primary for a backup, a standby if possible for a
+    /// verification.
+    ///
+    /// # Errors
+    /// If there is none, or it is busy.
+    pub fn backup_node(
+        &self,
+        task: BackupTask,
+        wanted: Option<&NodeId>,
+    ) -> Result<NodeId, NotDone> {
+        self.backups().backup_node(task, wanted)
+    }
+}
+
+impl<'a> Backups<'a> {
+    fn backup_report(&self, node: &NodeId) -> Option<&'a BackupReport> {
         self.nodes.get(node)?.age(self.now).filter(|age| *age < REPORT_AGE_MAX)?;
-        self.report(node)?.backup.as_deref()
+        self.evidence().report(node)?.backup.as_deref()
     }
 
     /// `None` if backups are not configured. The primary's report counts first: only it knows how far the
     /// WAL is archived.
     pub(crate) fn backup_status(&self) -> Option<BackupStatus> {
-        let (settings, primary) = (self.cluster.backup.as_ref()?, self.primary());
+        let (settings, primary) = (self.cluster.backup.as_ref()?, self.evidence().primary());
         let read = |node| Some((node, self.backup_report(node)?.repository.as_ref()?));
         let Some((node, repository)) = primary.iter().chain(self.nodes.keys()).find_map(read)
         else {
@@ -83,12 +99,7 @@ impl Engine {
         })
     }
 
-    /// The node that would carry out a task: the primary for a backup, a standby if possible for a
-    /// verification.
-    ///
-    /// # Errors
-    /// If there is none, or it is busy.
-    pub fn backup_node(
+    pub(crate) fn backup_node(
         &self,
         task: BackupTask,
         wanted: Option<&NodeId>,
@@ -101,6 +112,7 @@ impl Engine {
             return Err(refused("a restore is running".into()));
         }
         let primary = self
+            .evidence()
             .said()
             .find(|report| report.holding.is_some())
             .map(|report| report.member.node.clone());
@@ -119,7 +131,7 @@ impl Engine {
             _ => primary,
         };
         let node = node.ok_or_else(|| refused("no reachable node is primary".into()))?;
-        let report = self.backup_report(&node).filter(|_| self.is_data(&node));
+        let report = self.backup_report(&node).filter(|_| self.evidence().is_data(&node));
         let report = report.ok_or_else(|| {
             refused(format!(
                 "{node:.64} is not a reachable data node whose agent has the backup section"
@@ -130,7 +142,9 @@ impl Engine {
             None => Ok(node),
         }
     }
+}
 
+impl BackupTasks<'_> {
     pub(crate) fn start_backup_task(
         &mut self,
         making: &mut DecisionBuilder,
@@ -138,11 +152,11 @@ impl Engine {
         task: BackupTask,
         node: Option<&NodeId>,
     ) {
-        let Ok(node) = self.backup_node(task, node) else { return };
+        let Ok(node) = self.backups().backup_node(task, node) else { return };
         let id =
             format!("{}/{}/backup/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
         self.durable.backup_tasks.insert(node.clone(), id.clone());
-        self.note(
+        self.evidence().note(
             making,
             rules::BACKUP,
             who,
@@ -157,6 +171,7 @@ impl Engine {
     pub(crate) fn record_backup_results(&mut self, making: &mut DecisionBuilder) {
         for (node, id) in self.durable.backup_tasks.clone() {
             let task = self
+                .backups()
                 .backup_report(&node)
                 .and_then(|report| report.task.clone())
                 .filter(|task| task.id == id);
@@ -177,7 +192,7 @@ impl Engine {
                 self.wall,
             );
             self.durable.backup_tasks.remove(&node);
-            self.note(making, rule, node.as_str(), "backup", text, json!({"id": id}));
+            self.evidence().note(making, rule, node.as_str(), "backup", text, json!({"id": id}));
         }
     }
 }

@@ -110,7 +110,7 @@ fn failures_after(
     let id = world.engine.snapshot().backup_tasks[&"n1".into()].clone();
     let result = Some(result.map(String::from).map_err(String::from));
     hear(world, Some(TaskReport { id, task, result }));
-    world.engine.backup_status().unwrap().failures
+    world.engine.backups().backup_status().unwrap().failures
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_recovery_ends_with_the_archive_only_where_the_plan_says_so() {
         let wanted = RestoreRequest { to_time: WallTime(-1_000), to_latest, timeline: None };
         let request =
             crate::engine::planning::plans::PlanRequest::of("ann", Proposal::restore(wanted, None));
-        let plan = world.engine.draft(&request).unwrap();
+        let plan = world.engine.planner().draft(&request).unwrap();
         let accepts_end = plan.restore.unwrap().accepts_end;
         assert_eq!(plan.loss.reason().contains("ends with the archive"), accepts_end);
         accepts_end

@@ -1,6 +1,6 @@
 //! Warns early about expiring certificates, because after expiry no agent or user can connect.
 
-use crate::engine::Engine;
+use crate::engine::handlers::Health;
 use crate::model::observation::Certificate;
 use crate::model::reason::Amiss;
 use crate::model::view::Verdict;
@@ -15,7 +15,7 @@ pub fn is_ending(certificate: &Certificate) -> bool {
     certificate.left < WARN_BEFORE_EXPIRY.min(Span(certificate.lifetime.0 / 4))
 }
 
-impl Engine {
+impl Health<'_> {
     /// The first of the certificates that expire soon.
     pub(crate) fn expiring_certificate(&self) -> Option<Amiss> {
         let heard = self.nodes.iter().filter(|(_, m)| m.verdict <= Verdict::Degraded);

@@ -34,7 +34,7 @@ impl Engine {
             let short = is_short(room, &self.policy);
             disk("plane", short.then(|| low("the plane", room.free, &room.path)))
         }));
-        known.extend(self.backup_condition());
+        known.extend(self.backups().backup_condition());
         // A node whose server has failed for lack of space still reports.
         let is_recent = |age| age < REPORT_AGE_MAX;
         for (node, evidence) in

@@ -1,6 +1,6 @@
 //! Free disk space in the directories that a node or the plane depends on.
 
-use crate::engine::Engine;
+use crate::engine::handlers::Health;
 use crate::model::observation::{NodeReport, Room};
 use crate::model::plan::Check;
 use crate::model::reason::Amiss;
@@ -22,11 +22,11 @@ pub fn is_short(room: &Room, policy: &Policy) -> bool {
     is_low_on_space(room, policy.constraints.disk_free_min)
 }
 
-impl Engine {
+impl Health<'_> {
     /// The warning for a plane that is low on space. A decision that cannot be recorded is not
     /// carried out.
     pub(crate) fn plane_disk_warning(&self) -> Option<Amiss> {
-        let room = self.plane.disk_space.as_ref().filter(|room| is_short(room, &self.policy))?;
+        let room = self.plane.disk_space.as_ref().filter(|room| is_short(room, self.policy))?;
         Some(Amiss::PlaneRoom { free: room.free, path: room.path.clone() })
     }
 }

@@ -17,7 +17,7 @@ const WAL_STALE: Span = Span::millis(1_500);
 /// An observer whose own report is older than this has no vote.
 const OBSERVER_STALE: Span = Span::millis(1_500);
 
-impl crate::engine::Engine {
+impl crate::engine::handlers::Evidence<'_> {
     /// The nodes that currently report that `node`'s host answers but no agent listens there.
     pub(crate) fn peers_finding_port_closed(&self, node: &NodeId) -> Vec<NodeId> {
         let says = |mind: &NodeEvidence| {

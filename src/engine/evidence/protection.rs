@@ -1,11 +1,11 @@
 //! Whether the primary's commits have the protection that `cluster.yaml` asks for.
 
-use crate::engine::Engine;
+use crate::engine::handlers::Health;
 use crate::model::observation::NodeReport;
 use crate::model::protection::{Domain, PROTOCOL};
 use crate::model::words::joined;
 
-impl Engine {
+impl Health<'_> {
     /// Why synchronous failure domains and fallback are off; `None` if no voter is known to lack them.
     pub(crate) fn outdated_voters(&self) -> Option<String> {
         let reports = self.nodes.values().filter_map(|node| node.report.as_ref());
@@ -18,8 +18,8 @@ impl Engine {
 
     /// The primary's failure domain, while a fallback lets commits exist only there.
     pub(crate) fn commits_confined_to(&self) -> Option<String> {
-        let (cluster, primary) = (&self.cluster, &self.durable.holder.as_ref()?.node);
-        let report = self.report(primary).filter(|report| report.holding.is_some())?;
+        let (cluster, primary) = (self.cluster, &self.durable.holder.as_ref()?.node);
+        let report = self.evidence().report(primary).filter(|report| report.holding.is_some())?;
         self.lost_protection(report)?;
         report.sync_stage()?.sets.iter().find(|set| cluster.is_local(primary, set))?;
         Some(cluster.protection.across.of(cluster.node(primary)?))
@@ -28,7 +28,7 @@ impl Engine {
     /// The protection that the primary's commits have lost. Every set of a change counts, because
     /// the newest lacks earlier commits until its standbys have caught up.
     pub(crate) fn lost_protection(&self, report: &NodeReport) -> Option<String> {
-        let (cluster, primary) = (&self.cluster, &report.member.node);
+        let (cluster, primary) = (self.cluster, &report.member.node);
         let (protection, needed) = (cluster.protection, cluster.synchronous_standbys);
         if protection.across != Domain::Node || protection.falls_back() {
             if let Some(why) = self.outdated_voters() {

@@ -3,6 +3,7 @@
 use super::node::NodeEvidence;
 use super::{disk_space, health, observers};
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Assessor, Evidence, Health};
 use crate::engine::procedure::restore::cancel_restores;
 use crate::engine::{Engine, rules};
 use crate::model::epoch_history::ReleaseNotice;
@@ -32,30 +33,32 @@ impl Engine {
         if let Some(tool) = self.supervisor() {
             return self.judge_supervised(making, tool);
         }
-        if self.shares_traffic() {
-            self.update_shares();
+        if self.evidence().shares_traffic() {
+            self.assessor().update_shares();
         } else {
             let before = (self.durable.epoch, self.durable.holder.clone());
-            self.update_primary();
-            self.record_role(making, before);
+            self.assessor().update_primary();
+            self.assessor().record_role(making, before);
         }
-        self.end_hold(making);
-        self.record_unexpected_changes(making);
-        self.record_unknown_identities(making);
-        self.update_verdicts(making);
-        self.advance_rollout(making);
-        self.update_cluster_state(making);
+        self.requests().end_hold(making);
+        self.assessor().record_unexpected_changes(making);
+        self.requests().record_unknown_identities(making);
+        self.assessor().update_verdicts(making);
+        self.rollouts().advance_rollout(making);
+        self.assessor().update_cluster_state(making);
         if self.durable.run.is_some() {
-            self.advance(making);
+            self.runner().advance(making);
         } else {
-            self.consider(making);
+            self.automation().consider(making);
         }
-        self.disarm(making);
-        self.unpause(making);
-        cancel_restores(self, making);
-        self.record_backup_results(making);
+        self.runner().disarm(making);
+        self.routing().unpause(making);
+        cancel_restores(&self.planner(), making);
+        self.backup_tasks().record_backup_results(making);
     }
+}
 
+impl Assessor<'_> {
     /// Writes each unexpected change that an agent found to the audit log, once.
     fn record_unexpected_changes(&mut self, making: &mut DecisionBuilder) {
         let news: Vec<(NodeId, Found)> = self
@@ -72,7 +75,7 @@ impl Engine {
         for (node, found) in news {
             let text = format!("{node}: {}: {}", found.what, found.done);
             let data = serde_json::json!({ "found": found });
-            self.note(making, rules::FOUND, "plane", "found", text, data);
+            self.evidence().note(making, rules::FOUND, "plane", "found", text, data);
             let seen = self.durable.found.entry(node).or_insert(found.at);
             *seen = found.at.max(*seen);
         }
@@ -97,7 +100,14 @@ impl Engine {
                 former.node
             )
         };
-        self.note(making, rules::ROLE_TAKEN, node.as_str(), "role", text, serde_json::Value::Null);
+        self.evidence().note(
+            making,
+            rules::ROLE_TAKEN,
+            node.as_str(),
+            "role",
+            text,
+            serde_json::Value::Null,
+        );
     }
 
     /// Updates the primary from the newest epoch that its winner or a voter reports.
@@ -134,7 +144,7 @@ impl Engine {
             self.durable.epoch = epoch;
             self.durable.holder = Some(holder);
         }
-        if let Some(primary) = self.primary() {
+        if let Some(primary) = self.evidence().primary() {
             let mind = &self.nodes[&primary];
             if let Some(holding) = mind.report.as_ref().and_then(|r| r.holding.as_ref()) {
                 self.last_primary.sync = Some(holding.sync.clone());
@@ -155,17 +165,6 @@ impl Engine {
         }
     }
 
-    /// The primary of the newest known epoch; it may be dead.
-    pub(crate) fn primary(&self) -> Option<NodeId> {
-        // Ignore a node that was removed from the cluster file.
-        self.durable.holder.as_ref().map(|h| h.node.clone()).filter(|n| self.nodes.contains_key(n))
-    }
-
-    /// Whether the primary stepped down, according to its own report or any voter's.
-    pub(crate) fn is_released(&self) -> bool {
-        self.durable.holder.as_ref().is_some_and(|holder| self.released(self.durable.epoch, holder))
-    }
-
     /// Under `quorum_based`, even a clean step-down counts only once a quorum of voters has the
     /// release.
     fn release_has_quorum(&self) -> bool {
@@ -175,55 +174,30 @@ impl Engine {
                 r.vote.releases.iter().any(|r| r.epoch == self.durable.epoch && r.holder == *holder)
             })
         };
-        self.nodes.values().filter(has).count() >= self.quorum()
-    }
-
-    /// Whether a quorum of voters is reporting, and none of them has granted an unexpired lease.
-    pub(crate) fn lease_is_over(&self) -> bool {
-        let voters = || self.said().filter(|r| r.vote.votes);
-        voters().count() >= self.quorum() && voters().all(|r| r.vote.lease_left == Span::ZERO)
+        self.nodes.values().filter(has).count() >= self.evidence().quorum()
     }
 
     /// What is known about the lease of an unreachable primary.
     fn lease_left(&self) -> LastLease {
-        if self.lease_is_over() {
+        if self.evidence().lease_is_over() {
             return LastLease::Over;
         }
-        let heard: Vec<_> = self.said().filter(|r| r.vote.votes).collect();
-        let (all, silent) = (self.voters(), self.voters().saturating_sub(heard.len()));
+        let heard: Vec<_> = self.evidence().said().filter(|r| r.vote.votes).collect();
+        let (all, silent) =
+            (self.evidence().voters(), self.evidence().voters().saturating_sub(heard.len()));
         // A voter that granted the lease to another node no longer supports this one.
         let holder = self.durable.holder.as_ref();
         let promises =
             |r: &&&NodeReport| r.vote.lease_left > Span::ZERO && r.vote.holder.as_ref() == holder;
         let promised = heard.iter().filter(promises).count();
-        if heard.len() - promised > all - self.quorum() {
+        if heard.len() - promised > all - self.evidence().quorum() {
             return LastLease::Over;
         }
         let promised = promised > 0;
-        if promised && silent < self.quorum() {
+        if promised && silent < self.evidence().quorum() {
             return LastLease::RunsOut;
         }
         LastLease::MayBeRenewed { silent, voters: all }
-    }
-
-    /// The release of that epoch, if any voter has it.
-    fn release(&self, epoch: Epoch, holder: &Member) -> Option<&ReleaseNotice> {
-        let reports = self.nodes.values().filter_map(|m| m.report.as_ref());
-        let gives_back =
-            |r: &&ReleaseNotice| r.epoch == epoch && r.holder == *holder || r.covers(epoch, holder);
-        reports.flat_map(|r| &r.vote.releases).find(gives_back)
-    }
-
-    /// Whether any voter has the release of that epoch.
-    pub(crate) fn released(&self, epoch: Epoch, holder: &Member) -> bool {
-        self.release(epoch, holder).is_some()
-    }
-
-    /// Whether the last winner reported that it wrote nothing in its epoch.
-    pub(crate) fn is_unwritten(&self) -> bool {
-        let holder = self.durable.holder.as_ref();
-        let said = holder.and_then(|holder| self.release(self.durable.epoch, holder));
-        said.is_some_and(|release| !release.promoted)
     }
 
     /// Adds a note to a healthy standby whose configuration lacks something that the primary's has.
@@ -250,16 +224,16 @@ impl Engine {
 
     pub(crate) fn update_verdicts(&mut self, making: &mut DecisionBuilder) {
         let (now, started) = (self.now, self.plane.started);
-        let primary = self.primary();
-        let released = self.is_released()
+        let primary = self.evidence().primary();
+        let released = self.evidence().is_released()
             && (self.policy.strategy != Strategy::QuorumBased || self.release_has_quorum());
         // Without `require_quorum`, a majority of the reporting observers is enough.
-        let needed = if self.policy.require_quorum { self.quorum() } else { 1 };
+        let needed = if self.policy.require_quorum { self.evidence().quorum() } else { 1 };
         let mut changes = Vec::new();
         let ids: Vec<NodeId> = self.nodes.keys().cloned().collect();
         for node in ids {
             let is_primary = primary.as_ref() == Some(&node);
-            let votes = || observers::votes(&self.cluster, &self.nodes, &node, now);
+            let votes = || observers::votes(self.cluster, self.nodes, &node, now);
             let (mut verdict, mut why) =
                 self.nodes[&node].conclude(now, started, is_primary && released, needed, votes);
             // A primary that cannot write loses its lease. A node with a traffic share is failed
@@ -272,7 +246,7 @@ impl Engine {
                 (verdict, why) = (Verdict::Failed, NodeReason::Stuck { lasts: stuck });
             }
             if let Some((deaf, again)) =
-                self.unresponsive_for(&node).filter(|_| verdict < Verdict::Suspect)
+                self.sharing().unresponsive_for(&node).filter(|_| verdict < Verdict::Suspect)
             {
                 let word = if again { Verdict::Degraded } else { Verdict::Failed };
                 (verdict, why) = (word, NodeReason::Deaf { lasts: deaf, again });
@@ -280,7 +254,7 @@ impl Engine {
             // When a partition ends, the reports that it held up arrive first.
             let holding = self.nodes[&node].report.as_ref().and_then(|r| r.holding.as_ref());
             let is_replaced = !is_primary && holding.is_some_and(|h| h.epoch < self.durable.epoch);
-            if is_replaced && verdict == Verdict::Healthy && !self.shares_traffic() {
+            if is_replaced && verdict == Verdict::Healthy && !self.evidence().shares_traffic() {
                 let outdated = "its last report is from before it was replaced as primary";
                 (verdict, why) = (Verdict::Degraded, NodeReason::Words(outdated.into()));
             }
@@ -298,7 +272,7 @@ impl Engine {
                 changes.push((node.clone(), mind.verdict, verdict, why.clone()));
             }
             (mind.verdict, mind.why) = (verdict, why);
-            let usual = health::usual_score(mind, &self.policy, now);
+            let usual = health::usual_score(mind, self.policy, now);
             let least = self.policy.constraints.decision.target_at_least;
             mind.fit = health::is_fit(mind.fit, usual, least);
             let least = self.policy.constraints.failback.score_at_least;
@@ -311,9 +285,9 @@ impl Engine {
                 why if why.is_empty() => format!("{node}: {} → {}", from.word(), to.word()),
                 why => format!("{node}: {} → {}: {why}", from.word(), to.word()),
             };
-            let votes: Vec<_> = observers::votes(&self.cluster, &self.nodes, &node, now);
+            let votes: Vec<_> = observers::votes(self.cluster, self.nodes, &node, now);
             let phi = self.nodes[&node].phi_milli(now);
-            self.note(
+            self.evidence().note(
                 making,
                 rules::VERDICT,
                 "plane",
@@ -336,14 +310,14 @@ impl Engine {
         state: ClusterState,
         why: StateReason,
     ) {
-        if state != self.state {
+        if state != *self.state {
             // Record which problem ended; the reason of a healthy cluster is on every screen
             // anyway.
-            let over = state == ClusterState::Healthy && self.state > ClusterState::Healthy;
+            let over = state == ClusterState::Healthy && *self.state > ClusterState::Healthy;
             let what =
                 if over { format!("recovered (was: {})", self.state_why) } else { why.to_string() };
             let text = format!("cluster: {} → {}: {what}", self.state.word(), state.word());
-            self.note(
+            self.evidence().note(
                 making,
                 rules::CLUSTER_STATE,
                 "plane",
@@ -352,29 +326,7 @@ impl Engine {
                 serde_json::json!({"reason": why, "from": self.state.word(), "to": state.word()}),
             );
         }
-        (self.state, self.state_why) = (state, why);
-    }
-
-    /// The first voter that cannot persist its vote, or else the first node that is low on disk
-    /// space.
-    pub(crate) fn storage_problem(&self) -> Option<StateReason> {
-        let speak = || {
-            let speaks = |m: &NodeEvidence| m.verdict <= Verdict::Degraded;
-            let minds = self.nodes.iter().filter(move |(_, m)| speaks(m));
-            minds.filter_map(|(node, m)| Some((node, m.report.as_ref()?)))
-        };
-        let mute = speak().find(|(_, r)| r.cannot_save());
-        if let Some((node, report)) = mute {
-            let (node, said) = (node.clone(), report.complaint.clone());
-            return Some(StateReason::CannotSave { node, said });
-        }
-        let least = self.policy.constraints.disk_free_min;
-        let tight = speak().find(|(_, r)| !r.rooms.is_empty() && !disk_space::enough(r, least));
-        tight.map(|(node, report)| {
-            let space = disk_space::tightest(report, least);
-            let (found, wanted) = (space.found(), space.wanted());
-            StateReason::ShortOfRoom { node: node.clone(), found, wanted }
-        })
+        (*self.state, *self.state_why) = (state, why);
     }
 
     /// A rogue primary, or a copy of a node's database, that accepts writes without the lease.
@@ -383,34 +335,19 @@ impl Engine {
             matches!(r.data_fault, Some(DataFault::Stray { .. }))
                 && r.resource.state == ResourceState::Primary
         };
-        let writer = self.said().find(|r| !r.copies.is_empty() || strays(r))?;
+        let writer = self.evidence().said().find(|r| !r.copies.is_empty() || strays(r))?;
         let (node, copy) = (writer.member.node.clone(), writer.copies.first().cloned());
         Some(StateReason::SecondWriter { node, copy })
-    }
-
-    /// Nodes that are not healthy.
-    pub(crate) fn unhealthy_nodes(&self) -> impl Iterator<Item = Amiss> {
-        let unwell = self.nodes.iter().filter(|(_, m)| m.verdict != Verdict::Healthy);
-        unwell.map(|(node, m)| Amiss::Node { node: node.clone(), verdict: m.verdict })
-    }
-
-    /// Voters that were removed from the cluster file but are still in the voter set.
-    pub(crate) fn undeclared_voters(&self) -> Option<Amiss> {
-        let holder = self.said().find(|r| r.holding.is_some())?;
-        let strange = |m: &&Member| self.cluster.node(&m.node).is_none();
-        let nodes: Vec<NodeId> =
-            holder.vote.members.iter().filter(strange).map(|m| m.node.clone()).collect();
-        (!nodes.is_empty()).then_some(Amiss::Undeclared { nodes })
     }
 
     fn conclude_cluster(&self) -> (ClusterState, StateReason) {
         if self.nodes.values().all(|m| m.report.is_none()) {
             return (ClusterState::Unknown, StateReason::NobodyHeard);
         }
-        if self.shares_traffic() {
-            return self.conclude_sharing();
+        if self.evidence().shares_traffic() {
+            return self.health().conclude_sharing();
         }
-        let primary = self.primary();
+        let primary = self.evidence().primary();
         let unheard = || self.nodes.values().any(|m| m.report.is_none());
         // Just after a start, missing reports are not a problem yet.
         if self.now.since(self.plane.started) < FIRST_REPORT_WAIT
@@ -429,7 +366,7 @@ impl Engine {
         };
         let mind = &self.nodes[&primary];
         let sees = |of: &NodeId| {
-            observers::votes(&self.cluster, &self.nodes, of, self.now).iter().any(|(_, sees)| *sees)
+            observers::votes(self.cluster, self.nodes, of, self.now).iter().any(|(_, sees)| *sees)
         };
         // A suspect primary must not hide another writable server.
         if let Some(why) = self.second_writer().filter(|_| mind.verdict == Verdict::Suspect) {
@@ -440,21 +377,21 @@ impl Engine {
         if let Some(age) = unseen.filter(|_| mind.verdict == Verdict::Suspect) {
             return (ClusterState::Unknown, StateReason::Unseen { node: primary, age });
         }
-        if let Some(why) = self.hung_redis(&primary) {
+        if let Some(why) = self.redis().hung_redis(&primary) {
             let why = format!("Redis on {primary} accepts no writes: {why}");
             return (ClusterState::Critical, StateReason::Words(why));
         }
         if mind.verdict == Verdict::Suspect {
             // If its agent still reports, it is the server that does not respond.
-            let because = self.has_fresh_report(&primary).then(|| mind.why.clone());
+            let because = self.evidence().has_fresh_report(&primary).then(|| mind.why.clone());
             return (ClusterState::Degraded, StateReason::Suspect { node: primary, because });
         }
         // An agent that has just restarted has not checked its server yet, which goes on under the lease.
-        let was_serving = matches!(self.state, ClusterState::Healthy | ClusterState::Degraded);
+        let was_serving = matches!(*self.state, ClusterState::Healthy | ClusterState::Degraded);
         if mind.why == NodeReason::NotLookedAt
             && was_serving
-            && self.has_fresh_report(&primary)
-            && !self.lease_is_over()
+            && self.evidence().has_fresh_report(&primary)
+            && !self.evidence().lease_is_over()
         {
             let because = Some(NodeReason::Words("its agent has restarted".into()));
             return (ClusterState::Degraded, StateReason::Suspect { node: primary, because });
@@ -465,7 +402,7 @@ impl Engine {
             .filter(|r| r.holding.is_some() && mind.verdict <= Verdict::Degraded);
         let Some(report) = holding else {
             // Only a fresh report describes the current state.
-            let speaks = self.has_fresh_report(&primary);
+            let speaks = self.evidence().has_fresh_report(&primary);
             let own_word = speaks
                 && mind.report.as_ref().is_some_and(|r| {
                     r.holding.is_none() || matches!(r.resource.state, ResourceState::Stopped(_))
@@ -495,7 +432,7 @@ impl Engine {
                     ResourceState::None | ResourceState::Stopped(_) | ResourceState::Rebuilding,
                     r,
                 )) if another(r) || vote_is_of_now(r) && !claims(r) => LastWrites::Stopped,
-                _ if self.lease_is_over() => LastWrites::Over,
+                _ if self.evidence().lease_is_over() => LastWrites::Over,
                 _ => LastWrites::Until,
             };
             let said = report.map_or(String::new(), |r| r.complaint.clone());
@@ -527,7 +464,7 @@ impl Engine {
                 matches!(state, ResourceState::Starting | ResourceState::Rebuilding)
                     && r.resource.setback.is_none()
             };
-            let coming = self.said().find(comes);
+            let coming = self.evidence().said().find(comes);
             // A warning inherited from the previous epoch does not mean that commits skip the wait.
             let own = doubts.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
             let why = StateReason::CommitsWait {
@@ -538,7 +475,7 @@ impl Engine {
             };
             return (ClusterState::Critical, why);
         }
-        if let Some(why) = self.redis_outage(&primary) {
+        if let Some(why) = self.redis().redis_outage(&primary) {
             return (ClusterState::Critical, StateReason::Words(why));
         }
         let wanted = self.cluster.synchronous_standbys.min(sync.members.len());
@@ -555,19 +492,22 @@ impl Engine {
             };
             return (state, StateReason::Blocked { node: primary, blocked: blocked.clone() });
         }
-        if let Some(check) =
-            self.cluster.node(&primary).and_then(|n| self.residency(n).0).filter(|c| !c.passed)
+        if let Some(check) = self
+            .cluster
+            .node(&primary)
+            .and_then(|n| self.limits().residency(n).0)
+            .filter(|c| !c.passed)
         {
             let (found, allowed) = (check.value.into(), check.limit.into());
             let why = StateReason::Misplaced { node: primary, found, allowed };
             return (ClusterState::Degraded, why);
         }
-        if let Some(why) = self.storage_problem() {
+        if let Some(why) = self.health().storage_problem() {
             return (ClusterState::Degraded, why);
         }
-        if let Some(lost) = self.lost_protection(report) {
+        if let Some(lost) = self.health().lost_protection(report) {
             let own = doubts.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
-            let nodes = self.unhealthy_nodes().map(|node| node.to_string());
+            let nodes = self.health().unhealthy_nodes().map(|node| node.to_string());
             let all =
                 [lost].into_iter().chain(own.map(|why| unaccounted(why).to_string())).chain(nodes);
             return (
@@ -579,22 +519,101 @@ impl Engine {
             return (ClusterState::Degraded, StateReason::Unaccounted(unaccounted(why)));
         }
         let list: Vec<Amiss> = self
+            .health()
             .unhealthy_nodes()
-            .chain(self.undeclared_voters())
-            .chain(self.expiring_certificate())
-            .chain(self.plane_disk_warning())
-            .chain(self.no_failover_now(&primary))
+            .chain(self.health().undeclared_voters())
+            .chain(self.health().expiring_certificate())
+            .chain(self.health().plane_disk_warning())
+            .chain(self.ranking().no_failover_now(&primary))
             .collect();
-        let mut warnings = self.warnings(&primary);
+        let mut warnings = self.health().warnings(&primary);
         if !warnings.is_empty() {
             warnings.extend(list.iter().map(Amiss::to_string));
             (ClusterState::Degraded, StateReason::Words(warnings.join("; ")))
-        } else if list.is_empty() && !self.database().durable_writes {
+        } else if list.is_empty() && !self.evidence().database().durable_writes {
             (ClusterState::Healthy, StateReason::Words("all nodes are healthy".into()))
         } else if list.is_empty() {
             (ClusterState::Healthy, StateReason::Well)
         } else {
             (ClusterState::Degraded, StateReason::Unwell { list })
         }
+    }
+}
+
+impl<'a> Evidence<'a> {
+    /// The primary of the newest known epoch; it may be dead.
+    pub(crate) fn primary(&self) -> Option<NodeId> {
+        // Ignore a node that was removed from the cluster file.
+        self.durable.holder.as_ref().map(|h| h.node.clone()).filter(|n| self.nodes.contains_key(n))
+    }
+
+    /// Whether the primary stepped down, according to its own report or any voter's.
+    pub(crate) fn is_released(&self) -> bool {
+        self.durable.holder.as_ref().is_some_and(|holder| self.released(self.durable.epoch, holder))
+    }
+
+    /// Whether a quorum of voters is reporting, and none of them has granted an unexpired lease.
+    pub(crate) fn lease_is_over(&self) -> bool {
+        let voters = || self.said().filter(|r| r.vote.votes);
+        voters().count() >= self.quorum() && voters().all(|r| r.vote.lease_left == Span::ZERO)
+    }
+
+    /// The release of that epoch, if any voter has it.
+    fn release(&self, epoch: Epoch, holder: &Member) -> Option<&'a ReleaseNotice> {
+        let reports = self.nodes.values().filter_map(|m| m.report.as_ref());
+        let gives_back =
+            |r: &&ReleaseNotice| r.epoch == epoch && r.holder == *holder || r.covers(epoch, holder);
+        reports.flat_map(|r| &r.vote.releases).find(gives_back)
+    }
+
+    /// Whether any voter has the release of that epoch.
+    pub(crate) fn released(&self, epoch: Epoch, holder: &Member) -> bool {
+        self.release(epoch, holder).is_some()
+    }
+
+    /// Whether the last winner reported that it wrote nothing in its epoch.
+    pub(crate) fn is_unwritten(&self) -> bool {
+        let holder = self.durable.holder.as_ref();
+        let said = holder.and_then(|holder| self.release(self.durable.epoch, holder));
+        said.is_some_and(|release| !release.promoted)
+    }
+}
+
+impl Health<'_> {
+    /// The first voter that cannot persist its vote, or else the first node that is low on disk
+    /// space.
+    pub(crate) fn storage_problem(&self) -> Option<StateReason> {
+        let speak = || {
+            let speaks = |m: &NodeEvidence| m.verdict <= Verdict::Degraded;
+            let minds = self.nodes.iter().filter(move |(_, m)| speaks(m));
+            minds.filter_map(|(node, m)| Some((node, m.report.as_ref()?)))
+        };
+        let mute = speak().find(|(_, r)| r.cannot_save());
+        if let Some((node, report)) = mute {
+            let (node, said) = (node.clone(), report.complaint.clone());
+            return Some(StateReason::CannotSave { node, said });
+        }
+        let least = self.policy.constraints.disk_free_min;
+        let tight = speak().find(|(_, r)| !r.rooms.is_empty() && !disk_space::enough(r, least));
+        tight.map(|(node, report)| {
+            let space = disk_space::tightest(report, least);
+            let (found, wanted) = (space.found(), space.wanted());
+            StateReason::ShortOfRoom { node: node.clone(), found, wanted }
+        })
+    }
+
+    /// Nodes that are not healthy.
+    pub(crate) fn unhealthy_nodes(self) -> impl Iterator<Item = Amiss> {
+        let unwell = self.nodes.iter().filter(|(_, m)| m.verdict != Verdict::Healthy);
+        unwell.map(|(node, m)| Amiss::Node { node: node.clone(), verdict: m.verdict })
+    }
+
+    /// Voters that were removed from the cluster file but are still in the voter set.
+    pub(crate) fn undeclared_voters(&self) -> Option<Amiss> {
+        let holder = self.evidence().said().find(|r| r.holding.is_some())?;
+        let strange = |m: &&Member| self.cluster.node(&m.node).is_none();
+        let nodes: Vec<NodeId> =
+            holder.vote.members.iter().filter(strange).map(|m| m.node.clone()).collect();
+        (!nodes.is_empty()).then_some(Amiss::Undeclared { nodes })
     }
 }

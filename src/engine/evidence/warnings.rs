@@ -1,7 +1,7 @@
 //! Conditions that leave every node healthy but need attention, most of them before a role change. They show the cluster
 //! as degraded, and decide nothing.
 
-use crate::engine::Engine;
+use crate::engine::handlers::{Health, Ranking};
 use crate::model::constraints::Promotion;
 use crate::model::observation::NodeReport;
 use crate::model::readiness::Slot;
@@ -11,17 +11,20 @@ use crate::model::{NodeId, Span};
 /// Signed plans expire by the wall clock, so clocks that differ by more than this are reported.
 const SKEW_MAX: Span = Span::secs(60);
 
-impl Engine {
+impl Health<'_> {
     /// All current warnings, each as one clause.
     pub(crate) fn warnings(&self, primary: &NodeId) -> Vec<String> {
-        let mut all: Vec<String> = self.said().filter_map(|r| self.clock_skew(r)).collect();
-        all.extend(self.said().find(|report| !report.resolver.is_empty()).map(|report| {
-            format!(
-                "{}: {} (hint: check the name servers in /etc/resolv.conf)",
-                report.member.node, report.resolver
-            )
-        }));
-        all.extend(self.said().find(|report| !report.resource.supervisor.is_empty()).map(
+        let mut all: Vec<String> =
+            self.evidence().said().filter_map(|r| self.clock_skew(r)).collect();
+        all.extend(self.evidence().said().find(|report| !report.resolver.is_empty()).map(
+            |report| {
+                format!(
+                    "{}: {} (hint: check the name servers in /etc/resolv.conf)",
+                    report.member.node, report.resolver
+                )
+            },
+        ));
+        all.extend(self.evidence().said().find(|report| !report.resource.supervisor.is_empty()).map(
             |report| {
                 format!(
                     "{} watches the server on {}, so quorate makes no role change: the two would \
@@ -30,19 +33,24 @@ impl Engine {
                 )
             },
         ));
-        let may_be_primary =
-            |node: &NodeId| node == primary || self.promotion_rule(node) != Promotion::MustNot;
-        all.extend(self.said().filter(|report| may_be_primary(&report.member.node)).filter_map(
-            |report| Some(format!("{}: {}", report.member.node, report.unfit().next()?)),
-        ));
-        let voters = self.report(primary).into_iter().flat_map(|report| &report.vote.members);
+        let may_be_primary = |node: &NodeId| {
+            node == primary || self.limits().promotion_rule(node) != Promotion::MustNot
+        };
+        all.extend(
+            self.evidence().said().filter(|report| may_be_primary(&report.member.node)).filter_map(
+                |report| Some(format!("{}: {}", report.member.node, report.unfit().next()?)),
+            ),
+        );
+        let voters =
+            self.evidence().report(primary).into_iter().flat_map(|report| &report.vote.members);
         all.extend(voters.map(|voter| &voter.node).find(|node| self.cluster.is_non_voting(node)).map(|node| {
 format!("{node} has voting: false, but is still a voter (hint: quorate node remove {node})")
 }));
-        all.extend(self.redis_warnings(primary));
-        all.extend(self.route_warning(primary));
+        all.extend(self.redis().redis_warnings(primary));
+        all.extend(self.routing().route_warning(primary));
         all.extend(self.slot_against_vacuum(primary));
-        let mut servers = self.said().filter_map(|report| report.resource.serving.as_ref());
+        let mut servers =
+            self.evidence().said().filter_map(|report| report.resource.serving.as_ref());
         all.extend(servers.find(|server| !server.missing_database.is_empty()).map(|server| {
             format!(
                 "database {:?} does not exist, so a role change cannot be verified (hint: create it \
@@ -50,9 +58,10 @@ format!("{node} has voting: false, but is still a voter (hint: quorate node remo
                 server.missing_database
             )
         }));
-        let delayed = self.nodes.keys().any(|node| self.apply_delay(node).is_some());
-        let best = delayed.then(|| self.targets(primary, |_| false).into_iter().next());
-        let waits = best.flatten().and_then(|best| self.commits_would_wait(primary, &best.node));
+        let delayed = self.nodes.keys().any(|node| self.ranking().apply_delay(node).is_some());
+        let best = delayed.then(|| self.ranking().targets(primary, |_| false).into_iter().next());
+        let waits =
+            best.flatten().and_then(|best| self.ranking().commits_would_wait(primary, &best.node));
         all.extend(waits.map(|who| {
             format!("if {primary}'s host failed, commits on the new primary would wait for {who}")
         }));
@@ -65,11 +74,11 @@ format!("{node} has voting: false, but is still a voter (hint: quorate node remo
         fn slots(report: &NodeReport) -> impl Iterator<Item = &Slot> {
             report.resource.serving.iter().flat_map(|serving| &serving.slots)
         }
-        let theirs = self.report(primary)?;
+        let theirs = self.evidence().report(primary)?;
         let is_left = |slot: &&Slot| {
             slot.feeds_back && !slot.active && !slots(theirs).any(|other| other.name == slot.name)
         };
-        self.said().find_map(|report| {
+        self.evidence().said().find_map(|report| {
             let (node, name) = (&report.member.node, &slots(report).find(is_left)?.name);
             Some(format!(
                 "the inactive slot {name} on {node} keeps VACUUM on {primary} from removing rows \
@@ -91,9 +100,11 @@ format!("{node} has voting: false, but is still a voter (hint: quorate node remo
             )
         })
     }
+}
 
-    fn apply_delay(&self, node: &NodeId) -> Option<&str> {
-        let serving = self.report(node)?.resource.serving.as_ref()?;
+impl<'a> Ranking<'a> {
+    fn apply_delay(&self, node: &NodeId) -> Option<&'a str> {
+        let serving = self.evidence().report(node)?.resource.serving.as_ref()?;
         Some(serving.apply_delay.as_str()).filter(|delay| !delay.is_empty())
     }
 
@@ -177,7 +188,7 @@ mod tests {
         let mut refuses = report("n2");
         refuses.resource.refuses = "its socket: no pg_hba.conf entry (28000)".into();
         world.hear(refuses);
-        let table = world.engine.candidates(Some(&"n1".into()));
+        let table = world.engine.ranking().candidates(Some(&"n1".into()));
         let eligible: Vec<_> = table.iter().map(|c| (c.node.as_str(), c.eligible)).collect();
         assert_eq!(eligible, [("n3", true), ("n2", false)]);
     }

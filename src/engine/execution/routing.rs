@@ -3,8 +3,9 @@
 
 use super::run::step_id;
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::Routing;
 use crate::engine::procedure::StepStatus;
-use crate::engine::{Engine, Run, rules};
+use crate::engine::{Run, rules};
 use crate::model::command::{Command, Order};
 use crate::model::plan::{PlanKind, Step, StepKind};
 use crate::model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
@@ -21,7 +22,7 @@ fn differs<T: PartialEq>(a: Option<T>, b: Option<T>) -> bool {
     a.zip(b).is_some_and(|(a, b)| a != b)
 }
 
-impl Engine {
+impl<'a> Routing<'a> {
     /// Adds the steps of the cluster's routes to a plan's.
     pub(crate) fn add_route_steps(&self, kind: PlanKind, to: &NodeId, steps: &mut Vec<Step>) {
         let routes = &self.cluster.routes;
@@ -42,7 +43,7 @@ impl Engine {
                 budget: budget + MARGIN,
             });
         }
-        let (action, precondition, verification) = match self.is_service() {
+        let (action, precondition, verification) = match self.evidence().is_service() {
             true => (
                 "set HAProxy's weights".into(),
                 "the shares are in effect",
@@ -60,7 +61,7 @@ impl Engine {
             action: format!("{action} ({})", joined(routes.iter().map(|route| &route.name), ", ")),
             precondition: precondition.into(),
             verification: verification.into(),
-            compensation: match self.is_service() {
+            compensation: match self.evidence().is_service() {
                 true => "none: the agents keep trying".into(),
                 false => "none: the promotion stands, and the agents keep trying".into(),
             },
@@ -69,16 +70,16 @@ impl Engine {
         steps.sort_by_key(|step| step.kind);
     }
 
-    fn route_report(&self, route: &Route, node: &NodeId) -> Option<&RouteReport> {
-        self.report(node)?.routes.get(&route.name)
+    fn route_report(&self, route: &Route, node: &NodeId) -> Option<&'a RouteReport> {
+        self.evidence().report(node)?.routes.get(&route.name)
     }
 
     /// A node that has failed is not waited for, unless it is the route's only one.
-    fn awaited<'a>(&self, route: &'a Route, primary: &'a NodeId) -> Vec<&'a NodeId> {
+    fn awaited(&self, route: &'a Route, primary: &'a NodeId) -> Vec<&'a NodeId> {
         let all = route.updaters(primary);
         let is_gone = |node: &NodeId| {
             self.nodes.get(node).is_none_or(|n| n.verdict == Verdict::Failed)
-                && !self.has_fresh_report(node)
+                && !self.evidence().has_fresh_report(node)
         };
         let live: Vec<_> = all.iter().filter(|node| !is_gone(node)).collect();
         if live.is_empty() { all.iter().collect() } else { live }
@@ -108,10 +109,10 @@ impl Engine {
         let current = report.filter(|r| r.to.as_ref() == primary && r.epoch >= self.durable.epoch);
         match (
             current.and_then(|report| report.result.as_ref()),
-            primary.and_then(|primary| self.report(primary)),
+            primary.and_then(|primary| self.evidence().report(primary)),
         ) {
             (Some(Err(why)), _) => (RouteState::Failed, why.clone()),
-            (Some(Ok(_)), _) if self.is_service() => (RouteState::Routed, String::new()),
+            (Some(Ok(_)), _) if self.evidence().is_service() => (RouteState::Routed, String::new()),
             (Some(Ok(written)), Some(expected)) => {
                 let timeline = Some(expected.resource.position.timeline);
                 match differs(written.system, expected.data.system)
@@ -141,7 +142,7 @@ impl Engine {
         primary: Option<&NodeId>,
     ) -> RouteStatus {
         let (state, why) = match (node, primary) {
-            (Some(node), _) if self.is_service() => self.route_state(route, node, None),
+            (Some(node), _) if self.evidence().is_service() => self.route_state(route, node, None),
             (Some(node), Some(_)) => self.route_state(route, node, primary),
             _ => (RouteState::Unknown, "there is no primary".into()),
         };
@@ -186,7 +187,7 @@ impl Engine {
         });
         let open: Vec<_> = each.filter(|route| route.state != RouteState::Routed).collect();
         match open.is_empty() {
-            true if self.is_service() => {
+            true if self.evidence().is_service() => {
                 StepStatus::Done(Progress::Doing { said: "HAProxy has the new weights".into() })
             }
             true => StepStatus::Done(Progress::Doing {
@@ -197,7 +198,7 @@ impl Engine {
     }
 
     /// The poolers that are not paused for this run, each with its agent's last report on that.
-    fn unpaused<'a>(&'a self, run: &'a Run) -> Vec<(&'a Route, &'a NodeId, Option<&'a Pause>)> {
+    fn unpaused(&self, run: &'a Run) -> Vec<(&'a Route, &'a NodeId, Option<&'a Pause>)> {
         let poolers = self.cluster.routes.iter().filter(|route| route.pooler().is_some());
         let each = poolers.flat_map(|route| {
             self.awaited(route, &run.plan.to.node).into_iter().map(move |node| {
@@ -240,7 +241,7 @@ impl Engine {
         let id = format!("{}/{}", step_id(run, StepKind::Pause), run.attempts);
         if run.attempts == 1 {
             let text = format!("{}: told to pause PgBouncer (command {id})", joined(&nodes, ", "));
-            self.note(
+            self.evidence().note(
                 making,
                 rules::COMMANDED,
                 "plane",
@@ -259,7 +260,9 @@ impl Engine {
     /// Resumes the poolers that are still paused for a plan that has ended. It waits while there is no
     /// primary, because clients would only get errors; the agents have their own limit.
     pub(crate) fn unpause(&self, making: &mut DecisionBuilder) {
-        if self.cluster.routes.is_empty() || self.durable.run.is_some() || self.primary().is_none()
+        if self.cluster.routes.is_empty()
+            || self.durable.run.is_some()
+            || self.evidence().primary().is_none()
         {
             return;
         }
@@ -269,7 +272,8 @@ impl Engine {
             return;
         };
         let is_paused = |route: &RouteReport| matches!(&route.pause, Some((plan, Pause::Draining | Pause::Paused)) if *plan == ended.plan);
-        for report in self.said().filter(|report| report.routes.values().any(is_paused)) {
+        for report in self.evidence().said().filter(|report| report.routes.values().any(is_paused))
+        {
             let id = format!(
                 "{}/{}/unpause/{}",
                 self.cluster.cluster_id,

@@ -3,8 +3,9 @@
 
 use super::verification::confidence;
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Evidence, Planner, Runner};
 use crate::engine::procedure::{Ending, StepStatus, Verification};
-use crate::engine::{Engine, Moved, RETRY_AFTER, Run, remember, rules};
+use crate::engine::{Moved, RETRY_AFTER, Run, remember, rules};
 use crate::model::approval::Authority;
 use crate::model::command::{Command, Order};
 use crate::model::observation::{ArmedStage, NodeReport};
@@ -45,7 +46,7 @@ impl Run {
     }
 }
 
-impl Engine {
+impl Runner<'_> {
     /// Starts a run. `signed`: its authority and signatures, `None` if it is automatic. `waited`:
     /// since when the plan was pending.
     pub(crate) fn begin(
@@ -69,9 +70,12 @@ impl Engine {
                 found: String::new(),
             })
             .collect();
-        let procedure = self.procedure(&plan);
-        let outage_from =
-            if plan.kind.is_planned() { self.now } else { procedure.failed_since(self, &plan) };
+        let procedure = self.evidence().procedure(&plan);
+        let outage_from = if plan.kind.is_planned() {
+            self.now
+        } else {
+            procedure.failed_since(&self.planner(), &plan)
+        };
         let (digest, now) = (plan.digest(), self.now);
         let other = self.durable.pending.take().filter(|p| p.digest != digest);
         let known_from = match (plan.kind.is_planned(), self.triggers.failed_at) {
@@ -79,9 +83,9 @@ impl Engine {
             // After a restart the time of the failure is lost, but it was no later than the plan.
             (false, failed) => failed.filter(|at| *at >= outage_from).or(waited),
         };
-        self.pending_plan = Default::default();
+        *self.pending_plan = Default::default();
         if let Some(other) = other {
-            self.set_plan_notice(format!(
+            self.phases().set_plan_notice(format!(
                 "plan {} is no longer valid: plan {} started instead: {}",
                 other.digest.short(),
                 digest.short(),
@@ -105,7 +109,7 @@ impl Engine {
             replays: None,
         };
         procedure.start(self, making, &run);
-        self.set_phase(phase_of(run.due().unwrap_or(StepKind::Arm)));
+        self.phases().set_phase(phase_of(run.due().unwrap_or(StepKind::Arm)));
         self.durable.run = Some(run);
         self.advance(making);
     }
@@ -113,8 +117,8 @@ impl Engine {
     /// Completes every step that has succeeded, then sends the command for the next one.
     pub(crate) fn advance(&mut self, making: &mut DecisionBuilder) {
         while let Some(mut run) = self.durable.run.take() {
-            let procedure = self.procedure(&run.plan);
-            if let Some(ending) = procedure.superseded(self, &run) {
+            let procedure = self.evidence().procedure(&run.plan);
+            if let Some(ending) = procedure.superseded(&self.planner(), &run) {
                 return self.end(making, run, ending);
             }
             let Some(index) = run.steps.iter().position(|s| s.state != StepState::Done) else {
@@ -122,10 +126,10 @@ impl Engine {
                 return;
             };
             let kind = run.steps[index].kind;
-            let status = procedure.step_status(self, &mut run, kind);
+            let status = procedure.step_status(&self.planner(), &mut run, kind);
             let age = self.now.since(run.step_since);
             // The budget of a promotion restarts whenever its replay makes progress.
-            let left = procedure.replay_left(self, &run);
+            let left = procedure.replay_left(&self.planner(), &run);
             if let Some(left) = left.filter(|left| run.replays.is_none_or(|(was, _)| was != *left))
             {
                 run.replays = Some((left, self.now));
@@ -145,7 +149,7 @@ impl Engine {
                             (self.now, self.now, self.now);
                     }
                     self.durable.run = Some(run);
-                    self.note(
+                    self.evidence().note(
                         making,
                         rules::STEP_DONE,
                         "plane",
@@ -160,13 +164,13 @@ impl Engine {
                         .and_then(|r| r.steps.get(index + 1))
                         .map(|s| s.kind)
                     {
-                        self.set_phase(phase_of(next));
+                        self.phases().set_phase(phase_of(next));
                     }
                 }
                 StepStatus::Failed(why) => {
                     (step.state, step.took, step.found) =
                         (StepState::Failed, Some(age), why.to_string());
-                    let outcome = procedure.outcome_of_failure(self, &run, kind);
+                    let outcome = procedure.outcome_of_failure(&self.planner(), &run, kind);
                     let rule = if outcome == Outcome::Aborted {
                         rules::ABANDONED
                     } else {
@@ -192,7 +196,7 @@ impl Engine {
                 StepStatus::Running(found) => {
                     (step.state, step.took, step.found) =
                         (StepState::Running, Some(age), found.to_string());
-                    self.set_phase(phase_of(kind));
+                    self.phases().set_phase(phase_of(kind));
                     if run.is_command_due(self.now) {
                         procedure.send_commands(self, making, &mut run, kind);
                     }
@@ -233,7 +237,14 @@ impl Engine {
         let id =
             format!("{}/{}/disarm/{}", self.cluster.cluster_id, self.durable.epoch, plan.short());
         let text = format!("command {id} to {node}: discard the plan, which is not running");
-        self.note(making, rules::DISARMED, "plane", "command", text, serde_json::Value::Null);
+        self.evidence().note(
+            making,
+            rules::DISARMED,
+            "plane",
+            "command",
+            text,
+            serde_json::Value::Null,
+        );
         making.command(node, Command { id, order: Order::Disarm { plan } });
     }
 
@@ -252,14 +263,16 @@ impl Engine {
             return making.repeat(node, Command { id, order });
         }
         let what = match &order {
-            Order::Demote { .. } if self.database().demotes_in_place => "become a replica",
+            Order::Demote { .. } if self.evidence().database().demotes_in_place => {
+                "become a replica"
+            }
             Order::Demote { .. } => "stop its server",
             Order::Arm { .. } => "take over as primary",
             Order::Checkpoint => "run a checkpoint",
             _ => "run a test write",
         };
         let text = format!("{node} was told to {what} (command {id})");
-        self.note(
+        self.evidence().note(
             making,
             rules::COMMANDED,
             "plane",
@@ -270,28 +283,6 @@ impl Engine {
         making.command(node, Command { id, order });
     }
 
-    pub(crate) fn report(&self, node: &NodeId) -> Option<&NodeReport> {
-        self.nodes.get(node).and_then(|m| m.report.as_ref())
-    }
-
-    /// The candidate's reported progress with this plan.
-    pub(crate) fn armed(&self, run: &Run) -> Option<&crate::model::observation::ArmedFacts> {
-        self.report(&run.plan.to.node)
-            .and_then(|r| r.armed.as_ref())
-            .filter(|a| a.plan == run.digest)
-    }
-
-    /// The report of the target's node, if it holds the lease of a newer epoch than the plan's.
-    pub(crate) fn target_with_new_lease(&self, run: &Run) -> Option<&NodeReport> {
-        let report = self.report(&run.plan.to.node)?;
-        (report.holding.as_ref()?.epoch > run.plan.epoch).then_some(report)
-    }
-
-    /// The same, unless the node was reinstalled since the plan was made.
-    pub(crate) fn won(&self, run: &Run) -> Option<&NodeReport> {
-        self.target_with_new_lease(run).filter(|report| report.member == run.plan.to)
-    }
-
     pub(crate) fn command_refused(
         &mut self,
         making: &mut DecisionBuilder,
@@ -300,7 +291,14 @@ impl Engine {
         why: &str,
     ) {
         let text = format!("{node} refused {id}: {why}");
-        self.note(making, rules::REFUSED, node.as_str(), "refusal", text, serde_json::Value::Null);
+        self.evidence().note(
+            making,
+            rules::REFUSED,
+            node.as_str(),
+            "refusal",
+            text,
+            serde_json::Value::Null,
+        );
         // The agent answered, so commands do reach it.
         if let Some(mind) = self.nodes.get_mut(node) {
             mind.ordered_since = None;
@@ -308,7 +306,7 @@ impl Engine {
         let Some(run) = self.durable.run.take() else { return };
         let ours = id
             .starts_with(&format!("{}/{}/{}/", run.plan.cluster, run.plan.epoch, run.plan.number));
-        if ours && self.procedure(&run.plan).aborts_on_refusal(self, &run) {
+        if ours && self.evidence().procedure(&run.plan).aborts_on_refusal(&self.planner(), &run) {
             let by_policy = run.approvals.is_empty();
             let why = format!("{node} refused: {why}");
             self.end(making, run, Ending::new(rules::ABANDONED, Outcome::Aborted, why.clone()));
@@ -319,7 +317,7 @@ impl Engine {
                 let pauses = 1 << self.attempts.refused_in_a_row.min(6);
                 self.triggers.retry_at = self.now + Span(RETRY_AFTER.0 * pauses);
                 let text = format!("{why} ({} times in a row)", self.attempts.refused_in_a_row);
-                self.enter(making, rules::ABANDONED, Phase::NeedsPerson, text);
+                self.phases().enter(making, rules::ABANDONED, Phase::NeedsPerson, text);
             }
         } else {
             self.durable.run = Some(run);
@@ -330,8 +328,9 @@ impl Engine {
     /// passed.
     pub(crate) fn conclude(&mut self, making: &mut DecisionBuilder, run: Run) {
         let Verification { outage, loss, mut parts } = match self
+            .evidence()
             .procedure(&run.plan)
-            .verify(self, &run)
+            .verify(&self.planner(), &run)
         {
             Ok(verification) => verification,
             Err(why) => {
@@ -363,16 +362,6 @@ impl Engine {
         self.end(making, run, Ending { rule, outcome, why, verification });
     }
 
-    /// The time spent so far on detection, decision and action.
-    pub(crate) fn times(&self, run: &Run) -> Times {
-        let known = run.known_from.max(run.outage_from.min(run.since)).min(run.since);
-        Times {
-            detect: known.since(run.outage_from),
-            decide: run.since.since(known),
-            act: self.procedure(&run.plan).acting_time(self, run),
-        }
-    }
-
     /// Counts a run towards the cooldown and the rate limit.
     pub(crate) fn remember_role_change(&mut self, run: &Run) {
         let (from, to) = (run.plan.demoted().cloned(), run.plan.to.node.clone());
@@ -394,20 +383,22 @@ impl Engine {
 
     /// Records the outcome of a run.
     pub(crate) fn end(&mut self, making: &mut DecisionBuilder, run: Run, ending: Ending) {
-        let (procedure, outcome, why) = (self.procedure(&run.plan), ending.outcome, &ending.why);
+        let (procedure, outcome, why) =
+            (self.evidence().procedure(&run.plan), ending.outcome, &ending.why);
         let rto = ending.verification.as_ref().map(|found| found.outage);
         let rpo = ending.verification.as_ref().and_then(|found| found.loss.clone());
         remember(&mut self.durable.ended, run.digest.clone());
-        let fence = self.armed(&run).and_then(|a| a.fence);
-        let interrupted = outcome == Outcome::Aborted && procedure.has_interrupted(self, &run);
+        let fence = self.evidence().armed(&run).and_then(|a| a.fence);
+        let interrupted =
+            outcome == Outcome::Aborted && procedure.has_interrupted(&self.planner(), &run);
         let why = match run.plan.demoted().filter(|_| interrupted) {
             Some(from) => format!("{from} had already stopped accepting writes; {why}"),
             None => why.clone(),
         };
         let took = self.now.since(run.since);
-        let losses = self.losses(&run, rpo.as_ref());
+        let losses = self.redis().losses(&run, rpo.as_ref());
         let rpo = losses.as_ref().map(crate::model::database::Losses::overall).or(rpo);
-        let times = rto.map(|_| self.times(&run));
+        let times = rto.map(|_| self.planner().times(&run));
         let measured = rto.zip(times).map_or(String::new(), |(t, times)| {
             format!(
                 "; RTO {t} ({times}), RPO {}",
@@ -424,7 +415,7 @@ impl Engine {
         if let Some(losses) = &losses {
             data["losses"] = serde_json::json!(losses);
         }
-        self.note(making, ending.rule, "plane", "outcome", text, data);
+        self.evidence().note(making, ending.rule, "plane", "outcome", text, data);
         procedure.finish(self, making, &run, &ending);
         let verification = ending.verification.map_or(vec![], |found| found.parts);
         let confidence = confidence(&verification);
@@ -451,13 +442,49 @@ impl Engine {
             self.attempts.refused_in_a_row = 0;
         }
         self.triggers.retry_at = self.now + RETRY_AFTER;
-        self.set_phase(match outcome {
+        self.phases().set_phase(match outcome {
             Outcome::Verified => Phase::Stabilising,
             Outcome::Unproved | Outcome::Unknown | Outcome::NotRouted => Phase::NeedsPerson,
             Outcome::Aborted => Phase::Aborted,
             Outcome::RolledBack => Phase::RolledBack,
         });
         self.durable.phase_since = self.now;
+    }
+}
+
+impl<'a> Evidence<'a> {
+    pub(crate) fn report(&self, node: &NodeId) -> Option<&'a NodeReport> {
+        self.nodes.get(node).and_then(|m| m.report.as_ref())
+    }
+
+    /// The candidate's reported progress with this plan.
+    pub(crate) fn armed(&self, run: &Run) -> Option<&'a crate::model::observation::ArmedFacts> {
+        self.report(&run.plan.to.node)
+            .and_then(|r| r.armed.as_ref())
+            .filter(|a| a.plan == run.digest)
+    }
+
+    /// The report of the target's node, if it holds the lease of a newer epoch than the plan's.
+    pub(crate) fn target_with_new_lease(&self, run: &Run) -> Option<&'a NodeReport> {
+        let report = self.report(&run.plan.to.node)?;
+        (report.holding.as_ref()?.epoch > run.plan.epoch).then_some(report)
+    }
+
+    /// The same, unless the node was reinstalled since the plan was made.
+    pub(crate) fn won(&self, run: &Run) -> Option<&'a NodeReport> {
+        self.target_with_new_lease(run).filter(|report| report.member == run.plan.to)
+    }
+}
+
+impl Planner<'_> {
+    /// The time spent so far on detection, decision and action.
+    pub(crate) fn times(&self, run: &Run) -> Times {
+        let known = run.known_from.max(run.outage_from.min(run.since)).min(run.since);
+        Times {
+            detect: known.since(run.outage_from),
+            decide: run.since.since(known),
+            act: self.evidence().procedure(&run.plan).acting_time(self, run),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Verification of a finished run or of the current state, and its confidence score.
 
 use super::run::step_id;
+use crate::engine::handlers::{Evidence, Verifier};
 use crate::engine::{Engine, Run};
 use crate::model::Span;
 use crate::model::injected_bugs::{Bug, planted};
@@ -32,11 +33,25 @@ pub fn confidence(parts: &[Part]) -> u64 {
 }
 
 impl Engine {
+    /// Verifies the current state as at the end of a run, including the test write if one was
+    /// requested. Returns the parts and the confidence.
+    pub fn verify(&self) -> (Vec<Part>, u64) {
+        let parts = match self.supervisor() {
+            Some(tool) => self.planner().verify_supervised(tool),
+            None if self.evidence().shares_traffic() => self.verifier().verify_shares(),
+            None => self.verifier().verify_role(),
+        };
+        let confidence = confidence(&parts);
+        (parts, confidence)
+    }
+}
+
+impl Verifier<'_> {
     /// Verifies the end of a run from the new primary's report.
     pub(crate) fn proof(&self, run: &Run, report: &NodeReport) -> Vec<Part> {
         let age = self.nodes[&run.plan.to.node].age(self.now).unwrap_or(Span::ZERO);
         let timeline = u64::from(report.resource.position.timeline);
-        let won = self.armed(run).and_then(|a| a.epoch);
+        let won = self.evidence().armed(run).and_then(|a| a.epoch);
         let its_line = won.is_some_and(|epoch| epoch.0 == timeline);
         // The routes have their own time limits.
         let routing = run
@@ -50,43 +65,38 @@ impl Engine {
             self.quorum_part(report),
             Proof::Age { age }.part(age < RECENT),
             self.in_time(Span(self.now.since(run.since).0.saturating_sub(routing.0))),
-            match self.armed(run).and_then(|a| a.loss.as_ref()) {
+            match self.evidence().armed(run).and_then(|a| a.loss.as_ref()) {
                 // Redis is promoted beside PostgreSQL only if its own loss was accepted.
                 Some(loss) => Proof::Lost {
-                    loss: self.losses(run, Some(loss)).map_or(loss.clone(), |each| each.overall()),
+                    loss: self
+                        .redis()
+                        .losses(run, Some(loss))
+                        .map_or(loss.clone(), |each| each.overall()),
                 }
-                .part(loss.within(run.plan.max_loss_bytes) || self.policy_accepts(loss)),
+                .part(loss.within(run.plan.max_loss_bytes) || self.evidence().policy_accepts(loss)),
                 None => Proof::NoAccount.part(false),
             },
         ];
         parts.extend(self.proof_of(run, report).map(|written| written.part(true)));
         parts.extend(
-            report.resource.companion.as_ref().and_then(|redis| self.redis_part(run, redis)),
+            report
+                .resource
+                .companion
+                .as_ref()
+                .and_then(|redis| self.redis().redis_part(run, redis)),
         );
         parts
     }
 
-    /// Verifies the current state as at the end of a run, including the test write if one was
-    /// requested. Returns the parts and the confidence.
-    pub fn verify(&self) -> (Vec<Part>, u64) {
-        let parts = match self.supervisor() {
-            Some(tool) => self.verify_supervised(tool),
-            None if self.shares_traffic() => self.verify_shares(),
-            None => self.verify_role(),
-        };
-        let confidence = confidence(&parts);
-        (parts, confidence)
-    }
-
     pub(crate) fn verify_role(&self) -> Vec<Part> {
-        let mind = self.primary().and_then(|p| self.nodes.get(&p));
+        let mind = self.evidence().primary().and_then(|p| self.nodes.get(&p));
         let report = mind.and_then(|m| m.report.as_ref().zip(m.age(self.now)));
         let Some((report, age)) = report.filter(|(r, _)| r.holding.is_some()) else {
             return vec![Proof::NoHolder.part(false)];
         };
         let (epoch, timeline) = (self.durable.epoch, u64::from(report.resource.position.timeline));
         let writes = report.resource.state == ResourceState::Primary;
-        let unrouted = self.route_warning(&report.member.node);
+        let unrouted = self.routing().route_warning(&report.member.node);
         let mut parts = vec![
             // An epoch bump does not change the timeline.
             Proof::Held { epoch, timeline }.part(writes && timeline <= epoch.0),
@@ -97,14 +107,14 @@ impl Engine {
             self.test_write_part(report),
         ];
         parts.extend(unrouted.map(|said| Proof::Unrouted { said }.part(false)));
-        let outage = self.redis_outage(&report.member.node);
+        let outage = self.redis().redis_outage(&report.member.node);
         parts.extend(outage.map(|why| Proof::RedisReadOnly { why }.part(false)));
         parts
     }
 
     fn quorum_part(&self, report: &NodeReport) -> Part {
         let count = report.holding.as_ref().map_or(0, |h| h.promised_by.len());
-        let needed = self.quorum();
+        let needed = self.evidence().quorum();
         Proof::Promised { count, needed }.part(count >= needed)
     }
 
@@ -117,8 +127,9 @@ impl Engine {
         let mut failing = vec![];
         if let Some(holder) = &self.durable.holder {
             let by_itself = self.policy.strategy != Strategy::Manual;
-            failing = self.constraints(holder, PlanKind::Failover, by_itself);
-            failing.extend(self.cluster.node(&holder.node).and_then(|n| self.residency(n).0));
+            failing = self.limits().constraints(holder, PlanKind::Failover, by_itself);
+            failing
+                .extend(self.cluster.node(&holder.node).and_then(|n| self.limits().residency(n).0));
             failing.retain(|check| !check.passed);
         }
         let held = failing.is_empty();
@@ -139,7 +150,7 @@ impl Engine {
         let is_restore = last.is_some_and(|run| run.body.restore.is_some());
         let held = is_restore
             || limited.within(self.policy.max_loss_bytes)
-            || self.policy_accepts(limited);
+            || self.evidence().policy_accepts(limited);
         Proof::LostBefore { loss, plan }.part(held)
     }
 
@@ -161,10 +172,13 @@ impl Engine {
     /// The result of this run's test write. A write requested by another run does not count.
     pub(crate) fn proof_of(&self, run: &Run, report: &NodeReport) -> Option<Proof> {
         let proof = report.resource.proof.as_ref();
-        let proof = proof.filter(|p| p.epoch > run.plan.epoch && self.asked_by(run, p))?;
+        let proof =
+            proof.filter(|p| p.epoch > run.plan.epoch && self.evidence().asked_by(run, p))?;
         Some(real(report, Proof::Written { took: proof.took, at: None }))
     }
+}
 
+impl Evidence<'_> {
     pub(crate) fn asked_by(&self, run: &Run, proof: &WriteProof) -> bool {
         Checkpoint::step_of(&proof.asked) == step_id(run, StepKind::Verify)
     }

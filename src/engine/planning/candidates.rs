@@ -6,6 +6,7 @@ use std::cmp::{Ordering, Reverse};
 use super::readiness;
 use crate::engine::Engine;
 use crate::engine::evidence::disk_space;
+use crate::engine::handlers::Ranking;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Candidate, Check};
 use crate::model::topology::{Node, Role};
@@ -40,6 +41,16 @@ const NEAR: u64 = 1 << 20;
 pub const FRESH: Span = Span::secs(2);
 
 impl Engine {
+    /// The candidates for a failover of the last primary; empty if there never was one.
+    pub fn failover_candidates(&self) -> Vec<Candidate> {
+        self.durable
+            .holder
+            .as_ref()
+            .map_or(vec![], |last| self.ranking().targets(&last.node, |_| false))
+    }
+}
+
+impl Ranking<'_> {
     /// The highest WAL position reported by any node except `from`.
     pub(crate) fn furthest(&self, from: Option<&NodeId>) -> Option<Position> {
         self.cluster
@@ -55,11 +66,6 @@ impl Engine {
     /// The candidates for a role change away from `from`.
     pub(crate) fn candidates(&self, from: Option<&NodeId>) -> Vec<Candidate> {
         self.candidates_unless(from, |_| false)
-    }
-
-    /// The candidates for a failover of the last primary; empty if there never was one.
-    pub fn failover_candidates(&self) -> Vec<Candidate> {
-        self.durable.holder.as_ref().map_or(vec![], |last| self.targets(&last.node, |_| false))
     }
 
     /// The candidates for a failover of `from`. If none is eligible, the checks that are not worth
@@ -100,14 +106,14 @@ impl Engine {
             |list: &[String], word: &str| list.iter().position(|w| w == word).unwrap_or(list.len());
         // While WAL is being written, reports from different moments cannot be compared byte by
         // byte.
-        let grows = self.said().any(|r| r.holding.is_some());
+        let grows = self.evidence().said().any(|r| r.holding.is_some());
         let unit = if grows { NEAR } else { 1 };
         let place_in_log = |at: Position| {
             let behind = furthest.map_or(0, |end| end.lsn.bytes_since(at.lsn));
             (at.timeline, Reverse(behind / unit))
         };
         // What the winner cannot fetch is lost.
-        let data_first = self.policy.constraints.data_first || !self.database().fetches;
+        let data_first = self.policy.constraints.data_first || !self.evidence().database().fetches;
         let key = |(candidate, node): &(Candidate, &Node)| {
             let report = self.nodes[&node.node_id].report.as_ref();
             let position = report.map(|r| place_in_log(r.resource.position));
@@ -119,14 +125,14 @@ impl Engine {
             let before = (
                 !candidate.eligible,
                 report.filter(|_| candidate.eligible).map(|r| self.partition_costs(r)),
-                self.crash_loop_failures(&node.node_id),
+                self.limits().crash_loop_failures(&node.node_id),
                 self.gave_up(&node.node_id),
-                self.promotion_rule(&node.node_id),
+                self.limits().promotion_rule(&node.node_id),
             );
             (
                 before,
                 Reverse(first),
-                Reverse(self.stranded_redis(from, &node.node_id)),
+                Reverse(self.redis().stranded_redis(from, &node.node_id)),
                 places,
                 -node.priority,
                 Reverse(Capacity(node.capacity)),
@@ -151,7 +157,7 @@ impl Engine {
     pub(crate) fn is_waived_by_accepted_loss(&self, check: &Check) -> bool {
         use CheckName::{Lag, Redis, Refusals, Synced, Timeline};
         matches!(check.name, Refusals | Lag | Synced | Redis)
-            || check.name == Timeline && !self.database().durable_writes
+            || check.name == Timeline && !self.evidence().database().durable_writes
     }
 
     /// How often the node abandoned a promotion in this epoch.
@@ -179,9 +185,10 @@ impl Engine {
 
     /// The last reported position of a failed primary whose writes no standby had to acknowledge.
     fn lost_position(&self, from: Option<&NodeId>) -> Option<Position> {
-        let from = from.filter(|_| !self.database().durable_writes)?;
-        let serves = |r: &&NodeReport| r.holding.is_some() && self.has_fresh_report(from);
-        self.report(from).filter(|r| !serves(r)).map(|r| r.resource.position)
+        let from = from.filter(|_| !self.evidence().database().durable_writes)?;
+        let serves =
+            |r: &&NodeReport| r.holding.is_some() && self.evidence().has_fresh_report(from);
+        self.evidence().report(from).filter(|r| !serves(r)).map(|r| r.resource.position)
     }
 
     fn checks(&self, node: &Node, from: Option<&NodeId>, furthest: Option<Position>) -> Vec<Check> {
@@ -201,14 +208,14 @@ impl Engine {
                 .check(matches!(verdict, Verdict::Healthy | Verdict::Degraded)),
         ];
         checks.extend(self.drained_check(&node.node_id));
-        checks.push(self.promotion_check(&node.node_id));
-        checks.extend(self.residency(node).0);
+        checks.push(self.limits().promotion_check(&node.node_id));
+        checks.extend(self.limits().residency(node).0);
         let Some(report) = report.filter(|_| node.role != Role::Witness && !node.non_voting) else {
             return checks;
         };
         let resource = &report.resource;
         let mut measured = |check: Check| checks.push(check.reported(age));
-        let shares = self.shares_traffic();
+        let shares = self.evidence().shares_traffic();
         let runs = resource.state == ResourceState::Standby
             || shares && resource.state == ResourceState::Primary;
         measured(
@@ -277,14 +284,14 @@ impl Engine {
         let version = Some(resource.version.clone()).filter(|v| !v.is_empty());
         measured(Finding::Version { runs: version, primarys }.check(same));
         let (score, least) = (
-            crate::engine::evidence::health::usual_score(mind, &self.policy, self.now),
+            crate::engine::evidence::health::usual_score(mind, self.policy, self.now),
             self.policy.constraints.decision.target_at_least,
         );
-        let found = (runs && self.has_fresh_report(&node.node_id)).then_some(score);
+        let found = (runs && self.evidence().has_fresh_report(&node.node_id)).then_some(score);
         let fit = crate::engine::evidence::health::is_fit(mind.fit, score, least);
         measured(Finding::Health { found, runs, least }.check(fit));
         checks.extend(self.followed_check(&node.node_id));
-        checks.push(self.crash_loop_check(&node.node_id));
+        checks.push(self.limits().crash_loop_check(&node.node_id));
         checks.extend(self.refusals_check(&node.node_id));
         checks
     }
@@ -353,7 +360,7 @@ mod tests {
             r
         };
         let first = |world: &World| {
-            let table = world.engine.candidates(Some(&"n1".into()));
+            let table = world.engine.ranking().candidates(Some(&"n1".into()));
             table.first().map(|c| c.node.clone())
         };
         world.hear(at("n3", 5_000));

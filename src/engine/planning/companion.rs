@@ -1,8 +1,9 @@
 //! The Redis beside PostgreSQL: its part in a plan, a run and the cluster's state. The promoted
 //! node's agent decides whether Redis is promoted; this module forecasts and reports that.
 
+use crate::engine::Run;
+use crate::engine::handlers::RedisChecks;
 use crate::engine::procedure::StepStatus;
-use crate::engine::{Engine, Run};
 use crate::model::NodeId;
 use crate::model::database::{Companion, Losses};
 use crate::model::loss::LossAccount;
@@ -29,9 +30,9 @@ pub(super) fn candidate_check(report: &NodeReport) -> Option<Check> {
     Some(Finding::Redis { problem }.check(passed))
 }
 
-impl Engine {
-    pub(super) fn companion(&self, node: &NodeId) -> Option<&Companion> {
-        self.report(node)?.resource.companion.as_deref()
+impl<'a> RedisChecks<'a> {
+    pub(super) fn companion(&self, node: &NodeId) -> Option<&'a Companion> {
+        self.evidence().report(node)?.resource.companion.as_deref()
     }
 
     /// The position of a candidate's Redis, unless that of `from` serves and can still bring it up to date.
@@ -41,7 +42,8 @@ impl Engine {
         node: &NodeId,
     ) -> Option<crate::model::Position> {
         let serves = |from: &NodeId| {
-            self.has_fresh_report(from) && self.companion(from).is_some_and(Companion::is_primary)
+            self.evidence().has_fresh_report(from)
+                && self.companion(from).is_some_and(Companion::is_primary)
         };
         self.companion(node).filter(|_| !from.is_some_and(serves)).map(|redis| redis.facts.position)
     }
@@ -53,13 +55,15 @@ impl Engine {
         to: &NodeId,
         kind: PlanKind,
     ) -> Option<LossAccount> {
-        self.database().has_companion.then_some(())?;
+        self.evidence().database().has_companion.then_some(())?;
         let (source, by) = (self.companion(from), vec![from.clone()]);
         if kind.is_planned() && source.is_some_and(Companion::is_primary) {
             return Some(Basis::HandsOver { from: from.clone(), to: to.clone() }.proves(by, &[]));
         }
         let reached = self.companion(to).map(|redis| redis.facts.position);
-        let end = source.filter(|_| self.has_fresh_report(from)).and_then(|redis| redis.demoted);
+        let end = source
+            .filter(|_| self.evidence().has_fresh_report(from))
+            .and_then(|redis| redis.demoted);
         Some(match end.zip(reached).filter(|(end, at)| end.timeline == at.timeline && at >= end) {
             Some((end, _)) => {
                 Basis::HandedOver { holder: from.clone(), offset: end.lsn.0 }.proves(by, &[])
@@ -70,7 +74,7 @@ impl Engine {
 
     /// The data loss over both databases if the primary's host fails.
     pub(crate) fn with_redis_of_lost_host(&self, postgres: LossAccount) -> LossAccount {
-        match self.database().has_companion {
+        match self.evidence().database().has_companion {
             true => Losses { postgres, redis: Basis::NoFinalOffset.unknown() }.overall(),
             false => postgres,
         }
@@ -92,7 +96,7 @@ impl Engine {
 
     /// A Redis that is not promoted does not stop the run, so that PostgreSQL is still verified.
     pub(crate) fn redis_step(&self, run: &Run) -> StepStatus {
-        match self.won(run).and_then(|report| report.resource.companion.as_deref()) {
+        match self.evidence().won(run).and_then(|report| report.resource.companion.as_deref()) {
             Some(redis) if redis.is_primary() => StepStatus::Done(Progress::RedisPromoted),
             Some(redis) => match redis.withheld() {
                 Some(why) => StepStatus::Done(Progress::RedisWithheld { why: why.into() }),
@@ -105,8 +109,10 @@ impl Engine {
     /// The result of this run's test write on Redis; `None` while it is outstanding.
     pub(crate) fn redis_part(&self, run: &Run, redis: &Companion) -> Option<Part> {
         let refused = |why: &str| Proof::RedisReadOnly { why: why.into() }.part(false);
-        match (redis.facts.proof.as_ref().filter(|p| self.asked_by(run, p)), &redis.facts.unproved)
-        {
+        match (
+            redis.facts.proof.as_ref().filter(|p| self.evidence().asked_by(run, p)),
+            &redis.facts.unproved,
+        ) {
             _ if !redis.is_primary() => {
                 Some(refused(redis.withheld().unwrap_or(redis.facts.state.word())))
             }
@@ -118,7 +124,8 @@ impl Engine {
     /// The data loss of each database in a run that has promoted PostgreSQL.
     pub(crate) fn losses(&self, run: &Run, postgres: Option<&LossAccount>) -> Option<Losses> {
         let expected = run.plan.redis_loss.clone()?;
-        let decided = self.won(run).and_then(|r| r.resource.companion.as_ref()?.promotion.clone());
+        let decided =
+            self.evidence().won(run).and_then(|r| r.resource.companion.as_ref()?.promotion.clone());
         Some(Losses {
             postgres: postgres?.clone(),
             redis: decided.map_or(expected, |redis| redis.loss),
@@ -140,8 +147,8 @@ impl Engine {
     }
 
     /// A warning for each Redis that rejects connections, or does not replicate from the primary.
-    pub(crate) fn redis_warnings(&self, primary: &NodeId) -> impl Iterator<Item = String> {
-        self.said().filter_map(move |report| {
+    pub(crate) fn redis_warnings(self, primary: &NodeId) -> impl Iterator<Item = String> {
+        self.evidence().said().filter_map(move |report| {
             let redis = report.resource.companion.as_ref()?;
             if !redis.facts.refuses.is_empty() {
                 let (node, why) = (&report.member.node, &redis.facts.refuses);
@@ -180,7 +187,7 @@ mod tests {
                 heard.resource.companion = Some(Box::new(redis));
                 world.hear(heard);
             }
-            world.engine.candidates(Some(&"n1".into()))[0].node.to_string()
+            world.engine.ranking().candidates(Some(&"n1".into()))[0].node.to_string()
         };
         assert_eq!([ResourceState::Primary, ResourceState::Rebuilding].map(best), ["n2", "n3"]);
     }

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::{Engine, Fallen};
+use crate::engine::Fallen;
+use crate::engine::handlers::{Evidence, Limits};
 use crate::model::constraints::{Promotion, Resides};
 use crate::model::plan::{Check, PlanKind};
 use crate::model::topology::{Node, Strategy};
@@ -18,7 +19,7 @@ fn ago(now: WallTime, then: WallTime) -> Span {
     Span::millis(u64::try_from(now.0 - then.0).unwrap_or(0))
 }
 
-impl Engine {
+impl Limits<'_> {
     /// The constraints on a role change away from `from`. `by_itself`: it is automatic.
     pub(crate) fn constraints(&self, from: &Member, kind: PlanKind, by_itself: bool) -> Vec<Check> {
         let mut checks = vec![self.quorum_check()];
@@ -40,18 +41,18 @@ impl Engine {
     }
 
     fn quorum_check(&self) -> Check {
-        let reachable = self.reachable_voters();
+        let reachable = self.evidence().reachable_voters();
         let age = self
             .nodes
             .values()
             .filter_map(|m| m.age(self.now))
             .filter(|a| *a < Span::secs(2))
             .max();
-        let needed = self.quorum();
-        let found = if self.shares_traffic() {
+        let needed = self.evidence().quorum();
+        let found = if self.evidence().shares_traffic() {
             Finding::QuorumOfAgents { reachable, agents: self.nodes.len(), needed }
         } else {
-            Finding::Quorum { reachable, voters: self.voters(), needed }
+            Finding::Quorum { reachable, voters: self.evidence().voters(), needed }
         };
         Check { age, ..found.check(reachable >= needed) }
     }
@@ -63,7 +64,9 @@ impl Engine {
     }
 
     fn automation_check(&self) -> Check {
-        let Some(off) = self.automation_off() else { return Finding::AutomationOn.check(true) };
+        let Some(off) = self.evidence().automation_off() else {
+            return Finding::AutomationOn.check(true);
+        };
         let by_policy = self.durable.hold.as_ref() != Some(off);
         Finding::AutomationOff { off: off.clone(), by_policy }.check(false)
     }
@@ -91,7 +94,7 @@ impl Engine {
     }
 
     /// The times of the automatic role changes since the last acknowledgement.
-    fn automatic_role_changes(&self, from: Option<&NodeId>) -> impl Iterator<Item = WallTime> {
+    fn automatic_role_changes(self, from: Option<&NodeId>) -> impl Iterator<Item = WallTime> {
         let acknowledged = self.durable.acknowledged;
         let counts = move |m: &&crate::engine::Moved| {
             m.by_itself && m.at > acknowledged && (from.is_none() || m.from.as_ref() == from)
@@ -103,7 +106,7 @@ impl Engine {
     fn cooldown_check(&self, from: &NodeId) -> Check {
         let cooldown = self.policy.constraints.cooldown;
         let last = self
-            .automatic_role_changes(self.shares_traffic().then_some(from))
+            .automatic_role_changes(self.evidence().shares_traffic().then_some(from))
             .max()
             .map(|at| ago(self.wall, at));
         Finding::Cooldown { last, cooldown }.check(last.is_none_or(|age| age >= cooldown))
@@ -131,76 +134,6 @@ impl Engine {
         let waits =
             self.durable.restarted && up < wait && present && !self.last_primary.seen_healthy;
         Finding::Incumbent { node: waits.then(|| from.node.clone()), up, most: wait }.check(!waits)
-    }
-
-    /// The version and size of the newest voter set that a majority of its members reports, or else
-    /// of the newest that is reported at all. `(0, 0)` if there is none.
-    pub(crate) fn voter_set(&self) -> (u64, usize) {
-        let fresh = |m: &&crate::engine::evidence::node::NodeEvidence| {
-            m.age(self.now).is_some_and(|a| a < Span::secs(2))
-        };
-        // Nodes with a set from before an override were removed by it, however many of them are
-        // reachable.
-        let overrides = |version: u64| crate::model::VoterSet::overrides_of(version);
-        let reports = || self.nodes.values().filter_map(|m| m.report.as_ref());
-        let newest = reports().map(|r| overrides(r.vote.voters_version)).max().unwrap_or(0);
-        let counts = |v: &&crate::model::observation::VoteFacts| {
-            v.voters > 0 && overrides(v.voters_version) == newest
-        };
-        let sets = self
-            .nodes
-            .values()
-            .filter(fresh)
-            .filter_map(|m| m.report.as_ref())
-            .map(|r| &r.vote)
-            .filter(counts);
-        // version → how many voters it has, and how many of them report it
-        let mut versions: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
-        for vote in sets {
-            let (voters, backed) = versions.entry(vote.voters_version).or_default();
-            *voters = vote.voters;
-            *backed += usize::from(vote.votes);
-        }
-        let in_force = versions.iter().rev().find(|(_, (voters, backed))| *backed > voters / 2);
-        in_force
-            .or_else(|| versions.last_key_value())
-            .map_or((0, 0), |(version, (voters, _))| (*version, *voters))
-    }
-
-    /// The number of voters; the number of declared nodes if no agent reports a voter set.
-    pub(crate) fn voters(&self) -> usize {
-        match self.voter_set().1 {
-            0 => self.cluster.voters().count(),
-            voters => voters,
-        }
-    }
-
-    /// The votes needed to win an epoch: as configured while every declared node votes, otherwise a
-    /// majority of the voters.
-    pub(crate) fn quorum(&self) -> usize {
-        match self.voter_set() {
-            _ if self.shares_traffic() => self.cluster.quorum_size,
-            (_, 0) => self.cluster.quorum_size,
-            (_, voters) if voters == self.cluster.voters().count() => self.cluster.quorum_size,
-            (_, voters) => voters / 2 + 1,
-        }
-    }
-
-    /// The number of voters in the current set that reported recently.
-    pub(crate) fn reachable_voters(&self) -> usize {
-        if self.shares_traffic() {
-            return self.nodes.keys().filter(|n| self.is_reachable(n)).count();
-        }
-        let (version, _) = self.voter_set();
-        let votes = |m: &crate::engine::evidence::node::NodeEvidence| {
-            m.report.as_ref().is_some_and(|r| r.vote.votes && r.vote.voters_version == version)
-        };
-        // A node that has just gone silent may be the failed one, so it does not count.
-        let speaks = |m: &&crate::engine::evidence::node::NodeEvidence| {
-            m.age(self.now).is_some_and(|a| a < Span::secs(2))
-                && m.detector.silence(self.now) <= crate::engine::evidence::detector::Silence::None
-        };
-        self.nodes.values().filter(|m| speaks(m) && votes(m)).count()
     }
 
     /// The policy's promotion rule for a node, unless it has expired.
@@ -290,5 +223,77 @@ impl Engine {
         let (times, limit) = (self.recent_failures(node), self.crash_loop_limit());
         let within = self.policy.constraints.crash_loop_within;
         Finding::CrashLoop { times, within, limit }.check(times < limit)
+    }
+}
+
+impl Evidence<'_> {
+    /// The version and size of the newest voter set that a majority of its members reports, or else
+    /// of the newest that is reported at all. `(0, 0)` if there is none.
+    pub(crate) fn voter_set(&self) -> (u64, usize) {
+        let fresh = |m: &&crate::engine::evidence::node::NodeEvidence| {
+            m.age(self.now).is_some_and(|a| a < Span::secs(2))
+        };
+        // Nodes with a set from before an override were removed by it, however many of them are
+        // reachable.
+        let overrides = |version: u64| crate::model::VoterSet::overrides_of(version);
+        let reports = || self.nodes.values().filter_map(|m| m.report.as_ref());
+        let newest = reports().map(|r| overrides(r.vote.voters_version)).max().unwrap_or(0);
+        let counts = |v: &&crate::model::observation::VoteFacts| {
+            v.voters > 0 && overrides(v.voters_version) == newest
+        };
+        let sets = self
+            .nodes
+            .values()
+            .filter(fresh)
+            .filter_map(|m| m.report.as_ref())
+            .map(|r| &r.vote)
+            .filter(counts);
+        // version → how many voters it has, and how many of them report it
+        let mut versions: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
+        for vote in sets {
+            let (voters, backed) = versions.entry(vote.voters_version).or_default();
+            *voters = vote.voters;
+            *backed += usize::from(vote.votes);
+        }
+        let in_force = versions.iter().rev().find(|(_, (voters, backed))| *backed > voters / 2);
+        in_force
+            .or_else(|| versions.last_key_value())
+            .map_or((0, 0), |(version, (voters, _))| (*version, *voters))
+    }
+
+    /// The number of voters; the number of declared nodes if no agent reports a voter set.
+    pub(crate) fn voters(&self) -> usize {
+        match self.voter_set().1 {
+            0 => self.cluster.voters().count(),
+            voters => voters,
+        }
+    }
+
+    /// The votes needed to win an epoch: as configured while every declared node votes, otherwise a
+    /// majority of the voters.
+    pub(crate) fn quorum(&self) -> usize {
+        match self.voter_set() {
+            _ if self.shares_traffic() => self.cluster.quorum_size,
+            (_, 0) => self.cluster.quorum_size,
+            (_, voters) if voters == self.cluster.voters().count() => self.cluster.quorum_size,
+            (_, voters) => voters / 2 + 1,
+        }
+    }
+
+    /// The number of voters in the current set that reported recently.
+    pub(crate) fn reachable_voters(&self) -> usize {
+        if self.shares_traffic() {
+            return self.nodes.keys().filter(|n| self.is_reachable(n)).count();
+        }
+        let (version, _) = self.voter_set();
+        let votes = |m: &crate::engine::evidence::node::NodeEvidence| {
+            m.report.as_ref().is_some_and(|r| r.vote.votes && r.vote.voters_version == version)
+        };
+        // A node that has just gone silent may be the failed one, so it does not count.
+        let speaks = |m: &&crate::engine::evidence::node::NodeEvidence| {
+            m.age(self.now).is_some_and(|a| a < Span::secs(2))
+                && m.detector.silence(self.now) <= crate::engine::evidence::detector::Silence::None
+        };
+        self.nodes.values().filter(|m| speaks(m) && votes(m)).count()
     }
 }

@@ -2,9 +2,9 @@
 //! now. The candidate repeats the same computation with the actual grants.
 
 use super::candidates;
-use crate::engine::Engine;
 use crate::engine::evidence::detector::Silence;
 use crate::engine::evidence::node::NodeEvidence;
+use crate::engine::handlers::Ranking;
 use crate::lease::{Account, EpochSync, Testimony};
 use crate::model::loss::LossAccount;
 use crate::model::observation::{NodeReport, ResourceState};
@@ -12,12 +12,12 @@ use crate::model::plan::{Candidate, PlanKind};
 use crate::model::words::{Basis, Excluded};
 use crate::model::{Member, NodeId, SyncStage, VoterSet};
 
-impl Engine {
+impl Ranking<'_> {
     /// The expected data loss. The candidate computes it again from the grants, and refuses to
     /// promote beyond the limit.
     pub(crate) fn expected_loss(&self, from: &Member, to: &Member, kind: PlanKind) -> LossAccount {
-        if kind.is_planned() && !self.database().durable_writes {
-            if self.hung_redis(&from.node).is_some() {
+        if kind.is_planned() && !self.evidence().database().durable_writes {
+            if self.redis().hung_redis(&from.node).is_some() {
                 return Basis::NoFinalOffset.unknown();
             }
             let basis = Basis::HandsOver { from: from.node.clone(), to: to.node.clone() };
@@ -71,16 +71,18 @@ impl Engine {
     /// What a partition from running voters costs a candidate: its majority, and its proof of zero loss.
     pub(super) fn partition_costs(&self, candidate: &NodeReport) -> (bool, bool) {
         let votes = |node: &&NodeId| {
-            self.report(node).is_some_and(|report| report.vote.votes) && self.is_reachable(node)
+            self.evidence().report(node).is_some_and(|report| report.vote.votes)
+                && self.evidence().is_reachable(node)
         };
         let unreached = candidate.unreached().filter(votes).count();
-        if unreached == 0 || self.shares_traffic() {
+        if unreached == 0 || self.evidence().shares_traffic() {
             return (false, false);
         }
         let is_proved = self.loss_without_nodes(&[], &candidate.member).within(0);
         (
-            self.reachable_voters().saturating_sub(unreached) <= candidate.vote.voters / 2,
-            self.database().fetches && !is_proved,
+            self.evidence().reachable_voters().saturating_sub(unreached)
+                <= candidate.vote.voters / 2,
+            self.evidence().database().fetches && !is_proved,
         )
     }
 
@@ -90,7 +92,7 @@ impl Engine {
         gone: Option<&Member>,
         lost: &[NodeId],
     ) -> Option<Account> {
-        let (version, _) = self.voter_set();
+        let (version, _) = self.evidence().voter_set();
         let reports = || self.nodes.values().filter_map(|m| m.report.as_ref());
         let set = reports().map(|r| &r.vote).find(|v| v.voters_version == version)?;
         let voters = VoterSet { version, members: set.members.iter().cloned().collect() };
@@ -100,10 +102,14 @@ impl Engine {
         // Epoch history stays true, so stale reports count too.
         let known = reports().flat_map(|r| r.vote.history.clone()).chain(self.last_known());
         let mut account = Account::forecast(voters, candidate.clone(), has_data, known.collect())
-            .of_database(self.database());
+            .of_database(self.evidence().database());
         // The plane may reach voters whose grants and WAL the candidate cannot get.
-        let unreached: Vec<_> =
-            self.report(&candidate.node).into_iter().flat_map(NodeReport::unreached).collect();
+        let unreached: Vec<_> = self
+            .evidence()
+            .report(&candidate.node)
+            .into_iter()
+            .flat_map(NodeReport::unreached)
+            .collect();
         for report in self.nodes.values().filter(|m| self.could_grant(m, version)) {
             let Some(report) = report.report.as_ref() else { continue };
             let node = &report.member.node;

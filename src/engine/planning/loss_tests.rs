@@ -32,7 +32,7 @@ fn account(reports: &[NodeReport], to: &str, kind: PlanKind) -> LossAccount {
         }
         world.pass(100);
     }
-    world.engine.expected_loss(&member("n1"), &member(to), kind)
+    world.engine.ranking().expected_loss(&member("n1"), &member(to), kind)
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Requests for plans, and the checks that the procedures share when they draft one.
 
 use crate::engine::decision::RuleId;
-use crate::engine::{Engine, procedure, rules};
+use crate::engine::handlers::{Evidence, Limits, Planner, Ranking, Runner};
+use crate::engine::{procedure, rules};
 use crate::model::loss::LossAccount;
 use crate::model::plan::{Candidate, Check, Plan, PlanKind, Proposal};
 use crate::model::readiness::Slot;
@@ -52,37 +53,43 @@ impl NoPlan {
     }
 }
 
-impl Engine {
+impl Runner<'_> {
     /// Builds a plan for a role change, and takes the next plan number.
     ///
     /// # Errors
     /// The failed check with its hint, and the rule to record it under.
     pub(crate) fn make_plan(&mut self, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        let plan = self.draft(wish)?;
+        let plan = self.planner().draft(wish)?;
         self.durable.plans = plan.number;
         Ok(plan)
     }
+}
 
+impl Planner<'_> {
     /// The plan that would be made now; nothing changes.
     ///
     /// # Errors
     /// As [`Engine::make_plan`].
     pub(crate) fn draft(&self, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         let what = &wish.what;
-        if what.rollout.is_some() && what.restore.is_none() && !self.is_service() {
+        if what.rollout.is_some() && what.restore.is_none() && !self.evidence().is_service() {
             return Err(NoPlan::new(Refusal::Rollout {
                 why: "a rollout needs a cluster with engine: service".into(),
             }));
         }
-        self.procedure_for(what).draft(self, wish)
+        self.evidence().procedure_for(what).draft(self, wish)
     }
+}
 
+impl Evidence<'_> {
     /// Whether the loss is unknown, and the policy accepts that for this database.
     pub(crate) fn policy_accepts(&self, loss: &LossAccount) -> bool {
         matches!(loss, LossAccount::Unknown { .. })
             && self.policy.accepts_unknown_loss(self.cluster.engine)
     }
+}
 
+impl Limits<'_> {
     /// The policy's constraints on such a plan, if all of them pass.
     ///
     /// # Errors
@@ -110,7 +117,9 @@ impl Engine {
         }
         Ok(constraints)
     }
+}
 
+impl<'a> Ranking<'a> {
     /// The node with data that regions, sites, priorities and capacity put first.
     pub(crate) fn preferred(&self) -> Option<NodeId> {
         self.cluster
@@ -131,7 +140,11 @@ impl Engine {
     }
 
     /// Each replication slot of `from`, with the usable slot of the same name on `to`, if any.
-    fn slots_at(&self, from: &NodeId, to: &NodeId) -> impl Iterator<Item = (&Slot, Option<&Slot>)> {
+    fn slots_at(
+        self,
+        from: &NodeId,
+        to: &NodeId,
+    ) -> impl Iterator<Item = (&'a Slot, Option<&'a Slot>)> {
         let of = |node: &NodeId| {
             let serving =
                 self.nodes[node].report.as_ref().and_then(|r| r.resource.serving.as_ref());

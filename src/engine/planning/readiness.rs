@@ -2,7 +2,7 @@
 //! its replay is not blocked, and the other nodes could replicate from it.
 
 use super::candidates::FRESH;
-use crate::engine::Engine;
+use crate::engine::handlers::Ranking;
 use crate::model::observation::{Blocked, Certificate, NodeReport, ResourceFacts};
 use crate::model::plan::{Candidate, Check};
 use crate::model::readiness::Serving;
@@ -74,7 +74,7 @@ fn is_transient(check: &Check) -> bool {
     )
 }
 
-impl Engine {
+impl Ranking<'_> {
     /// The warning that no standby could take over from `primary` because of a lasting problem that
     /// is not shown elsewhere. `None` if one could, or if the cause is transient or a promotion
     /// rule.
@@ -172,7 +172,8 @@ mod tests {
             n3.resource.serving = Some(Serving { reaches: vec![reach], ..Serving::default() });
             [n2, n3]
         };
-        let passed = |world: &World| world.engine.followed_check(&"n2".into()).unwrap().passed;
+        let passed =
+            |world: &World| world.engine.ranking().followed_check(&"n2".into()).unwrap().passed;
         let mut hear = |pid, age| {
             said(pid, age).into_iter().for_each(|report| world.hear(report));
             passed(&world)
@@ -213,7 +214,7 @@ mod tests {
                 told.resource.serving = Some(Serving { slots: vec![slot], ..Serving::default() });
                 world.hear(told);
             }
-            world.engine.slot_warnings(&"n1".into(), &"n2".into()).unwrap_or_default()
+            world.engine.ranking().slot_warnings(&"n1".into(), &"n2".into()).unwrap_or_default()
         };
         assert_eq!(said(true, false), "");
         assert!(said(true, true).contains("missing on n2: feed"));

@@ -1,17 +1,19 @@
 //! A primary that keeps its lease while its Redis accepts no writes. Its agent does not kill a server
 //! whose data is in memory, so replacing it takes a switchover, which kills it if it does not respond.
 
-use crate::engine::Engine;
+use crate::engine::handlers::RedisChecks;
 use crate::model::NodeId;
 use crate::model::observation::{Blocked, NodeReport, ResourceState};
 
-impl Engine {
-    fn holding_report(&self, primary: &NodeId) -> Option<&NodeReport> {
-        self.report(primary).filter(|r| r.holding.is_some() && self.has_fresh_report(primary))
+impl<'a> RedisChecks<'a> {
+    fn holding_report(&self, primary: &NodeId) -> Option<&'a NodeReport> {
+        self.evidence()
+            .report(primary)
+            .filter(|r| r.holding.is_some() && self.evidence().has_fresh_report(primary))
     }
 
     /// Why the primary's Redis has not responded for a lease; `None` if it has.
-    pub(crate) fn hung_redis(&self, primary: &NodeId) -> Option<&str> {
+    pub(crate) fn hung_redis(&self, primary: &NodeId) -> Option<&'a str> {
         let report = self.holding_report(primary)?;
         let redis = report.resource.redis()?;
         let lasts = u64::try_from(report.sent.0 - redis.since.0).ok()?;

@@ -2,27 +2,29 @@
 //! commit, so it loses nothing unless another node may have won an epoch since.
 
 use super::candidates::{FRESH, freshness_check, supervisor_check, votes_check};
-use crate::engine::Engine;
 use crate::engine::evidence::disk_space;
+use crate::engine::handlers::{Evidence, Ranking};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Candidate, Check};
 use crate::model::words::Finding;
 use crate::model::{Member, NodeId};
 
-impl Engine {
+impl<'a> Evidence<'a> {
     /// Whether the node's last report is fresh.
     pub(crate) fn has_fresh_report(&self, node: &NodeId) -> bool {
         self.nodes.get(node).and_then(|m| m.age(self.now)).is_some_and(|age| age <= FRESH)
     }
 
     /// All fresh reports.
-    pub(crate) fn said(&self) -> impl Iterator<Item = &NodeReport> {
+    pub(crate) fn said(self) -> impl Iterator<Item = &'a NodeReport> {
         self.nodes
             .values()
-            .filter(|m| m.age(self.now).is_some_and(|age| age <= FRESH))
+            .filter(move |m| m.age(self.now).is_some_and(|age| age <= FRESH))
             .filter_map(|m| m.report.as_ref())
     }
+}
 
+impl Ranking<'_> {
     /// The candidates for a resume: the former primary with its own checks, then the others.
     pub(crate) fn resume_table(&self, from: &Member) -> Vec<Candidate> {
         let checks = self.resume_checks(from);
@@ -40,12 +42,12 @@ impl Engine {
     pub(crate) fn resume_checks(&self, from: &Member) -> Vec<Check> {
         let mind = &self.nodes[&from.node];
         let age = mind.age(self.now);
-        let holder = self.said().find(|r| r.holding.is_some());
+        let holder = self.evidence().said().find(|r| r.holding.is_some());
         let node = holder.map(|r| r.member.node.clone());
         let mut checks =
             vec![Finding::Holder { node }.check(holder.is_none()), freshness_check(age)];
-        checks.push(self.promotion_check(&from.node));
-        checks.extend(self.cluster.node(&from.node).and_then(|n| self.residency(n).0));
+        checks.push(self.limits().promotion_check(&from.node));
+        checks.extend(self.cluster.node(&from.node).and_then(|n| self.limits().residency(n).0));
         let Some(report) = mind.report.as_ref() else { return checks };
         let same = report.member == *from;
         let (state, fault) = (report.resource.state.clone(), report.data_fault.clone());
@@ -61,7 +63,7 @@ impl Engine {
         checks.extend(measured.map(|check| check.reported(age)));
         checks.extend(supervisor_check(report));
         // After a restart it may have older data than a standby, and would overwrite that one's.
-        if !self.database().durable_writes {
+        if !self.evidence().database().durable_writes {
             let (own, others) = (report.resource.position, self.furthest(Some(&from.node)));
             let ahead = others.filter(|others| *others > own);
             let lag = ahead.map_or(0, |others| others.lsn.bytes_since(own.lsn).max(1));

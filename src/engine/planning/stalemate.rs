@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::candidates;
-use crate::engine::{Engine, Run};
+use crate::engine::Run;
+use crate::engine::handlers::{Ranking, Runner};
 use crate::model::loss::LossAccount;
 use crate::model::observation::ArmedStage;
 use crate::model::plan::Check;
@@ -37,10 +38,10 @@ pub(crate) struct Stalemate {
     unknown: Option<String>,
 }
 
-impl Engine {
+impl Ranking<'_> {
     /// The facts that the data-loss assessment and fencing depend on, without those that an attempt
     /// itself changes. The strings are journaled and compared, never shown.
-    fn evidence(&self) -> Vec<String> {
+    fn vote_evidence(&self) -> Vec<String> {
         let reach = |age: Option<Span>| age.is_some_and(|age| age <= candidates::FRESH);
         let of = |(node, mind): (&NodeId, &crate::engine::evidence::node::NodeEvidence)| {
             let heard = mind.verdict <= Verdict::Degraded && reach(mind.age(self.now));
@@ -73,6 +74,31 @@ impl Engine {
         evidence
     }
 
+    /// The unknown data loss that a candidate found, as long as the evidence is unchanged.
+    pub(crate) fn found_unknown(&self) -> Option<LossAccount> {
+        let why = self.attempts.stalemate.unknown.as_ref()?;
+        let stands = self.vote_evidence() == self.attempts.stalemate.evidence;
+        stands.then(|| LossAccount::Unknown { why: why.clone() })
+    }
+
+    /// Whether the voter recently withheld its grant several times in a row.
+    pub(crate) fn withholds(&self, node: &NodeId) -> bool {
+        let lately = |at: Timestamp| self.now.since(at) < WITHHELD_FOR;
+        self.attempts
+            .withheld
+            .get(node)
+            .is_some_and(|(count, at)| *count >= EQUAL_MAX && lately(*at))
+    }
+
+    /// Fails if the candidate has refused too often on the current evidence.
+    pub(crate) fn refusals_check(&self, node: &NodeId) -> Option<Check> {
+        let (count, why) = self.attempts.stalemate.refusals.get(node)?;
+        let again = *count < EQUAL_MAX || self.vote_evidence() != self.attempts.stalemate.evidence;
+        Some(Finding::Refusals { times: *count, limit: EQUAL_MAX, said: why.clone() }.check(again))
+    }
+}
+
+impl Runner<'_> {
     /// Counts a refusal if the run ended because its candidate abandoned the promotion.
     pub(crate) fn note_refusal(&mut self, run: &Run) {
         let to = &run.plan.to.node;
@@ -102,7 +128,7 @@ impl Engine {
         if !missing.is_empty() {
             return;
         }
-        let evidence = self.evidence();
+        let evidence = self.ranking().vote_evidence();
         if evidence != self.attempts.stalemate.evidence {
             self.attempts.stalemate = Stalemate { evidence, ..Stalemate::default() };
         }
@@ -111,28 +137,5 @@ impl Engine {
         if let (EQUAL_MAX.., Some(LossAccount::Unknown { why })) = (known.0, armed.loss) {
             self.attempts.stalemate.unknown = Some(why);
         }
-    }
-
-    /// The unknown data loss that a candidate found, as long as the evidence is unchanged.
-    pub(crate) fn found_unknown(&self) -> Option<LossAccount> {
-        let why = self.attempts.stalemate.unknown.as_ref()?;
-        let stands = self.evidence() == self.attempts.stalemate.evidence;
-        stands.then(|| LossAccount::Unknown { why: why.clone() })
-    }
-
-    /// Whether the voter recently withheld its grant several times in a row.
-    pub(crate) fn withholds(&self, node: &NodeId) -> bool {
-        let lately = |at: Timestamp| self.now.since(at) < WITHHELD_FOR;
-        self.attempts
-            .withheld
-            .get(node)
-            .is_some_and(|(count, at)| *count >= EQUAL_MAX && lately(*at))
-    }
-
-    /// Fails if the candidate has refused too often on the current evidence.
-    pub(crate) fn refusals_check(&self, node: &NodeId) -> Option<Check> {
-        let (count, why) = self.attempts.stalemate.refusals.get(node)?;
-        let again = *count < EQUAL_MAX || self.evidence() != self.attempts.stalemate.evidence;
-        Some(Finding::Refusals { times: *count, limit: EQUAL_MAX, said: why.clone() }.check(again))
     }
 }

@@ -4,6 +4,7 @@
 use super::plans;
 use crate::engine::decision::{DecisionBuilder, RuleId};
 use crate::engine::evidence::{detector, health};
+use crate::engine::handlers::{Automation, Evidence, Phases, Planner, Recovery};
 use crate::engine::{
     Engine, Fallen, GATHER_MAX, Pending, RETRY_AFTER, RETRY_PLANNED, remember, rules,
 };
@@ -38,15 +39,25 @@ enum Trigger {
 }
 
 impl Engine {
+    /// The preferred node, if it is a standby that has been healthy long enough for a failback.
+    pub(crate) fn failback_ready(&self) -> Option<NodeId> {
+        let primary = self.evidence().primary().filter(|_| !self.evidence().shares_traffic())?;
+        self.ranking()
+            .preferred()
+            .filter(|home| *home != primary && self.ranking().failback_check(home).is_ok())
+    }
+}
+
+impl Automation<'_> {
     /// Decides whether a role change is needed. Called only while no plan is running.
     pub(crate) fn consider(&mut self, making: &mut DecisionBuilder) {
-        let Some(primary) = self.subject() else { return };
+        let Some(primary) = self.evidence().subject() else { return };
         self.drop_outdated_plan(making);
         self.consider_directed(making);
         if self.durable.run.is_some() {
             return;
         }
-        if self.shares_disagree()
+        if self.health().shares_disagree()
             && self.durable.pending.is_none()
             && self.now >= self.triggers.planned_at
         {
@@ -60,7 +71,7 @@ impl Engine {
                 return;
             }
         }
-        if self.sheds_needlessly()
+        if self.planner().sheds_needlessly()
             && self.durable.pending.is_none()
             && self.now >= self.triggers.planned_at
         {
@@ -79,7 +90,7 @@ impl Engine {
             Verdict::Failed => self.consider_failed(making, &primary),
             Verdict::Suspect => {
                 if self.durable.phase == Phase::Steady {
-                    self.enter(
+                    self.phases().enter(
                         making,
                         rules::SUSPECTING,
                         Phase::Suspecting,
@@ -87,13 +98,13 @@ impl Engine {
                     );
                 }
                 let is_free = self.durable.pending.is_none();
-                if is_free && self.should_move_for_redis(&primary) {
+                if is_free && self.redis().should_move_for_redis(&primary) {
                     self.move_for_redis(making, &primary);
                 }
             }
             // The node is reachable, but reports that it is not primary.
             Verdict::Healthy | Verdict::Degraded if !self.serves(&primary) => {
-                if self.lease_recheck_elapsed() {
+                if self.planner().lease_recheck_elapsed() {
                     self.consider_failed(making, &primary);
                 }
             }
@@ -103,8 +114,9 @@ impl Engine {
                 {
                     let plan = self.durable.pending.as_ref().map(|p| &p.plan);
                     let whom = plan.and_then(|p| p.demoted()).unwrap_or(&primary).clone();
-                    self.drop_pending("is no longer valid", &format!("{whom} is reachable again"));
-                    self.enter(
+                    self.phases()
+                        .drop_pending("is no longer valid", &format!("{whom} is reachable again"));
+                    self.phases().enter(
                         making,
                         rules::WORLD_MOVED,
                         Phase::Steady,
@@ -113,7 +125,7 @@ impl Engine {
                 }
                 match self.durable.phase {
                     Phase::Suspecting | Phase::Deciding => {
-                        self.enter(
+                        self.phases().enter(
                             making,
                             rules::HEARD_AGAIN,
                             Phase::Steady,
@@ -127,8 +139,8 @@ impl Engine {
                             .as_ref()
                             .is_some_and(|p| p.plan.epoch != self.durable.epoch) =>
                     {
-                        self.drop_pending("is no longer valid", "its epoch has ended");
-                        self.enter(
+                        self.phases().drop_pending("is no longer valid", "its epoch has ended");
+                        self.phases().enter(
                             making,
                             rules::WORLD_MOVED,
                             Phase::Steady,
@@ -138,7 +150,7 @@ impl Engine {
                     Phase::Stabilising
                         if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
                     {
-                        self.enter(making, rules::STABLE, Phase::Steady, "stable".into());
+                        self.phases().enter(making, rules::STABLE, Phase::Steady, "stable".into());
                     }
                     Phase::Steady if self.durable.pending.is_none() => {
                         self.consider_planned_change(making, &primary)
@@ -146,7 +158,7 @@ impl Engine {
                     Phase::NeedsPerson | Phase::Aborted | Phase::RolledBack
                         if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
                     {
-                        self.enter(
+                        self.phases().enter(
                             making,
                             rules::STABLE,
                             Phase::Steady,
@@ -158,48 +170,28 @@ impl Engine {
             }
             Verdict::Unknown => {}
         }
-        self.expire_pending(making);
-    }
-
-    /// Whether the primary has had time to confirm its lease with the voters after a restart, which
-    /// takes at most one lease duration.
-    pub(crate) fn lease_recheck_elapsed(&self) -> bool {
-        let asks_since = self
-            .last_primary
-            .last_writable
-            .max(self.last_primary.epoch_since)
-            .max(self.plane.started);
-        self.now.since(asks_since) > self.cluster.lease
+        self.phases().expire_pending(making);
     }
 
     /// Whether the node reports that it holds the lease. Always true with traffic shares.
     fn serves(&self, node: &NodeId) -> bool {
-        self.shares_traffic()
+        self.evidence().shares_traffic()
             || self.nodes[node].report.as_ref().is_some_and(|r| r.holding.is_some())
-    }
-
-    /// The node whose failure matters: the primary or, with several writable nodes, the least
-    /// healthy.
-    pub(crate) fn subject(&self) -> Option<NodeId> {
-        if self.shares_traffic() { self.least_healthy() } else { self.primary() }
     }
 
     /// The node to fail back to, if the preferred node is not primary or a node has less than its
     /// declared share.
     fn failback_due_to(&self, primary: &NodeId) -> Option<NodeId> {
-        if self.shares_traffic() {
+        if self.evidence().shares_traffic() {
             let lacking = |n: &&crate::model::topology::Node| {
-                self.declared(n) > self.units(&n.node_id) && !self.is_left_out(n)
+                self.sharing().declared(n) > self.sharing().units(&n.node_id)
+                    && !self.sharing().is_left_out(n)
             };
             return self.cluster.data_nodes().find(lacking).map(|n| n.node_id.clone());
         }
-        self.preferred().filter(|home| home != primary && !self.durable.drained.contains(home))
-    }
-
-    /// The preferred node, if it is a standby that has been healthy long enough for a failback.
-    pub(crate) fn failback_ready(&self) -> Option<NodeId> {
-        let primary = self.primary().filter(|_| !self.shares_traffic())?;
-        self.preferred().filter(|home| *home != primary && self.failback_check(home).is_ok())
+        self.ranking()
+            .preferred()
+            .filter(|home| home != primary && !self.durable.drained.contains(home))
     }
 
     /// Drops a pending plan that is out of date. The policy's plan would only be refused, so it is
@@ -210,9 +202,11 @@ impl Engine {
         let ours = |p: &Pending| p.plan.is_by_policy();
         let pointless = |p: &Pending| match p.plan.kind.is_planned() {
             true => p.plan.demoted().is_some_and(failed),
-            false => {
-                self.moved(&p.plan).iter().any(|change| matches!(change, words::Moved::Loss { .. }))
-            }
+            false => self
+                .planner()
+                .moved(&p.plan)
+                .iter()
+                .any(|change| matches!(change, words::Moved::Loss { .. })),
         };
         // Approvers are not asked to sign a plan whose epoch is over.
         let outdated = |p: &Pending| p.expires.is_some() && p.plan.epoch != self.durable.epoch;
@@ -223,7 +217,7 @@ impl Engine {
             self.pending_plan.outdated_since = None;
             return;
         };
-        let moved = self.moved(&pending.plan);
+        let moved = self.planner().moved(&pending.plan);
         if moved.is_empty() {
             self.pending_plan.outdated_since = None;
             return;
@@ -238,10 +232,12 @@ impl Engine {
         let why = joined(moved, "; ");
         let instead = ours(&pending)
             .then(|| {
-                self.draft(&plans::PlanRequest::by_policy(&pending.plan.requested_by, "")).ok()
+                self.planner()
+                    .draft(&plans::PlanRequest::by_policy(&pending.plan.requested_by, ""))
+                    .ok()
             })
             .flatten();
-        self.set_plan_notice(match instead {
+        self.phases().set_plan_notice(match instead {
             Some(new) => format!("plan changed: {}, because {why}; review it again", {
                 changed(&pending.plan, &new)
             }),
@@ -253,7 +249,7 @@ impl Engine {
         } else {
             self.durable.phase
         };
-        self.enter(making, rules::WORLD_MOVED, phase, text);
+        self.phases().enter(making, rules::WORLD_MOVED, phase, text);
         self.triggers.retry_at = self.now;
     }
 
@@ -264,7 +260,7 @@ impl Engine {
             // Too few samples to call it unhealthy.
             return;
         }
-        let score = health::usual_score(&self.nodes[primary], &self.policy, self.now);
+        let score = health::usual_score(&self.nodes[primary], self.policy, self.now);
         let classes = &self.policy.constraints.decision;
         let class = health::decide(self.last_primary.low_since.is_some(), score, classes);
         if class == DecisionClass::None {
@@ -274,7 +270,7 @@ impl Engine {
         let home = self
             .failback_due_to(primary)
             .filter(|_| self.policy.constraints.failback.automatic && by_itself);
-        if self.should_move_for_redis(primary) {
+        if self.redis().should_move_for_redis(primary) {
             self.move_for_redis(making, primary);
         } else if class != DecisionClass::None {
             let since = *self.last_primary.low_since.get_or_insert(self.now);
@@ -292,7 +288,7 @@ impl Engine {
                 self.start_automatic_change(making, rules::GRACEFUL, Trigger::Graceful, &reason);
             }
         } else if let Some(home) = home.filter(|home| {
-            self.failback_check(home).is_ok() && self.now >= self.triggers.planned_at
+            self.ranking().failback_check(home).is_ok() && self.now >= self.triggers.planned_at
         }) {
             self.start_automatic_change(
                 making,
@@ -324,24 +320,31 @@ impl Engine {
         let (failback, settle) = (why == Trigger::Failback, why == Trigger::Settle);
         let mut wish = plans::PlanRequest::by_policy(&requested, reason);
         (wish.what.failback, wish.settle) = (failback, settle);
-        match self.make_plan(&wish) {
+        match self.runner().make_plan(&wish) {
             Ok(plan) => {
                 self.triggers.refusal.clear();
                 let (digest, data) = plan.sealed();
                 let text = format!("{reason}: plan {}: {}", digest.short(), plans::summary(&plan));
-                self.note(making, rule, "plane", "plan", text, data);
+                self.evidence().note(making, rule, "plane", "plan", text, data);
                 if self.policy.strategy == Strategy::Manual {
-                    self.await_approval(plan, digest);
-                    self.set_phase(Phase::AwaitingApproval);
+                    self.phases().await_approval(plan, digest);
+                    self.phases().set_phase(Phase::AwaitingApproval);
                 } else {
-                    self.begin(making, plan, None, None);
+                    self.runner().begin(making, plan, None, None);
                 }
             }
             Err(refusal) => {
                 if is_new_refusal(&refusal.why.to_string(), &self.triggers.refusal) {
                     let data = serde_json::to_value(&refusal.checks).unwrap_or_default();
                     let text = format!("{reason}, but the role change is blocked: {}", refusal.why);
-                    self.note(making, rules::NO_GOOD_TARGET, "plane", "refusal", text, data);
+                    self.evidence().note(
+                        making,
+                        rules::NO_GOOD_TARGET,
+                        "plane",
+                        "refusal",
+                        text,
+                        data,
+                    );
                     self.triggers.refusal = refusal.why.to_string();
                 }
             }
@@ -350,7 +353,7 @@ impl Engine {
 
     fn consider_failed(&mut self, making: &mut DecisionBuilder, primary: &NodeId) {
         // The verdict dates from before this plane stalled. Give the node time to contradict it.
-        if !self.is_released()
+        if !self.evidence().is_released()
             && self.nodes[primary].is_silent_since_stall(self.now, self.plane.started)
         {
             return;
@@ -363,13 +366,13 @@ impl Engine {
             remember(&mut self.durable.fallen, Fallen { at, node: primary.clone() });
             // An earlier plan's retry delay does not apply to this failure.
             self.triggers.retry_at = self.now;
-            let rule = if self.is_released() { rules::GAVE_BACK } else { rules::FAILED };
+            let rule = if self.evidence().is_released() { rules::GAVE_BACK } else { rules::FAILED };
             let text = if self.nodes[primary].verdict == Verdict::Failed {
                 format!("{primary} failed: {why}")
             } else {
                 format!("{primary} is reachable but has not resumed as primary: {why}")
             };
-            self.enter(making, rule, Phase::Deciding, text);
+            self.phases().enter(making, rule, Phase::Deciding, text);
         }
         let decides = matches!(self.durable.phase, Phase::Deciding)
             || (matches!(
@@ -381,15 +384,15 @@ impl Engine {
         }
         let requested = plan::by_policy(&self.policy.policy_id);
         let reason = self.nodes[primary].why.to_string();
-        let mut made = self.make_plan(&plans::PlanRequest::by_policy(&requested, &reason));
+        let mut made = self.runner().make_plan(&plans::PlanRequest::by_policy(&requested, &reason));
         // No standby can take over, but the former primary may be back. Under an automatic policy
         // its agent resumes without a plan, unless it wrote nothing in the epoch that it won: it
         // then does not regard itself as the last primary.
-        let asks = self.policy.strategy == Strategy::Manual || self.is_unwritten();
+        let asks = self.policy.strategy == Strategy::Manual || self.evidence().is_unwritten();
         if made.is_err() && asks {
             let mut wish = plans::PlanRequest::by_policy(&requested, &reason);
             wish.what.resume = true;
-            made = self.make_plan(&wish).or(made);
+            made = self.runner().make_plan(&wish).or(made);
         }
         match made {
             Ok(plan) => {
@@ -397,7 +400,7 @@ impl Engine {
                 let (digest, data) = plan.sealed();
                 let summary = plans::summary(&plan);
                 if self.policy.strategy == Strategy::Manual {
-                    self.note(
+                    self.evidence().note(
                         making,
                         rules::PLAN_WAITS,
                         "plane",
@@ -405,16 +408,16 @@ impl Engine {
                         format!("plan {}: {summary}; waiting for approval", digest.short()),
                         data,
                     );
-                    self.await_approval(plan, digest);
-                    self.set_phase(Phase::AwaitingApproval);
+                    self.phases().await_approval(plan, digest);
+                    self.phases().set_phase(Phase::AwaitingApproval);
                 } else {
                     // No operator reads this plan before it runs, so put the lost slots in the
                     // audit record.
-                    let lost = self.slot_warnings(primary, &plan.to.node);
+                    let lost = self.ranking().slot_warnings(primary, &plan.to.node);
                     let lost = lost.map_or(String::new(), |slots| format!("; {slots}"));
                     let text = format!("plan {}: {summary}{lost}", digest.short());
-                    self.note(making, rules::PLAN_RUNS, "plane", "plan", text, data);
-                    self.begin(making, plan, None, None);
+                    self.evidence().note(making, rules::PLAN_RUNS, "plane", "plan", text, data);
+                    self.runner().begin(making, plan, None, None);
                 }
             }
             Err(refusal) => {
@@ -425,23 +428,73 @@ impl Engine {
                 if news {
                     let data = serde_json::to_value(&refusal.checks).unwrap_or_default();
                     let text = format!("failover is blocked: {}", self.triggers.refusal);
-                    self.note(making, refusal.rule, "plane", "refusal", text, data);
+                    self.evidence().note(making, refusal.rule, "plane", "refusal", text, data);
                 }
-                let waits = match self.comes_back() {
+                let waits = match self.recovery().comes_back() {
                     Some(_) => Phase::Deciding,
                     None => Phase::NeedsPerson,
                 };
-                self.set_phase(waits);
+                self.phases().set_phase(waits);
             }
         }
     }
 
+    /// Whether to wait briefly after a step-down, while the standbys detach and report their final
+    /// LSNs.
+    fn still_gathering(&self) -> bool {
+        let Some(since) = self.triggers.gathering_since else { return false };
+        if self.evidence().shares_traffic() {
+            // Nodes that fail together are handled by one plan.
+            let suspect = |n: &NodeId| {
+                self.sharing().units(n) > 0 && self.nodes[n].verdict == Verdict::Suspect
+            };
+            return self.now.since(since) < crate::engine::sharing::GATHER_MAX
+                && self.nodes.keys().any(suspect);
+        }
+        if self.now.since(since) >= GATHER_MAX || !self.evidence().is_released() {
+            return false;
+        }
+        let primary = self.evidence().primary();
+        self.cluster.voting_data_nodes().filter(|n| Some(&n.node_id) != primary.as_ref()).any(|n| {
+            let mind = &self.nodes[&n.node_id];
+            let reachable = mind.verdict <= Verdict::Degraded
+                && mind.age(self.now).is_some_and(|age| age < Span::secs(1));
+            let certain = mind.report.as_ref().is_some_and(|r| {
+                !r.vote.releases.is_empty() && r.resource.receiving_from.is_none()
+            });
+            reachable && !certain
+        })
+    }
+}
+
+impl Planner<'_> {
+    /// Whether the primary has had time to confirm its lease with the voters after a restart, which
+    /// takes at most one lease duration.
+    pub(crate) fn lease_recheck_elapsed(&self) -> bool {
+        let asks_since = self
+            .last_primary
+            .last_writable
+            .max(self.last_primary.epoch_since)
+            .max(self.plane.started);
+        self.now.since(asks_since) > self.cluster.lease
+    }
+}
+
+impl Evidence<'_> {
+    /// The node whose failure matters: the primary or, with several writable nodes, the least
+    /// healthy.
+    pub(crate) fn subject(&self) -> Option<NodeId> {
+        if self.shares_traffic() { self.sharing().least_healthy() } else { self.primary() }
+    }
+}
+
+impl Recovery<'_> {
     /// A data node that may soon end the outage automatically, and what it is doing. Meanwhile an
     /// operator is not asked to accept data loss, but still may. The wait is limited.
     pub(crate) fn comes_back(&self) -> Option<(NodeId, String)> {
         // Without a quorum, a returning node cannot end the outage.
-        let too_few = self.reachable_voters() < self.quorum();
-        if too_few || self.said().any(|r| r.holding.is_some()) {
+        let too_few = self.evidence().reachable_voters() < self.evidence().quorum();
+        if too_few || self.evidence().said().any(|r| r.holding.is_some()) {
             return None;
         }
         let failed = self.triggers.failed_at.unwrap_or(self.durable.phase_since);
@@ -458,7 +511,7 @@ impl Engine {
                 && r.vote.votes
                 && lately(&r.member.node, STARTUP_WAIT_MAX)
         };
-        if let Some(report) = self.said().find(starts) {
+        if let Some(report) = self.evidence().said().find(starts) {
             let node = &report.member.node;
             return Some((node.clone(), self.nodes[node].why.to_string()));
         }
@@ -468,40 +521,17 @@ impl Engine {
             && lately(holder, Span(every.0.saturating_mul(RECLAIMS)));
         let resume = Proposal { resume: true, ..Proposal::default() };
         let could = || {
-            let plan = self.draft(&plans::PlanRequest::of("a person", resume.clone())).ok();
+            let plan =
+                self.planner().draft(&plans::PlanRequest::of("a person", resume.clone())).ok();
             plan.is_some_and(|plan| plan.to.node == *holder)
         };
         (tries && could()).then(|| {
             (holder.clone(), format!("its agent tries to resume as primary every {every}"))
         })
     }
+}
 
-    /// Whether to wait briefly after a step-down, while the standbys detach and report their final
-    /// LSNs.
-    fn still_gathering(&self) -> bool {
-        let Some(since) = self.triggers.gathering_since else { return false };
-        if self.shares_traffic() {
-            // Nodes that fail together are handled by one plan.
-            let suspect =
-                |n: &NodeId| self.units(n) > 0 && self.nodes[n].verdict == Verdict::Suspect;
-            return self.now.since(since) < crate::engine::sharing::GATHER_MAX
-                && self.nodes.keys().any(suspect);
-        }
-        if self.now.since(since) >= GATHER_MAX || !self.is_released() {
-            return false;
-        }
-        let primary = self.primary();
-        self.cluster.voting_data_nodes().filter(|n| Some(&n.node_id) != primary.as_ref()).any(|n| {
-            let mind = &self.nodes[&n.node_id];
-            let reachable = mind.verdict <= Verdict::Degraded
-                && mind.age(self.now).is_some_and(|age| age < Span::secs(1));
-            let certain = mind.report.as_ref().is_some_and(|r| {
-                !r.vote.releases.is_empty() && r.resource.receiving_from.is_none()
-            });
-            reachable && !certain
-        })
-    }
-
+impl Phases<'_> {
     /// Sets the notice of what happened to the pending plan, for the plan page and the confirmation
     /// dialog.
     pub(crate) fn set_plan_notice(&mut self, news: String) {
@@ -536,7 +566,7 @@ impl Engine {
 
     pub(crate) fn expire_pending(&mut self, making: &mut DecisionBuilder) {
         let Some(pending) = &self.durable.pending else { return };
-        if self.plan_time_left() == Some(Span::ZERO) {
+        if self.evidence().plan_time_left() == Some(Span::ZERO) {
             let plan = pending.digest.short();
             let text = match pending.expires {
                 Some(deadline) => format!("plan {plan} was not executed by {}", deadline.clock()),
@@ -547,7 +577,7 @@ impl Engine {
             self.set_plan_notice(format!("{text} and has expired; request a new one"));
             self.durable.pending = None;
             // No operator is needed while clients can write.
-            let well = matches!(self.state, ClusterState::Healthy | ClusterState::Degraded);
+            let well = matches!(*self.state, ClusterState::Healthy | ClusterState::Degraded);
             let phase = if well { Phase::Steady } else { Phase::NeedsPerson };
             self.enter(making, rules::APPROVAL_TIMEOUT, phase, text);
             self.ask_again_later();

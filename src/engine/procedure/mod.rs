@@ -10,8 +10,9 @@ mod supervised;
 mod traffic_shift;
 
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Evidence, Planner, Runner};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Engine, RuleId, Run};
+use crate::engine::{RuleId, Run};
 use crate::model::loss::LossAccount;
 use crate::model::plan::{Plan, Proposal, StepKind};
 use crate::model::supervised::Tool;
@@ -23,61 +24,67 @@ const NO_LEASE: &str = "the new primary no longer reports that it holds the leas
 
 pub(super) trait Procedure {
     /// The plan that would be made now.
-    fn draft(&self, engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan>;
+    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan>;
 
     /// The plan in one line.
     fn summary(&self, plan: &Plan) -> String;
 
     /// What has changed since the plan was made, as far as it invalidates the plan.
-    fn changes(&self, engine: &Engine, plan: &Plan) -> Vec<Moved>;
+    fn changes(&self, planner: &Planner<'_>, plan: &Plan) -> Vec<Moved>;
 
     /// When the node that an unplanned change replaces was last seen serving.
-    fn failed_since(&self, engine: &Engine, plan: &Plan) -> Timestamp;
+    fn failed_since(&self, planner: &Planner<'_>, plan: &Plan) -> Timestamp;
 
     /// Called once, before the first step. A restarted plane does not call it again.
-    fn start(&self, engine: &mut Engine, making: &mut DecisionBuilder, run: &Run);
+    fn start(&self, runner: &mut Runner<'_>, making: &mut DecisionBuilder, run: &Run);
 
     /// The end of a run that can no longer succeed, whatever its step.
-    fn superseded(&self, engine: &Engine, run: &Run) -> Option<Ending>;
+    fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending>;
 
     /// The status of the step that is due, from the reports.
-    fn step_status(&self, engine: &Engine, run: &mut Run, kind: StepKind) -> StepStatus;
+    fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus;
 
     /// The bytes of WAL that the target must still replay before its promotion.
-    fn replay_left(&self, engine: &Engine, run: &Run) -> Option<u64>;
+    fn replay_left(&self, planner: &Planner<'_>, run: &Run) -> Option<u64>;
 
     /// Sends what a running step needs, and counts the attempt. Called again after a pause.
     fn send_commands(
         &self,
-        engine: &mut Engine,
+        runner: &mut Runner<'_>,
         making: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
     );
 
     /// The outcome if this step has failed.
-    fn outcome_of_failure(&self, engine: &Engine, run: &Run, kind: StepKind) -> Outcome;
+    fn outcome_of_failure(&self, planner: &Planner<'_>, run: &Run, kind: StepKind) -> Outcome;
 
     /// The outcome if this step has exceeded its budget.
     fn outcome_of_timeout(&self, kind: StepKind) -> Outcome;
 
     /// Whether nothing has changed yet, so that an agent's refusal aborts the run.
-    fn aborts_on_refusal(&self, engine: &Engine, run: &Run) -> bool;
+    fn aborts_on_refusal(&self, planner: &Planner<'_>, run: &Run) -> bool;
 
     /// What the run has started that keeps an operator from dismissing it.
-    fn irreversible_action(&self, engine: &Engine, run: &Run) -> Option<Begun>;
+    fn irreversible_action(&self, planner: &Planner<'_>, run: &Run) -> Option<Begun>;
 
     /// Whether an aborted run has already stopped the writes of a working primary.
-    fn has_interrupted(&self, engine: &Engine, run: &Run) -> bool;
+    fn has_interrupted(&self, planner: &Planner<'_>, run: &Run) -> bool;
 
     /// The time spent acting so far, as part of the recovery time.
-    fn acting_time(&self, engine: &Engine, run: &Run) -> Span;
+    fn acting_time(&self, planner: &Planner<'_>, run: &Run) -> Span;
 
     /// Checks the result after the last step; an error says why that is impossible.
-    fn verify(&self, engine: &Engine, run: &Run) -> Result<Verification, String>;
+    fn verify(&self, planner: &Planner<'_>, run: &Run) -> Result<Verification, String>;
 
     /// Called once, after the outcome is recorded.
-    fn finish(&self, engine: &mut Engine, making: &mut DecisionBuilder, run: &Run, ending: &Ending);
+    fn finish(
+        &self,
+        runner: &mut Runner<'_>,
+        making: &mut DecisionBuilder,
+        run: &Run,
+        ending: &Ending,
+    );
 }
 
 /// What tells the procedures apart, in a request or in a plan.
@@ -101,7 +108,7 @@ pub(super) fn of(plan: &Plan, tool: Option<Tool>) -> Box<dyn Procedure> {
     select(Features { restores: plan.restore.is_some(), tool, has_shares: !plan.shares.is_empty() })
 }
 
-impl Engine {
+impl Evidence<'_> {
     pub(super) fn procedure(&self, plan: &Plan) -> Box<dyn Procedure> {
         of(plan, self.supervisor())
     }
@@ -143,16 +150,16 @@ pub(super) struct Verification {
     pub(super) parts: Vec<Part>,
 }
 
-fn epoch_change(engine: &Engine, plan: &Plan) -> Option<Moved> {
-    let (then, now) = (plan.epoch, engine.durable.epoch);
+fn epoch_change(planner: &Planner<'_>, plan: &Plan) -> Option<Moved> {
+    let (then, now) = (plan.epoch, planner.durable.epoch);
     (then != now).then_some(Moved::Epoch { then, now })
 }
 
 /// The change if a switchover's source has failed, or a failover's has recovered. One that has
 /// stepped down counts as failed.
-fn source_change(engine: &Engine, plan: &Plan, has_stepped_down: bool) -> Option<Moved> {
+fn source_change(planner: &Planner<'_>, plan: &Plan, has_stepped_down: bool) -> Option<Moved> {
     let node = plan.demoted()?;
-    let verdict = engine.nodes.get(node).map_or(Verdict::Unknown, |source| source.verdict);
+    let verdict = planner.nodes.get(node).map_or(Verdict::Unknown, |source| source.verdict);
     let is_gone = verdict == Verdict::Failed || has_stepped_down;
     (is_gone == plan.kind.is_planned()).then(|| Moved::Source {
         node: node.clone(),

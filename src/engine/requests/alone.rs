@@ -1,6 +1,7 @@
 //! The request to let a primary commit without a standby.
 
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::Requests;
 use crate::engine::{Engine, rules};
 use crate::model::NotDone;
 use crate::model::command::{AloneOrder, Command, Order};
@@ -12,10 +13,10 @@ impl Engine {
     pub(crate) fn would_commit_alone(&self, order: &AloneOrder) -> Result<(), NotDone> {
         let refused = |why: &str| Err(NotDone::new("synchronous standbys", why));
         self.needs_agents(&order.words())?;
-        let Some(stage) = self.said().find_map(|report| report.sync_stage()) else {
+        let Some(stage) = self.evidence().said().find_map(|report| report.sync_stage()) else {
             return refused("no reachable node is the primary");
         };
-        if let Some(why) = self.outdated_voters() {
+        if let Some(why) = self.health().outdated_voters() {
             return refused(&why);
         }
         if !matches!(self.state_why, StateReason::CommitsWait { .. }) {
@@ -28,7 +29,9 @@ impl Engine {
         }
         Ok(())
     }
+}
 
+impl Requests<'_> {
     pub(crate) fn commit_alone(
         &mut self,
         making: &mut DecisionBuilder,
@@ -36,11 +39,11 @@ impl Engine {
         order: AloneOrder,
         approvals: Vec<Approval>,
     ) {
-        let Some(primary) = self.primary() else { return };
+        let Some(primary) = self.evidence().primary() else { return };
         let by: Vec<&str> = approvals.iter().map(|approval| approval.by.as_str()).collect();
         let text = format!("{} allowed {}: {}", by.join(" and "), order.words(), order.reason);
         let data = serde_json::json!({"order": order, "approvals": approvals});
-        self.note(making, rules::VOTERS_CHANGE, who, "command", text, data);
+        self.evidence().note(making, rules::VOTERS_CHANGE, who, "command", text, data);
         let id = format!("{}/{}/alone/{}", order.cluster, order.epoch, self.now.0);
         making.command(primary, Command { id, order: Order::CommitAlone { order, approvals } });
     }

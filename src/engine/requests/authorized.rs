@@ -1,6 +1,7 @@
 //! The pending plan's side of approvals: its deadline, and its execution by an operator.
 
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Automation, Evidence, Requests};
 use crate::engine::planning::plans::PlanRequest;
 use crate::engine::{Engine, rules};
 use crate::model::approval::Authority;
@@ -15,13 +16,38 @@ const EVIDENCE_WITHIN: Span = Span::secs(30);
 impl Engine {
     /// How long the pending plan has until it expires.
     pub fn plan_time_left(&self) -> Option<Span> {
+        self.evidence().plan_time_left()
+    }
+
+    /// The kind of plan that a proposal would yield now; `None` if it would be refused.
+    pub fn would_plan(&self, who: &str, what: &Proposal) -> Option<PlanKind> {
+        self.planner().draft(&PlanRequest::of(who, what.clone())).ok().map(|plan| plan.kind)
+    }
+
+    /// Whether a planned role change is inside a maintenance window, if the policy has any.
+    ///
+    /// # Errors
+    /// The failed check, with the windows.
+    pub fn check_window(&self) -> Result<(), NotDone> {
+        let check = self.limits().window_check();
+        if check.passed || self.policy.constraints.windows.is_empty() {
+            return Ok(());
+        }
+        Err(Refusal::HeldBack { check }.into())
+    }
+}
+
+impl Evidence<'_> {
+    pub(crate) fn plan_time_left(&self) -> Option<Span> {
         let pending = self.durable.pending.as_ref()?;
         Some(match pending.expires {
             Some(deadline) => self.wall.until(deadline),
             None => self.now.until(pending.since + self.policy.approval_timeout),
         })
     }
+}
 
+impl Automation<'_> {
     /// Whether the pending plan collects approvals, and this plane has only just started.
     pub(crate) fn keeps_plan_after_restart(&self) -> bool {
         self.durable
@@ -30,24 +56,9 @@ impl Engine {
             .is_some_and(|p| p.expires.is_some() && p.since <= self.plane.started)
             && self.now.since(self.plane.started) < EVIDENCE_WITHIN
     }
+}
 
-    /// The kind of plan that a proposal would yield now; `None` if it would be refused.
-    pub fn would_plan(&self, who: &str, what: &Proposal) -> Option<PlanKind> {
-        self.draft(&PlanRequest::of(who, what.clone())).ok().map(|plan| plan.kind)
-    }
-
-    /// Whether a planned role change is inside a maintenance window, if the policy has any.
-    ///
-    /// # Errors
-    /// The failed check, with the windows.
-    pub fn check_window(&self) -> Result<(), NotDone> {
-        let check = self.window_check();
-        if check.passed || self.policy.constraints.windows.is_empty() {
-            return Ok(());
-        }
-        Err(Refusal::HeldBack { check }.into())
-    }
-
+impl Requests<'_> {
     /// Starts the pending plan; the first signature is the executor's. `requested_by` is `None` in
     /// journals of format version 1, whose record keeps its wording so that they replay.
     pub(crate) fn execute(
@@ -58,7 +69,7 @@ impl Engine {
         requested_by: Option<String>,
         signatures: Vec<Approval>,
     ) {
-        if let Err(refused) = self.would_execute(plan, demoted) {
+        if let Err(refused) = self.admission().would_execute(plan, demoted) {
             self.triggers.refusal = refused.why;
             return;
         }
@@ -80,7 +91,12 @@ impl Engine {
             data["authority"] = serde_json::json!(authority);
             data["approvals"] = serde_json::json!(approvals);
         }
-        self.note(making, rules::EXECUTED, who, "approval", text, data);
-        self.begin(making, pending.plan, Some((authority, signatures)), Some(pending.since));
+        self.evidence().note(making, rules::EXECUTED, who, "approval", text, data);
+        self.runner().begin(
+            making,
+            pending.plan,
+            Some((authority, signatures)),
+            Some(pending.since),
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! Dismissing a plan that is pending, or that is running but has not changed anything yet.
 
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Admission, Requests};
 use crate::engine::procedure::Ending;
 use crate::engine::{Engine, rules};
 use crate::model::view::{Outcome, Phase};
@@ -13,21 +14,40 @@ impl Engine {
     /// # Errors
     /// The reason why it cannot.
     pub fn would_dismiss(&self, plan: &Digest) -> Result<(), NotDone> {
+        self.admission().would_dismiss(plan)
+    }
+
+    /// The running plan, if it is automatic.
+    pub fn run_by_policy(&self) -> Option<&Digest> {
+        self.admission().run_by_policy()
+    }
+}
+
+impl<'a> Admission<'a> {
+    pub(crate) fn would_dismiss(&self, plan: &Digest) -> Result<(), NotDone> {
         if self.durable.pending.as_ref().is_some_and(|p| p.digest == *plan) {
             return Ok(());
         }
         let Some(run) = self.durable.run.as_ref().filter(|r| r.digest == *plan) else {
             return Err(Refusal::NoSuchPlan { plan: plan.clone() }.into());
         };
-        if let Some(begun) = self.procedure(&run.plan).irreversible_action(self, run) {
+        if let Some(begun) =
+            self.evidence().procedure(&run.plan).irreversible_action(&self.planner(), run)
+        {
             return Err(Refusal::TooLate { plan: plan.clone(), begun }.into());
         }
-        if run.approvals.is_empty() && self.automation_off().is_none() {
+        if run.approvals.is_empty() && self.evidence().automation_off().is_none() {
             return Err(Refusal::WouldBeginAgain.into());
         }
         Ok(())
     }
 
+    pub(crate) fn run_by_policy(&self) -> Option<&'a Digest> {
+        self.durable.run.as_ref().filter(|run| run.approvals.is_empty()).map(|run| &run.digest)
+    }
+}
+
+impl Requests<'_> {
     /// Stops a running automatic plan when a hold is set, unless it is too late to dismiss it.
     pub(crate) fn stop_automatic_run(
         &mut self,
@@ -35,15 +55,14 @@ impl Engine {
         who: &str,
         reason: &str,
     ) {
-        let own = self.run_by_policy().filter(|plan| self.would_dismiss(plan).is_ok()).cloned();
+        let own = self
+            .admission()
+            .run_by_policy()
+            .filter(|plan| self.admission().would_dismiss(plan).is_ok())
+            .cloned();
         if let Some(plan) = own {
             self.dismiss(making, who, &plan, reason);
         }
-    }
-
-    /// The running plan, if it is automatic.
-    pub fn run_by_policy(&self) -> Option<&Digest> {
-        self.durable.run.as_ref().filter(|run| run.approvals.is_empty()).map(|run| &run.digest)
     }
 
     /// Handles an operator's request to dismiss a plan.
@@ -54,7 +73,7 @@ impl Engine {
         plan: &Digest,
         reason: &str,
     ) {
-        if let Err(refused) = self.would_dismiss(plan) {
+        if let Err(refused) = self.admission().would_dismiss(plan) {
             self.triggers.refusal = refused.why;
             return;
         }
@@ -68,22 +87,36 @@ impl Engine {
                 format!("{who} stopped plan {}: {reason}", plan.short()),
                 run.was_sent_to_candidate(),
             );
-            self.note(making, rules::DISMISSED, who, "plan", text, serde_json::Value::Null);
+            self.evidence().note(
+                making,
+                rules::DISMISSED,
+                who,
+                "plan",
+                text,
+                serde_json::Value::Null,
+            );
             let to = run.plan.to.node.clone();
             let why = format!("stopped by {who} before any change was made");
-            self.end(making, run, Ending::new(rules::DISMISSED, Outcome::Aborted, why));
+            self.runner().end(making, run, Ending::new(rules::DISMISSED, Outcome::Aborted, why));
             // `disarm` repeats this until the candidate's report confirms it.
             if told {
-                self.send_disarm(making, to, plan.clone());
+                self.runner().send_disarm(making, to, plan.clone());
             }
         } else {
-            self.drop_pending("was dismissed", &format!("by {who}"));
+            self.phases().drop_pending("was dismissed", &format!("by {who}"));
             let text = format!("{who} dismissed plan {}: {reason}", plan.short());
-            self.note(making, rules::DISMISSED, who, "plan", text, serde_json::Value::Null);
+            self.evidence().note(
+                making,
+                rules::DISMISSED,
+                who,
+                "plan",
+                text,
+                serde_json::Value::Null,
+            );
         }
         if unserved {
-            self.set_phase(Phase::NeedsPerson);
-            self.ask_again_later();
+            self.phases().set_phase(Phase::NeedsPerson);
+            self.phases().ask_again_later();
         }
     }
 }

@@ -2,6 +2,7 @@
 //! not a promotion target, and the other nodes must be enough without it.
 
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Admission, Ranking, Requests, Status};
 use crate::engine::{Engine, rules};
 use crate::model::command::{Command, Order};
 use crate::model::observation::StandbyFacts;
@@ -12,12 +13,25 @@ use crate::model::words::{Finding, Refusal};
 use crate::model::{NodeId, NotDone};
 
 impl Engine {
+    /// Checks that the node can be drained (or undrained, if `drain` is false): it is not primary,
+    /// and the others are enough for quorum and synchronous commits.
+    ///
+    /// # Errors
+    /// The failed check and its reason.
+    pub fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
+        self.admission().would_drain(node, drain)
+    }
+}
+
+impl Ranking<'_> {
     /// The failed candidate check of a drained node; `None` if it is not drained.
     pub(crate) fn drained_check(&self, node: &NodeId) -> Option<Check> {
         let drained = self.durable.draining.get(node)?;
         Some(Finding::Drained { node: node.clone(), drained: drained.clone() }.check(false))
     }
+}
 
+impl Status<'_> {
     /// The reason for the node's verdict, with its drain if it has one.
     pub(crate) fn with_draining(&self, node: &NodeId) -> NodeReason {
         let why = self.nodes[node].why.clone();
@@ -26,20 +40,20 @@ impl Engine {
             None => why,
         }
     }
+}
 
-    /// Checks that the node can be drained (or undrained, if `drain` is false): it is not primary,
-    /// and the others are enough for quorum and synchronous commits.
-    ///
-    /// # Errors
-    /// The failed check and its reason.
-    pub fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
+impl Admission<'_> {
+    pub(crate) fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
         if self.cluster.node(node).is_none() {
             return Err(Refusal::Undeclared { node: node.clone() }.into());
         }
         if !drain {
             return match self.durable.draining.get(node) {
                 // Its share would not return when it recovers.
-                Some(_) if self.is_service() && self.nodes[node].verdict != Verdict::Healthy => {
+                Some(_)
+                    if self.evidence().is_service()
+                        && self.nodes[node].verdict != Verdict::Healthy =>
+                {
                     Err(NotDone::new(
                         "health",
                         format!("{node} is not healthy yet: {}", self.nodes[node].why),
@@ -52,34 +66,34 @@ impl Engine {
         if let Some(run) = &self.durable.run {
             return Err(Refusal::Runs { plan: run.digest.clone() }.into());
         }
-        if self.is_service() {
-            return self.would_drain_share(node);
+        if self.evidence().is_service() {
+            return self.planner().would_drain_share(node);
         }
-        if self.shares_traffic() {
+        if self.evidence().shares_traffic() {
             return Err(Refusal::HasShare.into());
         }
-        let Some(primary) = self.primary() else {
+        let Some(primary) = self.evidence().primary() else {
             return Err(Refusal::NoHolder.into());
         };
         if primary == *node {
             return Err(Refusal::Holds { node: primary }.into());
         }
         // The tool decides what it needs. A drain only keeps quorate's own plans away from the node.
-        if self.supervisor().is_some() {
+        if self.evidence().supervisor().is_some() {
             return Ok(());
         }
         // A drained node that became primary anyway still counts.
         let gone = |n: &NodeId| n == node || self.durable.draining.contains_key(n) && *n != primary;
-        let (version, voters) = self.voter_set();
-        let left = self.said().filter(|r| {
+        let (version, voters) = self.evidence().voter_set();
+        let left = self.evidence().said().filter(|r| {
             let votes = r.vote.votes && r.vote.voters_version == version;
-            votes && self.is_reachable(&r.member.node) && !gone(&r.member.node)
+            votes && self.evidence().is_reachable(&r.member.node) && !gone(&r.member.node)
         });
-        let (left, quorum) = (left.count(), self.quorum());
+        let (left, quorum) = (left.count(), self.evidence().quorum());
         if left < quorum {
             return Err(Refusal::TooFewLeft { left, voters, needed: quorum }.into());
         }
-        let report = self.said().find(|r| r.member.node == primary);
+        let report = self.evidence().said().find(|r| r.member.node == primary);
         let Some((report, holding)) = report.and_then(|r| Some((r, r.holding.as_ref()?))) else {
             return Err(Refusal::HolderUnheard { node: primary.clone() }.into());
         };
@@ -90,8 +104,8 @@ impl Engine {
         let confirming = holding.sync.members.iter().filter(|m| confirms(&m.node)).count();
         let left =
             self.cluster.voting_data_nodes().filter(|other| confirms(&other.node_id)).count();
-        let falls_back =
-            self.cluster.protection.allows_fallback_to(left) && self.outdated_voters().is_none();
+        let falls_back = self.cluster.protection.allows_fallback_to(left)
+            && self.health().outdated_voters().is_none();
         if confirming < holding.sync.k && !falls_back {
             return Err(Refusal::TooFewConfirm {
                 node: node.clone(),
@@ -102,7 +116,9 @@ impl Engine {
         }
         Ok(())
     }
+}
 
+impl Requests<'_> {
     /// Handles an operator's request to drain a node, or to undrain it if `why` is `None`.
     pub(crate) fn drain(
         &mut self,
@@ -111,7 +127,7 @@ impl Engine {
         node: NodeId,
         why: Option<String>,
     ) {
-        if let Err(refused) = self.would_drain(&node, why.is_some()) {
+        if let Err(refused) = self.admission().would_drain(&node, why.is_some()) {
             self.triggers.refusal = refused.why;
             return;
         }
@@ -126,20 +142,20 @@ impl Engine {
             }
             None => _ = self.durable.draining.remove(&node),
         }
-        if self.is_service() {
-            self.direct_shares(format!("{who} {what}"));
+        if self.evidence().is_service() {
+            self.rollouts().direct_shares(format!("{who} {what}"));
         }
-        let primary = self.primary();
+        let primary = self.evidence().primary();
         let other = |c: &Candidate| c.eligible && !self.durable.draining.contains_key(&c.node);
-        let alone =
-            self.supervisor().is_none() && !self.candidates(primary.as_ref()).iter().any(other);
+        let alone = self.evidence().supervisor().is_none()
+            && !self.ranking().candidates(primary.as_ref()).iter().any(other);
         let warns = if rule == rules::DRAINED && alone {
             "; no other node could be promoted while it is down"
         } else {
             ""
         };
         let text = format!("{who}: {what}{warns}");
-        self.note(making, rule, who, node.as_str(), text, serde_json::Value::Null);
+        self.evidence().note(making, rule, who, node.as_str(), text, serde_json::Value::Null);
     }
 
     /// Handles an operator's request to restart a standby's server. The checks are those of a
@@ -151,13 +167,13 @@ impl Engine {
         node: NodeId,
         reason: &str,
     ) {
-        if let Err(refused) = self.would_drain(&node, true) {
+        if let Err(refused) = self.admission().would_drain(&node, true) {
             self.triggers.refusal = refused.why;
             return;
         }
         let text = format!("{who} requested a restart of the server on {node}: {reason}");
         let nothing = serde_json::Value::Null;
-        self.note(making, rules::RESTARTED, who, "command", text, nothing);
+        self.evidence().note(making, rules::RESTARTED, who, "command", text, nothing);
         let (cluster, epoch) = (&self.cluster.cluster_id, self.durable.epoch);
         let id = format!("{cluster}/{epoch}/restart/{}", self.now.0);
         making.command(node, Command { id, order: Order::Restart });

@@ -2,6 +2,7 @@
 //! storage maintenance. Manual role changes still work, and the former primary can still resume.
 
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Admission, Evidence, Requests};
 use crate::engine::{Engine, rules};
 use crate::model::constraints::AutomationOff;
 use crate::model::words::Refusal;
@@ -11,18 +12,26 @@ use crate::model::{NotDone, Span, WallTime};
 pub const HOLD_MAX: Span = Span::secs(7 * 24 * 3_600);
 
 impl Engine {
-    /// The active suspension of automatic role changes, from the policy or a hold; the longer if
-    /// there are both.
-    pub(crate) fn automation_off(&self) -> Option<&AutomationOff> {
-        let both = [&self.policy.constraints.automation_off, &self.durable.hold];
-        both.into_iter().flatten().filter(|off| off.until > self.wall).max_by_key(|off| off.until)
-    }
-
     /// Checks that a hold of this duration can be set, or released if `lasts` is `None`.
     ///
     /// # Errors
     /// The failed check and its reason.
     pub fn would_hold(&self, lasts: Option<Span>) -> Result<(), NotDone> {
+        self.admission().would_hold(lasts)
+    }
+}
+
+impl<'a> Evidence<'a> {
+    /// The active suspension of automatic role changes, from the policy or a hold; the longer if
+    /// there are both.
+    pub(crate) fn automation_off(&self) -> Option<&'a AutomationOff> {
+        let both = [&self.policy.constraints.automation_off, &self.durable.hold];
+        both.into_iter().flatten().filter(|off| off.until > self.wall).max_by_key(|off| off.until)
+    }
+}
+
+impl Admission<'_> {
+    pub(crate) fn would_hold(&self, lasts: Option<Span>) -> Result<(), NotDone> {
         match lasts {
             None if self.durable.hold.is_none() => Err(Refusal::NotHeld.into()),
             Some(lasts) if lasts > HOLD_MAX || lasts < Span::secs(1) => {
@@ -42,7 +51,9 @@ impl Engine {
         let ms = i64::try_from(lasts.as_millis()).unwrap_or(i64::MAX);
         WallTime(self.wall.0.saturating_add(ms))
     }
+}
 
+impl Requests<'_> {
     /// Handles an operator's request to set or release a hold.
     pub(crate) fn hold(
         &mut self,
@@ -51,13 +62,13 @@ impl Engine {
         lasts: Option<Span>,
         reason: &str,
     ) {
-        if let Err(refused) = self.would_hold(lasts) {
+        if let Err(refused) = self.admission().would_hold(lasts) {
             self.triggers.refusal = refused.why;
             return;
         }
         let (rule, text) = match lasts {
             Some(lasts) => {
-                let until = self.until(lasts);
+                let until = self.admission().until(lasts);
                 let text = format!(
                     "{who}: automatic role changes suspended until {}: {reason}",
                     until.rfc3339()
@@ -72,7 +83,7 @@ impl Engine {
                 (rules::HOLD_OVER, format!("{who} released the hold: {reason}"))
             }
         };
-        self.note(making, rule, who, "hold", text, serde_json::Value::Null);
+        self.evidence().note(making, rule, who, "hold", text, serde_json::Value::Null);
         if lasts.is_some() {
             self.stop_automatic_run(making, who, reason);
         }
@@ -82,7 +93,14 @@ impl Engine {
     pub(crate) fn end_hold(&mut self, making: &mut DecisionBuilder) {
         let Some(hold) = self.durable.hold.take_if(|hold| hold.until <= self.wall) else { return };
         let text = format!("the hold by {} expired: {}", hold.owner, hold.reason);
-        self.note(making, rules::HOLD_OVER, "plane", "hold", text, serde_json::Value::Null);
+        self.evidence().note(
+            making,
+            rules::HOLD_OVER,
+            "plane",
+            "hold",
+            text,
+            serde_json::Value::Null,
+        );
         self.triggers.retry_at = self.now;
     }
 }
@@ -99,7 +117,8 @@ mod tests {
     fn automatic_role_changes_are_suspended_until_the_hold_ends() {
         let mut world = World::calm(Strategy::Automatic);
         let off = |world: &World, by_itself| {
-            let checks = world.engine.constraints(&member("n1"), PlanKind::Failover, by_itself);
+            let checks =
+                world.engine.limits().constraints(&member("n1"), PlanKind::Failover, by_itself);
             checks.into_iter().find(|c| c.name.word() == "automation" && !c.passed)
         };
         let order = |world: &mut World, lasts| {

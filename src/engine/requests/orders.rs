@@ -1,6 +1,7 @@
 //! Handling of agents' reports and operators' requests. A refusal names the check that failed.
 
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Admission, Assessor, Planner, Requests};
 use crate::engine::input::PersonOrder;
 use crate::engine::planning::plans::PlanRequest;
 use crate::engine::{Engine, Pending, rules};
@@ -12,27 +13,6 @@ use crate::model::words::{Moved, Refusal};
 use crate::model::{Digest, Member, NodeId, NotDone};
 
 impl Engine {
-    pub(crate) fn hear(&mut self, report: NodeReport) -> bool {
-        let node = report.member.node.clone();
-        let primary_end = self
-            .primary()
-            .and_then(|p| self.nodes.get(&p))
-            .and_then(|m| m.report.as_ref())
-            .filter(|r| !r.resource.no_offset)
-            .map(|r| r.resource.position);
-        let is_data = self.is_data(&node);
-        let now = self.now;
-        let Some(mind) = self.nodes.get_mut(&node) else { return false };
-        // A report that was queued during a stall does not show that the node is alive now.
-        let waited = self.plane.stalled && mind.is_from_backlog(&report, now, self.plane.started);
-        let news = mind.hear((!waited).then_some(now), report);
-        let lag = primary_end
-            .filter(|_| is_data)
-            .and_then(|end| mind.report.as_ref()?.resource.lag_behind(end));
-        mind.remember_lag(now, lag);
-        news
-    }
-
     /// Checks that the proposal would yield a plan.
     ///
     /// # Errors
@@ -41,11 +21,14 @@ impl Engine {
         if let Some(run) = &self.durable.run {
             return Err(Refusal::Runs { plan: run.digest.clone() }.into());
         }
-        let Err(none) = self.draft(&PlanRequest::of(who, what.clone())) else { return Ok(()) };
+        let Err(none) = self.planner().draft(&PlanRequest::of(who, what.clone())) else {
+            return Ok(());
+        };
         let failing = none.checks.into_iter().filter(|c| !c.passed).collect();
         // A switchover terminates sessions that block replay only if the operator asks for it.
-        let freeing =
-            self.draft(&PlanRequest::of(who, Proposal { free_replay: true, ..what.clone() }));
+        let freeing = self
+            .planner()
+            .draft(&PlanRequest::of(who, Proposal { free_replay: true, ..what.clone() }));
         let freed =
             freeing.ok().and_then(|p| p.candidates.into_iter().find(|c| c.node == p.to.node));
         let why = freed.map_or(*none.why, |candidate| Refusal::AsksToFree { candidate });
@@ -57,13 +40,83 @@ impl Engine {
     /// # Errors
     /// The failed check and its reason.
     pub fn would_execute(&self, plan: &Digest, demoted: &str) -> Result<(), NotDone> {
+        self.admission().would_execute(plan, demoted)
+    }
+
+    /// Checks that the voter set can be changed.
+    ///
+    /// # Errors
+    /// The failed check and its reason.
+    pub fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
+        self.admission().would_change_voters(order)
+    }
+
+    /// Checks that a node's data can be accepted as the cluster's history. That requires that there
+    /// is no primary, and that no other node's data is valid by the high-water marks.
+    ///
+    /// # Errors
+    /// The failed check and its reason.
+    pub fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
+        self.admission().would_take_history(order)
+    }
+
+    /// Checks that every reported lease grant has expired. Until then, voters refuse to accept a
+    /// history.
+    ///
+    /// # Errors
+    /// The failed check and its reason.
+    pub fn no_lease_runs(&self) -> Result<(), NotDone> {
+        self.admission().no_lease_runs()
+    }
+
+    /// Checks that an override is allowed: there is no primary, and no voter to be removed is
+    /// reachable.
+    ///
+    /// # Errors
+    /// The failed check and its reason.
+    pub fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
+        self.admission().would_override(order)
+    }
+
+    /// Why the last request or automatic attempt was refused; empty if there is no such refusal.
+    pub fn refusal(&self) -> &str {
+        &self.triggers.refusal
+    }
+}
+
+impl Assessor<'_> {
+    pub(crate) fn hear(&mut self, report: NodeReport) -> bool {
+        let node = report.member.node.clone();
+        let primary_end = self
+            .evidence()
+            .primary()
+            .and_then(|p| self.nodes.get(&p))
+            .and_then(|m| m.report.as_ref())
+            .filter(|r| !r.resource.no_offset)
+            .map(|r| r.resource.position);
+        let is_data = self.evidence().is_data(&node);
+        let now = self.now;
+        let Some(mind) = self.nodes.get_mut(&node) else { return false };
+        // A report that was queued during a stall does not show that the node is alive now.
+        let waited = self.plane.stalled && mind.is_from_backlog(&report, now, self.plane.started);
+        let news = mind.hear((!waited).then_some(now), report);
+        let lag = primary_end
+            .filter(|_| is_data)
+            .and_then(|end| mind.report.as_ref()?.resource.lag_behind(end));
+        mind.remember_lag(now, lag);
+        news
+    }
+}
+
+impl<'a> Admission<'a> {
+    pub(crate) fn would_execute(&self, plan: &Digest, demoted: &str) -> Result<(), NotDone> {
         if let Some(run) = &self.durable.run {
             return Err(Refusal::Runs { plan: run.digest.clone() }.into());
         }
         let Some(pending) = self.durable.pending.as_ref().filter(|p| p.digest == *plan) else {
             return Err(Refusal::NotWaiting { plan: plan.clone() }.into());
         };
-        let moved = self.moved(&pending.plan);
+        let moved = self.planner().moved(&pending.plan);
         if !moved.is_empty() {
             return Err(Refusal::WorldMoved { moved }.into());
         }
@@ -74,15 +127,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Checks that the voter set can be changed.
-    ///
-    /// # Errors
-    /// The failed check and its reason.
-    pub fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
         if let Some(run) = &self.durable.run {
             return Err(Refusal::Runs { plan: run.digest.clone() }.into());
         }
         let holder = self
+            .evidence()
             .primary()
             .and_then(|p| self.nodes.get(&p))
             .and_then(|m| m.report.as_ref())
@@ -122,17 +172,12 @@ impl Engine {
 
     /// The report of a live lease holder. Failed nodes are skipped, because their last report would
     /// claim the lease forever.
-    fn live_lease_holder(&self) -> Option<&NodeReport> {
+    fn live_lease_holder(&self) -> Option<&'a NodeReport> {
         let heard = self.nodes.values().filter(|m| m.verdict <= Verdict::Degraded);
         heard.filter_map(|m| m.report.as_ref()).find(|r| r.holding.is_some())
     }
 
-    /// Checks that a node's data can be accepted as the cluster's history. That requires that there
-    /// is no primary, and that no other node's data is valid by the high-water marks.
-    ///
-    /// # Errors
-    /// The failed check and its reason.
-    pub fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
         if let Some(holder) = self.live_lease_holder() {
             return Err(Refusal::HolderIsHistory { node: holder.member.node.clone() }.into());
         }
@@ -157,12 +202,7 @@ impl Engine {
         }
     }
 
-    /// Checks that every reported lease grant has expired. Until then, voters refuse to accept a
-    /// history.
-    ///
-    /// # Errors
-    /// The failed check and its reason.
-    pub fn no_lease_runs(&self) -> Result<(), NotDone> {
+    pub(crate) fn no_lease_runs(&self) -> Result<(), NotDone> {
         let left = |m: &crate::engine::evidence::node::NodeEvidence| {
             let vote = &m.report.as_ref().filter(|r| !r.vote.released)?.vote;
             vote.lease_left.0.checked_sub(m.age(self.now)?.0).filter(|left| *left > 0)
@@ -171,12 +211,7 @@ impl Engine {
         Err(Refusal::LeaseRuns { left: crate::model::Span(left) }.into())
     }
 
-    /// Checks that an override is allowed: there is no primary, and no voter to be removed is
-    /// reachable.
-    ///
-    /// # Errors
-    /// The failed check and its reason.
-    pub fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
         if self.live_lease_holder().is_some() {
             return Err(Refusal::NoNeedToOverride.into());
         }
@@ -214,12 +249,16 @@ impl Engine {
         }
         self.no_lease_runs()
     }
+}
 
+impl Planner<'_> {
     /// What has changed since the plan was made, as far as it invalidates the plan.
     pub(crate) fn moved(&self, plan: &Plan) -> Vec<Moved> {
-        self.procedure(plan).changes(self, plan)
+        self.evidence().procedure(plan).changes(self, plan)
     }
+}
 
+impl Requests<'_> {
     pub(crate) fn handle_request(
         &mut self,
         making: &mut DecisionBuilder,
@@ -233,7 +272,7 @@ impl Engine {
                     return;
                 }
                 let wish = PlanRequest::of(who, what);
-                match self.make_plan(&wish) {
+                match self.runner().make_plan(&wish) {
                     Ok(plan) => {
                         self.triggers.refusal.clear();
                         let (digest, data) = plan.sealed();
@@ -242,16 +281,17 @@ impl Engine {
                             digest.short(),
                             crate::engine::planning::plans::summary(&plan)
                         );
-                        let before = self.durable.pending.as_ref().map(|p| p.digest.short());
+                        let before =
+                            self.durable.pending.as_ref().map(|p| p.digest.short().to_owned());
                         self.pending_plan.notice = None;
                         if let Some(before) = before {
                             let now = digest.short();
-                            self.set_plan_notice(format!(
+                            self.phases().set_plan_notice(format!(
                                 "plan {before} was replaced by plan {now}, requested by {who}; \
                                  review it"
                             ));
                         }
-                        self.note(making, rules::PROPOSED, who, "plan", text, data);
+                        self.evidence().note(making, rules::PROPOSED, who, "plan", text, data);
                         self.durable.pending =
                             Some(Pending { plan, digest, since: self.now, expires: None });
                     }
@@ -261,9 +301,9 @@ impl Engine {
             PersonOrder::Execute { plan, demoted, approval } => {
                 self.execute(making, &plan, &demoted, None, vec![approval]);
             }
-            PersonOrder::Verify { reason } if self.supervisor().is_some() => {
+            PersonOrder::Verify { reason } if self.evidence().supervisor().is_some() => {
                 let text = format!("{who} requested a verification: {reason}");
-                self.note(
+                self.evidence().note(
                     making,
                     rules::VERIFY_ASKED,
                     who,
@@ -272,11 +312,11 @@ impl Engine {
                     serde_json::Value::Null,
                 );
             }
-            PersonOrder::Verify { reason } if self.shares_traffic() => {
+            PersonOrder::Verify { reason } if self.evidence().shares_traffic() => {
                 self.verify_everywhere(making, who, &reason)
             }
             PersonOrder::Verify { reason } => {
-                let Some(primary) = self.primary() else {
+                let Some(primary) = self.evidence().primary() else {
                     self.triggers.refusal = Refusal::NeverHeld.to_string();
                     return;
                 };
@@ -286,7 +326,7 @@ impl Engine {
                 );
                 self.attempts.verify_asked.clone_from(&id);
                 let text = format!("{who} requested a test write on {primary}: {reason}");
-                self.note(
+                self.evidence().note(
                     making,
                     rules::VERIFY_ASKED,
                     who,
@@ -297,14 +337,14 @@ impl Engine {
                 making.command(primary, Command { id, order: Order::Prove });
             }
             PersonOrder::Voters { order, approval } => {
-                let Some(primary) = self.primary() else { return };
+                let Some(primary) = self.evidence().primary() else { return };
                 let id = format!(
                     "{}/{}/voters/{}",
                     self.cluster.cluster_id, self.durable.epoch, order.from_version
                 );
                 let text = format!("{who}: {}: {}", order.words(), order.reason);
                 let data = serde_json::json!({"order": order, "approval": approval});
-                self.note(making, rules::VOTERS_CHANGE, who, "voters", text, data);
+                self.evidence().note(making, rules::VOTERS_CHANGE, who, "voters", text, data);
                 making.command(
                     primary,
                     Command { id, order: Order::Voters { order, approvals: vec![approval] } },
@@ -314,7 +354,7 @@ impl Engine {
                 let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
                 let text = format!("OVERRIDE by {}: {}", by.join(" and "), order.words());
                 let data = serde_json::json!({"order": order, "approvals": approvals});
-                self.note(making, rules::OVERRIDDEN, who, "override", text, data);
+                self.evidence().note(making, rules::OVERRIDDEN, who, "override", text, data);
                 let gone = |n: &NodeId| order.remove.iter().any(|m| m.node == *n);
                 for node in self.nodes.keys().filter(|n| !gone(n)) {
                     let id = format!(
@@ -330,7 +370,7 @@ impl Engine {
                 let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
                 let text = format!("HISTORY by {}: {}", by.join(" and "), order.words());
                 let data = serde_json::json!({"order": order, "approvals": approvals});
-                self.note(making, rules::HISTORY, who, "history", text, data);
+                self.evidence().note(making, rules::HISTORY, who, "history", text, data);
                 for node in self.nodes.keys() {
                     let id = format!(
                         "{}/{}/history/{}/{node}",
@@ -346,7 +386,7 @@ impl Engine {
             }
             PersonOrder::Acknowledge { reason } => {
                 self.durable.acknowledged = self.wall;
-                self.note(
+                self.evidence().note(
                     making,
                     rules::ACKNOWLEDGED,
                     who,
@@ -357,20 +397,15 @@ impl Engine {
                 self.triggers.retry_at = self.now;
             }
             PersonOrder::Backup { task, node } => {
-                self.start_backup_task(making, who, task, node.as_ref())
+                self.backup_tasks().start_backup_task(making, who, task, node.as_ref())
             }
             PersonOrder::AbortRollout { reason } => {
-                self.roll_back(making, who, &format!("aborted by {who}: {reason}"))
+                self.rollouts().roll_back(making, who, &format!("aborted by {who}: {reason}"))
             }
             PersonOrder::Hold { lasts, reason } => self.hold(making, who, lasts, &reason),
             PersonOrder::Restart { node, reason } => self.restart(making, who, node, &reason),
             PersonOrder::Drain { node, reason } => self.drain(making, who, node, reason),
             PersonOrder::Dismiss { plan, reason } => self.dismiss(making, who, &plan, &reason),
         }
-    }
-
-    /// Why the last request or automatic attempt was refused; empty if there is no such refusal.
-    pub fn refusal(&self) -> &str {
-        &self.triggers.refusal
     }
 }

@@ -3,7 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{DecisionBuilder, Engine, rules};
+use crate::engine::handlers::Requests;
+use crate::engine::{DecisionBuilder, rules};
 use crate::model::WallTime;
 
 /// The shortest interval between two records about unknown identities.
@@ -33,7 +34,7 @@ pub struct Strangers {
     pub recorded: Option<WallTime>,
 }
 
-impl Engine {
+impl Requests<'_> {
     pub(crate) fn request_refused(
         &mut self,
         making: &mut DecisionBuilder,
@@ -48,7 +49,7 @@ impl Engine {
         }
         let text = format!("{who} asked for {asked}, refused: {why}");
         let data = serde_json::json!({ "request": refused });
-        self.note(making, rules::REQUEST_REFUSED, who, "refused", text, data);
+        self.evidence().note(making, rules::REQUEST_REFUSED, who, "refused", text, data);
     }
 
     /// Records the first refusal at once, and later ones together when the interval has passed.
@@ -63,7 +64,7 @@ impl Engine {
             count => format!("unknown identities were refused {count} times, the last: {last}"),
         };
         let data = serde_json::json!({ "strangers": self.durable.strangers });
-        self.note(making, rules::REQUEST_REFUSED, "plane", "refused", text, data);
+        self.evidence().note(making, rules::REQUEST_REFUSED, "plane", "refused", text, data);
         self.durable.strangers = Strangers { recorded: Some(self.wall), ..Strangers::default() };
     }
 }

@@ -18,10 +18,11 @@ mod verification;
 
 pub use directed::Traffic;
 
-use super::evidence::detector::Silence;
-use super::evidence::health;
-use super::evidence::node::NodeEvidence;
-use super::{Engine, Verdict};
+use crate::engine::Verdict;
+use crate::engine::evidence::detector::Silence;
+use crate::engine::evidence::health;
+use crate::engine::evidence::node::NodeEvidence;
+use crate::engine::handlers::{Assessor, Evidence, Health, Planner, Sharing};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::outlook::{Gain, Then};
 use crate::model::reason::{Amiss, StateReason};
@@ -52,12 +53,24 @@ pub(super) fn units_of(node: &Node) -> u64 {
     node.capacity as u64
 }
 
-impl Engine {
+impl Evidence<'_> {
     /// Whether several nodes accept writes.
     pub(super) fn shares_traffic(&self) -> bool {
         self.cluster.pattern.has_several_writers()
     }
 
+    /// Whether the node's agent reports as usual, whatever its server does, so that a command
+    /// should reach it.
+    pub(super) fn is_reachable(&self, node: &NodeId) -> bool {
+        let heard = |m: &NodeEvidence| {
+            m.age(self.now).is_some_and(|a| a < Span::secs(2))
+                && m.detector.silence(self.now) <= Silence::None
+        };
+        self.nodes.get(node).is_some_and(heard)
+    }
+}
+
+impl<'a> Sharing<'a> {
     /// The current shares, as far as this plane knows.
     pub(super) fn shares(&self) -> Shares {
         let none = || Shares {
@@ -81,16 +94,6 @@ impl Engine {
         self.cluster.data_nodes().map(|n| n.share).sum()
     }
 
-    /// Whether the node's agent reports as usual, whatever its server does, so that a command
-    /// should reach it.
-    pub(super) fn is_reachable(&self, node: &NodeId) -> bool {
-        let heard = |m: &NodeEvidence| {
-            m.age(self.now).is_some_and(|a| a < Span::secs(2))
-                && m.detector.silence(self.now) <= Silence::None
-        };
-        self.nodes.get(node).is_some_and(heard)
-    }
-
     /// How long the node has not applied the shares it was sent, once that exceeds `UNRESPONSIVE_AFTER`,
     /// and whether a retry is due. Retries happen once a minute: its link may be back, with no peer
     /// left to tell it.
@@ -101,13 +104,38 @@ impl Engine {
     }
 
     /// The node's report, if it is fresh and shows that the node accepts writes.
-    pub(super) fn accepts(&self, node: &NodeId) -> Option<&NodeReport> {
+    pub(super) fn accepts(&self, node: &NodeId) -> Option<&'a NodeReport> {
         let mind = self.nodes.get(node)?;
         let fresh = mind.verdict <= Verdict::Degraded
             && mind.age(self.now).is_some_and(|age| age < Span::secs(2));
         mind.report.as_ref().filter(|r| fresh && r.resource.state == ResourceState::Primary)
     }
 
+    /// The least healthy node with a share: failed first, then suspect, then the lowest score.
+    pub(super) fn least_healthy(&self) -> Option<NodeId> {
+        let shares = self.shares();
+        let worry = |node: &NodeId| {
+            let mind = &self.nodes[node];
+            let rank = match mind.verdict {
+                Verdict::Failed => 0,
+                Verdict::Suspect => 1,
+                Verdict::Degraded | Verdict::Healthy => 2,
+                Verdict::Unknown => 3,
+            };
+            (rank, health::score(mind, self.policy, self.now), u64::MAX - self.units(node))
+        };
+        let serving =
+            shares.of.iter().filter(|(node, units)| **units > 0 && self.nodes.contains_key(*node));
+        serving.map(|(node, _)| node).min_by_key(|node| worry(node)).cloned()
+    }
+
+    /// Whether every node has its declared share.
+    pub(super) fn is_as_declared(&self) -> bool {
+        self.cluster.data_nodes().all(|n| self.units(&n.node_id) == self.declared(n))
+    }
+}
+
+impl Assessor<'_> {
     /// Adopts the newest shares that any agent has. Among those of the same epoch, the most common
     /// win.
     pub(super) fn update_shares(&mut self) {
@@ -129,83 +157,46 @@ impl Engine {
             .of
             .iter()
             .filter(|(_, units)| **units > 0)
-            .all(|(node, _)| self.accepts(node).is_some());
+            .all(|(node, _)| self.sharing().accepts(node).is_some());
         let same = |m: &NodeEvidence| {
             m.report.as_ref().is_some_and(|r| r.shares.as_ref() == Some(&newest))
         };
         let heard: Vec<NodeId> =
-            self.nodes.keys().filter(|n| self.is_reachable(n)).cloned().collect();
-        for (node, mind) in &mut self.nodes {
+            self.nodes.keys().filter(|n| self.evidence().is_reachable(n)).cloned().collect();
+        for (node, mind) in self.nodes.iter_mut() {
             if same(mind) || !heard.contains(node) {
                 mind.ordered_since = None;
             }
         }
         // Peers pass on shares that a majority has. Others spread only by command, so then even an
         // unresponsive node is tried.
-        let passed_on = heard.iter().filter(|n| same(&self.nodes[*n])).count() >= self.quorum();
-        let given_up =
-            |n: &NodeId| passed_on && self.unresponsive_for(n).is_some_and(|(_, again)| !again);
+        let passed_on =
+            heard.iter().filter(|n| same(&self.nodes[*n])).count() >= self.evidence().quorum();
+        let given_up = |n: &NodeId| {
+            passed_on && self.sharing().unresponsive_for(n).is_some_and(|(_, again)| !again)
+        };
         let apart = heard.iter().any(|n| !same(&self.nodes[n]) && !given_up(n));
         self.triggers.apart_since =
             if apart { self.triggers.apart_since.or(Some(self.now)) } else { None };
         self.durable.shares = Some(newest);
     }
+}
 
+impl Health<'_> {
     /// Whether agents still disagree on the shares after they have had time to converge.
     pub(super) fn shares_disagree(&self) -> bool {
         self.triggers.apart_since.is_some_and(|since| self.now.since(since) >= DISAGREEMENT_MAX)
     }
 
-    /// The least healthy node with a share: failed first, then suspect, then the lowest score.
-    pub(super) fn least_healthy(&self) -> Option<NodeId> {
-        let shares = self.shares();
-        let worry = |node: &NodeId| {
-            let mind = &self.nodes[node];
-            let rank = match mind.verdict {
-                Verdict::Failed => 0,
-                Verdict::Suspect => 1,
-                Verdict::Degraded | Verdict::Healthy => 2,
-                Verdict::Unknown => 3,
-            };
-            (rank, health::score(mind, &self.policy, self.now), u64::MAX - self.units(node))
-        };
-        let serving =
-            shares.of.iter().filter(|(node, units)| **units > 0 && self.nodes.contains_key(*node));
-        serving.map(|(node, _)| node).min_by_key(|node| worry(node)).cloned()
-    }
-
-    /// Whether load is refused although other nodes could carry it, and every node with a share is
-    /// healthy or degraded.
-    pub(super) fn sheds_needlessly(&self) -> bool {
-        if !self.shares_traffic() || self.durable.shares.is_none() {
-            return false;
-        }
-        let shares = self.shares();
-        let carried: u64 = shares.of.values().sum();
-        let settled = |n: &NodeId| {
-            self.nodes
-                .get(n)
-                .is_some_and(|m| m.verdict <= Verdict::Degraded && m.verdict != Verdict::Unknown)
-        };
-        carried < self.demand()
-            && shares.of.iter().filter(|(_, units)| **units > 0).all(|(n, _)| settled(n))
-            && self.demand() - carried > self.without(&[]).shed
-    }
-
-    /// Whether every node has its declared share.
-    pub(super) fn is_as_declared(&self) -> bool {
-        self.cluster.data_nodes().all(|n| self.units(&n.node_id) == self.declared(n))
-    }
-
     pub(super) fn conclude_sharing(&self) -> (ClusterState, StateReason) {
-        let shares = self.shares();
+        let shares = self.sharing().shares();
         let carried: u64 = shares
             .of
             .iter()
-            .filter(|(node, _)| self.accepts(node).is_some())
+            .filter(|(node, _)| self.sharing().accepts(node).is_some())
             .map(|(_, units)| units)
             .sum();
-        let demand = self.demand();
+        let demand = self.sharing().demand();
         if carried == 0 {
             return (ClusterState::Critical, StateReason::NobodyCarries);
         }
@@ -220,7 +211,7 @@ impl Engine {
             .values()
             .filter(|m| m.age(self.now).is_some_and(|a| a < Span::secs(2)))
             .count();
-        if heard < self.quorum() {
+        if heard < self.evidence().quorum() {
             list.push(Amiss::FewHeard { heard, agents: self.nodes.len() });
         }
         list.extend(self.unhealthy_nodes());
@@ -231,10 +222,10 @@ impl Engine {
             || self.durable.traffic.due.is_some()
                 && self.triggers.refusal.is_empty()
                 && self.durable.pending.is_none();
-        if list.is_empty() && !self.is_as_declared() && !is_shifting {
+        if list.is_empty() && !self.sharing().is_as_declared() && !is_shifting {
             list.push(Amiss::NotAsDeclared { epoch: shares.epoch });
         }
-        if let Some(failed) = self.failed_routes() {
+        if let Some(failed) = self.sharing().failed_routes() {
             let all = std::iter::once(failed).chain(list.iter().map(Amiss::to_string));
             (ClusterState::Degraded, StateReason::Words(crate::model::words::joined(all, "; ")))
         } else if list.is_empty() {
@@ -243,11 +234,31 @@ impl Engine {
             (ClusterState::Degraded, StateReason::Unwell { list })
         }
     }
+}
+
+impl Planner<'_> {
+    /// Whether load is refused although other nodes could carry it, and every node with a share is
+    /// healthy or degraded.
+    pub(super) fn sheds_needlessly(&self) -> bool {
+        if !self.evidence().shares_traffic() || self.durable.shares.is_none() {
+            return false;
+        }
+        let shares = self.sharing().shares();
+        let carried: u64 = shares.of.values().sum();
+        let settled = |n: &NodeId| {
+            self.nodes
+                .get(n)
+                .is_some_and(|m| m.verdict <= Verdict::Degraded && m.verdict != Verdict::Unknown)
+        };
+        carried < self.sharing().demand()
+            && shares.of.iter().filter(|(_, units)| **units > 0).all(|(n, _)| settled(n))
+            && self.sharing().demand() - carried > self.without(&[]).shed
+    }
 
     /// How the load would be redistributed without this node.
     pub(super) fn shared_without(&self, node: &NodeId) -> Then {
         let distribution = self.without(std::slice::from_ref(node));
-        let before = self.shares();
+        let before = self.sharing().shares();
         let gain = |(other, after): (&NodeId, &u64)| {
             let had = before.of.get(other).copied().unwrap_or(0);
             let promoted = had == 0 && self.cluster.pattern == Pattern::Hybrid;

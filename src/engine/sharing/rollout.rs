@@ -4,6 +4,7 @@
 use serde_json::json;
 
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Rollouts, Sharing};
 use crate::engine::{Engine, RuleId, Verdict, rules};
 use crate::model::plan::Plan;
 use crate::model::rollout::{Declared, Gates, Rollout, RolloutState, Schedule};
@@ -17,15 +18,28 @@ const COUNTED_MAX: Span = Span::secs(2);
 impl Engine {
     /// The current or last rollout.
     pub fn rollout(&self) -> Option<&Rollout> {
-        self.durable.traffic.rollout.as_ref()
+        self.sharing().rollout()
     }
 
-    fn running_rollout(&mut self) -> Option<&mut Rollout> {
-        self.durable
-            .traffic
-            .rollout
-            .as_mut()
-            .filter(|rollout| rollout.state == RolloutState::Running)
+    /// Checks that there is a rollout to abort.
+    ///
+    /// # Errors
+    /// If none is running.
+    pub fn would_abort_rollout(&self) -> Result<(), NotDone> {
+        match self.rollout().map(|rollout| rollout.state) {
+            Some(RolloutState::Running) => Ok(()),
+            Some(RolloutState::Promoted) => Err(NotDone::new(
+                "rollout",
+                "the last rollout was promoted. Hint: to go back, start one to the former nodes",
+            )),
+            _ => Err(NotDone::new("rollout", "no rollout is running")),
+        }
+    }
+}
+
+impl<'a> Sharing<'a> {
+    pub(crate) fn rollout(&self) -> Option<&'a Rollout> {
+        self.durable.traffic.rollout.as_ref()
     }
 
     fn all_declared(&self) -> Declared {
@@ -93,10 +107,20 @@ impl Engine {
         impact.extend((self.policy.strategy == Strategy::Manual).then(|| manual.into()));
         impact
     }
+}
+
+impl Rollouts<'_> {
+    fn running_rollout(&mut self) -> Option<&mut Rollout> {
+        self.durable
+            .traffic
+            .rollout
+            .as_mut()
+            .filter(|rollout| rollout.state == RolloutState::Running)
+    }
 
     fn record_rollout(&self, making: &mut DecisionBuilder, rule: RuleId, who: &str, what: &str) {
-        let Some(rollout) = self.rollout() else { return };
-        self.note(
+        let Some(rollout) = self.sharing().rollout() else { return };
+        self.evidence().note(
             making,
             rule,
             who,
@@ -111,7 +135,7 @@ impl Engine {
         self.durable.drained.retain(|node| !schedule.to.contains(node));
         let text = format!("started with {}", joined(schedule.stages.first(), ""));
         self.durable.traffic.rollout = Some(Rollout {
-            before: self.all_declared(),
+            before: self.sharing().all_declared(),
             schedule,
             state: RolloutState::Running,
             stage: 0,
@@ -122,23 +146,8 @@ impl Engine {
             requested_by: plan.requested_by.clone(),
             started: self.wall,
         });
-        self.durable.traffic.file = self.shares_in_file();
+        self.durable.traffic.file = self.sharing().shares_in_file();
         self.record_rollout(making, rules::ROLLOUT, &plan.requested_by, &text);
-    }
-
-    /// Checks that there is a rollout to abort.
-    ///
-    /// # Errors
-    /// If none is running.
-    pub fn would_abort_rollout(&self) -> Result<(), NotDone> {
-        match self.rollout().map(|rollout| rollout.state) {
-            Some(RolloutState::Running) => Ok(()),
-            Some(RolloutState::Promoted) => Err(NotDone::new(
-                "rollout",
-                "the last rollout was promoted. Hint: to go back, start one to the former nodes",
-            )),
-            _ => Err(NotDone::new("rollout", "no rollout is running")),
-        }
     }
 
     /// Does nothing unless a rollout is running. Its nodes are no longer used as a reserve.
@@ -163,8 +172,8 @@ impl Engine {
 
     /// Called in every evaluation, also while a plan runs.
     pub(in crate::engine) fn advance_rollout(&mut self, making: &mut DecisionBuilder) {
-        let Some(mut rollout) = self.rollout().cloned() else { return };
-        if self.durable.traffic.file != self.shares_in_file() {
+        let Some(mut rollout) = self.sharing().rollout().cloned() else { return };
+        if self.durable.traffic.file != self.sharing().shares_in_file() {
             self.record_rollout(
                 making,
                 rules::ROLLOUT,
@@ -177,7 +186,7 @@ impl Engine {
         let is_settled = self.durable.traffic.due.is_none() && self.durable.run.is_none();
         if rollout.state == RolloutState::RollingBack
             && is_settled
-            && rollout.schedule.to.iter().all(|node| self.units(node) == 0)
+            && rollout.schedule.to.iter().all(|node| self.sharing().units(node) == 0)
         {
             self.durable.traffic.rollout =
                 Some(Rollout { state: RolloutState::RolledBack, ..rollout });
@@ -200,7 +209,7 @@ impl Engine {
         let advances = is_settled
             && is_over
             && rollout.gates == Gates::Holding
-            && self.automation_off().is_none();
+            && self.evidence().automation_off().is_none();
         self.durable.traffic.rollout = Some(rollout);
         match failure {
             Some(why) => self.roll_back(making, "plane", &why),
@@ -218,10 +227,10 @@ impl Engine {
             if evidence.verdict == Verdict::Failed {
                 return Some(format!("{node} has failed: {}", evidence.why));
             }
-            if is_settled && self.units(node) < shares[node] {
+            if is_settled && self.sharing().units(node) < shares[node] {
                 return Some(format!(
                     "{node} has {} units instead of {}",
-                    self.units(node),
+                    self.sharing().units(node),
                     shares[node]
                 ));
             }

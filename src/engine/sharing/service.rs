@@ -1,19 +1,21 @@
 //! What differs for a service behind HAProxy: its data is not quorate's concern, its sessions are counted by
 //! the proxies, and the shares take effect when those have their weights.
 
-use crate::engine::Engine;
+use crate::engine::handlers::{Evidence, Sharing};
 use crate::model::DatabaseKind;
 use crate::model::route::RouteState;
 use crate::model::words::joined;
 
-impl Engine {
+impl Evidence<'_> {
     pub(in crate::engine) fn is_service(&self) -> bool {
         self.cluster.engine == DatabaseKind::Service
     }
+}
 
+impl Sharing<'_> {
     /// The routes that have failed, as one clause.
     pub(super) fn failed_routes(&self) -> Option<String> {
-        let mut failed = self.routes(None);
+        let mut failed = self.routing().routes(None);
         failed.retain(|route| route.state == RouteState::Failed);
         (!failed.is_empty()).then(|| format!("route {}", joined(&failed, "; route ")))
     }

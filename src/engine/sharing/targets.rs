@@ -2,26 +2,29 @@
 
 use super::distribute::{Carrier, Distribution, distribute};
 use super::units_of;
+use crate::engine::Verdict;
+use crate::engine::handlers::{Planner, Sharing};
 use crate::engine::planning::plans::NoPlan;
-use crate::engine::{Engine, Verdict};
 use crate::model::NodeId;
 use crate::model::plan::Candidate;
 use crate::model::rollout::Schedule;
 use crate::model::topology::{Node, Role};
 use crate::model::words::Refusal;
 
-impl Engine {
+impl Planner<'_> {
     /// The distribution of the load without `away` and without failed or drained nodes.
     pub(crate) fn without(&self, away: &[NodeId]) -> Distribution {
-        let table = self.candidates(away.first());
-        self.spread(
+        let table = self.ranking().candidates(away.first());
+        self.sharing().spread(
             &table,
             false,
-            |n| away.contains(&n.node_id) || self.is_left_out(n),
-            |n| self.declared(n),
+            |n| away.contains(&n.node_id) || self.sharing().is_left_out(n),
+            |n| self.sharing().declared(n),
         )
     }
+}
 
+impl Sharing<'_> {
     /// Whether an operator has drained the node, or a rollout to it has failed.
     pub(in crate::engine) fn is_left_out(&self, node: &Node) -> bool {
         self.durable.drained.contains(&node.node_id)

@@ -2,49 +2,32 @@
 
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::execution::verification::RECENT;
-use crate::engine::{Engine, rules};
+use crate::engine::handlers::{Requests, Verifier};
+use crate::engine::rules;
 use crate::model::NodeId;
 use crate::model::command::{Command, Order};
 use crate::model::observation::{NodeReport, WriteProof};
 use crate::model::share::Shares;
 use crate::model::words::{Part, Proof};
 
-impl Engine {
+impl<'a> Verifier<'a> {
     /// The agents that have stored these shares.
-    pub(crate) fn keepers(&self, shares: &Shares) -> impl Iterator<Item = &NodeId> {
+    pub(crate) fn keepers(self, shares: &Shares) -> impl Iterator<Item = &'a NodeId> {
         let keeps = |r: &NodeReport| r.shares.as_ref() == Some(shares);
         self.nodes.iter().filter(move |(_, m)| m.report.as_ref().is_some_and(keeps)).map(|(n, _)| n)
     }
 
-    /// Handles an operator's request for a test write on every serving node.
-    pub(in crate::engine) fn verify_everywhere(
-        &mut self,
-        making: &mut DecisionBuilder,
-        who: &str,
-        reason: &str,
-    ) {
-        let shares = self.shares();
-        let serving: Vec<NodeId> =
-            shares.of.keys().filter(|n| self.accepts(n).is_some()).cloned().collect();
-        let names: Vec<&str> = serving.iter().map(NodeId::as_str).collect();
-        let text = format!("{who} requested test writes on {}: {reason}", names.join(", "));
-        self.note(making, rules::VERIFY_ASKED, who, "command", text, serde_json::Value::Null);
-        let id =
-            format!("{}/{}/verify/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
-        self.attempts.verify_asked.clone_from(&id);
-        for node in serving {
-            making.command(node, Command { id: id.clone(), order: Order::Prove });
-        }
-    }
-
     /// Verifies the current shares.
     pub(in crate::engine) fn verify_shares(&self) -> Vec<Part> {
-        let shares = self.shares();
+        let shares = self.sharing().shares();
         let serving: Vec<&NodeId> =
             shares.of.iter().filter(|(_, units)| **units > 0).map(|(n, _)| n).collect();
-        let accepting: Vec<&NodeReport> = serving.iter().filter_map(|n| self.accepts(n)).collect();
-        let (demand, carried) =
-            (self.demand(), accepting.iter().map(|r| self.units(&r.member.node)).sum::<u64>());
+        let accepting: Vec<&NodeReport> =
+            serving.iter().filter_map(|n| self.sharing().accepts(n)).collect();
+        let (demand, carried) = (
+            self.sharing().demand(),
+            accepting.iter().map(|r| self.sharing().units(&r.member.node)).sum::<u64>(),
+        );
         let proved = accepting
             .iter()
             .filter(|r| {
@@ -53,13 +36,13 @@ impl Engine {
             })
             .count();
         let of = serving.len();
-        let as_declared = self.is_as_declared();
+        let as_declared = self.sharing().is_as_declared();
         let mut parts = self.served(&shares);
         parts.extend([
             Proof::Carried { units: carried, of: demand }.part(carried >= demand),
             Proof::Shares { as_declared }.part(as_declared),
         ]);
-        let written = if self.is_service() {
+        let written = if self.evidence().is_service() {
             Proof::Checked { count: proved, of }
         } else {
             parts.push(Proof::Settled { by: self.cluster.conflicts }.part(true));
@@ -73,13 +56,44 @@ impl Engine {
     /// writes.
     pub(crate) fn served(&self, shares: &Shares) -> Vec<Part> {
         let serving = || shares.of.iter().filter(|(_, units)| **units > 0).map(|(node, _)| node);
-        let (count, of) = (serving().filter_map(|n| self.accepts(n)).count(), serving().count());
-        let (keep, needed) = (self.keepers(shares).count(), self.quorum());
+        let (count, of) =
+            (serving().filter_map(|n| self.sharing().accepts(n)).count(), serving().count());
+        let (keep, needed) = (self.keepers(shares).count(), self.evidence().quorum());
         let age = serving().filter_map(|n| self.nodes.get(n)?.age(self.now)).max();
         vec![
             Proof::Accepting { count, of }.part(count == of),
             Proof::Kept { count: keep, epoch: shares.epoch, needed }.part(keep >= needed),
             Proof::Oldest { age }.part(age.is_some_and(|age| age < RECENT)),
         ]
+    }
+}
+
+impl Requests<'_> {
+    /// Handles an operator's request for a test write on every serving node.
+    pub(in crate::engine) fn verify_everywhere(
+        &mut self,
+        making: &mut DecisionBuilder,
+        who: &str,
+        reason: &str,
+    ) {
+        let shares = self.sharing().shares();
+        let serving: Vec<NodeId> =
+            shares.of.keys().filter(|n| self.sharing().accepts(n).is_some()).cloned().collect();
+        let names: Vec<&str> = serving.iter().map(NodeId::as_str).collect();
+        let text = format!("{who} requested test writes on {}: {reason}", names.join(", "));
+        self.evidence().note(
+            making,
+            rules::VERIFY_ASKED,
+            who,
+            "command",
+            text,
+            serde_json::Value::Null,
+        );
+        let id =
+            format!("{}/{}/verify/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
+        self.attempts.verify_asked.clone_from(&id);
+        for node in serving {
+            making.command(node, Command { id: id.clone(), order: Order::Prove });
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The answer to `quorate why`, built from the same checks that the engine decides by.
 
 use crate::engine::Engine;
+use crate::engine::handlers::Status;
 use crate::model::NodeId;
 use crate::model::outlook::Answer;
 use crate::model::plan::Candidate;
@@ -8,18 +9,6 @@ use crate::model::topology::Strategy;
 use crate::model::view::{ClusterState, Explanation, Phase, StepState, Verdict};
 
 impl Engine {
-    /// Whether the former primary could resume without help: it is reachable, was not reinstalled,
-    /// and has its data.
-    fn can_resume_unaided(&self, last: &NodeId) -> bool {
-        let report = self.nodes.get(last).and_then(|mind| mind.report.as_ref());
-        self.has_fresh_report(last)
-            && report.is_some_and(|r| {
-                self.durable.holder.as_ref() == Some(&r.member)
-                    && r.data_fault.is_none()
-                    && !crate::engine::planning::candidates::is_empty(&r.resource.state)
-            })
-    }
-
     /// Explains the current state. The caller adds recent audit records from the store.
     pub fn explain(&self) -> Explanation {
         let view = self.view();
@@ -44,16 +33,30 @@ impl Engine {
             nearest: nearest.map(|c| c.node.clone()),
             loss: holder.filter(|_| self.supervisor().is_none()).map(|h| {
                 let failed = self.nodes.get(&h.node).is_some_and(|m| m.verdict == Verdict::Failed);
-                self.loss_of_failure(!failed, h, &candidates)
+                self.ranking().loss_of_failure(!failed, h, &candidates)
             }),
             constraints,
             candidates,
             recent: vec![],
         }
     }
+}
+
+impl Status<'_> {
+    /// Whether the former primary could resume without help: it is reachable, was not reinstalled,
+    /// and has its data.
+    fn can_resume_unaided(&self, last: &NodeId) -> bool {
+        let report = self.nodes.get(last).and_then(|mind| mind.report.as_ref());
+        self.evidence().has_fresh_report(last)
+            && report.is_some_and(|r| {
+                self.durable.holder.as_ref() == Some(&r.member)
+                    && r.data_fault.is_none()
+                    && !crate::engine::planning::candidates::is_empty(&r.resource.state)
+            })
+    }
 
     pub(crate) fn answer(&self, failed: bool, candidates: &[Candidate]) -> Answer {
-        let Some(primary) = self.subject() else { return Answer::NeverHeld };
+        let Some(primary) = self.evidence().subject() else { return Answer::NeverHeld };
         if let Some(run) = &self.durable.run {
             let step = run.steps.iter().find(|s| s.state != StepState::Done);
             return Answer::Runs {
@@ -68,10 +71,13 @@ impl Engine {
         let mind = &self.nodes[&primary];
         let ready = candidates.iter().filter(|c| c.eligible).count();
         match (self.durable.phase, mind.verdict) {
-            (_, _) if self.is_stuck() || failed && self.reachable_voters() < self.quorum() => {
+            (_, _)
+                if self.evidence().is_stuck()
+                    || failed && self.evidence().reachable_voters() < self.evidence().quorum() =>
+            {
                 let waits =
                     self.can_resume_unaided(&primary) && self.policy.strategy != Strategy::Manual;
-                Answer::NobodyMay { last: primary, count: self.count(), waits }
+                Answer::NobodyMay { last: primary, count: self.evidence().count(), waits }
             }
             (_, _) if failed && !self.triggers.refusal.is_empty() => {
                 Answer::Refused { primary, why: self.triggers.refusal.clone() }
@@ -79,19 +85,19 @@ impl Engine {
             (_, Verdict::Failed) => Answer::Failed { why: mind.why.to_string(), primary },
             (_, Verdict::Suspect) => Answer::Suspect { why: mind.why.to_string(), primary },
             (_, Verdict::Unknown) => Answer::NotHeard { primary },
-            (Phase::Steady | Phase::Stabilising, _) if self.shares_traffic() => {
+            (Phase::Steady | Phase::Stabilising, _) if self.evidence().shares_traffic() => {
                 Answer::Shared { pattern: self.cluster.pattern, why: self.state_why.to_string() }
             }
             // A healthy primary does not explain a degraded cluster, for example one whose commits
             // wait.
-            (Phase::Steady | Phase::Stabilising, _) if self.state >= ClusterState::Degraded => {
+            (Phase::Steady | Phase::Stabilising, _) if *self.state >= ClusterState::Degraded => {
                 Answer::NotWell { primary, why: self.state_why.to_string(), ready }
             }
             (Phase::Steady | Phase::Stabilising, verdict) => {
                 Answer::Well { primary, verdict, ready }
             }
             (phase, _)
-                if self.triggers.refusal.is_empty() && self.state >= ClusterState::Degraded =>
+                if self.triggers.refusal.is_empty() && *self.state >= ClusterState::Degraded =>
             {
                 Answer::Passes { phase, why: self.state_why.to_string() }
             }

@@ -3,6 +3,7 @@
 
 use crate::engine::Engine;
 use crate::engine::evidence::detector;
+use crate::engine::handlers::Recovery;
 use crate::engine::planning::plans::{PlanRequest, summary};
 use crate::model::command::{HistoryOrder, OverrideOrder, VoterOrder};
 use crate::model::loss::LossAccount;
@@ -27,35 +28,80 @@ fn problem_ground(what: impl std::fmt::Display) -> Ground {
 }
 
 impl Engine {
+    /// Checks a recovery option in the same way as an operator's request.
+    ///
+    /// # Errors
+    /// Why it would be refused.
+    pub fn would_take(&self, way: &WayOut) -> Result<(), String> {
+        let said = |r: Result<(), NotDone>| r.map_err(|refused| refused.to_string());
+        match &way.act {
+            Act::Propose(what) => {
+                if self.durable.run.is_some() {
+                    return Err("a plan is running".into());
+                }
+                let plan = self
+                    .planner()
+                    .draft(&PlanRequest::of(DRAFT_REQUESTER, what.clone()))
+                    .map_err(|refused| refused.why.to_string())?;
+                let moved = self.planner().moved(&plan);
+                if moved.is_empty() { Ok(()) } else { Err(joined(moved, "; ")) }
+            }
+            Act::Execute { plan, demoted } => said(self.would_execute(plan, demoted.as_str())),
+            Act::Dismiss { plan } => said(self.would_dismiss(plan)),
+            Act::Readmit { node } => {
+                let report = self.evidence().said().find(|r| r.member.node == *node);
+                let order = report
+                    .and_then(|r| self.recovery().readmission(r))
+                    .ok_or("nothing to readmit")?;
+                said(self.would_change_voters(&order))
+            }
+            Act::Undrain { node } => said(self.would_drain(node, false)),
+            Act::Override { .. } | Act::History { .. } => {
+                let mut now = vec![];
+                self.recovery().override_option(&mut now);
+                self.recovery().history_options(&mut now);
+                let stands = now.iter().any(|w| w.act == way.act);
+                if stands { Ok(()) } else { Err("it would be refused now".into()) }
+            }
+            Act::Start { nodes } => {
+                let well = |n: &&NodeId| self.recovery().reports_normally(n);
+                nodes.iter().find(well).map_or(Ok(()), |n| Err(format!("{n} is reachable")))
+            }
+            Act::Acknowledge | Act::Mend { .. } | Act::StartPlane | Act::Wait => Ok(()),
+        }
+    }
+}
+
+impl Recovery<'_> {
     /// The recovery options for the current state, best first; empty if nothing needs attention.
     pub(crate) fn ways_out(&self) -> Vec<WayOut> {
         if let Some(run) = &self.durable.run {
             let mut ways = vec![WayOut::new(Act::Wait, Ground::Runs { kind: run.plan.kind })];
-            if self.would_dismiss(&run.digest).is_ok() {
+            if self.admission().would_dismiss(&run.digest).is_ok() {
                 let act = Act::Dismiss { plan: run.digest.clone() };
                 ways.push(WayOut::new(act, Ground::NotBegun));
             }
             return ways;
         }
         let mut ways = self.pending_plan_options();
-        if self.supervisor().is_some() {
+        if self.evidence().supervisor().is_some() {
             return ways;
         }
         let calm = matches!(
             self.durable.phase,
             Phase::Steady | Phase::Stabilising | Phase::Aborted | Phase::RolledBack
         );
-        if self.state == ClusterState::Healthy && calm {
+        if *self.state == ClusterState::Healthy && calm {
             self.redundancy_options(&mut ways);
             return ways;
         }
         if self.nodes.values().all(|m| m.report.is_none()) {
             let nodes = self.nodes.keys().cloned().collect();
             ways.push(WayOut::new(Act::Start { nodes }, Ground::NeverHeard));
-        } else if self.shares_traffic() {
+        } else if self.evidence().shares_traffic() {
             ways.extend(self.proposed(Proposal::default()));
             self.degraded_options(&mut ways);
-        } else if self.said().all(|r| r.holding.is_none()) {
+        } else if self.evidence().said().all(|r| r.holding.is_none()) {
             self.no_primary_options(&mut ways);
         } else {
             self.degraded_options(&mut ways);
@@ -65,7 +111,7 @@ impl Engine {
         ways.sort_by_key(|w| match &w.act {
             Act::Propose(what) if what.accept_unknown_loss => 1,
             _ if matches!(w.ground, Ground::Alone { .. }) => 1,
-            Act::Dismiss { .. } if self.said().all(|r| r.holding.is_none()) => 2,
+            Act::Dismiss { .. } if self.evidence().said().all(|r| r.holding.is_none()) => 2,
             _ => 0,
         });
         if ways.is_empty() {
@@ -82,7 +128,7 @@ impl Engine {
         let (plan, digest) = (&pending.plan, pending.digest.clone());
         let mut ways = vec![];
         if let Some(demoted) = plan.demoted()
-            && self.would_execute(&digest, demoted.as_str()).is_ok()
+            && self.admission().would_execute(&digest, demoted.as_str()).is_ok()
         {
             let act = Act::Execute { plan: digest.clone(), demoted: demoted.clone() };
             let ground = Ground::Plan { what: summary(plan) };
@@ -95,7 +141,7 @@ impl Engine {
     /// The recovery option for a proposal, if it would yield a plan now, either as it is or with
     /// the data loss accepted.
     fn proposed(&self, what: Proposal) -> Option<WayOut> {
-        let ask = |what: Proposal| self.draft(&PlanRequest::of(DRAFT_REQUESTER, what));
+        let ask = |what: Proposal| self.planner().draft(&PlanRequest::of(DRAFT_REQUESTER, what));
         let (plan, what) = match ask(what.clone()) {
             Ok(plan) => (plan, what),
             Err(refused) => {
@@ -141,11 +187,13 @@ impl Engine {
         if !plan.shares.is_empty() {
             return None;
         }
-        let waits = plan.kind == PlanKind::Failover && !self.is_released() && !self.lease_is_over();
+        let waits = plan.kind == PlanKind::Failover
+            && !self.evidence().is_released()
+            && !self.evidence().lease_is_over();
         let promise = crate::lease::Terms::for_duration(self.cluster.lease).promise();
         Some(Needs {
-            quorum: self.quorum(),
-            reachable: self.reachable_voters(),
+            quorum: self.evidence().quorum(),
+            reachable: self.evidence().reachable_voters(),
             lease: waits.then_some(promise),
             holder: plan.demoted().filter(|_| waits).cloned(),
         })
@@ -173,7 +221,7 @@ impl Engine {
             _ => 2,
         });
         ways.extend(moves);
-        let table = self.resume_table(&holder);
+        let table = self.ranking().resume_table(&holder);
         let only_crashes = |c: &&crate::model::plan::Candidate| {
             let mut failing = c.failing().peekable();
             failing.peek().is_some() && failing.all(|k| k.name == CheckName::CrashLoop)
@@ -226,11 +274,11 @@ impl Engine {
         if !missing.is_empty() {
             ways.push(WayOut::new(Act::Start { nodes: missing }, Ground::NotMet));
         }
-        if self.said().any(|r| !r.beside.is_empty()) {
+        if self.evidence().said().any(|r| !r.beside.is_empty()) {
             ways.push(manual_fix(None, Ground::NotAdopted));
             return;
         }
-        for report in self.said().filter(|r| !r.complaint.is_empty()) {
+        for report in self.evidence().said().filter(|r| !r.complaint.is_empty()) {
             ways.push(manual_fix(Some(&report.member.node), problem_ground(&report.complaint)));
         }
         if ways.is_empty() {
@@ -240,7 +288,7 @@ impl Engine {
 
     /// Whether the node's report is fresh and its heartbeats arrive as usual.
     fn reports_normally(&self, node: &NodeId) -> bool {
-        self.has_fresh_report(node)
+        self.evidence().has_fresh_report(node)
             && self.nodes[node].detector.silence(self.now) <= detector::Silence::None
     }
 
@@ -249,7 +297,7 @@ impl Engine {
         let (closed, dark) = silent
             .iter()
             .cloned()
-            .partition(|n: &NodeId| !self.peers_finding_port_closed(n).is_empty());
+            .partition(|n: &NodeId| !self.evidence().peers_finding_port_closed(n).is_empty());
         WayOut::new(Act::Start { nodes: silent }, Ground::Silent { closed, dark, brings })
     }
 
@@ -260,8 +308,8 @@ impl Engine {
         let mind = self.nodes.get(&holder.node);
         let same = mind.and_then(|m| m.report.as_ref());
         // A Redis keeps its data in memory, so it may come back with less.
-        self.database().durable_writes
-            && !self.database().has_companion
+        self.evidence().database().durable_writes
+            && !self.evidence().database().has_companion
             && same.is_some_and(|r| r.member == *holder && r.data_fault.is_none())
             && self.nodes.values().filter_map(|m| m.report.as_ref()).any(wrote)
             && !(self.last_primary.warning.why.is_some() && self.last_primary.warning.own_log)
@@ -272,10 +320,10 @@ impl Engine {
     fn start_node_options(&self, holder: &Member, ways: &mut Vec<WayOut>) {
         let silent = self.nodes.keys().filter(|n| !self.reports_normally(n)).cloned();
         let (last, others): (Vec<NodeId>, Vec<NodeId>) = silent.partition(|n| *n == holder.node);
-        let (reachable, needed) = (self.reachable_voters(), self.quorum());
+        let (reachable, needed) = (self.evidence().reachable_voters(), self.evidence().quorum());
         let count = (reachable < needed).then(|| Brings::Votes {
             reachable,
-            voters: self.voters(),
+            voters: self.evidence().voters(),
             needed,
         });
         let all = self.has_everything(holder);
@@ -293,7 +341,8 @@ impl Engine {
         if count.is_some() && !held_last && self.policy.strategy != Strategy::Manual {
             brings.push(Brings::TakesBack { node: holder.node.clone() });
         }
-        let data: Vec<NodeId> = others.iter().filter(|n| self.is_data(n)).cloned().collect();
+        let data: Vec<NodeId> =
+            others.iter().filter(|n| self.evidence().is_data(n)).cloned().collect();
         // The standbys' data matters only if the former primary is unreachable.
         if !data.is_empty() && held_last {
             brings.push(Brings::Data { nodes: data });
@@ -307,7 +356,7 @@ impl Engine {
 
     /// Adds an option for each node whose data two operators could accept as the history.
     fn history_options(&self, ways: &mut Vec<WayOut>) {
-        for report in self.said().filter(|r| r.data_fault.is_some()) {
+        for report in self.evidence().said().filter(|r| r.data_fault.is_some()) {
             let timeline = report.data.line.as_ref().map_or(0, |l| l.timeline);
             let Some(system) = report.data.system else { continue };
             let member = report.member.clone();
@@ -319,7 +368,7 @@ impl Engine {
                 over: None,
                 reason: String::new(),
             };
-            if self.would_take_history(&order).is_ok() {
+            if self.admission().would_take_history(&order).is_ok() {
                 let unknown = Basis::HistoryToSign.unknown();
                 let act = Act::History { member, system, timeline };
                 ways.push(WayOut { loss: Some(unknown), ..WayOut::new(act, Ground::History) });
@@ -329,12 +378,12 @@ impl Engine {
 
     /// Adds the option to remove unreachable voters by override, if there is no quorum.
     fn override_option(&self, ways: &mut Vec<WayOut>) {
-        if self.reachable_voters() >= self.quorum() {
+        if self.evidence().reachable_voters() >= self.evidence().quorum() {
             return;
         }
-        let set = self.said().map(|r| &r.vote).max_by_key(|v| v.voters_version);
+        let set = self.evidence().said().map(|r| &r.vote).max_by_key(|v| v.voters_version);
         let Some(vote) = set.filter(|v| !v.members.is_empty()) else { return };
-        let gone = |m: &&Member| !self.said().any(|r| r.member == **m);
+        let gone = |m: &&Member| !self.evidence().said().any(|r| r.member == **m);
         let remove: Vec<Member> = vote.members.iter().filter(gone).cloned().collect();
         let members = vote.members.iter().filter(|m| !remove.contains(m)).cloned().collect();
         let order = OverrideOrder {
@@ -344,7 +393,7 @@ impl Engine {
             accept_unknown_loss: false,
             reason: String::new(),
         };
-        if remove.is_empty() || self.would_override(&order).is_err() {
+        if remove.is_empty() || self.admission().would_override(&order).is_err() {
             return;
         }
         // A removed node that is in fact still running may have acknowledged more commits.
@@ -354,15 +403,16 @@ impl Engine {
 
     /// Adds the options for reachable nodes that cannot vote, if there is no quorum.
     fn voter_options(&self, ways: &mut Vec<WayOut>) {
-        if self.reachable_voters() >= self.quorum() {
+        if self.evidence().reachable_voters() >= self.evidence().quorum() {
             return;
         }
-        for report in self.said().filter(|r| r.cannot_save()) {
+        for report in self.evidence().said().filter(|r| r.cannot_save()) {
             let why = report.complaint.clone();
             ways.push(manual_fix(Some(&report.member.node), Ground::NoVote { why }));
         }
         if ways.is_empty() {
             let strangers: Vec<NodeId> = self
+                .evidence()
                 .said()
                 .filter(|r| !r.vote.votes && !self.cluster.is_non_voting(&r.member.node))
                 .map(|r| r.member.node.clone())
@@ -376,18 +426,18 @@ impl Engine {
 
     /// Adds the options that restore redundancy, such as readmitting or undraining a node.
     fn redundancy_options(&self, ways: &mut Vec<WayOut>) {
-        for report in self.said() {
+        for report in self.evidence().said() {
             let node = &report.member.node;
             if let Some(order) = self.readmission(report)
-                && self.would_change_voters(&order).is_ok()
+                && self.admission().would_change_voters(&order).is_ok()
             {
                 let back = order.remove.is_some();
                 let ground = if back { Ground::Reinstalled } else { Ground::Removed };
                 ways.push(WayOut::new(Act::Readmit { node: node.clone() }, ground));
             }
         }
-        let primary = self.primary();
-        for node in self.durable.draining.keys().filter(|n| self.has_fresh_report(n)) {
+        let primary = self.evidence().primary();
+        for node in self.durable.draining.keys().filter(|n| self.evidence().has_fresh_report(n)) {
             let holds = primary.as_ref() == Some(node);
             ways.push(WayOut::new(Act::Undrain { node: node.clone() }, Ground::Drained { holds }));
         }
@@ -402,13 +452,14 @@ impl Engine {
 
     /// Adds the options for a cluster that has a primary, or traffic shares, but is not healthy.
     fn degraded_options(&self, ways: &mut Vec<WayOut>) {
-        let primary = self.primary().filter(|_| !self.shares_traffic());
-        let holds = primary.as_ref().and_then(|p| self.said().find(|r| r.member.node == *p));
+        let primary = self.evidence().primary().filter(|_| !self.evidence().shares_traffic());
+        let holds =
+            primary.as_ref().and_then(|p| self.evidence().said().find(|r| r.member.node == *p));
         let unwell = |n: &NodeId| self.nodes[n].verdict != Verdict::Healthy;
         let misplaced = primary
             .as_ref()
             .and_then(|p| self.cluster.node(p))
-            .and_then(|n| self.residency(n).0)
+            .and_then(|n| self.limits().residency(n).0)
             .is_some_and(|c| !c.passed);
         // The same clients would exhaust the connections of another primary too.
         let full = match holds.and_then(|r| r.resource.blocked.as_ref()) {
@@ -418,7 +469,9 @@ impl Engine {
             }
             _ => None,
         };
-        let fails = |n: &NodeId| self.hung_redis(n).is_some() || self.redis_fails_locally(n);
+        let fails = |n: &NodeId| {
+            self.redis().hung_redis(n).is_some() || self.redis().redis_fails_locally(n)
+        };
         if primary.as_ref().is_some_and(|n| unwell(n) || fails(n)) || misplaced {
             ways.extend(self.proposed(Proposal::default()));
         }
@@ -435,7 +488,7 @@ impl Engine {
             let ground = Ground::Alone { node, standbys: *streaming };
             ways.push(manual_fix(None, ground));
         }
-        for report in self.said() {
+        for report in self.evidence().said() {
             let node = &report.member.node;
             let state = &self.nodes[node].why;
             let said = full == Some(node) && matches!(state, NodeReason::TurnsAway { .. });
@@ -461,9 +514,15 @@ impl Engine {
                 );
             }
         }
-        ways.extend(self.storage_problem().map(|why| manual_fix(None, problem_ground(why))));
-        ways.extend(self.undeclared_voters().map(|why| manual_fix(None, problem_ground(why))));
-        ways.extend(self.expiring_certificate().map(|why| manual_fix(None, problem_ground(why))));
+        ways.extend(
+            self.health().storage_problem().map(|why| manual_fix(None, problem_ground(why))),
+        );
+        ways.extend(
+            self.health().undeclared_voters().map(|why| manual_fix(None, problem_ground(why))),
+        );
+        ways.extend(
+            self.health().expiring_certificate().map(|why| manual_fix(None, problem_ground(why))),
+        );
         let doubt = holds.and_then(|r| r.holding.as_ref()).map(|h| &h.doubt);
         if let Some((doubt, why)) = doubt.and_then(|d| Some((d, d.why.clone()?))) {
             ways.push(if doubt.why == doubt.inherited {
@@ -472,14 +531,14 @@ impl Engine {
                 manual_fix(primary.as_ref(), problem_ground(why))
             });
         }
-        if self.state != ClusterState::Healthy && ways.is_empty() {
+        if *self.state != ClusterState::Healthy && ways.is_empty() {
             ways.push(manual_fix(None, problem_ground(&self.state_why)));
         }
     }
 
     /// The voter change that readmits a reinstalled or removed node.
     fn readmission(&self, report: &NodeReport) -> Option<VoterOrder> {
-        let holder = self.said().find(|r| r.holding.is_some())?;
+        let holder = self.evidence().said().find(|r| r.holding.is_some())?;
         let now = &report.member;
         if report.vote.votes
             || self.cluster.is_non_voting(&now.node)
@@ -495,45 +554,5 @@ impl Engine {
             add: Some(now.clone()),
             reason: String::new(),
         })
-    }
-
-    /// Checks a recovery option in the same way as an operator's request.
-    ///
-    /// # Errors
-    /// Why it would be refused.
-    pub fn would_take(&self, way: &WayOut) -> Result<(), String> {
-        let said = |r: Result<(), NotDone>| r.map_err(|refused| refused.to_string());
-        match &way.act {
-            Act::Propose(what) => {
-                if self.durable.run.is_some() {
-                    return Err("a plan is running".into());
-                }
-                let plan = self
-                    .draft(&PlanRequest::of(DRAFT_REQUESTER, what.clone()))
-                    .map_err(|refused| refused.why.to_string())?;
-                let moved = self.moved(&plan);
-                if moved.is_empty() { Ok(()) } else { Err(joined(moved, "; ")) }
-            }
-            Act::Execute { plan, demoted } => said(self.would_execute(plan, demoted.as_str())),
-            Act::Dismiss { plan } => said(self.would_dismiss(plan)),
-            Act::Readmit { node } => {
-                let report = self.said().find(|r| r.member.node == *node);
-                let order = report.and_then(|r| self.readmission(r)).ok_or("nothing to readmit")?;
-                said(self.would_change_voters(&order))
-            }
-            Act::Undrain { node } => said(self.would_drain(node, false)),
-            Act::Override { .. } | Act::History { .. } => {
-                let mut now = vec![];
-                self.override_option(&mut now);
-                self.history_options(&mut now);
-                let stands = now.iter().any(|w| w.act == way.act);
-                if stands { Ok(()) } else { Err("it would be refused now".into()) }
-            }
-            Act::Start { nodes } => {
-                let well = |n: &&NodeId| self.reports_normally(n);
-                nodes.iter().find(well).map_or(Ok(()), |n| Err(format!("{n} is reachable")))
-            }
-            Act::Acknowledge | Act::Mend { .. } | Act::StartPlane | Act::Wait => Ok(()),
-        }
     }
 }

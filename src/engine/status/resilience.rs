@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::engine::Engine;
+use crate::engine::handlers::Status;
 use crate::lease::Terms;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::PlanKind;
@@ -20,12 +21,13 @@ impl Engine {
     /// One row for each node, site and region. Empty without a primary, during a plan, and for clusters
     /// that agents do not fail over by lease.
     pub(crate) fn domain_losses(&self, places: &Places) -> Vec<DomainLoss> {
-        let is_assessed =
-            self.supervisor().is_none() && !self.shares_traffic() && self.durable.run.is_none();
+        let is_assessed = self.supervisor().is_none()
+            && !self.evidence().shares_traffic()
+            && self.durable.run.is_none();
         let is_primary = |report: &&NodeReport| {
             report.holding.is_some() && Some(&report.member) == self.durable.holder.as_ref()
         };
-        let Some(primary) = self.said().find(is_primary).filter(|_| is_assessed) else {
+        let Some(primary) = self.evidence().said().find(is_primary).filter(|_| is_assessed) else {
             return vec![];
         };
         let mut domains: BTreeMap<(Domain, String), Vec<NodeId>> = BTreeMap::new();
@@ -37,17 +39,19 @@ impl Engine {
         }
         let row = |((kind, name), nodes)| {
             let mut row = DomainLoss::harmless(kind, name, nodes);
-            self.judge_loss(primary, &mut row);
+            self.status().judge_loss(primary, &mut row);
             row.place(&self.cluster, places);
             row
         };
         domains.into_iter().map(row).collect()
     }
+}
 
+impl Status<'_> {
     fn judge_loss(&self, primary: &NodeReport, row: &mut DomainLoss) {
         let lost = row.nodes.clone();
-        let is_left = |node: &NodeId| !lost.contains(node) && self.is_reachable(node);
-        let left = || self.said().filter(|report| is_left(&report.member.node));
+        let is_left = |node: &NodeId| !lost.contains(node) && self.evidence().is_reachable(node);
+        let left = || self.evidence().said().filter(|report| is_left(&report.member.node));
         let has_copy = |report: &NodeReport| {
             matches!(report.resource.state, ResourceState::Standby | ResourceState::Primary)
                 && report.data_fault.is_none()
@@ -61,7 +65,7 @@ impl Engine {
         }
         let voters = &primary.vote.members;
         // Keeping a lease takes a majority, whatever the plane's quorum for a role change is.
-        let needed = if row.fails_over { self.quorum() } else { voters.len() / 2 + 1 };
+        let needed = if row.fails_over { self.evidence().quorum() } else { voters.len() / 2 + 1 };
         // A primary that stays needs voters that it reaches, which the plane's own links do not show.
         let granting = primary
             .holding
@@ -85,7 +89,7 @@ impl Engine {
             primary.member.node.clone()
         };
         let is_reached =
-            |node: &NodeId| self.report(&writer).is_some_and(|r| !r.cannot_reach(node));
+            |node: &NodeId| self.evidence().report(&writer).is_some_and(|r| !r.cannot_reach(node));
         if left().filter(counts).filter(|r| is_reached(&r.member.node)).count() <= voters.len() / 2
         {
             row.loss = Lost::Unknown;
@@ -112,7 +116,7 @@ impl Engine {
             return;
         }
         if !self.cluster.protection.allows_fallback_to(standbys.len())
-            || self.outdated_voters().is_some()
+            || self.health().outdated_voters().is_some()
         {
             row.needs(Returns::Operator, Hint::CommitsWait);
         } else if !row.fails_over {
@@ -122,27 +126,28 @@ impl Engine {
 
     /// Returns the node that would be promoted.
     fn judge_failover(&self, primary: &NodeReport, row: &mut DomainLoss) -> Option<NodeId> {
-        let (from, cluster) = (&primary.member, &self.cluster);
+        let (from, cluster) = (&primary.member, self.cluster);
         let best = |table: Vec<crate::model::plan::Candidate>| {
             table.into_iter().find(|c| c.eligible && !row.nodes.contains(&c.node))
         };
         let waived = crate::engine::planning::candidates::is_waived_in_outage;
-        let found = best(self.candidates_unless(Some(&from.node), waived));
-        let Some(to) = found.and_then(|found| Some(&self.report(&found.node)?.member)) else {
+        let found = best(self.ranking().candidates_unless(Some(&from.node), waived));
+        let Some(to) = found.and_then(|found| Some(&self.evidence().report(&found.node)?.member))
+        else {
             row.loss = Lost::Unknown;
             row.needs(Returns::Operator, Hint::NoCandidate);
             return None;
         };
         row.takes(Terms::for_duration(cluster.lease).promise() + CHANGE_TAKES);
-        let loss = self.loss_without_nodes(&row.nodes, to);
+        let loss = self.ranking().loss_without_nodes(&row.nodes, to);
         let has_redis = cluster.engine.has_redis();
         if !loss.within(0) || has_redis {
             row.loss = Lost::Unknown;
         }
-        if self.database().durable_writes && !loss.within(self.policy.max_loss_bytes) {
+        if self.evidence().database().durable_writes && !loss.within(self.policy.max_loss_bytes) {
             let hint = match cluster.synchronous_standbys {
                 0 => Hint::Asynchronous,
-                _ if self.lost_protection(primary).is_some() => Hint::InFallback,
+                _ if self.health().lost_protection(primary).is_some() => Hint::InFallback,
                 _ if cluster.protection.across < row.kind && row.nodes.len() > 1 => {
                     Hint::SynchronousAcross
                 }
@@ -159,8 +164,8 @@ impl Engine {
         let healthy = cluster
             .voters()
             .map(|node| &node.node_id)
-            .filter(|node| !row.nodes.contains(node) && self.is_reachable(node));
-        let mut checks = self.constraints(from, PlanKind::Failover, true).into_iter();
+            .filter(|node| !row.nodes.contains(node) && self.evidence().is_reachable(node));
+        let mut checks = self.limits().constraints(from, PlanKind::Failover, true).into_iter();
         if healthy.count() < self.policy.min_healthy_nodes.min(cluster.voters().count() - 1)
             || checks.any(|check| !check.passed && check.name != CheckName::Incumbent)
         {

@@ -1,5 +1,6 @@
 //! Builds the `ClusterView` that users see from the engine's state.
 
+use crate::engine::handlers::{Evidence, Status};
 use crate::engine::{Engine, JUDGE_INTERVAL, sharing};
 use crate::model::database::Losses;
 use crate::model::observation::ResourceState;
@@ -81,15 +82,36 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
 }
 
 impl Engine {
+    /// What became of the previous pending plan, if it ended recently; otherwise empty.
+    pub fn plan_news(&self) -> String {
+        self.status().plan_news()
+    }
+
+    /// Whether the view changes quickly enough to be worth redrawing soon.
+    pub fn is_busy(&self) -> bool {
+        self.durable.run.is_some()
+            || !matches!(self.durable.phase, Phase::Steady)
+            || self.nodes.values().any(|m| {
+                m.verdict != Verdict::Healthy
+                    && !matches!(
+                        m.report.as_ref().map(|r| &r.resource.state),
+                        Some(ResourceState::None)
+                    )
+            })
+            || self.judge_at.since(self.now) > JUDGE_INTERVAL
+    }
+}
+
+impl Status<'_> {
     pub(crate) fn draw(&self) -> ClusterView {
-        let mut view = blank(&self.cluster, &self.policy, self.wall);
-        let primary = self.primary();
+        let mut view = blank(self.cluster, self.policy, self.wall);
+        let primary = self.evidence().primary();
         view.simulated = self
             .nodes
             .values()
             .filter_map(|m| m.report.as_ref())
             .any(|r| r.resource.is_simulated());
-        view.say(self.state, self.state_why.clone());
+        view.say(*self.state, self.state_why.clone());
         view.epoch = self.durable.epoch;
         let promise = crate::lease::Terms::for_duration(self.cluster.lease).promise();
         let holding = primary
@@ -101,31 +123,32 @@ impl Engine {
             .filter(|r| self.nodes[&r.member.node].age(self.now).is_some_and(|a| a <= promise));
         view.last_primary = self.durable.holder.as_ref().map(|h| h.node.clone());
         view.primary = holding.map(|r| r.member.node.clone());
-        view.confined_to = self.commits_confined_to();
+        view.confined_to = self.health().commits_confined_to();
         view.nobody_for =
             self.last_primary.last_open.filter(|_| holding.is_none()).map(|at| self.now.since(at));
-        view.quorum = self.quorum();
+        view.quorum = self.evidence().quorum();
         view.voters = holding.map_or(view.voters, |r| r.vote.voters.max(1));
         view.votes = holding.and_then(|r| r.holding.as_ref()).map_or(0, |h| h.promised_by.len());
-        if self.is_service() {
-            view.votes = self.reachable_voters();
+        if self.evidence().is_service() {
+            view.votes = self.evidence().reachable_voters();
         }
         view.nodes = self.cluster.nodes.iter().map(|n| self.draw_node(n)).collect();
         view.plan = self.durable.pending.as_ref().map(|p| p.plan.clone());
         view.run = self.draw_run();
-        view.routes = self.routes(view.primary.as_ref());
+        view.routes = self.routing().routes(view.primary.as_ref());
         // A route's result is shown as soon as it is reported, which can be before the next evaluation.
-        if self.state == ClusterState::Healthy
+        if *self.state == ClusterState::Healthy
             && view.routes.iter().any(|route| route.state == RouteState::Failed)
-            && let Some(warning) = primary.as_ref().and_then(|primary| self.route_warning(primary))
+            && let Some(warning) =
+                primary.as_ref().and_then(|primary| self.routing().route_warning(primary))
         {
             view.say(ClusterState::Degraded, StateReason::Words(warning));
         }
-        view.backup = self.backup_status();
-        view.rollout = self.rollout().cloned();
+        view.backup = self.backups().backup_status();
+        view.rollout = self.sharing().rollout().cloned();
         view.phase = self.draw_phase();
-        view.automation_off = self.automation_off().cloned();
-        match self.supervisor() {
+        view.automation_off = self.evidence().automation_off().cloned();
+        match self.evidence().supervisor() {
             Some(tool) => self.draw_supervised(&mut view, tool),
             None => view.outlook = self.outlook(),
         }
@@ -136,8 +159,8 @@ impl Engine {
         let mind = &self.nodes[&node.node_id];
         // Only a fresh report describes the current state.
         let heard = mind.age(self.now).is_some_and(|age| age < Span::secs(2));
-        let is_primary = if self.shares_traffic() {
-            self.accepts(&node.node_id).is_some()
+        let is_primary = if self.evidence().shares_traffic() {
+            self.sharing().accepts(&node.node_id).is_some()
         } else {
             heard && mind.report.as_ref().is_some_and(|r| r.holding.is_some())
         };
@@ -150,7 +173,7 @@ impl Engine {
         let state = mind.report.as_ref().map(|r| &r.resource.state);
         let answers = matches!(state, Some(ResourceState::Standby | ResourceState::Primary));
         let follows = answers && role == Role::Secondary;
-        let leads = self.primary().and_then(|p| self.nodes.get(&p));
+        let leads = self.evidence().primary().and_then(|p| self.nodes.get(&p));
         // The lag is also unknown if the primary's report is stale.
         let led = leads.is_some_and(|m| m.age(self.now).is_some_and(|age| age < Span::secs(2)));
         let seen = leads.and_then(|m| m.report.as_ref());
@@ -172,12 +195,12 @@ impl Engine {
             phi_milli: mind.phi_milli(self.now),
             heartbeat_age: mind.age(self.now),
             votes: crate::engine::evidence::observers::votes(
-                &self.cluster,
-                &self.nodes,
+                self.cluster,
+                self.nodes,
                 &node.node_id,
                 self.now,
             ),
-            closed: self.peers_finding_port_closed(&node.node_id),
+            closed: self.evidence().peers_finding_port_closed(&node.node_id),
             report: mind.report.clone(),
             lag_bytes: mind.lags.back().copied().flatten().filter(|_| heard && led && follows),
             replay_lag_bytes: replay_lag.filter(|_| heard && led && follows),
@@ -185,9 +208,9 @@ impl Engine {
             lag_history: mind.lag_history(self.now),
             server: None,
             interval: mind.detector.interval(),
-            health: Some(crate::engine::evidence::health::view(mind, &self.policy, self.now)),
-            share: self.shares_traffic().then(|| self.units(&node.node_id)),
-            capacity: self.shares_traffic().then(|| sharing::units_of(node)),
+            health: Some(crate::engine::evidence::health::view(mind, self.policy, self.now)),
+            share: self.evidence().shares_traffic().then(|| self.sharing().units(&node.node_id)),
+            capacity: self.evidence().shares_traffic().then(|| sharing::units_of(node)),
             drained: self.durable.draining.get(&node.node_id).cloned(),
         }
     }
@@ -205,7 +228,7 @@ impl Engine {
             .and_then(|r| r.armed.as_ref());
         let armed = armed.filter(|a| a.plan == run.digest);
         let loss = armed.and_then(|a| a.loss.as_ref());
-        let losses = self.losses(run, loss);
+        let losses = self.redis().losses(run, loss);
         Some(RunView {
             interrupted: false,
             plan: run.digest.clone(),
@@ -215,7 +238,7 @@ impl Engine {
             outcome: None,
             ended: None,
             rto: None,
-            times: Some(self.times(run)),
+            times: Some(self.planner().times(run)),
             rpo: losses.as_ref().map(Losses::overall).or(loss.cloned()),
             losses,
             fence: armed.and_then(|a| a.fence),
@@ -246,15 +269,15 @@ impl Engine {
             }
             (Phase::Steady, None) => (Owner::Nobody, None, None),
             (Phase::AwaitingApproval, None) => {
-                (Owner::Person, self.plan_time_left(), Some(AtDeadline::Drops))
+                (Owner::Person, self.evidence().plan_time_left(), Some(AtDeadline::Drops))
             }
-            (Phase::Suspecting, None) if self.is_stuck() => (Owner::Person, None, None),
+            (Phase::Suspecting, None) if self.evidence().is_stuck() => (Owner::Person, None, None),
             (Phase::Suspecting, None) => (Owner::Observers, None, None),
             (Phase::Stabilising | Phase::Aborted | Phase::RolledBack, None) => {
                 (Owner::Plane, left(self.policy.stabilise), Some(AtDeadline::Settles))
             }
             // The cluster is healthy again, so the operator is no longer needed.
-            (Phase::NeedsPerson, None) if self.state == ClusterState::Healthy => {
+            (Phase::NeedsPerson, None) if *self.state == ClusterState::Healthy => {
                 (Owner::Plane, left(self.policy.stabilise), Some(AtDeadline::Settles))
             }
             (Phase::NeedsPerson, None) => (Owner::Person, None, None),
@@ -273,31 +296,21 @@ impl Engine {
                 None,
             ) => (Owner::Plane, Some(crate::engine::JUDGE_INTERVAL), Some(AtDeadline::Ends)),
         };
-        let ways_out = self.ways_out();
+        let ways_out = self.recovery().ways_out();
         let at_deadline = then.map_or("", AtDeadline::words).to_owned();
         PhaseView { phase, owner, age, deadline, then, at_deadline, ways_out }
     }
 
-    /// Whether the primary has been suspect for a while, with too few voters left to declare it
-    /// failed.
-    pub(crate) fn is_stuck(&self) -> bool {
-        let too_few = self.reachable_voters() < self.quorum();
-        self.durable.phase == Phase::Suspecting
-            && too_few
-            && self.now.since(self.durable.phase_since) >= STUCK_AFTER
-    }
-
-    /// What became of the previous pending plan, if it ended recently; otherwise empty.
-    pub fn plan_news(&self) -> String {
+    pub(crate) fn plan_news(&self) -> String {
         let news = self.pending_plan.notice.as_ref();
         let fresh = news.filter(|(_, at)| self.now.since(*at) < self.policy.approval_timeout);
         fresh.map_or(String::new(), |(news, _)| news.clone())
     }
 
     fn outlook(&self) -> Outlook {
-        let Some(primary) = self.subject() else { return Outlook::default() };
-        let candidates = self.targets(&primary, |_| false);
-        let failed = self.has_failed(&primary);
+        let Some(primary) = self.evidence().subject() else { return Outlook::default() };
+        let candidates = self.ranking().targets(&primary, |_| false);
+        let failed = self.evidence().has_failed(&primary);
         let holds = self.nodes.get(&primary).and_then(|m| m.report.as_ref());
         let holds = holds.is_some_and(|r| r.holding.is_some());
         let then = self.then(&primary, &candidates);
@@ -306,27 +319,31 @@ impl Engine {
             && holds
             && matches!(&then, Then::Promotes { held_up, despite, .. }
                 if held_up.is_empty() && despite.is_empty());
-        let left = self.reachable_voters().saturating_sub(1);
-        let fatal =
-            matches!(then, Then::Promotes { .. } | Then::TooMuch { .. }) && left < self.quorum();
+        let left = self.evidence().reachable_voters().saturating_sub(1);
+        let fatal = matches!(then, Then::Promotes { .. } | Then::TooMuch { .. })
+            && left < self.evidence().quorum();
         let member = self.nodes.get(&primary).and_then(|m| m.report.as_ref()).map(|r| &r.member);
         let holder = self.durable.holder.as_ref();
         let mut constraints =
-            holder.or(member.filter(|_| self.shares_traffic())).map_or(vec![], |h| {
+            holder.or(member.filter(|_| self.evidence().shares_traffic())).map_or(vec![], |h| {
                 let kind = if failed { PlanKind::Failover } else { PlanKind::Switchover };
-                self.constraints(h, kind, self.policy.strategy != Strategy::Manual)
+                self.limits().constraints(h, kind, self.policy.strategy != Strategy::Manual)
             });
         // The limit applies to PostgreSQL, and not to a Redis beside it.
-        let is_limited = !self.database().has_companion || matches!(then, Then::TooMuch { .. });
+        let is_limited =
+            !self.evidence().database().has_companion || matches!(then, Then::TooMuch { .. });
         if let Then::TooMuch { loss, .. } | Then::Promotes { loss, .. } = &then
             && is_limited
         {
             let limit = self.policy.max_loss_bytes;
             let data = self.cluster.nodes.iter().filter(|n| n.role != Role::Witness);
-            let silent =
-                data.map(|n| n.node_id.clone()).filter(|n| !self.has_fresh_report(n)).collect();
+            let silent = data
+                .map(|n| n.node_id.clone())
+                .filter(|n| !self.evidence().has_fresh_report(n))
+                .collect();
             let found = Finding::Loss { loss: loss.clone(), most: limit, silent };
-            constraints.push(found.check(loss.within(limit) || self.policy_accepts(loss)));
+            constraints
+                .push(found.check(loss.within(limit) || self.evidence().policy_accepts(loss)));
         }
         let waits = self.durable.pending.as_ref().map(|pending| &pending.digest);
         Outlook {
@@ -334,7 +351,7 @@ impl Engine {
             next: self.next_automatic_action(&primary),
             plan_news: self.plan_news(),
             answer: self.answer(failed, &candidates),
-            stuck: self.is_stuck(),
+            stuck: self.evidence().is_stuck(),
             constraints,
             forecast: self.simulated.forecast.clone().filter(|_| foreseen),
             foreseen: self
@@ -347,49 +364,46 @@ impl Engine {
                 node: primary,
                 failed,
                 then,
-                fatal_host: fatal.then(|| Count { reachable: left, ..self.count() }),
+                fatal_host: fatal.then(|| Count { reachable: left, ..self.evidence().count() }),
             })),
             candidates,
         }
     }
 
-    pub(crate) fn count(&self) -> Count {
-        Count { reachable: self.reachable_voters(), voters: self.voters(), needed: self.quorum() }
-    }
-
-    fn has_failed(&self, node: &NodeId) -> bool {
-        self.nodes.get(node).is_some_and(|m| m.verdict == Verdict::Failed)
-    }
-
     fn next_automatic_action(&self, primary: &NodeId) -> Next {
-        let held = self.automation_off().is_some();
+        let held = self.evidence().automation_off().is_some();
         let by_itself = self.policy.strategy != Strategy::Manual && !held;
         let pending = self.durable.pending.as_ref();
         match self.durable.phase {
             Phase::Steady if pending.is_none() => {
                 // While there is a primary that has not failed or scored low, no role change is
                 // considered, whatever else is wrong.
-                let amiss = self.state >= ClusterState::Critical && self.primary().is_none();
+                let amiss =
+                    *self.state >= ClusterState::Critical && self.evidence().primary().is_none();
                 if held {
                     Next::Nothing
-                } else if amiss || self.has_failed(primary) || self.last_primary.low_since.is_some()
+                } else if amiss
+                    || self.evidence().has_failed(primary)
+                    || self.last_primary.low_since.is_some()
                 {
                     Next::Judged { by_itself }
                 } else {
                     Next::Nothing
                 }
             }
-            Phase::Suspecting if self.is_stuck() => {
-                Next::Stuck { primary: primary.clone(), count: self.count() }
+            Phase::Suspecting if self.evidence().is_stuck() => {
+                Next::Stuck { primary: primary.clone(), count: self.evidence().count() }
             }
             Phase::Suspecting if held => Next::Person { retry: None },
             Phase::Suspecting => Next::Suspected { by_itself },
             Phase::Deciding => Next::Decided,
-            Phase::AwaitingApproval => Next::Waits { by_itself, left: self.plan_time_left() },
-            _ if let Some(left) = self.plan_time_left() => Next::Pending { left },
+            Phase::AwaitingApproval => {
+                Next::Waits { by_itself, left: self.evidence().plan_time_left() }
+            }
+            _ if let Some(left) = self.evidence().plan_time_left() => Next::Pending { left },
             Phase::NeedsPerson if self.triggers.refusal.is_empty() => {
                 let left = self.triggers.retry_at.since(self.now);
-                let retry = self.has_failed(primary) && left > Span::ZERO;
+                let retry = self.evidence().has_failed(primary) && left > Span::ZERO;
                 Next::Person { retry: retry.then_some(left) }
             }
             Phase::NeedsPerson => {
@@ -403,7 +417,7 @@ impl Engine {
             }
             Phase::Stabilising => Next::Stabilises,
             Phase::Aborted | Phase::RolledBack
-                if self.primary().is_some() && !self.has_failed(primary) =>
+                if self.evidence().primary().is_some() && !self.evidence().has_failed(primary) =>
             {
                 Next::Stabilises
             }
@@ -414,8 +428,8 @@ impl Engine {
 
     /// What would happen if this primary failed now.
     fn then(&self, primary: &NodeId, candidates: &[Candidate]) -> Then {
-        if self.shares_traffic() {
-            return self.shared_without(primary);
+        if self.evidence().shares_traffic() {
+            return self.planner().shared_without(primary);
         }
         let best = candidates.iter().find(|c| c.rank == 1);
         let (Some(best), Some(holder)) = (best, self.durable.holder.as_ref()) else {
@@ -425,21 +439,25 @@ impl Engine {
             let failing = candidates.iter().map(|c| (c.node.clone(), names(c))).collect();
             return Then::NobodyEligible { failing };
         };
-        if self.reachable_voters() < self.quorum() {
-            return Then::NoQuorum { count: self.count() };
+        if self.evidence().reachable_voters() < self.evidence().quorum() {
+            return Then::NoQuorum { count: self.evidence().count() };
         }
         let by_itself = self.policy.strategy != Strategy::Manual;
-        let mut checks = self.constraints(holder, PlanKind::Failover, by_itself).into_iter();
+        let mut checks =
+            self.limits().constraints(holder, PlanKind::Failover, by_itself).into_iter();
         if let Some(check) = checks.find(|c| !c.passed) {
             return Then::HeldBack { check: Box::new(check) };
         }
-        let loss = self.loss_of_failure(true, holder, candidates);
-        if by_itself && !loss.within(self.policy.max_loss_bytes) && !self.policy_accepts(&loss) {
+        let loss = self.ranking().loss_of_failure(true, holder, candidates);
+        if by_itself
+            && !loss.within(self.policy.max_loss_bytes)
+            && !self.evidence().policy_accepts(&loss)
+        {
             return Then::TooMuch { loss, limit: self.policy.max_loss_bytes };
         }
         // Of the checks that a failover waives, blocked replay is resolved by it; the other
         // problems remain.
-        let overruled = self.no_failover_now(primary);
+        let overruled = self.ranking().no_failover_now(primary);
         let overruled = overruled.and_then(|_| best.checks.iter().find(|k| !k.passed));
         let of = |lifted: bool| {
             let check = overruled.filter(|k| (k.name == CheckName::Replays) == lifted);
@@ -450,25 +468,30 @@ impl Engine {
             asks: !by_itself,
             held_up: of(true),
             despite: of(false),
-            waits_for: self.commits_would_wait(primary, &best.node).unwrap_or_default(),
-            loss: self.with_redis_of_lost_host(loss),
-            slots: self.slots_lost(primary, &best.node),
+            waits_for: self.ranking().commits_would_wait(primary, &best.node).unwrap_or_default(),
+            loss: self.redis().with_redis_of_lost_host(loss),
+            slots: self.ranking().slots_lost(primary, &best.node),
             measured: self.attempts.outages.back().copied(),
             bound: crate::lease::Terms::for_duration(self.cluster.lease).promise(),
         }
     }
+}
 
-    /// Whether the view changes quickly enough to be worth redrawing soon.
-    pub fn is_busy(&self) -> bool {
-        self.durable.run.is_some()
-            || !matches!(self.durable.phase, Phase::Steady)
-            || self.nodes.values().any(|m| {
-                m.verdict != Verdict::Healthy
-                    && !matches!(
-                        m.report.as_ref().map(|r| &r.resource.state),
-                        Some(ResourceState::None)
-                    )
-            })
-            || self.judge_at.since(self.now) > JUDGE_INTERVAL
+impl Evidence<'_> {
+    /// Whether the primary has been suspect for a while, with too few voters left to declare it
+    /// failed.
+    pub(crate) fn is_stuck(&self) -> bool {
+        let too_few = self.reachable_voters() < self.quorum();
+        self.durable.phase == Phase::Suspecting
+            && too_few
+            && self.now.since(self.durable.phase_since) >= STUCK_AFTER
+    }
+
+    pub(crate) fn count(&self) -> Count {
+        Count { reachable: self.reachable_voters(), voters: self.voters(), needed: self.quorum() }
+    }
+
+    fn has_failed(&self, node: &NodeId) -> bool {
+        self.nodes.get(node).is_some_and(|m| m.verdict == Verdict::Failed)
     }
 }

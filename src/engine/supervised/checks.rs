@@ -1,6 +1,7 @@
 //! The checks of a supervised cluster: its candidates, constraints and current state.
 
 use crate::engine::Engine;
+use crate::engine::handlers::Planner;
 use crate::model::NotDone;
 use crate::model::plan::{Candidate, Check};
 use crate::model::supervised::{Observation, Server, Tool};
@@ -12,17 +13,34 @@ fn tool_check(obstacles: &[String]) -> Check {
 }
 
 impl Engine {
+    /// Refuses a request that needs agents, if a tool runs the cluster.
+    ///
+    /// # Errors
+    /// That refusal.
+    pub fn needs_agents(&self, request: &str) -> Result<(), NotDone> {
+        let refusal = |tool: Tool| {
+            let why =
+                format!("{request} needs quorate's agents, but {} runs this cluster", tool.name());
+            Err(Refusal::Supervised { why }.into())
+        };
+        self.supervisor().map_or(Ok(()), refusal)
+    }
+}
+
+impl Planner<'_> {
     pub(crate) fn supervised_candidates(&self, observation: &Observation) -> Vec<Candidate> {
         let candidate = |server: &Server| {
             let (node, verdict) = (server.node.clone(), server.verdict);
             let mut checks = vec![Finding::Verdict { verdict }.check(verdict == Verdict::Healthy)];
             checks.push(tool_check(&server.obstacles));
-            if self.supervisor() != Some(Tool::Etcd) {
+            if self.evidence().supervisor() != Some(Tool::Etcd) {
                 let (lag, most) = (server.lag, self.policy.max_lag_bytes);
                 checks.push(Finding::Lag { lag, most }.check(lag.is_some_and(|lag| lag <= most)));
             }
-            checks.extend(self.drained_check(&node));
-            checks.extend(self.cluster.node(&node).and_then(|declared| self.residency(declared).0));
+            checks.extend(self.ranking().drained_check(&node));
+            checks.extend(
+                self.cluster.node(&node).and_then(|declared| self.limits().residency(declared).0),
+            );
             Candidate { eligible: checks.iter().all(|check| check.passed), node, rank: 0, checks }
         };
         let others = observation
@@ -41,12 +59,14 @@ impl Engine {
     pub(crate) fn supervised_constraints(&self, observation: &Observation) -> Vec<Check> {
         let Observation { votes: reachable, voters, quorum: needed, .. } = *observation;
         // Patroni's quorum is in its store, which quorate does not see.
-        let votes = self.supervisor() != Some(Tool::Patroni);
+        let votes = self.evidence().supervisor() != Some(Tool::Patroni);
         let mut checks = Vec::from_iter(
             votes.then(|| Finding::Quorum { reachable, voters, needed }.check(reachable >= needed)),
         );
         checks.push(tool_check(&observation.obstacles));
-        checks.extend((!self.policy.constraints.windows.is_empty()).then(|| self.window_check()));
+        checks.extend(
+            (!self.policy.constraints.windows.is_empty()).then(|| self.limits().window_check()),
+        );
         checks
     }
 
@@ -81,18 +101,5 @@ impl Engine {
             (PartName::Quorum, observation.votes >= observation.quorum, answer),
             (PartName::Freshness, true, format!("from {name}'s API; no test write was made")),
         ]
-    }
-
-    /// Refuses a request that needs agents, if a tool runs the cluster.
-    ///
-    /// # Errors
-    /// That refusal.
-    pub fn needs_agents(&self, request: &str) -> Result<(), NotDone> {
-        let refusal = |tool: Tool| {
-            let why =
-                format!("{request} needs quorate's agents, but {} runs this cluster", tool.name());
-            Err(Refusal::Supervised { why }.into())
-        };
-        self.supervisor().map_or(Ok(()), refusal)
     }
 }

@@ -9,7 +9,8 @@ pub(super) mod state;
 
 use serde::{Deserialize, Serialize};
 
-use super::Engine;
+use crate::engine::Engine;
+use crate::engine::handlers::{Assessor, Evidence, Planner};
 use crate::model::supervised::{Attempt, Event, Observation, Tool};
 use crate::model::{Digest, Span, Timestamp};
 
@@ -35,9 +36,17 @@ impl Supervision {
 impl Engine {
     /// The tool that runs the cluster; `None` if quorate's agents do.
     pub fn supervisor(&self) -> Option<Tool> {
+        self.evidence().supervisor()
+    }
+}
+
+impl Evidence<'_> {
+    pub(crate) fn supervisor(&self) -> Option<Tool> {
         self.cluster.supervisor.as_ref().map(|supervisor| supervisor.tool)
     }
+}
 
+impl Assessor<'_> {
     pub(super) fn hear_supervisor(&mut self, event: Event) {
         let known = &mut self.supervision;
         match event {
@@ -52,8 +61,10 @@ impl Engine {
             }
         }
     }
+}
 
-    pub(super) fn observation(&self) -> Option<&Observation> {
+impl<'a> Planner<'a> {
+    pub(super) fn observation(&self) -> Option<&'a Observation> {
         let (observation, at) = self.supervision.observed.as_ref()?;
         (self.now.since(*at) < FRESH).then_some(observation)
     }

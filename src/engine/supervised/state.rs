@@ -3,6 +3,7 @@
 use super::FRESH;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::evidence::node::NodeEvidence;
+use crate::engine::handlers::{Assessor, Planner, Status};
 use crate::engine::{Engine, rules};
 use crate::model::outlook::{Answer, IfDied, Next, Outlook};
 use crate::model::reason::{NodeReason, StateReason};
@@ -22,31 +23,33 @@ pub(crate) fn member(node: &NodeId) -> Member {
 impl Engine {
     /// Takes the place of `judge`.
     pub(crate) fn judge_supervised(&mut self, making: &mut DecisionBuilder, tool: Tool) {
-        let observation = self.observation().cloned();
+        let observation = self.planner().observation().cloned();
         if let Some(observation) = &observation {
-            self.add_undeclared(observation);
+            self.assessor().add_undeclared(observation);
             if let Some(leader) = &observation.leader {
                 let before = (self.durable.epoch, self.durable.holder.replace(member(leader)));
                 self.durable.epoch = Epoch(observation.epoch);
-                self.record_role(making, before);
+                self.assessor().record_role(making, before);
             }
         }
-        self.take_verdicts(making, tool, observation.as_ref());
-        let (state, why) = self.supervised_state(tool, observation.as_ref());
-        self.set_cluster_state(making, state, StateReason::Words(why));
-        self.record_unknown_identities(making);
+        self.assessor().take_verdicts(making, tool, observation.as_ref());
+        let (state, why) = self.planner().supervised_state(tool, observation.as_ref());
+        self.assessor().set_cluster_state(making, state, StateReason::Words(why));
+        self.requests().record_unknown_identities(making);
         if self.durable.run.is_some() {
-            return self.advance(making);
+            return self.runner().advance(making);
         }
-        self.expire_pending(making);
-        self.drop_overtaken_plan(making);
+        self.phases().expire_pending(making);
+        self.assessor().drop_overtaken_plan(making);
         let has_settled = self.now.since(self.durable.phase_since) >= self.policy.stabilise;
         let serves = matches!(self.state, ClusterState::Healthy | ClusterState::Degraded);
         if self.durable.phase != Phase::Steady && has_settled && serves {
-            self.enter(making, rules::STABLE, Phase::Steady, "stable".into());
+            self.phases().enter(making, rules::STABLE, Phase::Steady, "stable".into());
         }
     }
+}
 
+impl Assessor<'_> {
     fn drop_overtaken_plan(&mut self, making: &mut DecisionBuilder) {
         let is_overtaken =
             |pending: &mut crate::engine::Pending| pending.plan.epoch != self.durable.epoch;
@@ -57,8 +60,9 @@ impl Engine {
                 overtaken.digest.short()
             );
             self.durable.pending = None;
-            self.set_plan_notice(text.clone());
-            self.enter(making, rules::WORLD_MOVED, self.durable.phase, text);
+            self.phases().set_plan_notice(text.clone());
+            let phase = self.durable.phase;
+            self.phases().enter(making, rules::WORLD_MOVED, phase, text);
         }
     }
 
@@ -79,7 +83,7 @@ impl Engine {
         observation: Option<&Observation>,
     ) {
         let mut changes = vec![];
-        for (node, evidence) in &mut self.nodes {
+        for (node, evidence) in self.nodes.iter_mut() {
             let (verdict, why) = match observation.map(|observation| observation.server(node)) {
                 Some(Some(server)) => (server.verdict, server.why.clone()),
                 Some(None) => (Verdict::Failed, format!("{} does not list it", tool.name())),
@@ -95,10 +99,12 @@ impl Engine {
             let text =
                 format!("{node}: {from} → {to}{}{why}", if why.is_empty() { "" } else { ": " });
             let data = serde_json::json!({"node": node, "from": from, "to": to});
-            self.note(making, rules::VERDICT, "plane", "verdict", text, data);
+            self.evidence().note(making, rules::VERDICT, "plane", "verdict", text, data);
         }
     }
+}
 
+impl Planner<'_> {
     fn supervised_state(
         &self,
         tool: Tool,
@@ -135,10 +141,12 @@ impl Engine {
         }
         (state, std::iter::once(first).chain(problems).collect::<Vec<_>>().join("; "))
     }
+}
 
+impl Status<'_> {
     /// Fills in what a view otherwise takes from the agents' reports.
     pub(crate) fn draw_supervised(&self, view: &mut ClusterView, tool: Tool) {
-        let observation = self.observation();
+        let observation = self.planner().observation();
         let age = self.supervision.observed.as_ref().map(|(_, at)| self.now.since(*at));
         view.primary = observation.and_then(|observation| observation.leader.clone());
         (view.votes, view.voters, view.quorum) = match &self.supervision.observed {
@@ -166,7 +174,7 @@ impl Engine {
         }
         let waits =
             format!("{} handles failures; quorate asks it only for switchovers", tool.name());
-        let next = match self.plan_time_left() {
+        let next = match self.evidence().plan_time_left() {
             Some(left) => Next::Pending { left },
             None => Next::Words(waits.clone()),
         };
@@ -177,9 +185,9 @@ impl Engine {
                 .map_or(IfDied::NotSaid, |o| IfDied::Words(o.forecast.clone())),
             plan_news: self.plan_news(),
             candidates: observation
-                .map_or(vec![], |observation| self.supervised_candidates(observation)),
+                .map_or(vec![], |observation| self.planner().supervised_candidates(observation)),
             constraints: observation
-                .map_or(vec![], |observation| self.supervised_constraints(observation)),
+                .map_or(vec![], |observation| self.planner().supervised_constraints(observation)),
             ..Outlook::default()
         };
     }

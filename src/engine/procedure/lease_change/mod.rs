@@ -8,8 +8,9 @@ mod steps;
 
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification};
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Planner, Runner};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Engine, Fallen, Run, remember, rules};
+use crate::engine::{Fallen, Run, remember, rules};
 use crate::model::command::Order;
 use crate::model::observation::ArmedStage;
 use crate::model::plan::{Plan, PlanKind, StepKind};
@@ -20,8 +21,8 @@ use crate::model::{NodeId, Span, Timestamp};
 pub(super) struct LeaseChange;
 
 impl Procedure for LeaseChange {
-    fn draft(&self, engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        plan::draft(engine, wish)
+    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft(planner, wish)
     }
 
     fn summary(&self, plan: &Plan) -> String {
@@ -33,56 +34,56 @@ impl Procedure for LeaseChange {
         format!("{} {}{frees}, loss {}", plan.kind.word(), plan.nodes("→"), plan.loss.short())
     }
 
-    fn changes(&self, engine: &Engine, plan: &Plan) -> Vec<Moved> {
-        plan::changes(engine, plan)
+    fn changes(&self, planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
+        plan::changes(planner, plan)
     }
 
-    fn failed_since(&self, engine: &Engine, _: &Plan) -> Timestamp {
-        engine.last_primary.last_writable
+    fn failed_since(&self, planner: &Planner<'_>, _: &Plan) -> Timestamp {
+        planner.last_primary.last_writable
     }
 
-    fn start(&self, _: &mut Engine, _: &mut DecisionBuilder, _: &Run) {}
+    fn start(&self, _: &mut Runner<'_>, _: &mut DecisionBuilder, _: &Run) {}
 
-    fn superseded(&self, engine: &Engine, run: &Run) -> Option<Ending> {
-        let holder = engine.durable.holder.as_ref()?;
-        if engine.durable.epoch <= run.plan.epoch || *holder == run.plan.to {
+    fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending> {
+        let holder = planner.durable.holder.as_ref()?;
+        if planner.durable.epoch <= run.plan.epoch || *holder == run.plan.to {
             return None;
         }
         if Some(holder) == run.plan.from.as_ref() {
             let why =
-                format!("{} resumed as primary in epoch {}", holder.node, engine.durable.epoch);
+                format!("{} resumed as primary in epoch {}", holder.node, planner.durable.epoch);
             return Some(Ending::new(rules::ROLLED_BACK, Outcome::RolledBack, why));
         }
         Some(Ending::new(
             rules::OVERTAKEN,
             Outcome::Aborted,
-            format!("{} won epoch {}", holder.node, engine.durable.epoch),
+            format!("{} won epoch {}", holder.node, planner.durable.epoch),
         ))
     }
 
-    fn step_status(&self, engine: &Engine, run: &mut Run, kind: StepKind) -> StepStatus {
-        match progress::step_status(engine, run, kind) {
+    fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
+        match progress::step_status(planner, run, kind) {
             done @ StepStatus::Done(_) if kind == StepKind::Checkpoint => {
-                progress::recheck_plan(engine, run, done)
+                progress::recheck_plan(planner, run, done)
             }
             status => status,
         }
     }
 
-    fn replay_left(&self, engine: &Engine, run: &Run) -> Option<u64> {
-        engine.won(run)?.resource.replays_first
+    fn replay_left(&self, planner: &Planner<'_>, run: &Run) -> Option<u64> {
+        planner.evidence().won(run)?.resource.replays_first
     }
 
     fn send_commands(
         &self,
-        engine: &mut Engine,
+        runner: &mut Runner<'_>,
         making: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
     ) {
         if kind == StepKind::Pause {
-            run.count_attempt(engine.now);
-            return engine.send_pause(making, run);
+            run.count_attempt(runner.now);
+            return runner.routing().send_pause(making, run);
         }
         let plan = Box::new(run.plan.clone());
         let approvals = run.approvals.clone();
@@ -92,18 +93,18 @@ impl Procedure for LeaseChange {
                 (from.node.clone(), Order::Demote { plan, approvals })
             }
             // A candidate whose agent restarted has lost its plan.
-            (StepKind::Fence | StepKind::Claim, _, _) if engine.armed(run).is_none() => {
+            (StepKind::Fence | StepKind::Claim, _, _) if runner.evidence().armed(run).is_none() => {
                 (run.plan.to.node.clone(), Order::Arm { plan, approvals })
             }
             (StepKind::Checkpoint, _, Some(from)) => (from.node.clone(), Order::Checkpoint),
             (StepKind::Verify, _, _) => (run.plan.to.node.clone(), Order::Prove),
             _ => return,
         };
-        engine.send_step_command(making, run, kind, node, order);
+        runner.send_step_command(making, run, kind, node, order);
     }
 
-    fn outcome_of_failure(&self, engine: &Engine, run: &Run, kind: StepKind) -> Outcome {
-        if kind.precedes_promotion() && engine.durable.epoch <= run.plan.epoch {
+    fn outcome_of_failure(&self, planner: &Planner<'_>, run: &Run, kind: StepKind) -> Outcome {
+        if kind.precedes_promotion() && planner.durable.epoch <= run.plan.epoch {
             return Outcome::Aborted;
         }
         self.outcome_of_timeout(kind)
@@ -113,38 +114,43 @@ impl Procedure for LeaseChange {
         if kind.follows_promotion() { Outcome::Unproved } else { Outcome::Unknown }
     }
 
-    fn aborts_on_refusal(&self, engine: &Engine, run: &Run) -> bool {
+    fn aborts_on_refusal(&self, planner: &Planner<'_>, run: &Run) -> bool {
         run.due().is_some_and(|due| due.precedes_fence() || due == StepKind::Fence)
-            && engine.won(run).is_none()
-            && !(run.plan.kind.is_planned() && engine.is_released())
+            && planner.evidence().won(run).is_none()
+            && !(run.plan.kind.is_planned() && planner.evidence().is_released())
     }
 
-    fn irreversible_action(&self, engine: &Engine, run: &Run) -> Option<Begun> {
+    fn irreversible_action(&self, planner: &Planner<'_>, run: &Run) -> Option<Begun> {
         let to = &run.plan.to.node;
         let due = run.due();
-        let waits = engine.armed(run).is_none_or(|armed| armed.stage == ArmedStage::Waiting);
+        let waits =
+            planner.evidence().armed(run).is_none_or(|armed| armed.stage == ArmedStage::Waiting);
         // The candidate's report may predate a restart of its agent.
-        let claimed = due.is_none_or(|due| !due.precedes_promotion()) || engine.won(run).is_some();
+        let claimed = due.is_none_or(|due| !due.precedes_promotion())
+            || planner.evidence().won(run).is_some();
         match run.plan.demoted() {
             Some(from)
                 if run.plan.kind.is_planned() && due.is_some_and(|due| !due.precedes_fence()) =>
             {
                 Some(Begun::Stop { node: from.clone() })
             }
-            _ if !waits || claimed || engine.durable.epoch > run.plan.epoch => {
+            _ if !waits || claimed || planner.durable.epoch > run.plan.epoch => {
                 Some(Begun::Claim { node: to.clone() })
             }
-            _ if run.was_sent_to_candidate() && !engine.has_fresh_report(to) => {
+            _ if run.was_sent_to_candidate() && !planner.evidence().has_fresh_report(to) => {
                 Some(Begun::OutOfReach { node: to.clone() })
             }
             _ => None,
         }
     }
 
-    fn has_interrupted(&self, engine: &Engine, run: &Run) -> bool {
+    fn has_interrupted(&self, planner: &Planner<'_>, run: &Run) -> bool {
         let was_told = |s: &StepView| s.kind == StepKind::Fence && s.state != StepState::Waiting;
         let serves = |from: &NodeId| {
-            let report = engine.report(from).filter(|_| engine.has_fresh_report(from));
+            let report = planner
+                .evidence()
+                .report(from)
+                .filter(|_| planner.evidence().has_fresh_report(from));
             report.is_some_and(|report| report.holding.is_some() && report.activity.is_empty())
         };
         run.plan.kind.is_planned()
@@ -152,28 +158,28 @@ impl Procedure for LeaseChange {
             && !run.plan.demoted().is_some_and(serves)
     }
 
-    fn acting_time(&self, engine: &Engine, run: &Run) -> Span {
-        engine.now.since(run.since)
+    fn acting_time(&self, planner: &Planner<'_>, run: &Run) -> Span {
+        planner.now.since(run.since)
     }
 
-    fn verify(&self, engine: &Engine, run: &Run) -> Result<Verification, String> {
-        let report = engine.won(run).ok_or(NO_LEASE)?;
+    fn verify(&self, planner: &Planner<'_>, run: &Run) -> Result<Verification, String> {
+        let report = planner.evidence().won(run).ok_or(NO_LEASE)?;
         Ok(Verification {
-            outage: engine.now.since(run.outage_from),
-            loss: engine.armed(run).and_then(|armed| armed.loss.clone()),
-            parts: engine.proof(run, report),
+            outage: planner.now.since(run.outage_from),
+            loss: planner.evidence().armed(run).and_then(|armed| armed.loss.clone()),
+            parts: planner.verifier().proof(run, report),
         })
     }
 
-    fn finish(&self, engine: &mut Engine, _: &mut DecisionBuilder, run: &Run, ending: &Ending) {
+    fn finish(&self, runner: &mut Runner<'_>, _: &mut DecisionBuilder, run: &Run, ending: &Ending) {
         let (plan, is_promoted) = (&run.plan, ending.outcome.is_promoted());
         match plan.kind {
             // The policy does not return to a node that an operator switched over from.
             PlanKind::Switchover if is_promoted && !run.approvals.is_empty() => {
-                engine.durable.drained = plan.demoted().cloned().into_iter().collect()
+                runner.durable.drained = plan.demoted().cloned().into_iter().collect()
             }
             PlanKind::Failback | PlanKind::Failover | PlanKind::Resume if is_promoted => {
-                engine.durable.drained.clear()
+                runner.durable.drained.clear()
             }
             _ => {}
         }
@@ -181,7 +187,7 @@ impl Procedure for LeaseChange {
         let has_fenced =
             run.steps.iter().any(|s| s.kind == StepKind::Fence && s.state == StepState::Done);
         if is_promoted || has_fenced && plan.kind.is_planned() {
-            engine.remember_role_change(run);
+            runner.remember_role_change(run);
         }
         // Count an unhealthy primary as a failure, or it would be chosen again as soon as it is
         // idle.
@@ -189,11 +195,11 @@ impl Procedure for LeaseChange {
         if let Some(from) = plan.demoted().filter(|_| was_unhealthy)
             && matches!(ending.outcome, Outcome::Verified | Outcome::NotRouted)
         {
-            remember(&mut engine.durable.fallen, Fallen { at: engine.wall, node: from.clone() });
+            remember(&mut runner.durable.fallen, Fallen { at: runner.wall, node: from.clone() });
         }
         if ending.outcome == Outcome::Aborted {
-            engine.note_refusal(run);
+            runner.note_refusal(run);
         }
-        engine.remember_failed_target(run, ending);
+        runner.remember_failed_target(run, ending);
     }
 }

@@ -1,7 +1,7 @@
 //! The plan of a lease change, and what makes it out of date.
 
 use super::steps::steps;
-use crate::engine::Engine;
+use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest, choose};
 use crate::engine::planning::readiness;
 use crate::engine::procedure::{epoch_change, source_change};
@@ -11,83 +11,92 @@ use crate::model::view::Verdict;
 use crate::model::words::{CheckName, Moved, Refusal};
 use crate::model::{Member, NodeId, plan};
 
-pub(super) fn draft(engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+pub(super) fn draft(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
     let what = &wish.what;
-    if let Some(away) = what.away.iter().find(|away| engine.primary().as_ref() != Some(away)) {
+    if let Some(away) =
+        what.away.iter().find(|away| planner.evidence().primary().as_ref() != Some(away))
+    {
         return Err(NoPlan::new(Refusal::NothingToMove { node: away.clone() }));
     }
-    let from = engine.durable.holder.clone().ok_or_else(|| NoPlan::new(Refusal::NeverHeld))?;
-    if !engine.nodes.contains_key(&from.node) {
+    let from = planner.durable.holder.clone().ok_or_else(|| NoPlan::new(Refusal::NeverHeld))?;
+    if !planner.nodes.contains_key(&from.node) {
         return Err(NoPlan::new(Refusal::HolderUndeclared { node: from.node }));
     }
-    let kind = kind_of(engine, wish, &from)?;
-    let constraints = engine.permitted(wish, &from, kind)?;
+    let kind = kind_of(planner, wish, &from)?;
+    let constraints = planner.limits().permitted(wish, &from, kind)?;
     let overruled = |c: &Check| {
-        what.accept_unknown_loss && engine.is_waived_by_accepted_loss(c)
+        what.accept_unknown_loss && planner.ranking().is_waived_by_accepted_loss(c)
             || what.free_replay && c.name == CheckName::Replays
     };
     let table = match kind {
-        PlanKind::Resume => engine.resume_table(&from),
-        PlanKind::Failover | PlanKind::Restore => engine.targets(&from.node, overruled),
+        PlanKind::Resume => planner.ranking().resume_table(&from),
+        PlanKind::Failover | PlanKind::Restore => planner.ranking().targets(&from.node, overruled),
         PlanKind::Switchover | PlanKind::Failback => {
-            engine.candidates_unless(Some(&from.node), overruled)
+            planner.ranking().candidates_unless(Some(&from.node), overruled)
         }
     };
     let home = if what.failback && what.to.is_none() {
-        Some(failback_target(engine, &from.node)?)
+        Some(failback_target(planner, &from.node)?)
     } else {
         None
     };
     let own = (kind == PlanKind::Resume).then_some(&from.node);
     let chosen = choose(&table, own.or(home.as_ref()).or(what.to.as_ref()))?;
     if kind == PlanKind::Failback {
-        engine.failback_check(&chosen)?;
+        planner.ranking().failback_check(&chosen)?;
     }
-    let member = engine.nodes[&chosen].report.as_ref().map(|r| r.member.clone());
+    let member = planner.nodes[&chosen].report.as_ref().map(|r| r.member.clone());
     let member = member.ok_or_else(|| NoPlan::new(Refusal::CandidateUnheard))?;
-    let loss = engine.expected_loss(&from, &member, kind);
+    let loss = planner.ranking().expected_loss(&from, &member, kind);
     let accept_unknown_loss = what.accept_unknown_loss
         || matches!(kind, PlanKind::Failover | PlanKind::Switchover)
             && plan::is_policy(wish.requested_by)
-            && engine.policy_accepts(&loss);
-    if !accept_unknown_loss && !loss.within(engine.policy.max_loss_bytes) {
-        return Err(NoPlan::new(Refusal::TooMuchLoss { loss, most: engine.policy.max_loss_bytes }));
+            && planner.evidence().policy_accepts(&loss);
+    if !accept_unknown_loss && !loss.within(planner.policy.max_loss_bytes) {
+        return Err(NoPlan::new(Refusal::TooMuchLoss {
+            loss,
+            most: planner.policy.max_loss_bytes,
+        }));
     }
-    let redis_loss = engine.expected_redis_loss(&from.node, &chosen, kind);
-    let kills_redis = kind.is_planned() && engine.hung_redis(&from.node).is_some();
-    if kills_redis && !accept_unknown_loss && !engine.policy.redis.accept_unknown_loss {
+    let redis_loss = planner.redis().expected_redis_loss(&from.node, &chosen, kind);
+    let kills_redis = kind.is_planned() && planner.redis().hung_redis(&from.node).is_some();
+    if kills_redis && !accept_unknown_loss && !planner.policy.redis.accept_unknown_loss {
         let loss = redis_loss.unwrap_or(loss);
-        return Err(NoPlan::new(Refusal::TooMuchLoss { loss, most: engine.policy.max_loss_bytes }));
+        return Err(NoPlan::new(Refusal::TooMuchLoss {
+            loss,
+            most: planner.policy.max_loss_bytes,
+        }));
     }
-    let mut blast_radius = blast_radius(engine, kind, &from.node, &chosen);
+    let mut blast_radius = blast_radius(planner, kind, &from.node, &chosen);
     blast_radius.extend(
         kills_redis
             .then(|| format!("Redis on {} is killed if it still does not respond", from.node)),
     );
-    blast_radius.extend(engine.redis_warning(redis_loss.as_ref(), accept_unknown_loss));
-    let transfers = engine.cluster.node(&chosen).map_or(vec![], |n| engine.residency(n).1);
+    blast_radius.extend(planner.redis().redis_warning(redis_loss.as_ref(), accept_unknown_loss));
+    let transfers =
+        planner.cluster.node(&chosen).map_or(vec![], |n| planner.limits().residency(n).1);
     Ok(Plan {
-        number: engine.durable.plans + 1,
-        cluster: engine.cluster.cluster_id.clone(),
+        number: planner.durable.plans + 1,
+        cluster: planner.cluster.cluster_id.clone(),
         kind,
-        epoch: engine.durable.epoch,
-        steps: steps(engine, kind, &from.node, &chosen),
+        epoch: planner.durable.epoch,
+        steps: steps(planner, kind, &from.node, &chosen),
         blast_radius,
         way_back: way_back(kind, &from.node, &chosen),
         from: Some(from),
         to: member,
-        made: engine.wall,
+        made: planner.wall,
         requested_by: wish.requested_by.to_owned(),
         reason: what.reason.clone(),
-        least_fence: if engine.database().durable_writes {
+        least_fence: if planner.evidence().database().durable_writes {
             FenceRung::SyncFenced
         } else {
             FenceRung::Demoted
         },
         loss,
-        max_loss_bytes: engine.policy.max_loss_bytes,
+        max_loss_bytes: planner.policy.max_loss_bytes,
         accept_unknown_loss,
-        budget: engine.policy.max_failover_time,
+        budget: planner.policy.max_failover_time,
         candidates: table,
         constraints,
         transfers,
@@ -104,14 +113,18 @@ pub(super) fn draft(engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoP
 }
 
 /// The kind of role change that fits the request, given the state of the last primary.
-fn kind_of(engine: &Engine, wish: &PlanRequest<'_>, from: &Member) -> Result<PlanKind, NoPlan> {
+fn kind_of(
+    planner: &Planner<'_>,
+    wish: &PlanRequest<'_>,
+    from: &Member,
+) -> Result<PlanKind, NoPlan> {
     let what = &wish.what;
     if what.resume && what.to.as_ref().is_some_and(|to| *to != from.node) {
         return Err(NoPlan::new(Refusal::OnlyFormerHolder { node: from.node.clone() }));
     }
-    let mind = &engine.nodes[&from.node];
+    let mind = &planner.nodes[&from.node];
     // An unreachable primary cannot be told to stop.
-    let holds = engine.has_fresh_report(&from.node)
+    let holds = planner.evidence().has_fresh_report(&from.node)
         && mind.report.as_ref().is_some_and(|r| r.holding.is_some());
     if what.resume || what.to.as_ref() == Some(&from.node) {
         let already = || NoPlan::new(Refusal::AlreadyPrimary { node: from.node.clone() });
@@ -121,8 +134,8 @@ fn kind_of(engine: &Engine, wish: &PlanRequest<'_>, from: &Member) -> Result<Pla
         Verdict::Failed => Ok(PlanKind::Failover),
         // The node reports that it is not primary, so an operator need not wait for a verdict.
         _ if !holds
-            && engine.has_fresh_report(&from.node)
-            && (!plan::is_policy(wish.requested_by) || engine.lease_recheck_elapsed()) =>
+            && planner.evidence().has_fresh_report(&from.node)
+            && (!plan::is_policy(wish.requested_by) || planner.lease_recheck_elapsed()) =>
         {
             Ok(PlanKind::Failover)
         }
@@ -133,8 +146,8 @@ fn kind_of(engine: &Engine, wish: &PlanRequest<'_>, from: &Member) -> Result<Pla
 }
 
 /// The target of a failback: the policy's preferred node, unless it is already primary.
-fn failback_target(engine: &Engine, from: &NodeId) -> Result<NodeId, NoPlan> {
-    match engine.preferred() {
+fn failback_target(planner: &Planner<'_>, from: &NodeId) -> Result<NodeId, NoPlan> {
+    match planner.ranking().preferred() {
         Some(home) if home == *from => Err(NoPlan::new(Refusal::AtHome { node: home })),
         Some(home) => Ok(home),
         None => Err(NoPlan::new(Refusal::NoData)),
@@ -142,8 +155,8 @@ fn failback_target(engine: &Engine, from: &NodeId) -> Result<NodeId, NoPlan> {
 }
 
 /// What the promotion has to unblock and replay first on `to`; `None` if nothing.
-fn replay_warning(engine: &Engine, to: &NodeId) -> Option<String> {
-    let resource = &engine.nodes[to].report.as_ref()?.resource;
+fn replay_warning(planner: &Planner<'_>, to: &NodeId) -> Option<String> {
+    let resource = &planner.nodes[to].report.as_ref()?.resource;
     let serving = resource.serving.as_ref()?;
     let left = resource.position.lsn.bytes_since(resource.replayed);
     let waits = format!("clients wait until {to} has replayed {left} bytes of WAL");
@@ -160,8 +173,8 @@ fn replay_warning(engine: &Engine, to: &NodeId) -> Option<String> {
 
 /// Warns of a collation mismatch: an index on text that was built with another sort order
 /// misses rows.
-fn collation_warning(engine: &Engine, to: &NodeId) -> Option<String> {
-    let serving = engine.nodes[to].report.as_ref()?.resource.serving.as_ref()?;
+fn collation_warning(planner: &Planner<'_>, to: &NodeId) -> Option<String> {
+    let serving = planner.nodes[to].report.as_ref()?.resource.serving.as_ref()?;
     let differ = Some(&serving.collations).filter(|c| !c.is_empty())?;
     Some(format!(
         "{to} has different collations than the host where the indexes were built: {differ}; \
@@ -169,8 +182,8 @@ fn collation_warning(engine: &Engine, to: &NodeId) -> Option<String> {
     ))
 }
 
-fn blast_radius(engine: &Engine, kind: PlanKind, from: &NodeId, to: &NodeId) -> Vec<String> {
-    let sessions = engine.nodes[from].report.as_ref().map(|r| r.resource.sessions);
+fn blast_radius(planner: &Planner<'_>, kind: PlanKind, from: &NodeId, to: &NodeId) -> Vec<String> {
+    let sessions = planner.nodes[from].report.as_ref().map(|r| r.resource.sessions);
     let mut words = vec![match (kind.is_planned(), sessions) {
         (true, Some(0)) => {
             format!("no clients on {from}; new clients connect to {to}")
@@ -184,7 +197,7 @@ fn blast_radius(engine: &Engine, kind: PlanKind, from: &NodeId, to: &NodeId) -> 
         (true, None) => format!("client sessions on {from} are closed; they reconnect to {to}"),
         (false, _) => format!("no client can write now; clients reconnect to {to}"),
     }];
-    let followers: Vec<&str> = engine
+    let followers: Vec<&str> = planner
         .cluster
         .data_nodes()
         .map(|n| &n.node_id)
@@ -198,11 +211,11 @@ fn blast_radius(engine: &Engine, kind: PlanKind, from: &NodeId, to: &NodeId) -> 
             if followers.len() == 1 { "follows" } else { "follow" }
         ));
     }
-    words.extend(replay_warning(engine, to));
-    words.extend(engine.slot_warnings(from, to));
-    words.extend(collation_warning(engine, to));
+    words.extend(replay_warning(planner, to));
+    words.extend(planner.ranking().slot_warnings(from, to));
+    words.extend(collation_warning(planner, to));
     let place =
-        |node: &NodeId| engine.cluster.node(node).map_or(String::new(), |n| n.region.clone());
+        |node: &NodeId| planner.cluster.node(node).map_or(String::new(), |n| n.region.clone());
     let (here, there) = (place(from), place(to));
     if here != there {
         words.push(format!(
@@ -211,8 +224,8 @@ fn blast_radius(engine: &Engine, kind: PlanKind, from: &NodeId, to: &NodeId) -> 
         ));
     }
     let (old, new) = (
-        engine.cluster.node(from).map_or(0.0, |n| n.capacity),
-        engine.cluster.node(to).map_or(0.0, |n| n.capacity),
+        planner.cluster.node(from).map_or(0.0, |n| n.capacity),
+        planner.cluster.node(to).map_or(0.0, |n| n.capacity),
     );
     if new < old {
         words.push(format!("{to} has {new:.0} of {old:.0} units of capacity"));
@@ -236,33 +249,34 @@ fn way_back(kind: PlanKind, from: &NodeId, to: &NodeId) -> String {
     }
 }
 
-pub(super) fn changes(engine: &Engine, plan: &Plan) -> Vec<Moved> {
-    let mut moved = Vec::from_iter(epoch_change(engine, plan));
-    if plan.from != engine.durable.holder {
+pub(super) fn changes(planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
+    let mut moved = Vec::from_iter(epoch_change(planner, plan));
+    if plan.from != planner.durable.holder {
         let name = |m: Option<&Member>| m.map(|m| m.node.clone());
         moved.push(Moved::Holder {
             then: name(plan.from.as_ref()),
-            now: name(engine.durable.holder.as_ref()),
+            now: name(planner.durable.holder.as_ref()),
         });
     }
-    moved.extend(loss_change(engine, plan));
+    moved.extend(loss_change(planner, plan));
     if let Some(from) = plan.from.as_ref().filter(|_| plan.kind == PlanKind::Resume) {
-        let failing = engine.resume_checks(from).into_iter().filter(|c| !c.passed);
+        let failing = planner.ranking().resume_checks(from).into_iter().filter(|c| !c.passed);
         moved.extend(failing.map(|c| plan.moved(&from.node, &c)));
         return moved;
     }
     let has_stepped_down = plan.demoted().is_some_and(|from| {
-        engine.has_fresh_report(from) && engine.report(from).is_some_and(|r| r.holding.is_none())
+        planner.evidence().has_fresh_report(from)
+            && planner.evidence().report(from).is_some_and(|r| r.holding.is_none())
     });
-    moved.extend(source_change(engine, plan, has_stepped_down));
+    moved.extend(source_change(planner, plan, has_stepped_down));
     let overruled = |c: &Check| {
-        plan.accept_unknown_loss && engine.is_waived_by_accepted_loss(c)
+        plan.accept_unknown_loss && planner.ranking().is_waived_by_accepted_loss(c)
             || !plan.kind.is_planned()
                 && crate::engine::planning::candidates::is_waived_in_outage(c)
             || c.name == CheckName::Replays && plan.frees_replay()
             || c.name == CheckName::CrashLoop
     };
-    let now = engine.candidates_unless(plan.demoted(), overruled);
+    let now = planner.ranking().candidates_unless(plan.demoted(), overruled);
     match now.iter().find(|c| c.node == plan.to.node) {
         Some(c) if c.eligible => {}
         Some(c) => {
@@ -272,7 +286,8 @@ pub(super) fn changes(engine: &Engine, plan: &Plan) -> Vec<Moved> {
         }
         None => moved.push(Moved::Gone { node: plan.to.node.clone() }),
     }
-    let member = engine.nodes.get(&plan.to.node).and_then(|m| m.report.as_ref()).map(|r| &r.member);
+    let member =
+        planner.nodes.get(&plan.to.node).and_then(|m| m.report.as_ref()).map(|r| &r.member);
     if member.is_some_and(|m| *m != plan.to) {
         moved.push(Moved::Reinstalled { node: plan.to.node.clone() });
     }
@@ -281,9 +296,9 @@ pub(super) fn changes(engine: &Engine, plan: &Plan) -> Vec<Moved> {
 
 /// The change if the expected data loss now exceeds the plan's limit, for example because a
 /// node that proved it is gone or was reinstalled.
-fn loss_change(engine: &Engine, plan: &Plan) -> Option<Moved> {
+fn loss_change(planner: &Planner<'_>, plan: &Plan) -> Option<Moved> {
     let from =
         plan.from.as_ref().filter(|_| !plan.kind.is_planned() && !plan.accept_unknown_loss)?;
-    let now = engine.expected_loss(from, &plan.to, plan.kind);
+    let now = planner.ranking().expected_loss(from, &plan.to, plan.kind);
     (!now.within(plan.max_loss_bytes)).then(|| Moved::Loss { then: plan.loss.clone(), now })
 }

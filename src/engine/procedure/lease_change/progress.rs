@@ -1,8 +1,9 @@
 //! The status of each step of a lease change, derived from the agents' reports.
 
+use crate::engine::Run;
 use crate::engine::execution::run::step_id;
+use crate::engine::handlers::Planner;
 use crate::engine::procedure::StepStatus;
-use crate::engine::{Engine, Run};
 use crate::model::observation::{ArmedStage, Checkpoint, ResourceState};
 use crate::model::plan::{PlanKind, StepKind};
 use crate::model::view::Verdict;
@@ -16,10 +17,10 @@ const CHECKPOINT_START_MAX: Span = Span::secs(10);
 
 /// Rechecks the plan after the checkpoint, which may take minutes: the maintenance window may
 /// have closed, or the target may be gone. Up to here clients are unaffected.
-pub(super) fn recheck_plan(engine: &Engine, run: &mut Run, done: StepStatus) -> StepStatus {
-    let mut against = engine.moved(&run.plan);
+pub(super) fn recheck_plan(planner: &Planner<'_>, run: &mut Run, done: StepStatus) -> StepStatus {
+    let mut against = planner.moved(&run.plan);
     if let Some(from) = &run.plan.from {
-        let checks = engine.constraints(from, run.plan.kind, run.approvals.is_empty());
+        let checks = planner.limits().constraints(from, run.plan.kind, run.approvals.is_empty());
         let failed = checks.into_iter().filter(|c| !c.passed);
         against.extend(failed.map(|now| Moved::Constraint { now }));
     }
@@ -27,7 +28,7 @@ pub(super) fn recheck_plan(engine: &Engine, run: &mut Run, done: StepStatus) -> 
         run.doubted = None;
         return done;
     }
-    if engine.now.since(*run.doubted.get_or_insert(engine.now))
+    if planner.now.since(*run.doubted.get_or_insert(planner.now))
         < crate::engine::planning::triggers::OUTDATED_AFTER
     {
         return StepStatus::Running(Progress::Hesitates { moved: against });
@@ -35,17 +36,18 @@ pub(super) fn recheck_plan(engine: &Engine, run: &mut Run, done: StepStatus) -> 
     StepStatus::Failed(Progress::NotBegun { moved: against })
 }
 
-pub(super) fn step_status(engine: &Engine, run: &Run, kind: StepKind) -> StepStatus {
+pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> StepStatus {
     let to = &run.plan.to.node;
-    let armed = engine.armed(run);
-    let gave_up = armed.filter(|a| a.stage == ArmedStage::Abandoned && engine.won(run).is_none());
+    let armed = planner.evidence().armed(run);
+    let gave_up =
+        armed.filter(|a| a.stage == ArmedStage::Abandoned && planner.evidence().won(run).is_none());
     if let Some(armed) = gave_up {
         return StepStatus::Failed(Progress::GaveUp { node: to.clone(), said: armed.why.clone() });
     }
     // A failed candidate will not report any more progress.
-    let mind = &engine.nodes[to];
+    let mind = &planner.nodes[to];
     // A former primary that resumes keeps the verdict failed until it has won.
-    let resumes = run.plan.kind == PlanKind::Resume && engine.has_fresh_report(to);
+    let resumes = run.plan.kind == PlanKind::Resume && planner.evidence().has_fresh_report(to);
     if mind.verdict == Verdict::Failed && mind.report.is_some() && !resumes {
         return StepStatus::Failed(Progress::Failed {
             node: to.clone(),
@@ -53,8 +55,8 @@ pub(super) fn step_status(engine: &Engine, run: &Run, kind: StepKind) -> StepSta
         });
     }
     match kind {
-        StepKind::Checkpoint => checkpoint_status(engine, run),
-        StepKind::Arm => match (armed, engine.won(run)) {
+        StepKind::Checkpoint => checkpoint_status(planner, run),
+        StepKind::Arm => match (armed, planner.evidence().won(run)) {
             (Some(_), _) | (_, Some(_)) => StepStatus::Done(Progress::Armed),
             (None, None) => StepStatus::Running(Progress::WaitsForAgent),
         },
@@ -63,8 +65,8 @@ pub(super) fn step_status(engine: &Engine, run: &Run, kind: StepKind) -> StepSta
         | StepKind::Shift
         | StepKind::Drain
         | StepKind::Keep => StepStatus::Done(Progress::NotNeeded),
-        StepKind::Fence => fence_status(engine, run),
-        StepKind::Claim => match (engine.won(run), armed) {
+        StepKind::Fence => fence_status(planner, run),
+        StepKind::Claim => match (planner.evidence().won(run), armed) {
             (Some(report), armed) => {
                 let epoch = report.vote.epoch;
 
@@ -73,13 +75,13 @@ pub(super) fn step_status(engine: &Engine, run: &Run, kind: StepKind) -> StepSta
             (None, Some(armed)) => StepStatus::Running(Progress::Doing { said: armed.why.clone() }),
             (None, None) => StepStatus::Running(Progress::NotArmed),
         },
-        StepKind::Promote => match engine.won(run) {
+        StepKind::Promote => match planner.evidence().won(run) {
             Some(r)
                 if r.resource.state == ResourceState::Primary
                     && u64::from(r.resource.position.timeline) > run.plan.epoch.0 =>
             {
                 let timeline = r.resource.position.timeline;
-                StepStatus::Done(match engine.database().durable_writes {
+                StepStatus::Done(match planner.evidence().database().durable_writes {
                     true => Progress::Promoted { timeline },
                     false => {
                         Progress::Doing { said: format!("accepts writes in epoch {timeline}") }
@@ -92,24 +94,24 @@ pub(super) fn step_status(engine: &Engine, run: &Run, kind: StepKind) -> StepSta
             }),
             None => StepStatus::Running(Progress::WaitsForWord),
         },
-        StepKind::Pause => engine.pause_step(run),
-        StepKind::Route => engine.route_step(run),
-        StepKind::Redis => engine.redis_step(run),
-        StepKind::Follow if !engine.database().durable_writes => {
+        StepKind::Pause => planner.routing().pause_step(run),
+        StepKind::Route => planner.routing().route_step(run),
+        StepKind::Redis => planner.redis().redis_step(run),
+        StepKind::Follow if !planner.evidence().database().durable_writes => {
             StepStatus::Done(Progress::Doing { said: "writes wait for no replica".into() })
         }
-        StepKind::Follow => match engine.won(run) {
+        StepKind::Follow => match planner.evidence().won(run) {
             Some(r) => {
                 let streaming: Vec<NodeId> = r
                     .resource
                     .standbys
                     .iter()
-                    .filter(|s| s.streams() && !engine.cluster.is_non_voting(&s.node))
+                    .filter(|s| s.streams() && !planner.cluster.is_non_voting(&s.node))
                     .map(|s| s.node.clone())
                     .collect();
                 // The new primary may have started in fallback.
-                let own = r.holding.as_ref().filter(|_| engine.cluster.protection.falls_back());
-                let needed = own.map_or(engine.cluster.synchronous_standbys, |own| own.sync.k);
+                let own = r.holding.as_ref().filter(|_| planner.cluster.protection.falls_back());
+                let needed = own.map_or(planner.cluster.synchronous_standbys, |own| own.sync.k);
                 if streaming.len() >= needed {
                     StepStatus::Done(Progress::Stream { nodes: streaming })
                 } else {
@@ -118,16 +120,16 @@ pub(super) fn step_status(engine: &Engine, run: &Run, kind: StepKind) -> StepSta
             }
             None => StepStatus::Running(Progress::WaitsForWord),
         },
-        StepKind::Verify => match engine.won(run) {
+        StepKind::Verify => match planner.evidence().won(run) {
             Some(r)
                 if r.resource
                     .companion
                     .as_ref()
-                    .is_some_and(|redis| engine.redis_part(run, redis).is_none()) =>
+                    .is_some_and(|redis| planner.redis().redis_part(run, redis).is_none()) =>
             {
                 StepStatus::Running(Progress::WaitsForWrite)
             }
-            Some(r) => match engine.proof_of(run, r) {
+            Some(r) => match planner.verifier().proof_of(run, r) {
                 Some(proof) => StepStatus::Done(Progress::Proved { proof }),
                 None => StepStatus::Running(match &r.resource.unproved {
                     Some(unproved) => Progress::WriteRefused { said: unproved.why.clone() },
@@ -140,11 +142,11 @@ pub(super) fn step_status(engine: &Engine, run: &Run, kind: StepKind) -> StepSta
 }
 
 /// The checkpoint is optional, but without it clients wait for the whole shutdown checkpoint.
-fn checkpoint_status(engine: &Engine, run: &Run) -> StepStatus {
+fn checkpoint_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
     let Some(from) = run.plan.demoted() else {
         return StepStatus::Done(Progress::NotNeeded);
     };
-    let mind = &engine.nodes[from];
+    let mind = &planner.nodes[from];
     if mind.verdict == Verdict::Failed {
         return StepStatus::Failed(Progress::FailedBefore {
             node: from.clone(),
@@ -156,7 +158,7 @@ fn checkpoint_status(engine: &Engine, run: &Run) -> StepStatus {
     let checkpoint = checkpoint.filter(|c| c.asked == asked);
     // The standbys have tested their connection to the target again by now.
     let to = &run.plan.to.node;
-    let lonely = engine.followed_check(to).filter(|c| !c.passed);
+    let lonely = planner.ranking().followed_check(to).filter(|c| !c.passed);
     if let Some(check) = lonely.filter(|_| checkpoint.is_some_and(|c| c.took.is_some())) {
         return StepStatus::Failed(Progress::NotFollowed { node: to.clone(), check });
     }
@@ -170,12 +172,12 @@ fn checkpoint_status(engine: &Engine, run: &Run) -> StepStatus {
         // The primary is being replaced because it is unhealthy, and its disk may be the cause.
         _ if run.plan.is_by_policy()
             && run.plan.kind == PlanKind::Switchover
-            && engine.now.since(run.step_since) >= CHECKPOINT_WAIT =>
+            && planner.now.since(run.step_since) >= CHECKPOINT_WAIT =>
         {
             StepStatus::Done(Progress::NotWaitedFor { most: CHECKPOINT_WAIT })
         }
         Some(_) => StepStatus::Running(Progress::WritesPages),
-        None if engine.now.since(run.step_since) >= CHECKPOINT_START_MAX => {
+        None if planner.now.since(run.step_since) >= CHECKPOINT_START_MAX => {
             let trouble = mind.report.as_ref().map(|r| r.resource.trouble.clone());
             let said = trouble.filter(|trouble| !trouble.is_empty());
             StepStatus::Failed(Progress::CheckpointNotStarted { node: from.clone(), said })
@@ -184,24 +186,25 @@ fn checkpoint_status(engine: &Engine, run: &Run) -> StepStatus {
     }
 }
 
-fn fence_status(engine: &Engine, run: &Run) -> StepStatus {
+fn fence_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
     let from = run.plan.from.as_ref();
-    let released = from.is_some_and(|from| engine.released(run.plan.epoch, from));
-    if let Some(report) = engine.won(run) {
-        let rung = engine.armed(run).and_then(|a| a.fence);
+    let released = from.is_some_and(|from| planner.evidence().released(run.plan.epoch, from));
+    if let Some(report) = planner.evidence().won(run) {
+        let rung = planner.evidence().armed(run).and_then(|a| a.fence);
         return StepStatus::Done(Progress::Fenced { rung, epoch: report.vote.epoch });
     }
     if released {
-        let stop =
-            from.and_then(|m| engine.report(&m.node)).and_then(|r| match &r.resource.state {
+        let stop = from.and_then(|m| planner.evidence().report(&m.node)).and_then(|r| {
+            match &r.resource.state {
                 ResourceState::Stopped(evidence) => Some(evidence),
                 _ => None,
-            });
+            }
+        });
         return StepStatus::Done(
             stop.cloned().map_or(Progress::GaveBack, |evidence| Progress::Stopped { evidence }),
         );
     }
-    match (run.plan.kind, engine.armed(run)) {
+    match (run.plan.kind, planner.evidence().armed(run)) {
         (PlanKind::Failover | PlanKind::Resume | PlanKind::Restore, Some(armed)) => {
             StepStatus::Running(Progress::Doing { said: armed.why.clone() })
         }
@@ -210,7 +213,7 @@ fn fence_status(engine: &Engine, run: &Run) -> StepStatus {
         }
         (PlanKind::Switchover | PlanKind::Failback, _) => {
             let word = from
-                .and_then(|m| engine.report(&m.node))
+                .and_then(|m| planner.evidence().report(&m.node))
                 .map_or(String::new(), |r| r.activity.clone());
             StepStatus::Running(if word.is_empty() {
                 Progress::WaitsForAgent

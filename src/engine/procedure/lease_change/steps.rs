@@ -1,14 +1,19 @@
 //! The steps of a role change, each with its check, its compensation and its time budget.
 
-use crate::engine::Engine;
+use crate::engine::handlers::Planner;
 use crate::model::plan::{PlanKind, Step, StepKind};
 use crate::model::{NodeId, Span};
 
 /// The checkpoint of a large server may take minutes.
 const CHECKPOINT_MAX: Span = Span::secs(600);
 
-pub(super) fn steps(engine: &Engine, kind: PlanKind, from: &NodeId, to: &NodeId) -> Vec<Step> {
-    let lease = engine.cluster.lease;
+pub(super) fn steps(
+    planner: &Planner<'_>,
+    kind: PlanKind,
+    from: &NodeId,
+    to: &NodeId,
+) -> Vec<Step> {
+    let lease = planner.cluster.lease;
     let step = |kind,
                 node: &NodeId,
                 action: &str,
@@ -27,11 +32,11 @@ pub(super) fn steps(engine: &Engine, kind: PlanKind, from: &NodeId, to: &NodeId)
     let claim_budget = Span(lease.0 * 2 + Span::secs(5).0);
     let (fence_action, fence_check, fence_undo, fence_budget) = match kind {
         PlanKind::Switchover | PlanKind::Failback => (
-            format!("checkpoint, stop {from} cleanly, release epoch {}", engine.durable.epoch),
+            format!("checkpoint, stop {from} cleanly, release epoch {}", planner.durable.epoch),
             "no server process remains; the final LSN is known; a voter has stored the release",
             format!(
                 "{from} resumes as primary after {} if no other node won",
-                engine.policy.reclaim_after
+                planner.policy.reclaim_after
             ),
             Span::secs(30),
         ),
@@ -122,25 +127,31 @@ pub(super) fn steps(engine: &Engine, kind: PlanKind, from: &NodeId, to: &NodeId)
     // A resume has no other node to fence.
     steps.retain(|s| kind != PlanKind::Resume || s.kind != StepKind::Fence);
     steps.retain(|s| kind.is_planned() || s.kind != StepKind::Checkpoint);
-    steps.retain(|s| engine.database().has_companion || s.kind != StepKind::Redis);
-    if engine.database().has_companion
+    steps.retain(|s| planner.evidence().database().has_companion || s.kind != StepKind::Redis);
+    if planner.evidence().database().has_companion
         && let Some(fence) =
             steps.iter_mut().find(|s| s.kind == StepKind::Fence && kind.is_planned())
     {
         fence.action =
             format!("pause Redis until {to} has its writes, demote it; {}", fence.action);
     }
-    if !engine.database().durable_writes {
+    if !planner.evidence().database().durable_writes {
         steps.retain(|s| s.kind != StepKind::Checkpoint);
-        steps.iter_mut().for_each(|step| reword_for_memory(engine, step, kind, from, to));
+        steps.iter_mut().for_each(|step| reword_for_memory(planner, step, kind, from, to));
     }
-    engine.add_route_steps(kind, to, &mut steps);
+    planner.routing().add_route_steps(kind, to, &mut steps);
     steps
 }
 
 /// Describes a step for a database that keeps its data in memory and replicates asynchronously.
-fn reword_for_memory(engine: &Engine, step: &mut Step, kind: PlanKind, from: &NodeId, to: &NodeId) {
-    let epoch = engine.durable.epoch;
+fn reword_for_memory(
+    planner: &Planner<'_>,
+    step: &mut Step,
+    kind: PlanKind,
+    from: &NodeId,
+    to: &NodeId,
+) {
+    let epoch = planner.durable.epoch;
     let (action, verification) = match step.kind {
         StepKind::Fence if kind.is_planned() => (
             format!("pause writes until {to} has them all, demote {from}, release epoch {epoch}"),

@@ -5,8 +5,9 @@ mod progress;
 
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification, epoch_change};
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Planner, Runner};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Engine, Run, rules};
+use crate::engine::{Run, rules};
 use crate::model::backup::BackupTask;
 use crate::model::command::Order;
 use crate::model::plan::{Plan, StepKind};
@@ -19,74 +20,74 @@ pub(in crate::engine) use progress::cancel_restores;
 pub(super) struct PointInTimeRestore;
 
 impl Procedure for PointInTimeRestore {
-    fn draft(&self, engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        plan::draft_restore(engine, wish).map_err(|why| NoPlan::new(Refusal::Restore { why }))
+    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft_restore(planner, wish).map_err(|why| NoPlan::new(Refusal::Restore { why }))
     }
 
     fn summary(&self, plan: &Plan) -> String {
         format!("{}, discarding every later commit", plan.title())
     }
 
-    fn changes(&self, engine: &Engine, plan: &Plan) -> Vec<Moved> {
+    fn changes(&self, planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
         let members = plan.restore.as_ref().map_or(&[][..], |restore| &restore.members);
         let is_replaced = |node: &&NodeId| {
-            engine.report(node).is_some_and(|report| !members.contains(&report.member))
+            planner.evidence().report(node).is_some_and(|report| !members.contains(&report.member))
         };
-        let replaced = engine
+        let replaced = planner
             .nodes
             .keys()
             .filter(is_replaced)
             .map(|node| Moved::Reinstalled { node: node.clone() });
-        replaced.chain(epoch_change(engine, plan)).collect()
+        replaced.chain(epoch_change(planner, plan)).collect()
     }
 
-    fn failed_since(&self, engine: &Engine, _: &Plan) -> Timestamp {
-        engine.last_primary.last_writable
+    fn failed_since(&self, planner: &Planner<'_>, _: &Plan) -> Timestamp {
+        planner.last_primary.last_writable
     }
 
-    fn start(&self, _: &mut Engine, _: &mut DecisionBuilder, _: &Run) {}
+    fn start(&self, _: &mut Runner<'_>, _: &mut DecisionBuilder, _: &Run) {}
 
-    fn superseded(&self, engine: &Engine, run: &Run) -> Option<Ending> {
-        let holder = engine.durable.holder.as_ref()?;
-        let is_replaced = engine.durable.epoch.0 > run.plan.restore.as_ref()?.new_timeline.into()
+    fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending> {
+        let holder = planner.durable.holder.as_ref()?;
+        let is_replaced = planner.durable.epoch.0 > run.plan.restore.as_ref()?.new_timeline.into()
             && holder.node != run.plan.to.node;
         is_replaced.then(|| {
             Ending::new(
                 rules::OVERTAKEN,
                 Outcome::Unknown,
-                format!("{} won epoch {}", holder.node, engine.durable.epoch),
+                format!("{} won epoch {}", holder.node, planner.durable.epoch),
             )
         })
     }
 
-    fn step_status(&self, engine: &Engine, run: &mut Run, kind: StepKind) -> StepStatus {
-        progress::restore_step(engine, run, kind)
+    fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
+        progress::restore_step(planner, run, kind)
     }
 
-    fn replay_left(&self, engine: &Engine, run: &Run) -> Option<u64> {
-        progress::new_primary(engine, run)?.resource.replays_first
+    fn replay_left(&self, planner: &Planner<'_>, run: &Run) -> Option<u64> {
+        progress::new_primary(planner, run)?.resource.replays_first
     }
 
     fn send_commands(
         &self,
-        engine: &mut Engine,
+        runner: &mut Runner<'_>,
         making: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
     ) {
         match kind {
             StepKind::Check | StepKind::Recover | StepKind::Fence => {
-                run.count_attempt(engine.now);
-                progress::send_restore_commands(engine, making, run, kind);
+                run.count_attempt(runner.now);
+                progress::send_restore_commands(&runner.planner(), making, run, kind);
             }
             StepKind::Verify => {
-                engine.send_step_command(making, run, kind, run.plan.to.node.clone(), Order::Prove)
+                runner.send_step_command(making, run, kind, run.plan.to.node.clone(), Order::Prove)
             }
             _ => {}
         }
     }
 
-    fn outcome_of_failure(&self, _: &Engine, _: &Run, _: StepKind) -> Outcome {
+    fn outcome_of_failure(&self, _: &Planner<'_>, _: &Run, _: StepKind) -> Outcome {
         Outcome::Aborted
     }
 
@@ -98,46 +99,46 @@ impl Procedure for PointInTimeRestore {
         }
     }
 
-    fn aborts_on_refusal(&self, engine: &Engine, run: &Run) -> bool {
+    fn aborts_on_refusal(&self, planner: &Planner<'_>, run: &Run) -> bool {
         run.due().is_some_and(StepKind::precedes_fence)
-            && progress::new_primary(engine, run).is_none()
+            && progress::new_primary(planner, run).is_none()
     }
 
-    fn irreversible_action(&self, _: &Engine, run: &Run) -> Option<Begun> {
+    fn irreversible_action(&self, _: &Planner<'_>, run: &Run) -> Option<Begun> {
         let is_early = run.due().is_some_and(StepKind::precedes_fence);
         (!is_early).then(|| Begun::Stop { node: run.plan.to.node.clone() })
     }
 
-    fn has_interrupted(&self, _: &Engine, _: &Run) -> bool {
+    fn has_interrupted(&self, _: &Planner<'_>, _: &Run) -> bool {
         false
     }
 
-    fn acting_time(&self, engine: &Engine, run: &Run) -> Span {
-        engine.now.since(run.since)
+    fn acting_time(&self, planner: &Planner<'_>, run: &Run) -> Span {
+        planner.now.since(run.since)
     }
 
-    fn verify(&self, engine: &Engine, run: &Run) -> Result<Verification, String> {
-        let report = progress::new_primary(engine, run).ok_or(NO_LEASE)?;
+    fn verify(&self, planner: &Planner<'_>, run: &Run) -> Result<Verification, String> {
+        let report = progress::new_primary(planner, run).ok_or(NO_LEASE)?;
         Ok(Verification {
-            outage: engine.now.since(run.outage_from),
+            outage: planner.now.since(run.outage_from),
             loss: Some(run.plan.loss.clone()),
-            parts: progress::restore_proof(engine, run, report),
+            parts: progress::restore_proof(planner, run, report),
         })
     }
 
     fn finish(
         &self,
-        engine: &mut Engine,
+        runner: &mut Runner<'_>,
         making: &mut DecisionBuilder,
         run: &Run,
         ending: &Ending,
     ) {
         if ending.outcome.is_promoted() {
-            engine.remember_role_change(run);
+            runner.remember_role_change(run);
         }
         if ending.verification.is_some() {
             // The newest backups are of the history that was discarded.
-            engine.start_backup_task(making, "plane", BackupTask::Full, None);
+            runner.backup_tasks().start_backup_task(making, "plane", BackupTask::Full, None);
         }
     }
 }

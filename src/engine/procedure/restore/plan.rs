@@ -1,7 +1,8 @@
 //! The plan of a restore.
 
+use crate::engine::JUDGE_INTERVAL_CALM;
+use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::PlanRequest;
-use crate::engine::{Engine, JUDGE_INTERVAL_CALM};
 use crate::model::loss::{FenceRung, LossAccount};
 use crate::model::plan::{Plan, PlanKind, Step, StepKind};
 use crate::model::restore::{Restore, RestoreRequest};
@@ -14,22 +15,28 @@ const LONG: Span = Span::secs(48 * 3_600);
 
 /// # Errors
 /// Why the cluster cannot be restored to that time.
-pub(super) fn draft_restore(engine: &Engine, request: &PlanRequest<'_>) -> Result<Plan, String> {
+pub(super) fn draft_restore(
+    planner: &Planner<'_>,
+    request: &PlanRequest<'_>,
+) -> Result<Plan, String> {
     let wanted = request.what.restore.ok_or("the request has no time to restore to")?;
-    let status =
-        engine.backup_status().ok_or("cluster.yaml has no backup section (docs/backups.md)")?;
-    if engine.cluster.engine != DatabaseKind::Postgres {
+    let status = planner
+        .backups()
+        .backup_status()
+        .ok_or("cluster.yaml has no backup section (docs/backups.md)")?;
+    if planner.cluster.engine != DatabaseKind::Postgres {
         return Err("Redis cannot be restored to the same time as PostgreSQL".into());
     }
     let member = |node: &NodeId| {
-        let report = engine
+        let report = planner
+            .evidence()
             .report(node)
-            .filter(|report| report.backup.is_some() && engine.has_fresh_report(node));
+            .filter(|report| report.backup.is_some() && planner.evidence().has_fresh_report(node));
         report.map(|report| report.member.clone()).ok_or_else(|| {
             format!("{node} cannot be fenced: its agent does not report, or lacks the backup section. Hint: restart it, or remove the node from cluster.yaml")
         })
     };
-    let members = engine.nodes.keys().map(member).collect::<Result<Vec<_>, _>>()?;
+    let members = planner.nodes.keys().map(member).collect::<Result<Vec<_>, _>>()?;
     let range = status.repository.as_ref().and_then(|repository| {
         Some((repository, repository.oldest.or(repository.recoverable.map(|(from, _)| from))?))
     });
@@ -37,7 +44,7 @@ pub(super) fn draft_restore(engine: &Engine, request: &PlanRequest<'_>) -> Resul
         status.problem.clone().unwrap_or("the repository has not been read yet".into())
     })?;
     let wanted = RestoreRequest {
-        to_time: if wanted.to_latest { engine.wall } else { wanted.to_time },
+        to_time: if wanted.to_latest { planner.wall } else { wanted.to_time },
         ..wanted
     };
     // Within the range, the archive has every commit up to the target, even if none follows. Beyond it,
@@ -45,7 +52,7 @@ pub(super) fn draft_restore(engine: &Engine, request: &PlanRequest<'_>) -> Resul
     let (is_within, is_beyond) = repository.recoverable.map_or((false, false), |(from, until)| {
         ((from..=until).contains(&wanted.to_time), wanted.to_time > until)
     });
-    let has_primary = engine.said().any(|report| report.holding.is_some());
+    let has_primary = planner.evidence().said().any(|report| report.holding.is_some());
     let may_end_early = wanted.to_latest || is_beyond && !has_primary && !repository.has_gap;
     let accepts_end = may_end_early || is_within && wanted.timeline.is_none();
     let early = match repository.fault.as_ref().filter(|_| repository.has_gap) {
@@ -57,23 +64,28 @@ pub(super) fn draft_restore(engine: &Engine, request: &PlanRequest<'_>) -> Resul
         }
     };
     let time = wanted.to_time.rfc3339();
-    if wanted.to_time < earliest || wanted.to_time > engine.wall + JUDGE_INTERVAL_CALM {
+    if wanted.to_time < earliest || wanted.to_time > planner.wall + JUDGE_INTERVAL_CALM {
         return Err(format!(
             "{time} is outside the recoverable range, from {} until now",
             earliest.seconds()
         ));
     }
-    let node = request.what.to.clone().or(status.node.clone()).filter(|node| engine.is_data(node));
+    let node = request
+        .what
+        .to
+        .clone()
+        .or(status.node.clone())
+        .filter(|node| planner.evidence().is_data(node));
     let node = node.ok_or("the node to restore on must be a data node of this cluster")?;
-    if let Some(check) = engine
+    if let Some(check) = planner
         .cluster
         .node(&node)
-        .and_then(|node| engine.residency(node).0)
+        .and_then(|node| planner.limits().residency(node).0)
         .filter(|check| !check.passed)
     {
         return Err(check.to_string());
     }
-    let valid = engine.said().filter(|report| report.data_fault.is_none());
+    let valid = planner.evidence().said().filter(|report| report.data_fault.is_none());
     let current = valid
         .map(|report| report.resource.position.timeline)
         .max()
@@ -83,35 +95,36 @@ pub(super) fn draft_restore(engine: &Engine, request: &PlanRequest<'_>) -> Resul
         .or(current)
         .or(repository.timeline)
         .ok_or("the timeline is unknown; pass --timeline")?;
-    let epochs = engine
+    let epochs = planner
+        .evidence()
         .said()
         .map(|report| report.vote.epoch.max(report.vote.taken))
-        .fold(engine.durable.epoch, Ord::max);
+        .fold(planner.durable.epoch, Ord::max);
     let highest = u32::try_from(epochs.0).unwrap_or(u32::MAX).max(repository.timeline.unwrap_or(0));
     if timeline == 0 || timeline > highest {
         return Err(format!("there is no timeline {timeline}; the highest is {highest}"));
     }
     let (to, discarded) =
-        (member(&node)?, Span::secs(wanted.to_time.until(engine.wall).as_millis() / 1_000));
+        (member(&node)?, Span::secs(wanted.to_time.until(planner.wall).as_millis() / 1_000));
     let discarded = humantime::format_duration(discarded.std());
     Ok(Plan {
-        number: engine.durable.plans + 1,
-        cluster: engine.cluster.cluster_id.clone(),
+        number: planner.durable.plans + 1,
+        cluster: planner.cluster.cluster_id.clone(),
         kind: PlanKind::Restore,
-        epoch: engine.durable.epoch,
-        from: engine.durable.holder.clone().or_else(|| Some(to.clone())),
+        epoch: planner.durable.epoch,
+        from: planner.durable.holder.clone().or_else(|| Some(to.clone())),
         to,
-        made: engine.wall,
+        made: planner.wall,
         requested_by: request.requested_by.to_owned(),
         reason: request.what.reason.clone(),
         least_fence: FenceRung::Stopped,
         loss: LossAccount::Unknown {
             why: format!("every commit after {time} is discarded, in all databases: those of the last {discarded}, and any until the old cluster is stopped{early}"),
         },
-        max_loss_bytes: engine.policy.max_loss_bytes,
+        max_loss_bytes: planner.policy.max_loss_bytes,
         accept_unknown_loss: true,
         budget: LONG,
-        steps: restore_steps(engine, &node, &time, timeline),
+        steps: restore_steps(planner, &node, &time, timeline),
         candidates: vec![],
         constraints: vec![],
         blast_radius: vec![
@@ -120,7 +133,7 @@ pub(super) fn draft_restore(engine: &Engine, request: &PlanRequest<'_>) -> Resul
             "every node needs disk space for a second copy; replication slots are lost".into(),
         ],
         way_back: "`quorate dismiss PLAN` until the fence step. After that the old data stays on every node, in DATA_DIR.before-restore-PLAN, until you remove it".into(),
-        transfers: engine.cluster.node(&node).map_or(vec![], |node| engine.residency(node).1),
+        transfers: planner.cluster.node(&node).map_or(vec![], |node| planner.limits().residency(node).1),
         shares: vec![],
         shed: 0,
         conflicts: None,
@@ -132,7 +145,7 @@ pub(super) fn draft_restore(engine: &Engine, request: &PlanRequest<'_>) -> Resul
     })
 }
 
-fn restore_steps(engine: &Engine, node: &NodeId, time: &str, timeline: u32) -> Vec<Step> {
+fn restore_steps(planner: &Planner<'_>, node: &NodeId, time: &str, timeline: u32) -> Vec<Step> {
     let (harmless, fixed) = ("nothing has changed", "none: the old data is kept");
     let recover = format!(
         "restore a backup into a new directory, and replay timeline {timeline} up to {time}"
@@ -204,6 +217,6 @@ fn restore_steps(engine: &Engine, node: &NodeId, time: &str, timeline: u32) -> V
         budget,
     };
     let mut steps = steps.map(step).to_vec();
-    engine.add_route_steps(PlanKind::Restore, node, &mut steps);
+    planner.routing().add_route_steps(PlanKind::Restore, node, &mut steps);
     steps
 }

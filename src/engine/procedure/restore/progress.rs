@@ -1,10 +1,11 @@
 //! Follows a restore through the agents' reports. Once its target is fenced, the agents finish it without
 //! the plane.
 
+use crate::engine::Run;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::execution::run::step_id;
+use crate::engine::handlers::Planner;
 use crate::engine::procedure::StepStatus;
-use crate::engine::{Engine, Run};
 use crate::model::command::{Command, Order};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::StepKind;
@@ -13,40 +14,40 @@ use crate::model::view::Verdict;
 use crate::model::words::{Part, PartName, Progress, joined};
 use crate::model::{Digest, NodeId};
 
-fn restore_report<'a>(engine: &'a Engine, node: &NodeId) -> Option<&'a RestoreReport> {
-    engine.report(node)?.backup.as_ref()?.restore.as_ref()
+fn restore_report<'a>(planner: &Planner<'a>, node: &NodeId) -> Option<&'a RestoreReport> {
+    planner.evidence().report(node)?.backup.as_ref()?.restore.as_ref()
 }
 
 /// A node's last reported stage in this plan.
-fn restore_stage(engine: &Engine, node: &NodeId, plan: &Digest) -> Option<RestoreStage> {
-    restore_report(engine, node).filter(|report| report.plan == *plan).map(|report| report.stage)
+fn restore_stage(planner: &Planner<'_>, node: &NodeId, plan: &Digest) -> Option<RestoreStage> {
+    restore_report(planner, node).filter(|report| report.plan == *plan).map(|report| report.stage)
 }
 
-fn restore_details(engine: &Engine, node: &NodeId) -> String {
-    restore_report(engine, node).map(|report| report.details.clone()).unwrap_or_default()
+fn restore_details(planner: &Planner<'_>, node: &NodeId) -> String {
+    restore_report(planner, node).map(|report| report.details.clone()).unwrap_or_default()
 }
 
 /// The target's report, once it is primary of the new cluster. It has a new identity by then.
-pub(super) fn new_primary<'a>(engine: &'a Engine, run: &Run) -> Option<&'a NodeReport> {
+pub(super) fn new_primary<'a>(planner: &Planner<'a>, run: &Run) -> Option<&'a NodeReport> {
     let has_joined =
-        restore_stage(engine, &run.plan.to.node, &run.digest) == Some(RestoreStage::Joined);
-    engine.target_with_new_lease(run).filter(|_| has_joined)
+        restore_stage(planner, &run.plan.to.node, &run.digest) == Some(RestoreStage::Joined);
+    planner.evidence().target_with_new_lease(run).filter(|_| has_joined)
 }
 
-pub(super) fn restore_step(engine: &Engine, run: &Run, kind: StepKind) -> StepStatus {
+pub(super) fn restore_step(planner: &Planner<'_>, run: &Run, kind: StepKind) -> StepStatus {
     let (to, say) = (&run.plan.to.node, |said: String| Progress::Doing { said });
-    let stage = |node: &NodeId| restore_stage(engine, node, &run.digest);
+    let stage = |node: &NodeId| restore_stage(planner, node, &run.digest);
     let before =
-        |least| Vec::from_iter(engine.nodes.keys().filter(|node| stage(node) < Some(least)));
+        |least| Vec::from_iter(planner.nodes.keys().filter(|node| stage(node) < Some(least)));
     let has_failed = |node: &&NodeId| {
         stage(node) == Some(RestoreStage::Failed) && (kind.precedes_fence() || *node == to)
     };
-    if let Some(node) = engine.nodes.keys().find(has_failed) {
-        return StepStatus::Failed(say(format!("{node}: {}", restore_details(engine, node))));
+    if let Some(node) = planner.nodes.keys().find(has_failed) {
+        return StepStatus::Failed(say(format!("{node}: {}", restore_details(planner, node))));
     }
     // Ending the plan lets a failover happen.
-    let is_gone = engine.nodes.get(to).is_none_or(|node| node.verdict == Verdict::Failed)
-        && !engine.has_fresh_report(to);
+    let is_gone = planner.nodes.get(to).is_none_or(|node| node.verdict == Verdict::Failed)
+        && !planner.evidence().has_fresh_report(to);
     if kind.precedes_fence() && is_gone {
         return StepStatus::Failed(say(format!("{to} has failed")));
     }
@@ -55,35 +56,38 @@ pub(super) fn restore_step(engine: &Engine, run: &Run, kind: StepKind) -> StepSt
         false => StepStatus::Running(say(format!("waiting for {}", joined(waiting, ", ")))),
     };
     let primary =
-        new_primary(engine, run).filter(|report| report.resource.state == ResourceState::Primary);
+        new_primary(planner, run).filter(|report| report.resource.state == ResourceState::Primary);
     match (kind, primary) {
         (StepKind::Check, _) => {
             until_none(before(RestoreStage::Checked), "every node is ready".into())
         }
         (StepKind::Recover, _) if stage(to) < Some(RestoreStage::Recovered) => {
-            StepStatus::Running(say(restore_details(engine, to)))
+            StepStatus::Running(say(restore_details(planner, to)))
         }
         // The old cluster is not stopped while a node is away, since the new one could not start.
         (StepKind::Recover, _) => until_none(
-            engine.nodes.keys().filter(|node| !engine.has_fresh_report(node)).collect(),
-            restore_details(engine, to),
+            planner
+                .nodes
+                .keys()
+                .filter(|node| !planner.evidence().has_fresh_report(node))
+                .collect(),
+            restore_details(planner, to),
         ),
         (StepKind::Fence, _) => until_none(
             before(RestoreStage::Fenced),
-            format!("every server is stopped; {}", restore_details(engine, to)),
+            format!("every server is stopped; {}", restore_details(planner, to)),
         ),
-        (StepKind::Route, _) => engine.route_step(run),
+        (StepKind::Route, _) => planner.routing().route_step(run),
         (_, None) => StepStatus::Running(say(format!("{to} is not primary yet"))),
         (StepKind::Promote, Some(report)) => StepStatus::Done(say(format!(
             "primary on timeline {}",
             report.resource.position.timeline
         ))),
         (StepKind::Follow, Some(report)) => {
-            let streaming = report
-                .resource
-                .standbys
-                .iter()
-                .filter(|standby| standby.streams() && engine.is_data(&standby.node));
+            let streaming =
+                report.resource.standbys.iter().filter(|standby| {
+                    standby.streams() && planner.evidence().is_data(&standby.node)
+                });
             let nodes: Vec<NodeId> = streaming.map(|standby| standby.node.clone()).collect();
             match report.holding.as_ref().is_some_and(|holding| nodes.len() >= holding.sync.k) {
                 true if nodes.is_empty() => StepStatus::Done(Progress::NotNeeded),
@@ -91,7 +95,7 @@ pub(super) fn restore_step(engine: &Engine, run: &Run, kind: StepKind) -> StepSt
                 false => StepStatus::Running(say("the standbys are being cloned".into())),
             }
         }
-        (_, Some(report)) => match engine.proof_of(run, report) {
+        (_, Some(report)) => match planner.verifier().proof_of(run, report) {
             Some(proof) => StepStatus::Done(Progress::Proved { proof }),
             None => StepStatus::Running(say("waiting for the test write".into())),
         },
@@ -101,15 +105,15 @@ pub(super) fn restore_step(engine: &Engine, run: &Run, kind: StepKind) -> StepSt
 /// Sends a step to the nodes that are ready for it. The target is fenced first, because it may find
 /// that it cannot go on.
 pub(super) fn send_restore_commands(
-    engine: &Engine,
+    planner: &Planner<'_>,
     making: &mut DecisionBuilder,
     run: &Run,
     kind: StepKind,
 ) {
     let to = &run.plan.to.node;
-    let has_begun = restore_stage(engine, to, &run.digest) >= Some(RestoreStage::Stopping);
-    for node in engine.nodes.keys() {
-        let step = match (kind, restore_stage(engine, node, &run.digest)) {
+    let has_begun = restore_stage(planner, to, &run.digest) >= Some(RestoreStage::Stopping);
+    for node in planner.nodes.keys() {
+        let step = match (kind, restore_stage(planner, node, &run.digest)) {
             (StepKind::Check, None) => RestoreStep::Check,
             (StepKind::Recover, Some(RestoreStage::Checked)) if node == to => RestoreStep::Recover,
             (StepKind::Fence, Some(RestoreStage::Recovered)) => RestoreStep::Fence,
@@ -129,20 +133,20 @@ pub(super) fn send_restore_commands(
 }
 
 /// Has the agents discard a restore that was aborted.
-pub(in crate::engine) fn cancel_restores(engine: &Engine, making: &mut DecisionBuilder) {
-    let aborted = engine.durable.last_run.as_ref().filter(|run| run.body.restore.is_some());
+pub(in crate::engine) fn cancel_restores(planner: &Planner<'_>, making: &mut DecisionBuilder) {
+    let aborted = planner.durable.last_run.as_ref().filter(|run| run.body.restore.is_some());
     let Some(run) = aborted.filter(|run| run.outcome == Some(crate::model::view::Outcome::Aborted))
     else {
         return;
     };
-    for node in engine.nodes.keys().filter(|node| engine.has_fresh_report(node)) {
-        if restore_stage(engine, node, &run.plan)
+    for node in planner.nodes.keys().filter(|node| planner.evidence().has_fresh_report(node)) {
+        if restore_stage(planner, node, &run.plan)
             .is_some_and(|stage| (RestoreStage::Checking..RestoreStage::Stopping).contains(&stage))
         {
             let id = format!(
                 "{}/{}/cancel/{}",
-                engine.cluster.cluster_id,
-                engine.durable.epoch,
+                planner.cluster.cluster_id,
+                planner.durable.epoch,
                 run.plan.short()
             );
             making.repeat(
@@ -153,14 +157,14 @@ pub(in crate::engine) fn cancel_restores(engine: &Engine, making: &mut DecisionB
     }
 }
 
-pub(super) fn restore_proof(engine: &Engine, run: &Run, report: &NodeReport) -> Vec<Part> {
+pub(super) fn restore_proof(planner: &Planner<'_>, run: &Run, report: &NodeReport) -> Vec<Part> {
     let recovered =
         run.steps.iter().find(|step| step.kind == StepKind::Recover).map(|step| step.found.clone());
-    let mut parts = engine.verify_role();
+    let mut parts = planner.verifier().verify_role();
     parts.retain(|(name, ..)| {
         matches!(name, PartName::Consistency | PartName::Quorum | PartName::Freshness)
     });
     parts.push((PartName::Loss, true, format!("as approved: {}", recovered.unwrap_or_default())));
-    parts.extend(engine.proof_of(run, report).map(|written| written.part(true)));
+    parts.extend(planner.verifier().proof_of(run, report).map(|written| written.part(true)));
     parts
 }

@@ -6,8 +6,9 @@ mod plan;
 use super::lease_change::LeaseChange;
 use super::{Ending, Procedure, StepStatus, Verification};
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Planner, Runner};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Effect, Engine, Run, rules};
+use crate::engine::{Effect, Run, rules};
 use crate::model::plan::{Plan, StepKind};
 use crate::model::supervised::{Attempt, Tool};
 use crate::model::view::{Outcome, StepState, Verdict};
@@ -17,26 +18,26 @@ use crate::model::{Span, Timestamp};
 pub(super) struct SupervisedSwitchover(pub(super) Tool);
 
 impl Procedure for SupervisedSwitchover {
-    fn draft(&self, engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        plan::draft_supervised(engine, wish, self.0)
+    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft_supervised(planner, wish, self.0)
     }
 
     fn summary(&self, plan: &Plan) -> String {
         LeaseChange.summary(plan)
     }
 
-    fn changes(&self, engine: &Engine, plan: &Plan) -> Vec<Moved> {
+    fn changes(&self, planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
         let changed = |what: String| vec![Moved::Supervisor { what }];
-        let Some(observation) = engine.observation() else {
-            return changed(engine.state_why.to_string());
+        let Some(observation) = planner.observation() else {
+            return changed(planner.state_why.to_string());
         };
         if plan.supervised.as_ref() != Some(&observation.preconditions(&plan.to.node)) {
             return changed("the leader, the members or their settings have changed".into());
         }
         let failing =
-            engine.supervised_constraints(observation).into_iter().filter(|check| !check.passed);
+            planner.supervised_constraints(observation).into_iter().filter(|check| !check.passed);
         let mut moved: Vec<Moved> = failing.map(|now| Moved::Constraint { now }).collect();
-        match engine.supervised_candidates(observation).iter().find(|c| c.node == plan.to.node) {
+        match planner.supervised_candidates(observation).iter().find(|c| c.node == plan.to.node) {
             Some(target) => {
                 moved.extend(target.failing().map(|check| plan.moved(&target.node, check)))
             }
@@ -45,17 +46,17 @@ impl Procedure for SupervisedSwitchover {
         moved
     }
 
-    fn failed_since(&self, engine: &Engine, _: &Plan) -> Timestamp {
+    fn failed_since(&self, planner: &Planner<'_>, _: &Plan) -> Timestamp {
         // The tool handles failures, so every plan is a planned one.
-        engine.now
+        planner.now
     }
 
-    fn start(&self, engine: &mut Engine, making: &mut DecisionBuilder, run: &Run) {
+    fn start(&self, runner: &mut Runner<'_>, making: &mut DecisionBuilder, run: &Run) {
         let Self(tool) = *self;
         let Run { plan, digest, .. } = run.clone();
         let text =
             format!("{} is asked to make {} the {}", tool.name(), plan.to.node, tool.leader());
-        engine.note(
+        runner.evidence().note(
             making,
             rules::COMMANDED,
             "plane",
@@ -63,21 +64,21 @@ impl Procedure for SupervisedSwitchover {
             text,
             serde_json::json!({"plan": digest}),
         );
-        engine.supervision.sent = Some((digest, None));
+        runner.supervision.sent = Some((digest, None));
         making.effect(Effect::SwitchOver(Box::new(plan)));
     }
 
-    fn superseded(&self, engine: &Engine, run: &Run) -> Option<Ending> {
+    fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending> {
         let Self(tool) = *self;
-        let holder = engine.durable.holder.as_ref()?;
-        match attempt(engine, run) {
+        let holder = planner.durable.holder.as_ref()?;
+        match attempt(planner, run) {
             Some(None) => None,
             Some(Some(Attempt::Refused(why))) => {
                 Some(Ending::new(rules::ABANDONED, Outcome::Aborted, why.clone()))
             }
             _ if *holder == run.plan.to => None,
-            _ if engine.durable.epoch == run.plan.epoch
-                && (!is_standby_cluster(engine) || run.plan.from.as_ref() == Some(holder)) =>
+            _ if planner.durable.epoch == run.plan.epoch
+                && (!is_standby_cluster(planner) || run.plan.from.as_ref() == Some(holder)) =>
             {
                 None
             }
@@ -89,11 +90,11 @@ impl Procedure for SupervisedSwitchover {
         }
     }
 
-    fn step_status(&self, engine: &Engine, run: &mut Run, kind: StepKind) -> StepStatus {
+    fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
         let Self(tool) = *self;
         let doing = |said: String| Progress::Doing { said };
-        let Some(observation) = engine.observation() else {
-            return StepStatus::Running(doing(engine.state_why.to_string()));
+        let Some(observation) = planner.observation() else {
+            return StepStatus::Running(doing(planner.state_why.to_string()));
         };
         let (to, name) = (&run.plan.to.node, tool.name());
         let leads = observation.leading().is_some_and(|leader| {
@@ -104,7 +105,7 @@ impl Procedure for SupervisedSwitchover {
         let others = observation.servers.iter().filter(|server| server.node != *to);
         let following: Vec<_> =
             others.filter(|s| s.verdict == Verdict::Healthy).map(|s| s.node.clone()).collect();
-        match (kind, attempt(engine, run)) {
+        match (kind, attempt(planner, run)) {
             (StepKind::Promote, Some(None)) => {
                 StepStatus::Running(doing(format!("waiting for {name}")))
             }
@@ -131,45 +132,46 @@ impl Procedure for SupervisedSwitchover {
             _ if leads && observation.votes >= observation.quorum => {
                 StepStatus::Done(doing(format!("{to} is the {}", tool.leader())))
             }
-            _ => StepStatus::Running(doing(engine.state_why.to_string())),
+            _ => StepStatus::Running(doing(planner.state_why.to_string())),
         }
     }
 
-    fn replay_left(&self, _: &Engine, _: &Run) -> Option<u64> {
+    fn replay_left(&self, _: &Planner<'_>, _: &Run) -> Option<u64> {
         None
     }
 
-    fn send_commands(&self, _: &mut Engine, _: &mut DecisionBuilder, _: &mut Run, _: StepKind) {}
+    fn send_commands(&self, _: &mut Runner<'_>, _: &mut DecisionBuilder, _: &mut Run, _: StepKind) {
+    }
 
-    fn outcome_of_failure(&self, engine: &Engine, run: &Run, kind: StepKind) -> Outcome {
-        LeaseChange.outcome_of_failure(engine, run, kind)
+    fn outcome_of_failure(&self, planner: &Planner<'_>, run: &Run, kind: StepKind) -> Outcome {
+        LeaseChange.outcome_of_failure(planner, run, kind)
     }
 
     fn outcome_of_timeout(&self, kind: StepKind) -> Outcome {
         LeaseChange.outcome_of_timeout(kind)
     }
 
-    fn aborts_on_refusal(&self, _: &Engine, _: &Run) -> bool {
+    fn aborts_on_refusal(&self, _: &Planner<'_>, _: &Run) -> bool {
         false
     }
 
-    fn irreversible_action(&self, _: &Engine, run: &Run) -> Option<Begun> {
+    fn irreversible_action(&self, _: &Planner<'_>, run: &Run) -> Option<Begun> {
         Some(Begun::Stop { node: run.plan.demoted().unwrap_or(&run.plan.to.node).clone() })
     }
 
-    fn has_interrupted(&self, _: &Engine, _: &Run) -> bool {
+    fn has_interrupted(&self, _: &Planner<'_>, _: &Run) -> bool {
         false
     }
 
-    fn acting_time(&self, engine: &Engine, run: &Run) -> Span {
-        engine.now.since(run.since)
+    fn acting_time(&self, planner: &Planner<'_>, run: &Run) -> Span {
+        planner.now.since(run.since)
     }
 
-    fn verify(&self, engine: &Engine, run: &Run) -> Result<Verification, String> {
+    fn verify(&self, planner: &Planner<'_>, run: &Run) -> Result<Verification, String> {
         let Self(tool) = *self;
         let promoting =
             run.steps.iter().find(|step| step.state == StepState::Done).and_then(|step| step.took);
-        let (took, proved) = match attempt(engine, run) {
+        let (took, proved) = match attempt(planner, run) {
             Some(Some(Attempt::Made { took, loss })) => (*took, loss.clone()),
             _ => (promoting.unwrap_or_default(), None),
         };
@@ -177,13 +179,13 @@ impl Procedure for SupervisedSwitchover {
             Tool::Sentinel => proved.unwrap_or_else(|| Basis::NoFinalOffset.unknown()),
             Tool::Patroni | Tool::Etcd => run.plan.loss.clone(),
         };
-        let mut parts = engine.verify_supervised(tool);
+        let mut parts = planner.verify_supervised(tool);
         // A second election in between may have lost what the first one kept.
         let expected =
-            if is_standby_cluster(engine) { run.plan.epoch } else { run.plan.epoch.next() };
-        if tool == Tool::Patroni && engine.durable.epoch != expected {
+            if is_standby_cluster(planner) { run.plan.epoch } else { run.plan.epoch.next() };
+        if tool == Tool::Patroni && planner.durable.epoch != expected {
             let found =
-                format!("the timeline went from {} to {}", run.plan.epoch, engine.durable.epoch);
+                format!("the timeline went from {} to {}", run.plan.epoch, planner.durable.epoch);
             parts.push((PartName::Consistency, false, found));
         }
         if tool != Tool::Patroni {
@@ -194,29 +196,31 @@ impl Procedure for SupervisedSwitchover {
 
     fn finish(
         &self,
-        engine: &mut Engine,
+        runner: &mut Runner<'_>,
         making: &mut DecisionBuilder,
         run: &Run,
         ending: &Ending,
     ) {
         // If the request has no known result, its temporary settings have to be restored.
-        let has_ended =
-            matches!(attempt(engine, run), Some(Some(Attempt::Refused(_) | Attempt::Made { .. })));
+        let has_ended = matches!(
+            attempt(&runner.planner(), run),
+            Some(Some(Attempt::Refused(_) | Attempt::Made { .. }))
+        );
         if let Some(before) =
             run.plan.supervised.as_ref().filter(|p| !has_ended && !p.restore.is_empty())
         {
             making.effect(Effect::Restore(before.restore.clone()));
         }
-        LeaseChange.finish(engine, making, run, ending);
+        LeaseChange.finish(runner, making, run, ending);
     }
 }
 
 /// The result of this run's request: `None` if this process has not sent it.
-fn attempt<'a>(engine: &'a Engine, run: &Run) -> Option<Option<&'a Attempt>> {
-    let (plan, result) = engine.supervision.sent.as_ref()?;
+fn attempt<'a>(planner: &Planner<'a>, run: &Run) -> Option<Option<&'a Attempt>> {
+    let (plan, result) = planner.supervision.sent.as_ref()?;
     (*plan == run.digest).then_some(result.as_ref())
 }
 
-fn is_standby_cluster(engine: &Engine) -> bool {
-    engine.observation().is_some_and(|observation| observation.is_standby)
+fn is_standby_cluster(planner: &Planner<'_>) -> bool {
+    planner.observation().is_some_and(|observation| observation.is_standby)
 }

@@ -1,6 +1,6 @@
 //! The plan of a switchover that the tool carries out.
 
-use crate::engine::Engine;
+use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest, choose};
 use crate::engine::supervised::state::member;
 use crate::model::loss::{FenceRung, LossAccount};
@@ -15,13 +15,13 @@ fn unsupported(why: String) -> NoPlan {
 }
 
 pub(super) fn draft_supervised(
-    engine: &Engine,
+    planner: &Planner<'_>,
     wish: &PlanRequest<'_>,
     tool: Tool,
 ) -> Result<Plan, NoPlan> {
     let (what, name) = (&wish.what, tool.name());
     let observation =
-        engine.observation().ok_or_else(|| unsupported(engine.state_why.to_string()))?;
+        planner.observation().ok_or_else(|| unsupported(planner.state_why.to_string()))?;
     let serving = observation
         .leading()
         .filter(|leader| matches!(leader.verdict, Verdict::Healthy | Verdict::Degraded));
@@ -35,15 +35,16 @@ pub(super) fn draft_supervised(
     if let Some(away) = what.away.iter().find(|away| *away != from) {
         return Err(NoPlan::new(Refusal::NothingToMove { node: away.clone() }));
     }
-    let wanted = what.to.clone().or_else(|| engine.preferred().filter(|_| what.failback));
+    let wanted =
+        what.to.clone().or_else(|| planner.ranking().preferred().filter(|_| what.failback));
     if wanted.as_ref() == Some(from) {
         return Err(NoPlan::new(Refusal::AlreadyPrimary { node: from.clone() }));
     }
-    let constraints = engine.supervised_constraints(observation);
+    let constraints = planner.supervised_constraints(observation);
     if let Some(check) = constraints.iter().find(|check| !check.passed).cloned() {
         return Err(NoPlan { checks: constraints, ..NoPlan::new(Refusal::HeldBack { check }) });
     }
-    let candidates = engine.supervised_candidates(observation);
+    let candidates = planner.supervised_candidates(observation);
     let to = choose(&candidates, wanted.as_ref())?;
     let mut blast_radius = vec![match tool {
         Tool::Etcd => "writes wait during the election; connections stay open".to_owned(),
@@ -54,24 +55,27 @@ pub(super) fn draft_supervised(
     blast_radius
         .push(format!("{name} makes the change; once it is asked, the plan cannot be stopped"));
     Ok(Plan {
-        number: engine.durable.plans + 1,
-        cluster: engine.cluster.cluster_id.clone(),
+        number: planner.durable.plans + 1,
+        cluster: planner.cluster.cluster_id.clone(),
         kind: PlanKind::Switchover,
-        epoch: engine.durable.epoch,
+        epoch: planner.durable.epoch,
         steps: steps(tool, from, &to, observation.is_standby),
         loss: expected_loss(tool, from, &to),
         way_back: format!("another switchover, to {from}, once it has caught up"),
-        transfers: engine.cluster.node(&to).map_or(vec![], |node| engine.residency(node).1),
+        transfers: planner
+            .cluster
+            .node(&to)
+            .map_or(vec![], |node| planner.limits().residency(node).1),
         supervised: Some(observation.preconditions(&to)),
         from: Some(member(from)),
         to: member(&to),
-        made: engine.wall,
+        made: planner.wall,
         requested_by: wish.requested_by.to_owned(),
         reason: what.reason.clone(),
         least_fence: FenceRung::LeaseExpired,
-        max_loss_bytes: engine.policy.max_loss_bytes,
+        max_loss_bytes: planner.policy.max_loss_bytes,
         accept_unknown_loss: false,
-        budget: engine.policy.max_failover_time,
+        budget: planner.policy.max_failover_time,
         candidates,
         constraints,
         blast_radius,

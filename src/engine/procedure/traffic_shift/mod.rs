@@ -5,8 +5,9 @@ mod progress;
 
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change, source_change};
 use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Planner, Runner};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Engine, Run, rules};
+use crate::engine::{Run, rules};
 use crate::model::plan::{Plan, PlanKind, StepKind};
 use crate::model::view::Outcome;
 use crate::model::words::{Begun, Moved, joined};
@@ -15,8 +16,8 @@ use crate::model::{NodeId, Span, Timestamp};
 pub(super) struct TrafficShift;
 
 impl Procedure for TrafficShift {
-    fn draft(&self, engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        plan::draft_shares(engine, wish)
+    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft_shares(planner, wish)
     }
 
     fn summary(&self, plan: &Plan) -> String {
@@ -35,16 +36,16 @@ impl Procedure for TrafficShift {
         )
     }
 
-    fn changes(&self, engine: &Engine, plan: &Plan) -> Vec<Moved> {
+    fn changes(&self, planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
         let away = plan
             .demoted()
             .filter(|from| plan.shares.iter().all(|s| s.node != **from || s.after < s.before));
-        let now = engine.candidates(away);
+        let now = planner.ranking().candidates(away);
         let gains = |c: &&crate::model::plan::Candidate| {
             plan.shares.iter().any(|s| s.node == c.node && s.after > s.before)
         };
-        let mut moved = Vec::from_iter(epoch_change(engine, plan));
-        moved.extend(source_change(engine, plan, false));
+        let mut moved = Vec::from_iter(epoch_change(planner, plan));
+        moved.extend(source_change(planner, plan, false));
         // A node that would get more load must still be eligible.
         for candidate in now.iter().filter(gains).filter(|c| !c.eligible) {
             let failed = candidate.checks.iter().filter(|k| !k.passed);
@@ -53,25 +54,25 @@ impl Procedure for TrafficShift {
         moved
     }
 
-    fn failed_since(&self, engine: &Engine, plan: &Plan) -> Timestamp {
-        let source = plan.demoted().and_then(|node| engine.nodes.get(node));
-        source.and_then(|source| source.stuck_since.or(source.heard)).unwrap_or(engine.now)
+    fn failed_since(&self, planner: &Planner<'_>, plan: &Plan) -> Timestamp {
+        let source = plan.demoted().and_then(|node| planner.nodes.get(node));
+        source.and_then(|source| source.stuck_since.or(source.heard)).unwrap_or(planner.now)
     }
 
-    fn start(&self, engine: &mut Engine, making: &mut DecisionBuilder, run: &Run) {
-        engine.begin_directed(making, &run.plan);
+    fn start(&self, runner: &mut Runner<'_>, making: &mut DecisionBuilder, run: &Run) {
+        runner.rollouts().begin_directed(making, &run.plan);
     }
 
-    fn superseded(&self, engine: &Engine, run: &Run) -> Option<Ending> {
+    fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending> {
         // The rollback must not wait for a stage's remaining steps.
-        if run.plan.directed && engine.durable.traffic.due.is_some() && has_begun(engine, run) {
+        if run.plan.directed && planner.durable.traffic.due.is_some() && has_begun(planner, run) {
             return Some(Ending::new(
                 rules::OVERTAKEN,
                 Outcome::Aborted,
                 "newer shares are due".into(),
             ));
         }
-        let in_force = engine.durable.shares.as_ref()?;
+        let in_force = planner.durable.shares.as_ref()?;
         let ours = in_force.epoch <= run.plan.epoch || in_force.plan.as_ref() == Some(&run.digest);
         (!ours).then(|| {
             Ending::new(
@@ -82,26 +83,26 @@ impl Procedure for TrafficShift {
         })
     }
 
-    fn step_status(&self, engine: &Engine, run: &mut Run, kind: StepKind) -> StepStatus {
-        progress::share_step_status(engine, run, kind)
+    fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
+        progress::share_step_status(planner, run, kind)
     }
 
-    fn replay_left(&self, _: &Engine, _: &Run) -> Option<u64> {
+    fn replay_left(&self, _: &Planner<'_>, _: &Run) -> Option<u64> {
         None
     }
 
     fn send_commands(
         &self,
-        engine: &mut Engine,
+        runner: &mut Runner<'_>,
         making: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
     ) {
-        run.count_attempt(engine.now);
-        progress::send_share_commands(engine, making, run, kind);
+        run.count_attempt(runner.now);
+        progress::send_share_commands(runner, making, run, kind);
     }
 
-    fn outcome_of_failure(&self, _: &Engine, _: &Run, kind: StepKind) -> Outcome {
+    fn outcome_of_failure(&self, _: &Planner<'_>, _: &Run, kind: StepKind) -> Outcome {
         if kind == StepKind::Shift { Outcome::Aborted } else { Outcome::Unproved }
     }
 
@@ -109,68 +110,68 @@ impl Procedure for TrafficShift {
         if kind == StepKind::Shift { Outcome::Unknown } else { Outcome::Unproved }
     }
 
-    fn aborts_on_refusal(&self, engine: &Engine, run: &Run) -> bool {
-        run.due() == Some(StepKind::Shift) && !has_begun(engine, run)
+    fn aborts_on_refusal(&self, planner: &Planner<'_>, run: &Run) -> bool {
+        run.due() == Some(StepKind::Shift) && !has_begun(planner, run)
     }
 
-    fn irreversible_action(&self, _: &Engine, _: &Run) -> Option<Begun> {
+    fn irreversible_action(&self, _: &Planner<'_>, _: &Run) -> Option<Begun> {
         // New shares are sent to the agents as soon as the run starts.
         Some(Begun::Shares)
     }
 
-    fn has_interrupted(&self, _: &Engine, _: &Run) -> bool {
+    fn has_interrupted(&self, _: &Planner<'_>, _: &Run) -> bool {
         false
     }
 
-    fn acting_time(&self, _: &Engine, run: &Run) -> Span {
+    fn acting_time(&self, _: &Planner<'_>, run: &Run) -> Span {
         // The later steps do not affect clients.
         let shifting =
             run.steps.iter().filter(|s| matches!(s.kind, StepKind::Shift | StepKind::Promote));
         Span(shifting.filter_map(|s| s.took).map(|t| t.0).sum())
     }
 
-    fn verify(&self, engine: &Engine, run: &Run) -> Result<Verification, String> {
-        let acted = self.acting_time(engine, run);
+    fn verify(&self, planner: &Planner<'_>, run: &Run) -> Result<Verification, String> {
+        let acted = self.acting_time(planner, run);
         Ok(Verification {
             outage: run.since.since(run.outage_from) + acted,
             loss: Some(run.plan.loss.clone()),
-            parts: progress::share_proof(engine, run, acted),
+            parts: progress::share_proof(planner, run, acted),
         })
     }
 
     fn finish(
         &self,
-        engine: &mut Engine,
+        runner: &mut Runner<'_>,
         making: &mut DecisionBuilder,
         run: &Run,
         ending: &Ending,
     ) {
         let (plan, is_promoted) = (&run.plan, ending.outcome.is_promoted());
         if plan.directed {
-            return engine.end_directed(making, run, ending.outcome);
+            return runner.rollouts().end_directed(making, run, ending.outcome);
         }
         match plan.kind {
             // The policy does not return to a node that an operator switched over from.
             PlanKind::Switchover if is_promoted && !run.approvals.is_empty() => {
                 let left = plan.shares.iter().filter(|s| s.before > 0 && s.after == 0);
-                engine.durable.drained.extend(left.map(|s| s.node.clone()));
+                runner.durable.drained.extend(left.map(|s| s.node.clone()));
             }
             // The nodes of a rollout that failed stay out.
             PlanKind::Failback if is_promoted => {
-                let failed = engine.rollout().filter(|rollout| rollout.percent() == 0);
-                engine.durable.drained =
+                let failed = runner.sharing().rollout().filter(|rollout| rollout.percent() == 0);
+                runner.durable.drained =
                     failed.iter().flat_map(|rollout| rollout.schedule.to.clone()).collect();
             }
             _ => {}
         }
-        if is_promoted || plan.kind.is_planned() && has_begun(engine, run) {
-            engine.remember_role_change(run);
+        if is_promoted || plan.kind.is_planned() && has_begun(&runner.planner(), run) {
+            runner.remember_role_change(run);
         }
-        engine.remember_failed_target(run, ending);
+        runner.remember_failed_target(run, ending);
     }
 }
 
 /// Whether any agent has stored this run's shares, after which it cannot be cancelled.
-fn has_begun(engine: &Engine, run: &Run) -> bool {
-    engine.keepers(&run.plan.sets()).next().is_some()
+fn has_begun(planner: &Planner<'_>, run: &Run) -> bool {
+    planner.verifier().keepers(&run.plan.sets()).next().is_some()
 }

@@ -1,6 +1,6 @@
 //! The plan of a traffic shift: its shares, steps and effect on clients.
 
-use crate::engine::Engine;
+use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::engine::sharing::distribute::Distribution;
 use crate::engine::sharing::units_of;
@@ -16,7 +16,7 @@ use crate::model::{Member, NodeId, Span};
 ///
 /// # Errors
 /// The failed check with its hint, and the rule to record it under.
-pub(super) fn draft_shares(engine: &Engine, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+pub(super) fn draft_shares(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
     let what = &wish.what;
     if what.resume {
         return Err(NoPlan::new(Refusal::NoSingleRole));
@@ -24,30 +24,40 @@ pub(super) fn draft_shares(engine: &Engine, wish: &PlanRequest<'_>) -> Result<Pl
     if let Some(to) = &what.to {
         return Err(NoPlan::new(Refusal::NoSingleTarget { node: to.clone() }));
     }
-    let subject = engine.least_healthy().ok_or_else(|| NoPlan::new(Refusal::NoShares))?;
-    if let Some(stranger) = what.away.iter().find(|n| !engine.is_data(n)) {
+    let subject =
+        planner.sharing().least_healthy().ok_or_else(|| NoPlan::new(Refusal::NoShares))?;
+    if let Some(stranger) = what.away.iter().find(|n| !planner.evidence().is_data(n)) {
         return Err(NoPlan::new(Refusal::CannotShare { node: stranger.clone() }));
     }
     let directed = match wish.directed {
-        true => Some(engine.directed(&engine.candidates(None), what.rollout.as_ref())?),
+        true => Some(
+            planner
+                .sharing()
+                .directed(&planner.ranking().candidates(None), what.rollout.as_ref())?,
+        ),
         false => None,
     };
     let loses = |to: &Distribution, n: &Node| {
-        engine.units(&n.node_id).saturating_sub(to.of.get(&n.node_id).copied().unwrap_or(0))
+        planner
+            .sharing()
+            .units(&n.node_id)
+            .saturating_sub(to.of.get(&n.node_id).copied().unwrap_or(0))
     };
-    let loser = directed
-        .as_ref()
-        .and_then(|to| engine.cluster.data_nodes().min_by_key(|n| std::cmp::Reverse(loses(to, n))));
+    let loser = directed.as_ref().and_then(|to| {
+        planner.cluster.data_nodes().min_by_key(|n| std::cmp::Reverse(loses(to, n)))
+    });
     // The node with the largest share represents all of them in the plan.
-    let away = match loser.map(|n| &n.node_id).or(what.away.iter().max_by_key(|n| engine.units(n)))
+    let away = match loser
+        .map(|n| &n.node_id)
+        .or(what.away.iter().max_by_key(|n| planner.sharing().units(n)))
     {
         Some(away) => away.clone(),
         None if what.failback => {
-            furthest_above_share(engine).ok_or_else(|| NoPlan::new(Refusal::AsDeclared))?
+            furthest_above_share(planner).ok_or_else(|| NoPlan::new(Refusal::AsDeclared))?
         }
         None => subject,
     };
-    let mind = &engine.nodes[&away];
+    let mind = &planner.nodes[&away];
     let kind = match mind.verdict {
         _ if what.failback => PlanKind::Failback,
         Verdict::Failed => PlanKind::Failover,
@@ -58,34 +68,42 @@ pub(super) fn draft_shares(engine: &Engine, wish: &PlanRequest<'_>) -> Result<Pl
         .report
         .as_ref()
         .map_or_else(|| Member::new(away.clone(), "unknown"), |r| r.member.clone());
-    let constraints = engine.permitted(wish, &from, kind)?;
-    let table = engine.candidates(if what.failback || wish.directed { None } else { Some(&away) });
+    let constraints = planner.limits().permitted(wish, &from, kind)?;
+    let table = planner.ranking().candidates(if what.failback || wish.directed {
+        None
+    } else {
+        Some(&away)
+    });
     let distribution = directed.unwrap_or_else(|| match &what.away[..] {
-        _ if what.failback => engine.spread(
+        _ if what.failback => planner.sharing().spread(
             &table,
             true,
-            |n| engine.declared(n) == 0 && engine.is_service() && engine.is_left_out(n),
-            |n| engine.declared(n),
+            |n| {
+                planner.sharing().declared(n) == 0
+                    && planner.evidence().is_service()
+                    && planner.sharing().is_left_out(n)
+            },
+            |n| planner.sharing().declared(n),
         ),
-        _ if wish.settle => engine.without(&[]),
-        [] => engine.without(std::slice::from_ref(&away)),
-        several => engine.without(several),
+        _ if wish.settle => planner.without(&[]),
+        [] => planner.without(std::slice::from_ref(&away)),
+        several => planner.without(several),
     });
-    let before = engine.shares();
+    let before = planner.sharing().shares();
     let change = |n: &Node| ShareChange {
         node: n.node_id.clone(),
         before: before.of.get(&n.node_id).copied().unwrap_or(0),
         after: distribution.of.get(&n.node_id).copied().unwrap_or(0),
         capacity: units_of(n),
     };
-    let shares: Vec<ShareChange> = engine.cluster.data_nodes().map(change).collect();
+    let shares: Vec<ShareChange> = planner.cluster.data_nodes().map(change).collect();
     if shares.iter().all(|s| s.before == s.after) && !wish.settle {
         return Err(NoPlan::new(Refusal::SameShares { shares }));
     }
     if let Some(back) = shares
         .iter()
         .filter(|s| what.failback && s.after > s.before)
-        .find_map(|s| engine.failback_check(&s.node).err())
+        .find_map(|s| planner.ranking().failback_check(&s.node).err())
     {
         return Err(back);
     }
@@ -93,58 +111,60 @@ pub(super) fn draft_shares(engine: &Engine, wish: &PlanRequest<'_>) -> Result<Pl
         .iter()
         .filter(|s| s.after > 0)
         .max_by_key(|s| (s.after.saturating_sub(s.before), s.after));
-    let to = most.and_then(|s| engine.nodes[&s.node].report.as_ref()).map(|r| r.member.clone());
+    let to = most.and_then(|s| planner.nodes[&s.node].report.as_ref()).map(|r| r.member.clone());
     let Some(to) = to else {
         return Err(NoPlan::new(Refusal::NoCarrier { table }));
     };
-    let loss = share_loss(engine, &from, kind, &shares);
+    let loss = share_loss(planner, &from, kind, &shares);
     let transfers = shares
         .iter()
         .filter(|s| s.before == 0 && s.after > 0)
-        .filter_map(|s| engine.cluster.node(&s.node));
-    let transfers = transfers.flat_map(|n| engine.residency(n).1).collect();
+        .filter_map(|s| planner.cluster.node(&s.node));
+    let transfers = transfers.flat_map(|n| planner.limits().residency(n).1).collect();
     let mut plan = Plan {
         directed: wish.directed,
         restore: None,
         rollout: what.rollout.clone(),
         redis_loss: None,
         supervised: None,
-        number: engine.durable.plans + 1,
-        cluster: engine.cluster.cluster_id.clone(),
+        number: planner.durable.plans + 1,
+        cluster: planner.cluster.cluster_id.clone(),
         kind,
-        epoch: engine.durable.epoch,
-        steps: share_steps(engine, kind, &from.node, &to.node, &shares),
-        blast_radius: share_blast(engine, &shares, distribution.shed),
+        epoch: planner.durable.epoch,
+        steps: share_steps(planner, kind, &from.node, &to.node, &shares),
+        blast_radius: share_blast(planner, &shares, distribution.shed),
         way_back: "a failback to the declared shares, as a separate plan, once the node is \
                    healthy again"
             .into(),
-        conflicts: Some(conflicts(engine, kind, &from.node)),
+        conflicts: Some(conflicts(planner, kind, &from.node)),
         from: Some(from),
         to,
-        made: engine.wall,
+        made: planner.wall,
         requested_by: wish.requested_by.to_owned(),
         reason: what.reason.clone(),
         least_fence: FenceRung::LeaseExpired,
         loss,
-        max_loss_bytes: engine.policy.max_loss_bytes,
+        max_loss_bytes: planner.policy.max_loss_bytes,
         accept_unknown_loss: what.accept_unknown_loss,
-        budget: engine.policy.max_failover_time,
+        budget: planner.policy.max_failover_time,
         candidates: table,
         constraints,
         transfers,
         shares,
         shed: distribution.shed,
     };
-    if engine.is_service() {
-        adapt_to_service(engine, &mut plan);
+    if planner.evidence().is_service() {
+        adapt_to_service(planner, &mut plan);
     }
     Ok(plan.in_words())
 }
 
 /// The node that is furthest above its declared share.
-fn furthest_above_share(engine: &Engine) -> Option<NodeId> {
-    let beyond = |n: &&Node| engine.units(&n.node_id).saturating_sub(engine.declared(n));
-    engine
+fn furthest_above_share(planner: &Planner<'_>) -> Option<NodeId> {
+    let beyond = |n: &&Node| {
+        planner.sharing().units(&n.node_id).saturating_sub(planner.sharing().declared(n))
+    };
+    planner
         .cluster
         .data_nodes()
         .filter(|n| beyond(n) > 0)
@@ -155,7 +175,7 @@ fn furthest_above_share(engine: &Engine) -> Option<NodeId> {
 /// Shifting traffic loses no data, but writes that an unreachable node had not replicated
 /// remain only there.
 fn share_loss(
-    engine: &Engine,
+    planner: &Planner<'_>,
     from: &Member,
     kind: PlanKind,
     shares: &[ShareChange],
@@ -163,18 +183,18 @@ fn share_loss(
     if kind.is_planned() && shares.iter().all(|s| s.before == 0 || s.after > 0) {
         return Basis::AllGoOn.proves(vec![], &[Excluded::Conflicts]);
     }
-    let (node, mind) = (from.node.clone(), &engine.nodes[&from.node]);
+    let (node, mind) = (from.node.clone(), &planner.nodes[&from.node]);
     if kind.is_planned() {
         let by = vec![node.clone()];
         return Basis::ServesUntilCopied { node }.proves(by, &[Excluded::Conflicts]);
     }
     let copies = mind.report.iter().flat_map(|r| &r.resource.standbys);
     let behind = copies.map(|s| s.lag_bytes).min();
-    Basis::NotCopied { node, last: behind.zip(mind.age(engine.now)) }.unknown()
+    Basis::NotCopied { node, last: behind.zip(mind.age(planner.now)) }.unknown()
 }
 
-fn conflicts(engine: &Engine, kind: PlanKind, from: &NodeId) -> Conflicts {
-    let delays = engine
+fn conflicts(planner: &Planner<'_>, kind: PlanKind, from: &NodeId) -> Conflicts {
+    let delays = planner
         .nodes
         .values()
         .filter_map(|m| m.report.as_ref())
@@ -192,7 +212,7 @@ fn conflicts(engine: &Engine, kind: PlanKind, from: &NodeId) -> Conflicts {
         )
     };
     Conflicts {
-        policy: engine.cluster.conflicts,
+        policy: planner.cluster.conflicts,
         may_lose: format!(
             "If two nodes write the same key within {within}, the write with the later \
              timestamp wins and the other is silently lost, although both were \
@@ -201,10 +221,10 @@ fn conflicts(engine: &Engine, kind: PlanKind, from: &NodeId) -> Conflicts {
     }
 }
 
-fn share_blast(engine: &Engine, shares: &[ShareChange], shed: u64) -> Vec<String> {
+fn share_blast(planner: &Planner<'_>, shares: &[ShareChange], shed: u64) -> Vec<String> {
     let mut words = vec![];
     for s in shares.iter().filter(|s| s.after == 0 && s.before > 0) {
-        let sessions = engine.nodes[&s.node].report.as_ref().map_or(0, |r| r.resource.sessions);
+        let sessions = planner.nodes[&s.node].report.as_ref().map_or(0, |r| r.resource.sessions);
         words.push(format!(
             "{sessions} client sessions on {} are closed; they reconnect according to the new \
              shares",
@@ -221,14 +241,14 @@ fn share_blast(engine: &Engine, shares: &[ShareChange], shed: u64) -> Vec<String
         words.push(format!(
             "{shed} of {} units of the load cannot be carried within capacity: those clients \
                 are refused",
-            engine.demand()
+            planner.sharing().demand()
         ));
     }
     words
 }
 
 fn share_steps(
-    engine: &Engine,
+    planner: &Planner<'_>,
     kind: PlanKind,
     from: &NodeId,
     to: &NodeId,
@@ -253,7 +273,7 @@ fn share_steps(
     let mut steps = vec![step(
         StepKind::Shift,
         to,
-        format!("shares of epoch {}: {}", engine.durable.epoch.next(), joined(shares, ", ")),
+        format!("shares of epoch {}: {}", planner.durable.epoch.next(), joined(shares, ", ")),
         "no newer shares are known",
         "a majority of agents has stored them, including every reachable node whose share \
          changes",
@@ -320,7 +340,7 @@ fn share_steps(
 }
 
 /// Rewrites a plan for several writable databases as one for a service.
-fn adapt_to_service(engine: &Engine, plan: &mut Plan) {
+fn adapt_to_service(planner: &Planner<'_>, plan: &mut Plan) {
     plan.conflicts = None;
     plan.loss = LossAccount::None {
         proof: "only HAProxy's weights change".into(),
@@ -339,9 +359,9 @@ fn adapt_to_service(engine: &Engine, plan: &mut Plan) {
         )
     }));
     // A rollout leaves the former nodes running, so their long requests must not fail a stage.
-    let drains = !engine.cluster.routes.is_empty()
+    let drains = !planner.cluster.routes.is_empty()
         && plan.rollout.is_none()
-        && !engine.rollout().is_some_and(|r| r.is_open());
+        && !planner.sharing().rollout().is_some_and(|r| r.is_open());
     plan.steps.retain(|step| {
         matches!(step.kind, StepKind::Shift | StepKind::Verify)
             || drains && step.kind == StepKind::Drain
@@ -363,9 +383,9 @@ fn adapt_to_service(engine: &Engine, plan: &mut Plan) {
         (step.action, step.precondition, step.verification) =
             (action.into(), precondition.into(), verification.into());
     }
-    engine.add_route_steps(plan.kind, &plan.to.node, &mut plan.steps);
+    planner.routing().add_route_steps(plan.kind, &plan.to.node, &mut plan.steps);
     if let Some(schedule) = &plan.rollout {
-        plan.blast_radius.extend(engine.rollout_impact(schedule));
+        plan.blast_radius.extend(planner.sharing().rollout_impact(schedule));
         plan.way_back = format!(
             "automatic if a probe or a new node fails, or the probes do not hold for {}; or `quorate rollout abort`",
             schedule.grace

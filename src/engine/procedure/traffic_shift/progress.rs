@@ -2,8 +2,9 @@
 
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::execution::run::step_id;
+use crate::engine::handlers::{Planner, Runner};
 use crate::engine::procedure::StepStatus;
-use crate::engine::{Engine, Run, rules};
+use crate::engine::{Run, rules};
 use crate::model::command::{Command, Order};
 use crate::model::plan::StepKind;
 use crate::model::share::ShareChange;
@@ -15,7 +16,7 @@ use crate::model::{NodeId, Span};
 /// seconds.
 const KEEP_FOR: Span = Span::secs(3);
 
-pub(super) fn share_step_status(engine: &Engine, run: &Run, kind: StepKind) -> StepStatus {
+pub(super) fn share_step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> StepStatus {
     let sets = run.plan.sets();
     let after = |units: &dyn Fn(&&ShareChange) -> bool| {
         run.plan.shares.iter().filter(units).collect::<Vec<_>>()
@@ -23,54 +24,59 @@ pub(super) fn share_step_status(engine: &Engine, run: &Run, kind: StepKind) -> S
     // If a serving node fails meanwhile, no step can succeed, and that node needs its own plan.
     let counts = |s: &&ShareChange| s.after > 0 || (kind == StepKind::Drain && s.before > 0);
     let fell = after(&|s| {
-        kind != StepKind::Shift && counts(s) && engine.nodes[&s.node].verdict == Verdict::Failed
+        kind != StepKind::Shift && counts(s) && planner.nodes[&s.node].verdict == Verdict::Failed
     });
     if let Some(fell) = fell.first() {
         return StepStatus::Failed(Progress::FailedMeanwhile {
             node: fell.node.clone(),
-            why: engine.nodes[&fell.node].why.to_string(),
+            why: planner.nodes[&fell.node].why.to_string(),
         });
     }
     match kind {
         StepKind::Shift => {
-            let keepers: Vec<&NodeId> = engine.keepers(&sets).collect();
-            let (have, of) = (keepers.len(), engine.nodes.len());
-            let reachable =
-                |n: &NodeId| engine.is_reachable(n) && engine.unresponsive_for(n).is_none();
+            let keepers: Vec<&NodeId> = planner.verifier().keepers(&sets).collect();
+            let (have, of) = (keepers.len(), planner.nodes.len());
+            let reachable = |n: &NodeId| {
+                planner.evidence().is_reachable(n)
+                    && planner.sharing().unresponsive_for(n).is_none()
+            };
             let missing: Vec<NodeId> = after(&|s| {
                 s.before != s.after && reachable(&s.node) && !keepers.contains(&&s.node)
             })
             .iter()
             .map(|s| s.node.clone())
             .collect();
-            let done = have >= engine.quorum() && missing.is_empty();
+            let done = have >= planner.evidence().quorum() && missing.is_empty();
             let kept = Progress::Kept { count: have, of, epoch: sets.epoch, missing };
             if done { StepStatus::Done(kept) } else { StepStatus::Running(kept) }
         }
         StepKind::Promote => {
-            let late: Vec<NodeId> =
-                after(&|s| s.before == 0 && s.after > 0 && engine.accepts(&s.node).is_none())
-                    .iter()
-                    .map(|s| s.node.clone())
-                    .collect();
+            let late: Vec<NodeId> = after(&|s| {
+                s.before == 0 && s.after > 0 && planner.sharing().accepts(&s.node).is_none()
+            })
+            .iter()
+            .map(|s| s.node.clone())
+            .collect();
             if late.is_empty() {
                 StepStatus::Done(Progress::Accepts)
             } else {
                 StepStatus::Running(Progress::WaitsFor { nodes: late })
             }
         }
-        StepKind::Drain if engine.is_service() => {
-            service_drained(engine, run, &after(&|s| s.before > 0 && s.after == 0))
+        StepKind::Drain if planner.evidence().is_service() => {
+            service_drained(planner, run, &after(&|s| s.before > 0 && s.after == 0))
         }
-        StepKind::Route => engine.route_step(run),
+        StepKind::Route => planner.routing().route_step(run),
         StepKind::Drain => {
-            drained(engine, &after(&|s| s.before > 0 && s.after == 0), &after(&|s| s.after > 0))
+            drained(planner, &after(&|s| s.before > 0 && s.after == 0), &after(&|s| s.after > 0))
         }
         StepKind::Keep => {
             let mut found = vec![];
             for s in after(&|s| s.after > 0) {
-                let Some(report) =
-                    engine.nodes[&s.node].report.as_ref().filter(|_| engine.is_reachable(&s.node))
+                let Some(report) = planner.nodes[&s.node]
+                    .report
+                    .as_ref()
+                    .filter(|_| planner.evidence().is_reachable(&s.node))
                 else {
                     return StepStatus::Running(Progress::Silent { node: s.node.clone() });
                 };
@@ -86,7 +92,7 @@ pub(super) fn share_step_status(engine: &Engine, run: &Run, kind: StepKind) -> S
                 }
             }
             let found = Progress::Carry { loads: found };
-            if engine.now.since(run.step_since) < KEEP_FOR {
+            if planner.now.since(run.step_since) < KEEP_FOR {
                 StepStatus::Running(found)
             } else {
                 StepStatus::Done(found)
@@ -96,13 +102,13 @@ pub(super) fn share_step_status(engine: &Engine, run: &Run, kind: StepKind) -> S
             let serving = after(&|s| s.after > 0);
             let proved = |s: &&&ShareChange| {
                 let proof =
-                    engine.nodes[&s.node].report.as_ref().and_then(|r| r.resource.proof.as_ref());
-                proof.is_some_and(|p| p.epoch >= sets.epoch && engine.asked_by(run, p))
+                    planner.nodes[&s.node].report.as_ref().and_then(|r| r.resource.proof.as_ref());
+                proof.is_some_and(|p| p.epoch >= sets.epoch && planner.evidence().asked_by(run, p))
             };
             let missing: Vec<NodeId> =
                 serving.iter().filter(|s| !proved(s)).map(|s| s.node.clone()).collect();
             if missing.is_empty() {
-                StepStatus::Done(Progress::Proved { proof: written(engine, &serving) })
+                StepStatus::Done(Progress::Proved { proof: written(planner, &serving) })
             } else {
                 StepStatus::Running(Progress::WaitsFor { nodes: missing })
             }
@@ -119,25 +125,31 @@ pub(super) fn share_step_status(engine: &Engine, run: &Run, kind: StepKind) -> S
     }
 }
 
-fn written(engine: &Engine, serving: &[&ShareChange]) -> Proof {
+fn written(planner: &Planner<'_>, serving: &[&ShareChange]) -> Proof {
     let simulated = |s: &&&ShareChange| {
-        engine.nodes[&s.node].report.as_ref().is_some_and(|r| r.resource.is_simulated())
+        planner.nodes[&s.node].report.as_ref().is_some_and(|r| r.resource.is_simulated())
     };
     if serving.iter().any(|s| simulated(&s)) {
         return Proof::Simulated;
     }
     let count = serving.len();
-    if engine.is_service() {
+    if planner.evidence().is_service() {
         Proof::Checked { count, of: count }
     } else {
         Proof::WrittenOnEach { count }
     }
 }
 
-fn drained(engine: &Engine, leaving: &[&ShareChange], serving: &[&ShareChange]) -> StepStatus {
+fn drained(
+    planner: &Planner<'_>,
+    leaving: &[&ShareChange],
+    serving: &[&ShareChange],
+) -> StepStatus {
     for s in leaving {
-        let Some(report) =
-            engine.nodes[&s.node].report.as_ref().filter(|_| engine.is_reachable(&s.node))
+        let Some(report) = planner.nodes[&s.node]
+            .report
+            .as_ref()
+            .filter(|_| planner.evidence().is_reachable(&s.node))
         else {
             return StepStatus::Running(Progress::Silent { node: s.node.clone() });
         };
@@ -152,7 +164,7 @@ fn drained(engine: &Engine, leaving: &[&ShareChange], serving: &[&ShareChange]) 
         for other in serving {
             // What an unreachable node has received is unknown, so the drain cannot be
             // confirmed.
-            if !engine.is_reachable(&other.node) {
+            if !planner.evidence().is_reachable(&other.node) {
                 return StepStatus::Running(Progress::Silent { node: other.node.clone() });
             }
             match report.resource.standbys.iter().find(|c| c.node == other.node) {
@@ -177,12 +189,12 @@ fn drained(engine: &Engine, leaving: &[&ShareChange], serving: &[&ShareChange]) 
 }
 
 /// Whether every proxy has the run's weights, and no session on a node that lost its share.
-fn service_drained(engine: &Engine, run: &Run, leaving: &[&ShareChange]) -> StepStatus {
-    if let waiting @ StepStatus::Running(_) = engine.route_step(run) {
+fn service_drained(planner: &Planner<'_>, run: &Run, leaving: &[&ShareChange]) -> StepStatus {
+    if let waiting @ StepStatus::Running(_) = planner.routing().route_step(run) {
         return waiting;
     }
     let sessions = |node: &NodeId| -> u32 {
-        let routes = engine.said().flat_map(|report| report.routes.values());
+        let routes = planner.evidence().said().flat_map(|report| report.routes.values());
         routes.filter_map(|route| route.sessions.get(node)).sum()
     };
     match leaving.iter().find(|share| sessions(&share.node) > 0) {
@@ -196,14 +208,14 @@ fn service_drained(engine: &Engine, run: &Run, leaving: &[&ShareChange]) -> Step
 
 /// Sends the commands that a step needs.
 pub(super) fn send_share_commands(
-    engine: &mut Engine,
+    runner: &mut Runner<'_>,
     making: &mut DecisionBuilder,
     run: &Run,
     kind: StepKind,
 ) {
     let sets = run.plan.sets();
     let (plan, approvals) = (&run.plan, &run.approvals);
-    let keepers: Vec<&NodeId> = engine.keepers(&sets).collect();
+    let keepers: Vec<&NodeId> = runner.verifier().keepers(&sets).collect();
     let to: Vec<(NodeId, Order)> = match kind {
         StepKind::Verify => plan
             .shares
@@ -215,10 +227,10 @@ pub(super) fn send_share_commands(
         StepKind::Shift => {
             let order =
                 || Order::Shift { plan: Box::new(plan.clone()), approvals: approvals.clone() };
-            engine
+            runner
                 .nodes
                 .keys()
-                .filter(|n| !keepers.contains(n) && engine.is_reachable(n))
+                .filter(|n| !keepers.contains(n) && runner.evidence().is_reachable(n))
                 .map(|n| (n.clone(), order()))
                 .collect()
         }
@@ -230,7 +242,7 @@ pub(super) fn send_share_commands(
     let names: Vec<&str> = to.iter().map(|(n, _)| n.as_str()).collect();
     let id = format!("{}/{}", step_id(run, kind), run.attempts);
     let text = format!("command {id} to {}", names.join(", "));
-    engine.note(
+    runner.evidence().note(
         making,
         rules::COMMANDED,
         "plane",
@@ -239,22 +251,22 @@ pub(super) fn send_share_commands(
         serde_json::json!({"plan": run.digest.as_str()}),
     );
     for (node, order) in to {
-        if let Some(mind) = engine.nodes.get_mut(&node).filter(|_| kind == StepKind::Shift) {
-            mind.ordered_since = mind.ordered_since.or(Some(engine.now));
+        if let Some(mind) = runner.nodes.get_mut(&node).filter(|_| kind == StepKind::Shift) {
+            mind.ordered_since = mind.ordered_since.or(Some(runner.now));
         }
         making.command(node, Command { id: id.clone(), order });
     }
 }
 
 /// Verifies the end of a run.
-pub(super) fn share_proof(engine: &Engine, run: &Run, acted: Span) -> Vec<Part> {
+pub(super) fn share_proof(planner: &Planner<'_>, run: &Run, acted: Span) -> Vec<Part> {
     let sets = run.plan.sets();
     let serving: Vec<&ShareChange> = run.plan.shares.iter().filter(|s| s.after > 0).collect();
-    let under = (!run.plan.kind.is_planned()).then_some(engine.cluster.conflicts);
-    let mut parts = engine.served(&sets);
+    let under = (!run.plan.kind.is_planned()).then_some(planner.cluster.conflicts);
+    let mut parts = planner.verifier().served(&sets);
     parts.extend([
-        engine.in_time(acted),
-        written(engine, &serving).part(true),
+        planner.verifier().in_time(acted),
+        written(planner, &serving).part(true),
         // The shift does not lose what a dead node had not replicated: the conflict policy
         // accepts that it is merged later.
         Proof::Shifted { loss: run.plan.loss.clone(), under }.part(true),
@@ -263,6 +275,6 @@ pub(super) fn share_proof(engine: &Engine, run: &Run, acted: Span) -> Vec<Part> 
             units => Proof::Shed { units }.part(false),
         },
     ]);
-    parts.retain(|(name, ..)| *name != PartName::Conflicts || !engine.is_service());
+    parts.retain(|(name, ..)| *name != PartName::Conflicts || !planner.evidence().is_service());
     parts
 }

@@ -16,7 +16,7 @@ fn start(options: Options) -> Cluster {
     let is_simulated = options.simulated;
     let mut cluster = Cluster::start(options);
     // The invariants are checked against PostgreSQL's or Redis's own files.
-    cluster.laws.take_if(|_| is_simulated).map(crate::laws::Laws::broken);
+    cluster.laws.take_if(|_| is_simulated).map(crate::invariants::Laws::broken);
     cluster
 }
 
@@ -53,7 +53,7 @@ fn fences_without_a_guard(options: Options, record: Option<&str>) {
     let before = cluster.calm_at("node-1");
     // Without a plane's failover, the options for recovery are those of the unreachable primary.
     cluster.runs(&["hold", "--for", "1h", "--reason", "a test"]);
-    cluster.laws.take().map(crate::laws::Laws::broken);
+    cluster.laws.take().map(crate::invariants::Laws::broken);
     let state = cluster.node("node-1").join("state");
     let postgres = managed_server::recorded(&state).unwrap().map(|server| server.process);
     let pids = cluster.lab().status().remove(0).pids;

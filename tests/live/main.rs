@@ -10,31 +10,32 @@
 mod adopt;
 mod api;
 mod archive;
+mod async_commits;
 mod backups;
-mod bad_days;
-mod bare;
+mod bad_input;
 mod certificates;
 mod clusters;
-mod confirmed;
 mod conformance;
+mod connections;
 mod console;
 mod data;
-mod doors;
 mod drills;
+mod duplicate_hosts;
 mod evidence;
 mod failover;
 mod fencing;
-mod foreseen;
+mod forecasts;
+mod host_settings;
+mod idle;
 mod init;
+mod invariants;
 mod ipv6;
-mod laws;
 mod layouts;
 mod leaders;
 mod ledger;
 mod membership;
 mod metrics;
 mod notifications;
-mod owners;
 mod plane;
 mod power;
 mod probes;
@@ -42,10 +43,10 @@ mod rebuilding;
 mod receivers;
 mod redis;
 mod regions;
+mod rejected_checks;
 mod release;
 mod reload;
 mod resilience;
-mod rest;
 mod rolling;
 mod routers;
 mod routes;
@@ -60,10 +61,9 @@ mod stops;
 mod store;
 mod supervised;
 mod traffic;
-mod twice;
-mod unseen;
 mod upgrade;
 mod walk;
+mod without_postgres;
 
 use std::path::Path;
 use std::sync::{LazyLock, Mutex};
@@ -84,7 +84,7 @@ struct Cluster {
     identity: Identity,
     client: Client,
     runtime: tokio::runtime::Runtime,
-    laws: Option<laws::Laws>,
+    laws: Option<invariants::Laws>,
 }
 
 impl Cluster {
@@ -101,8 +101,8 @@ impl Cluster {
         // The invariants are checked against a real PostgreSQL that an agent runs.
         let engine = lab.state.options.engine;
         let is_checked = matches!(engine, Engine::Postgres | Engine::PostgresRedis);
-        let laws =
-            is_checked.then(|| laws::Laws::watch(&identity, folder.path().join("lab"), ports));
+        let laws = is_checked
+            .then(|| invariants::Laws::watch(&identity, folder.path().join("lab"), ports));
         Self { lab: Some(lab), folder, identity, client, runtime, laws }
     }
     fn lab(&mut self) -> &mut Lab {
@@ -164,8 +164,8 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let broken = self.laws.take().map_or(vec![], laws::Laws::broken);
-        let memory = laws::memory_of_servers(&self.folder.path().join("lab"));
+        let broken = self.laws.take().map_or(vec![], invariants::Laws::broken);
+        let memory = invariants::memory_of_servers(&self.folder.path().join("lab"));
         let failed = std::thread::panicking();
         let kept = failed && std::env::var_os("QUORATE_TEST_KEEP").is_some();
         if failed {
@@ -182,7 +182,8 @@ impl Drop for Cluster {
         }
         if !failed {
             assert!(broken.is_empty(), "invariants violated: {broken:#?}");
-            let left: Vec<_> = memory.intersection(&laws::memory_segments()).copied().collect();
+            let left: Vec<_> =
+                memory.intersection(&invariants::memory_segments()).copied().collect();
             assert!(left.is_empty(), "the stopped lab left shared memory behind: {left:?}");
         }
     }

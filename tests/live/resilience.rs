@@ -212,7 +212,7 @@ fn two_regions_without_a_witness_are_recovered_by_runbook() {
     let load = cluster.load();
     cluster.lab().kill_region("region-1").unwrap();
     // The replacement plane has none of the old one's state.
-    cluster.laws.take().map(crate::laws::Laws::broken);
+    cluster.laws.take().map(crate::invariants::Laws::broken);
     let home = cluster.folder.path().join("lab");
     std::fs::rename(home.join("plane/state"), home.join("plane/lost")).unwrap();
     cluster.lab().start_plane().unwrap();

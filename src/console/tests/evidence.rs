@@ -22,12 +22,12 @@ fn incident() -> Incident {
         severity: ClusterState::Critical,
         commander: Some("maria".into()),
         records: IncidentRecords { first: 1, last: 3, last_hash: "h".into(), later: vec![] },
-        opened: WallTime(night::NOW.0 - 80_000),
+        opened: WallTime(fixtures::NOW.0 - 80_000),
         acknowledged: None,
         resolved: None,
         application_outages: vec![],
         diverged: vec![],
-        outages: vec![Outage { from: WallTime(night::NOW.0 - 83_000), until: None }],
+        outages: vec![Outage { from: WallTime(fixtures::NOW.0 - 83_000), until: None }],
         loss: None,
         plans: vec![],
         runs: vec![],
@@ -36,7 +36,7 @@ fn incident() -> Incident {
 }
 
 fn in_trouble() -> ClusterView {
-    let mut view = night::orders_eu();
+    let mut view = fixtures::orders_eu();
     view.incidents.recent = vec![incident()];
     view
 }
@@ -50,7 +50,7 @@ fn answer(model: &mut Model, ms: u64, commands: Vec<Command>, found: Found) -> V
 fn the_war_room_hides_names_sends_nothing_and_admits_stale_data() {
     let mut m = model((80, 24), &[in_trouble()]);
     write(&mut m, 0, "7");
-    look::snapshot("war_room".into(), text(&m));
+    appearance::snapshot("war_room".into(), text(&m));
     assert!(!text(&m).contains("maria") && !text(&m).contains("oncall-ab"));
     write(&mut m, 100, "H");
     assert!(text(&m).contains("maria"), "{}", text(&m));
@@ -69,7 +69,7 @@ fn the_war_room_hides_names_sends_nothing_and_admits_stale_data() {
 
 #[test]
 fn a_broken_audit_log_shows_on_every_screen() {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     view.chain = ChainVerdict::Broken { how: "truncated".into() };
     let mut m = model((80, 24), &[view]);
     for screen in Screen::ALL {
@@ -89,8 +89,8 @@ fn an_auditor_starts_at_home_opens_an_incident_and_is_offered_no_action() {
     let asked = feed(&mut m, 0, Event::View(0, Box::new(in_trouble())));
     let asked: Vec<_> = asked.into_iter().filter(|command| *command != Command::Bell).collect();
     let history = History {
-        from: night::NOW,
-        to: night::NOW,
+        from: fixtures::NOW,
+        to: fixtures::NOW,
         reliability: Default::default(),
         incidents: Newest { count: 1, items: vec![incident()] },
         role_changes: none(),
@@ -100,12 +100,12 @@ fn an_auditor_starts_at_home_opens_an_incident_and_is_offered_no_action() {
         runbooks_completed: 0,
         backups_verified: 0,
         accepted_losses: vec![(
-            night::NOW,
+            fixtures::NOW,
             "ann accepted the loss of audit records: restored".into(),
         )],
     };
     assert_eq!(answer(&mut m, 10, asked, Found::Summary(history)), [], "it is read once");
-    look::snapshot("auditor".into(), text(&m));
+    appearance::snapshot("auditor".into(), text(&m));
     let mut other = m.clone();
     let asked = command(&mut other, 100, "auditor 2026-01-01 2026-01-31");
     let (from, to) = (WallTime(1_767_225_600_000), WallTime(1_769_904_000_000));
@@ -133,11 +133,11 @@ fn a_note_goes_to_the_incident_on_the_screen() {
 
 #[test]
 fn a_replay_shows_the_past_and_the_present_and_cannot_act() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
-    let (calm, mut records) = (night::pay_ledger(), crate::audit::sample_chain(2));
-    let at = [WallTime(night::NOW.0 - 60_000), WallTime(night::NOW.0 - 50_000)];
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
+    let (calm, mut records) = (fixtures::pay_ledger(), crate::audit::sample_chain(2));
+    let at = [WallTime(fixtures::NOW.0 - 60_000), WallTime(fixtures::NOW.0 - 50_000)];
     records.iter_mut().zip(at).for_each(|(record, wall)| record.record.wall = wall);
-    let then = ClusterView { made: at[1], cluster: calm.cluster.clone(), ..night::orders_eu() };
+    let then = ClusterView { made: at[1], cluster: calm.cluster.clone(), ..fixtures::orders_eu() };
     let views = vec![ClusterView { made: at[0], ..calm }, then];
     let asked = press(&mut m, 0, KeyCode::Char('9'));
     answer(&mut m, 10, asked, Found::Replay(incident(), records, views));
@@ -152,12 +152,15 @@ fn a_replay_shows_the_past_and_the_present_and_cannot_act() {
     );
     assert!(command(&mut m, 200, "execute x").is_empty() && text(&m).contains("this is a replay"));
     press(&mut m, 900, KeyCode::Esc);
-    assert_eq!((m.place(), m.view().unwrap().made), (Screen::Incident, night::pay_ledger().made));
+    assert_eq!(
+        (m.place(), m.view().unwrap().made),
+        (Screen::Incident, fixtures::pay_ledger().made)
+    );
 }
 
 #[test]
 fn drill_commands_reach_the_runner_only_during_a_drill() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     assert!(command(&mut m, 0, "hint").is_empty() && text(&m).contains("not playing a drill"));
     let question = Some(("What failed?".to_owned(), vec!["This".to_owned(), "That".to_owned()]));
     let instruction = "Look around".to_owned();

@@ -23,7 +23,7 @@ steps:
 
 /// A switchover that `sre-lead` requested and that needs one approval.
 pub(super) fn awaiting_approval() -> ClusterView {
-    let mut view = night::ledger_us();
+    let mut view = fixtures::ledger_us();
     let request = RequestView {
         plan: view.plan.as_ref().unwrap().digest(),
         workflow: Some("manual_failover".into()),
@@ -145,7 +145,7 @@ fn the_confirmation_asks_for_a_reason_and_opens_only_with_enough_approvals() {
 fn a_tall_confirmation_covers_the_summary_before_it_asks_for_a_larger_terminal() {
     let outcomes: Vec<bool> = (0..16)
         .map(|lines| {
-            let mut view = night::ledger_us();
+            let mut view = fixtures::ledger_us();
             view.plan.as_mut().unwrap().blast_radius = vec!["clients reconnect".into(); lines];
             let mut m = model((80, 24), &[view]);
             command(&mut m, 0, "execute patching");

@@ -27,7 +27,7 @@ fn cluster_menu(view: ClusterView) -> Model {
 
 #[test]
 fn a_standby_is_drained_from_its_menu_with_a_reason() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     keys(&mut m, &[Down, Enter]);
     choose(&mut m, "Drain");
     assert_eq!(submit(&mut m, ""), []);
@@ -40,7 +40,7 @@ fn a_standby_is_drained_from_its_menu_with_a_reason() {
 
 #[test]
 fn an_unavailable_item_gives_its_reason_and_opens_nothing() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     keys(&mut m, &[Enter]);
     assert_shows(&m, "Drain (it is the primary; switch over first)");
     choose(&mut m, "Drain");
@@ -54,7 +54,7 @@ fn an_unavailable_item_gives_its_reason_and_opens_nothing() {
 
 #[test]
 fn a_hold_has_a_default_duration_and_checks_it() {
-    let mut m = cluster_menu(night::pay_ledger());
+    let mut m = cluster_menu(fixtures::pay_ledger());
     choose(&mut m, "Hold");
     assert_eq!(submit(&mut m, "x"), []);
     assert_shows(&m, "expected a duration");
@@ -67,14 +67,14 @@ fn a_hold_has_a_default_duration_and_checks_it() {
 
 #[test]
 fn a_switchover_and_a_restore_only_request_a_plan() {
-    let mut m = cluster_menu(night::pay_ledger());
+    let mut m = cluster_menu(fixtures::pay_ledger());
     choose(&mut m, "Switch over");
     keys(&mut m, &[Right, Enter]);
     let Change::Propose(proposal) = sent(submit(&mut m, "patching")) else { panic!() };
     assert_eq!((proposal.to.unwrap().as_str(), proposal.reason.as_str()), ("pg-fra-1", "patching"));
 
     let mut m =
-        cluster_menu(ClusterView { backup: Some(Default::default()), ..night::pay_ledger() });
+        cluster_menu(ClusterView { backup: Some(Default::default()), ..fixtures::pay_ledger() });
     choose(&mut m, "Restore");
     submit(&mut m, "2026-01-02 03:04");
     assert_shows(&m, "expected a time with its zone");
@@ -140,7 +140,7 @@ fn a_question_is_a_list_without_a_default() {
 
 #[test]
 fn the_filter_works_on_the_node_table() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     submit(&mut m, "/witness");
     assert_shows(&m, "/witness · 1 of 5");
     assert!(!text(&m).contains("◇ pg-fra-2"), "{}", text(&m));

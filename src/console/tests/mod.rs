@@ -7,12 +7,12 @@
 //! incidents, and `walk` searches key
 //! sequences exhaustively.
 
+mod appearance;
+mod confirmation;
 mod evidence;
-mod gate;
+mod fixtures;
 mod guided;
-mod look;
 mod menus;
-mod night;
 mod places;
 mod planes;
 mod reach;
@@ -39,7 +39,7 @@ use crate::model::{Timestamp, WallTime};
 fn moment(ms: u64) -> Moment {
     Moment {
         now: Timestamp(1_000_000_000_000 + ms * 1_000_000),
-        wall: WallTime(night::NOW.0 + i64::try_from(ms).unwrap()),
+        wall: WallTime(fixtures::NOW.0 + i64::try_from(ms).unwrap()),
     }
 }
 
@@ -76,7 +76,7 @@ fn command(model: &mut Model, ms: u64, text: &str) -> Vec<Command> {
 fn keys(model: &mut Model, codes: &[KeyCode]) -> Vec<Command> {
     let mut commands = vec![];
     for code in codes {
-        let ms = u64::try_from(model.moment.wall.0 - night::NOW.0).unwrap() + 200;
+        let ms = u64::try_from(model.moment.wall.0 - fixtures::NOW.0).unwrap() + 200;
         // The view stays fresh.
         model.clusters.values_mut().for_each(|seen| seen.at = moment(ms).now);
         commands = press(model, ms, *code);

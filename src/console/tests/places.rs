@@ -13,7 +13,7 @@ use crate::console::theme::contrast;
 
 #[test]
 fn enter_goes_deeper_and_esc_comes_back() {
-    let mut m = model((80, 24), &[night::pay_ledger(), night::orders_eu()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger(), fixtures::orders_eu()]);
     m.screen = Screen::Fleet;
     press(&mut m, 0, KeyCode::Enter);
     assert_eq!((m.screen, m.view().unwrap().name.as_str()), (Screen::Cluster, "orders-eu"));
@@ -41,14 +41,14 @@ fn enter_goes_deeper_and_esc_comes_back() {
 /// When the selected row disappears, the selection does not move to its neighbour.
 #[test]
 fn the_selection_follows_the_name_not_the_row() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     press(&mut m, 0, KeyCode::Down);
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     view.nodes.remove(1);
     feed(&mut m, 20, Event::View(0, Box::new(view)));
     assert!(!text(&m).contains('▌'), "{}", text(&m));
     // The selection returns with its row.
-    feed(&mut m, 40, Event::View(0, Box::new(night::pay_ledger())));
+    feed(&mut m, 40, Event::View(0, Box::new(fixtures::pay_ledger())));
     assert!(text(&m).lines().any(|l| l.contains("▌◇ pg-dub-2")), "{}", text(&m));
 }
 
@@ -56,7 +56,7 @@ fn the_selection_follows_the_name_not_the_row() {
 #[test]
 fn a_click_selects_what_is_drawn_there() {
     for size in [(80, 24), (200, 60)] {
-        let mut m = model(size, &[night::pay_ledger()]);
+        let mut m = model(size, &[fixtures::pay_ledger()]);
         let row = |m: &Model, words: &str| {
             let at = text(m).lines().position(|line| line.contains(words));
             u16::try_from(at.unwrap()).unwrap()
@@ -79,7 +79,7 @@ fn a_click_selects_what_is_drawn_there() {
 
 #[test]
 fn pages_scroll_to_their_end() {
-    let mut m = model((80, 24), &[night::orders_eu()]);
+    let mut m = model((80, 24), &[fixtures::orders_eu()]);
     m.screen = Screen::Why;
     press(&mut m, 0, KeyCode::Tab);
     let shown = |m: &Model| text(m).contains("needs 2 s");
@@ -101,7 +101,7 @@ fn pages_scroll_to_their_end() {
 #[test]
 fn a_node_command_needs_the_full_command_and_node_name() {
     use crate::wire::node_changes::{Changed, NodeChange};
-    let mut m = model((80, 24), &[night::orders_eu()]);
+    let mut m = model((80, 24), &[fixtures::orders_eu()]);
     let node = m.view().unwrap().nodes[1].node.clone();
     let asked = command(&mut m, 0, &format!("drain {node} new disks"));
     let wanted =
@@ -128,7 +128,7 @@ fn a_node_command_needs_the_full_command_and_node_name() {
 /// Removing a voter is hard to undo, so it needs a confirmation.
 #[test]
 fn removing_a_voter_needs_its_name_typed_again() {
-    let mut m = model((80, 24), &[night::orders_eu()]);
+    let mut m = model((80, 24), &[fixtures::orders_eu()]);
     let node = m.view().unwrap().nodes[1].node.clone();
     let ask = |m: &mut Model, ms| assert_eq!(command(m, ms, &format!("remove {node} sold")), []);
     ask(&mut m, 0);
@@ -141,7 +141,7 @@ fn removing_a_voter_needs_its_name_typed_again() {
     assert!(text(&m).contains(&format!("\"another\" is not {node}")), "{}", text(&m));
     feed(&mut m, 2_400, Event::Paste(node.as_str().into()));
     assert_eq!(press(&mut m, 2_500, KeyCode::Enter), [], "a paste does not confirm");
-    feed(&mut m, 2_600, Event::View(0, Box::new(night::orders_eu())));
+    feed(&mut m, 2_600, Event::View(0, Box::new(fixtures::orders_eu())));
     ask(&mut m, 2_600);
     write(&mut m, 2_800, node.as_str());
     let asked = press(&mut m, 4_800, KeyCode::Enter);
@@ -152,7 +152,7 @@ fn removing_a_voter_needs_its_name_typed_again() {
 /// A terminal without bracketed paste sends the clipboard as a burst of keys.
 #[test]
 fn an_enter_that_comes_with_the_text_changes_nothing() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     for c in ":drain pg-dub-2".chars() {
         press(&mut m, 100, KeyCode::Char(c));
     }
@@ -166,7 +166,7 @@ fn an_enter_that_comes_with_the_text_changes_nothing() {
 
 #[test]
 fn the_prompt_matches_only_command_names() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     assert_eq!(completions(&m, "exe"), ["execute"]);
     assert_eq!(completions(&m, "switch"), ["switchover"]);
     assert_eq!(completions(&m, "production"), [""; 0], "descriptions are not matched");
@@ -192,7 +192,7 @@ fn the_prompt_matches_only_command_names() {
 
 #[test]
 fn a_plan_request_must_name_an_existing_node() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     assert_eq!(command(&mut m, 0, "switchover pg-dub-9"), []);
     assert!(text(&m).contains("there is no node pg-dub-9"), "{}", text(&m));
     let commands = command(&mut m, 1_000, "accept-loss pg-dub-2 both hosts burnt");
@@ -210,7 +210,7 @@ fn a_plan_request_must_name_an_existing_node() {
 
 #[test]
 fn keys_after_a_prefix_are_shown_and_lead_there() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     press(&mut m, 0, KeyCode::Char('g'));
     assert!(!text(&m).contains("GO TO"), "not at once");
     m.moment = moment(200);
@@ -225,19 +225,19 @@ fn keys_after_a_prefix_are_shown_and_lead_there() {
 
 #[test]
 fn the_audit_screen_filters_records_and_verifies_the_chain() {
-    let mut m = model((80, 24), &[night::orders_eu()]);
+    let mut m = model((80, 24), &[fixtures::orders_eu()]);
     m.screen = Screen::Audit;
     assert!(text(&m).contains("✓ INTACT"), "{}", text(&m));
     write(&mut m, 0, "/rule:302");
     press(&mut m, 400, KeyCode::Enter);
     assert!(text(&m).contains("showing 1 of 4 loaded"), "{}", text(&m));
     // Bare words match a rule number, a record number or a time of day.
-    let records = night::orders_eu().records;
+    let records = fixtures::orders_eu().records;
     let passes =
         |word: &str| records.iter().filter(|r| super::super::view::record_passes(r, word)).count();
     assert_eq!((passes("302"), passes("312"), passes("38"), passes("03:06:3")), (1, 3, 1, 1));
     assert_eq!(passes("nobody:knows"), 0);
-    let mut forged = night::orders_eu();
+    let mut forged = fixtures::orders_eu();
     forged.records[1].record.text = "nothing happened".into();
     feed(&mut m, 500, Event::View(0, Box::new(forged)));
     assert!(text(&m).contains("BROKEN") && text(&m).contains("record 38"), "{}", text(&m));
@@ -246,7 +246,7 @@ fn the_audit_screen_filters_records_and_verifies_the_chain() {
 #[test]
 fn older_records_must_chain_to_the_loaded_ones() {
     let shown = |forge: &dyn Fn(&mut Vec<crate::model::record::ChainedRecord>)| {
-        let mut view = night::orders_eu();
+        let mut view = fixtures::orders_eu();
         let mut older: Vec<_> = view.records.drain(..2).collect();
         let mut m = model((80, 24), &[view.clone()]);
         m.screen = Screen::Audit;
@@ -267,10 +267,10 @@ fn older_records_must_chain_to_the_loaded_ones() {
 /// Repeated refusals are shown as one line with a count.
 #[test]
 fn repeats_are_folded() {
-    let m = model((80, 24), &[night::orders_eu()]);
+    let m = model((80, 24), &[fixtures::orders_eu()]);
     let shown = text(&m);
     assert!(shown.matches("nothing is done").count() <= 1, "{shown}");
-    let shown = text(&model((120, 40), &[night::orders_eu()]));
+    let shown = text(&model((120, 40), &[fixtures::orders_eu()]));
     assert_eq!(shown.matches("nothing is done").count(), 1, "{shown}");
     assert!(shown.contains("3 times"), "{shown}");
 }
@@ -279,7 +279,7 @@ fn repeats_are_folded() {
 fn outcomes_are_done_refused_or_unknown() {
     use crate::model::NotDone;
     use crate::wire::message::CallReply;
-    let mut m = model((80, 24), &[night::ledger_us()]);
+    let mut m = model((80, 24), &[fixtures::ledger_us()]);
     let refused = CallReply::Refused(NotDone::new("rate", "6 moves this hour"));
     feed(&mut m, 0, Event::Reply(0, Ok(refused)));
     let shown = text(&m);
@@ -295,8 +295,8 @@ fn outcomes_are_done_refused_or_unknown() {
 
 #[test]
 fn the_bell_rings_once_when_action_is_needed() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
-    let mut yours = night::pay_ledger();
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
+    let mut yours = fixtures::pay_ledger();
     yours.phase.phase = crate::model::view::Phase::NeedsPerson;
     yours.state = crate::model::view::ClusterState::Critical;
     assert_eq!(feed(&mut m, 0, Event::View(0, Box::new(yours.clone()))), [Command::Bell]);
@@ -381,7 +381,7 @@ fn every_keymap_loads_and_bad_ones_say_why() {
 
 #[test]
 fn a_lost_connection_is_reported_and_does_not_quit() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     let lost = Link::Lost {
         why: "plane at 127.0.0.1:1: cannot be reached".into(),
         attempt: 3,
@@ -412,7 +412,7 @@ fn a_terminal_with_a_light_background_gets_the_light_theme() {
 /// A console opened hours later still shows the night's events.
 #[test]
 fn a_nodes_page_asks_its_plane_for_the_last_day() {
-    let view = night::pay_ledger();
+    let view = fixtures::pay_ledger();
     let standby = view.nodes[1].node.clone();
     let mut m = model((160, 60), std::slice::from_ref(&view));
     m.node = Some(standby.clone());
@@ -433,9 +433,9 @@ fn a_nodes_page_asks_its_plane_for_the_last_day() {
 /// was none.
 #[test]
 fn an_unreported_run_is_shown_as_unknown() {
-    let mut m = model((120, 40), &[night::failing_over()]);
+    let mut m = model((120, 40), &[fixtures::failing_over()]);
     m.screen = Screen::Run;
-    let mut by_an_agent = night::failing_over();
+    let mut by_an_agent = fixtures::failing_over();
     by_an_agent.source = crate::model::view::Maker::Agent("pg-dub-2".into());
     (by_an_agent.run, by_an_agent.records) = (None, vec![]);
     feed(&mut m, 100, Event::View(0, Box::new(by_an_agent)));
@@ -443,7 +443,7 @@ fn an_unreported_run_is_shown_as_unknown() {
     assert!(drawn.contains("UNKNOWN") && drawn.contains("step "), "{drawn}");
     assert!(!drawn.contains("No run yet"), "{drawn}");
     // A plan submitted by a call that got no reply.
-    let mut m = model((120, 40), &[night::verified()]);
+    let mut m = model((120, 40), &[fixtures::verified()]);
     m.screen = Screen::Run;
     let plan = crate::model::Digest::new("abcdef0123456789");
     m.awaited = m.cluster.clone().zip(Some(plan));

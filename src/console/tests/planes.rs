@@ -8,13 +8,13 @@ use crate::wire::message::CallReply;
 
 /// Two planes with one cluster each. The first is current.
 fn two() -> Model {
-    let mut m = model((160, 45), &[night::pay_ledger()]);
+    let mut m = model((160, 45), &[fixtures::pay_ledger()]);
     m.doors.push(Door::new("oncall-ab".into(), Access::Approver));
     for (door, word) in m.doors.iter_mut().zip(["prod", "staging"]) {
         door.context.word = word.into();
     }
     feed(&mut m, 0, Event::Link(1, Link::Live { target: "plane".into(), plane: true }));
-    feed(&mut m, 0, Event::View(1, Box::new(night::ledger_us())));
+    feed(&mut m, 0, Event::View(1, Box::new(fixtures::ledger_us())));
     m
 }
 
@@ -40,13 +40,13 @@ fn an_incoming_view_does_not_replace_the_selected_cluster() {
     let first = looked_at(&m).to_owned();
     m.wanted = Some("ledger-eu".into());
     press(&mut m, 10, KeyCode::Char(':'));
-    let mut other = night::orders_eu();
+    let mut other = fixtures::orders_eu();
     other.name = "ledger-eu".into();
     feed(&mut m, 5_000, Event::View(1, Box::new(other)));
     assert_eq!(looked_at(&m), first, "a stale cluster stays selected");
     press(&mut m, 5_100, KeyCode::Esc);
     command(&mut m, 5_200, &format!("cluster {first}"));
-    feed(&mut m, 7_000, Event::View(1, Box::new(night::orders_eu())));
+    feed(&mut m, 7_000, Event::View(1, Box::new(fixtures::orders_eu())));
     assert_eq!(looked_at(&m), first, "the user selected it");
 }
 
@@ -54,8 +54,10 @@ fn an_incoming_view_does_not_replace_the_selected_cluster() {
 fn a_reply_about_another_cluster_does_not_change_the_screen() {
     let mut m = two();
     m.screen = Screen::Cluster;
-    let plan =
-        || CallReply::Plan { digest: night::failover().digest(), plan: night::failover().into() };
+    let plan = || CallReply::Plan {
+        digest: fixtures::failover().digest(),
+        plan: fixtures::failover().into(),
+    };
     feed(&mut m, 10, Event::Reply(1, Ok(plan())));
     assert_eq!(m.screen, Screen::Cluster);
     assert!(m.told.as_ref().unwrap().text.starts_with("staging: plan "), "{:?}", m.told);
@@ -70,7 +72,7 @@ fn a_reply_about_another_cluster_does_not_change_the_screen() {
 fn two_clusters_of_one_name_are_told_apart() {
     let mut m = two();
     let name = m.seen().unwrap().view.name.clone();
-    let mut copy = night::pay_ledger();
+    let mut copy = fixtures::pay_ledger();
     copy.cluster = ClusterId::new("another");
     feed(&mut m, 10, Event::View(1, Box::new(copy)));
     command(&mut m, 100, &format!("cluster {name}"));
@@ -88,7 +90,7 @@ fn two_clusters_of_one_name_are_told_apart() {
 #[test]
 fn a_cluster_with_a_duplicate_id_does_not_replace_the_first() {
     let mut m = two();
-    let mut copy = night::pay_ledger();
+    let mut copy = fixtures::pay_ledger();
     copy.name = "copy".into();
     for report in copy.nodes.iter_mut().filter_map(|n| n.report.as_mut()) {
         report.member.incarnation = crate::model::Incarnation::new("of the copy");
@@ -99,7 +101,7 @@ fn a_cluster_with_a_duplicate_id_does_not_replace_the_first() {
         assert!(m.told.as_ref().unwrap().text.contains("same cluster_id"), "{:?}", m.told);
     }
     // Two planes of the same cluster may replace each other.
-    feed(&mut m, 9_100, Event::View(1, Box::new(night::pay_ledger())));
+    feed(&mut m, 9_100, Event::View(1, Box::new(fixtures::pay_ledger())));
     assert_eq!(m.seen().unwrap().door, 1);
 }
 
@@ -110,7 +112,7 @@ fn an_unreachable_plane_makes_only_its_own_clusters_stale() {
     let why = "connection refused".into();
     let (since, retry_at) = (moment(0).now, moment(9_000).now);
     feed(&mut m, 0, Event::Link(0, Link::Lost { why, attempt: 2, retry_at, since }));
-    feed(&mut m, 5_000, Event::View(1, Box::new(night::ledger_us())));
+    feed(&mut m, 5_000, Event::View(1, Box::new(fixtures::ledger_us())));
     assert!(m.seen().unwrap().age(m.moment.now) > Span::secs(3));
     let drawn = text(&m);
     assert!(!drawn.contains("the data below"), "{drawn}");

@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn every_panel_scrolls_to_its_last_line() {
     for screen in Screen::ALL {
-        let mut m = model((80, 24), &[night::verified()]);
+        let mut m = model((80, 24), &[fixtures::verified()]);
         (m.screen, m.node) = (screen, Some("pg-fra-1".into()));
         for turn in 0..8 {
             press(&mut m, turn * 100, KeyCode::Tab);
@@ -23,7 +23,10 @@ fn every_panel_scrolls_to_its_last_line() {
 #[test]
 fn from_the_fleet_a_key_leads_to_the_cluster_under_the_cursor() {
     for key in "2346w".chars() {
-        let mut m = model((80, 24), &[night::pay_ledger(), night::orders_eu(), night::ledger_us()]);
+        let mut m = model(
+            (80, 24),
+            &[fixtures::pay_ledger(), fixtures::orders_eu(), fixtures::ledger_us()],
+        );
         write(&mut m, 0, &format!("1j{key}"));
         assert_eq!(m.view().unwrap().name, "ledger-us", "{key}");
     }
@@ -32,7 +35,7 @@ fn from_the_fleet_a_key_leads_to_the_cluster_under_the_cursor() {
 #[test]
 fn the_fleet_screen_is_never_frozen() {
     for keys in ["f1", "1f"] {
-        let mut m = model((80, 24), &[night::pay_ledger()]);
+        let mut m = model((80, 24), &[fixtures::pay_ledger()]);
         write(&mut m, 0, keys);
         assert!(!text(&m).contains("FROZEN"), "{keys}");
     }
@@ -42,7 +45,7 @@ fn the_fleet_screen_is_never_frozen() {
 fn a_wider_terminal_takes_no_column_away() {
     let mut before = vec![];
     for width in 80..=220 {
-        let shown = text(&model((width, 40), &[night::pay_ledger()]));
+        let shown = text(&model((width, 40), &[fixtures::pay_ledger()]));
         let head = shown.lines().find(|l| l.contains("NODE ") && l.contains("ROLE")).unwrap();
         assert!(before.iter().all(|column| head.contains(column)), "{width}: {head}");
         before = vec!["ADDRESS", "TL", "LSN", "SYNC", "REPLAY", "TREND", "VOTE", "SESSIONS"];
@@ -52,8 +55,12 @@ fn a_wider_terminal_takes_no_column_away() {
 
 #[test]
 fn the_panels_begin_in_the_same_row_in_every_state() {
-    for view in [night::pay_ledger(), night::failing_over(), night::orders_eu(), night::ledger_us()]
-    {
+    for view in [
+        fixtures::pay_ledger(),
+        fixtures::failing_over(),
+        fixtures::orders_eu(),
+        fixtures::ledger_us(),
+    ] {
         let shown = text(&model((80, 24), &[view]));
         assert_eq!(shown.lines().position(|line| line.starts_with('╭')), Some(5), "{shown}");
     }
@@ -62,7 +69,7 @@ fn the_panels_begin_in_the_same_row_in_every_state() {
 #[test]
 fn the_keys_that_an_unknown_outcome_names_lead_there() {
     for (key, screen) in [("4", Screen::Run), ("6", Screen::Audit)] {
-        let mut m = model((80, 24), &[night::ledger_us()]);
+        let mut m = model((80, 24), &[fixtures::ledger_us()]);
         m.overlay = Some(Overlay::Unknown("the plane broke off".into()));
         write(&mut m, 0, key);
         assert!(m.overlay.is_none() && m.screen == screen, "{key}");
@@ -71,7 +78,7 @@ fn the_keys_that_an_unknown_outcome_names_lead_there() {
 
 #[test]
 fn a_time_of_day_in_a_filter_is_that_of_the_clock_on_the_screen() {
-    let mut m = model((80, 24), &[night::orders_eu()]);
+    let mut m = model((80, 24), &[fixtures::orders_eu()]);
     let all = m.records().len();
     let mut count = |local, filter: &str| {
         (m.settings.local, m.zone) = (local, 3_600);

@@ -10,7 +10,7 @@ use crate::model::supervised::{SupervisorView, Tool};
 /// Three clusters with their primaries in `east`, whose nodes have these scores. The others are in `west`.
 fn fleet(east: u64, west: u64) -> Vec<ClusterView> {
     let cluster = |id: &str| {
-        let mut view = night::pay_ledger();
+        let mut view = fixtures::pay_ledger();
         (view.cluster, view.name) = (id.into(), id.into());
         for node in &mut view.nodes {
             let is_primary = Some(&node.node) == view.primary.as_ref();
@@ -86,9 +86,9 @@ fn an_evacuation_is_sent_only_as_shown_and_after_its_region_is_typed() {
         vec![Violation { node, region, class, allowed: vec!["east".into()] }];
     let mut model = model((80, 24), &views);
     command(&mut model, 0, "region");
-    super::look::snapshot("region".into(), text(&model));
+    super::appearance::snapshot("region".into(), text(&model));
     assert_eq!(command(&mut model, 300, "evacuate east fire"), []);
-    super::look::snapshot("evacuation".into(), text(&model));
+    super::appearance::snapshot("evacuation".into(), text(&model));
     write(&mut model, 800, "west");
     assert_eq!(press(&mut model, 900, KeyCode::Enter), []);
     // What changes behind the dialog is not what the operator read.
@@ -106,7 +106,7 @@ fn an_evacuation_is_sent_only_as_shown_and_after_its_region_is_typed() {
 
 #[test]
 fn every_screen_says_why_failover_is_unavailable() {
-    let mut view = night::no_plane();
+    let mut view = fixtures::no_plane();
     crate::engine::status::without_plane::explain(
         &mut view,
         "etcd cannot be reached (refused)".into(),

@@ -32,7 +32,7 @@ fn record(view: &mut ClusterView, kind: &str, text: &str, data: serde_json::Valu
     let mut record = last.record.clone();
     (record.kind, record.text, record.data) = (kind.into(), text.into(), data);
     (record.at, record.wall, record.epoch) =
-        (Timestamp(1), WallTime(night::NOW.0 - 60_000), view.epoch);
+        (Timestamp(1), WallTime(fixtures::NOW.0 - 60_000), view.epoch);
     view.records.push(crate::audit::seal(last.number + 1, &last.hash.clone(), record));
     view.record_count += 1;
 }
@@ -40,15 +40,15 @@ fn record(view: &mut ClusterView, kind: &str, text: &str, data: serde_json::Valu
 #[test]
 fn the_node_table_has_the_columns_of_a_replication_overview() {
     let cells = "◇ pg-dub-2 standby ✓ streaming 41 7/3A01F2C8 quorum 96 KiB <2 s";
-    assert_eq!(row(&screen((80, 24), night::pay_ledger()), "pg-dub-2").join(" "), cells);
-    let wide = screen(WIDE, night::pay_ledger());
+    assert_eq!(row(&screen((80, 24), fixtures::pay_ledger()), "pg-dub-2").join(" "), cells);
+    let wide = screen(WIDE, fixtures::pay_ledger());
     assert!(row(&wide, "pg-dub-2").contains(&"pg-dub-2:5432"), "{wide}");
     assert!(wide.contains("├─ eu-central") && wide.contains("└─ ◇ pg-fra-2  async"), "{wide}");
 }
 
 #[test]
 fn a_primary_that_is_not_adopted_yet_is_shown_as_primary_without_a_position() {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     (view.primary, view.last_primary) = (None, None);
     view.nodes[1].verdict = Verdict::Degraded;
     let report = view.nodes[1].report.as_mut().unwrap();
@@ -59,7 +59,7 @@ fn a_primary_that_is_not_adopted_yet_is_shown_as_primary_without_a_position() {
 
 #[test]
 fn a_manual_policy_forecasts_no_downtime_figure() {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     assert!(screen(WIDE, view.clone()).contains("if host is up"));
     view.strategy = Some(Strategy::Manual);
     let screen = screen(WIDE, view);
@@ -68,7 +68,7 @@ fn a_manual_policy_forecasts_no_downtime_figure() {
 
 #[test]
 fn a_change_of_primary_without_a_plan_is_the_last_change() {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     view.epoch = Epoch(43);
     record(&mut view, "role", "pg-dub-1 resumed as primary", serde_json::Value::Null);
     assert_shows(&details(view), "last change: pg-dub-1 resumed as primary · noticed 1 min");
@@ -76,7 +76,7 @@ fn a_change_of_primary_without_a_plan_is_the_last_change() {
 
 #[test]
 fn the_newest_state_change_is_listed_and_marked_in_the_diagram() {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     let node = serde_json::json!({"node": "pg-dub-1", "from": "suspect", "to": "healthy"});
     record(&mut view, "verdict", "pg-dub-1: suspect → healthy", node);
     let cluster = serde_json::json!({"from": "DEGRADED", "to": "HEALTHY"});
@@ -95,7 +95,7 @@ fn the_newest_state_change_is_listed_and_marked_in_the_diagram() {
 
 #[test]
 fn a_read_only_user_is_not_asked_to_act() {
-    let mut model = model(WIDE, &[night::ledger_us()]);
+    let mut model = model(WIDE, &[fixtures::ledger_us()]);
     assert_shows(&model, "You: execute");
     model.doors[0].access = Access::ReadOnly;
     assert_shows(&model, "Waiting for an operator to execute");
@@ -105,7 +105,7 @@ fn a_read_only_user_is_not_asked_to_act() {
 
 #[test]
 fn after_a_failover_the_summary_says_that_the_former_primary_is_fenced() {
-    let screen = screen((80, 24), night::verified());
+    let screen = screen((80, 24), fixtures::verified());
     let summary: Vec<_> = screen.lines().take(5).flat_map(str::split_whitespace).collect();
     assert!(summary.join(" ").contains("pg-dub-1 is down, and fenced"), "{screen}");
     assert!(row(&screen, "pg-dub-1").contains(&"ex-primary"), "{screen}");
@@ -113,7 +113,7 @@ fn after_a_failover_the_summary_says_that_the_former_primary_is_fenced() {
 
 #[test]
 fn a_line_that_does_not_fit_ends_with_an_ellipsis() {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     view.outlook.forecast.as_mut().unwrap().losing = u64::MAX;
     let screen = screen((120, 40), view);
     let line = screen.lines().find(|line| line.contains("data loss")).unwrap();
@@ -130,7 +130,7 @@ fn a_certificate_that_outlasts_the_clock_has_only_a_date() {
 #[test]
 fn a_failing_channel_is_named_with_its_cause_and_its_columns_line_up() {
     use crate::model::notification::{ChannelState, ChannelStatus, FailedDelivery};
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     let (event, error) = ("incident".into(), "no answer within 10 s".into());
     let failed =
         FailedDelivery { at: view.made, record: 7, event, attempts: 5, error, skipped: false };
@@ -159,13 +159,13 @@ fn a_restore_is_not_shown_as_a_failover() {
         new_timeline: 51,
         members: vec![],
     });
-    let plan = Plan { kind: PlanKind::Restore, restore, ..night::failover() };
+    let plan = Plan { kind: PlanKind::Restore, restore, ..fixtures::failover() };
     let title = "restore on pg-dub-2 to 1970-01-01 00:00:00Z";
-    let pending = ClusterView { plan: Some(plan.clone()), ..night::pay_ledger() };
+    let pending = ClusterView { plan: Some(plan.clone()), ..fixtures::pay_ledger() };
     let summary = crate::presentation::headline::yours(&pending).to_string();
     assert!(summary.contains(title), "{summary}");
 
-    let (mut running, mut ended) = (night::failing_over(), night::verified());
+    let (mut running, mut ended) = (fixtures::failing_over(), fixtures::verified());
     let suggests = |view: &ClusterView| {
         let library = crate::runbook::Library::load(None).unwrap();
         library.summaries(Some(view)).iter().any(|runbook| runbook.suggested)

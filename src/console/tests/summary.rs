@@ -9,7 +9,7 @@ use crate::model::view::{ClusterState, Maker};
 
 /// The healthy cluster with a PgBouncer on each of three nodes.
 fn pooled(states: [RouteState; 3]) -> ClusterView {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     let route = |(node, state): (&crate::model::view::NodeView, RouteState)| RouteStatus {
         name: "pooler".into(),
         kind: "pgbouncer".into(),
@@ -52,7 +52,7 @@ fn a_pooler_that_stays_paused_is_named_as_the_cause() {
 
 #[test]
 fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
-    let mut view = night::failing_over();
+    let mut view = fixtures::failing_over();
     view.nodes[1].verdict = crate::model::view::Verdict::Degraded;
     assert_shows(
         &Model { screen: Screen::WarRoom, ..model((160, 48), &[view]) },
@@ -64,7 +64,7 @@ fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
 fn a_silent_standby_that_still_streams_has_lost_only_its_agent() {
     use crate::model::{Span, reason::*, view::Verdict};
     for (seconds, words) in [(3, "pg-dub-2 is down"), (11, "pg-dub-2 has lost its agent")] {
-        let mut view = night::pay_ledger();
+        let mut view = fixtures::pay_ledger();
         let (node, age) = (&mut view.nodes[1], Some(Span::secs(seconds)));
         (node.verdict, node.heartbeat_age) = (Verdict::Failed, age);
         node.reason = NodeReason::Silent { age, seeing: 0, observers: 3 };
@@ -76,8 +76,8 @@ fn a_silent_standby_that_still_streams_has_lost_only_its_agent() {
 
 #[test]
 fn a_failed_probe_or_a_hold_is_not_called_nothing() {
-    assert_shows(&model((80, 24), &[night::pay_ledger()]), "Nothing is wrong");
-    let mut probed = night::pay_ledger();
+    assert_shows(&model((80, 24), &[fixtures::pay_ledger()]), "Nothing is wrong");
+    let mut probed = fixtures::pay_ledger();
     let probe =
         serde_json::json!({"name": "checkout", "kind": "http", "state": "failed", "why": "503"});
     probed.probes.push(serde_json::from_value(probe).unwrap());
@@ -86,7 +86,7 @@ fn a_failed_probe_or_a_hold_is_not_called_nothing() {
 
 #[test]
 fn an_unknown_loss_stays_in_the_summary_after_the_failover() {
-    let mut view = night::verified();
+    let mut view = fixtures::verified();
     let run = view.run.as_mut().unwrap();
     run.ended = Some(view.made);
     assert_shows(&model((80, 24), std::slice::from_ref(&view)), "None lost in the failover");
@@ -150,7 +150,7 @@ fn only_a_healthy_idle_cluster_keeps_its_lsn_for_a_moment() {
         (1, 9_000, Healthy, false),
         (1, 200, Degraded, false),
     ] {
-        let mut view = night::pay_ledger();
+        let mut view = fixtures::pay_ledger();
         let mut m = model((80, 24), std::slice::from_ref(&view));
         (view.made.0, view.state) = (view.made.0 + ms, state);
         let position = &mut view.nodes[0].report.as_mut().unwrap().resource.position;

@@ -27,7 +27,7 @@ fn completion_only_appends() {
 
 #[test]
 fn the_prompt_covers_no_content_and_recalls_commands() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     let body = |m: &Model| text(m).lines().skip(1).take(22).collect::<String>();
     let before = body(&m);
     write(&mut m, 0, ":wh");
@@ -42,7 +42,7 @@ fn the_prompt_covers_no_content_and_recalls_commands() {
 
 #[test]
 fn the_confirmation_has_the_keys_of_a_shell() {
-    let mut m = model((80, 24), &[night::ledger_us()]);
+    let mut m = model((80, 24), &[fixtures::ledger_us()]);
     open_gate(&mut m, 0);
     keys(&mut m, &letters("wrong"));
     feed(&mut m, 1_500, Event::Key(KeyEvent::new(KeyCode::Char('u'), KeyModifiers::CONTROL)));
@@ -53,7 +53,7 @@ fn the_confirmation_has_the_keys_of_a_shell() {
 
 #[test]
 fn pasted_lines_stay_apart_and_a_dropped_enter_is_explained() {
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     write(&mut m, 0, ":");
     feed(&mut m, 100, Event::Paste("hold 1h node-2\r\n3 clients\n".into()));
     assert_eq!(prompt(&m), "hold 1h node-2 3 clients");

@@ -51,24 +51,24 @@ fn shape(m: &Model) -> String {
 fn starts() -> Vec<Model> {
     let mut all = vec![];
     for screen in Screen::ALL {
-        for view in [night::ledger_us(), night::orders_eu()] {
+        for view in [fixtures::ledger_us(), fixtures::orders_eu()] {
             let mut m = model((80, 24), &[view]);
             m.screen = screen;
             m.node = m.view().map(|view| view.nodes[0].node.clone());
             all.push(m);
         }
     }
-    let mut gate = model((80, 24), &[night::ledger_us()]);
+    let mut gate = model((80, 24), &[fixtures::ledger_us()]);
     open_gate(&mut gate, 0);
     all.push(gate.clone());
     // All but the last letter.
     write(&mut gate, 300, "pg-iad-");
     all.push(gate);
-    let mut sure = model((80, 24), &[night::pay_ledger()]);
+    let mut sure = model((80, 24), &[fixtures::pay_ledger()]);
     command(&mut sure, 0, "remove pg-dub-2");
     write(&mut sure, 300, "pg-dub-");
     all.push(sure);
-    let mut risky = night::ledger_us();
+    let mut risky = fixtures::ledger_us();
     risky.plan.as_mut().unwrap().loss = crate::model::words::Basis::NoVoterHeard.unknown();
     let mut gate = model((80, 24), &[risky]);
     open_gate(&mut gate, 0);
@@ -79,7 +79,7 @@ fn starts() -> Vec<Model> {
         Overlay::Unknown("the plane broke off".into()),
         Overlay::Verified(Verified { at: "03:12:49Z".into(), parts: vec![], confidence: 0 }),
     ] {
-        all.push(Model { overlay: Some(answer), ..model((80, 24), &[night::ledger_us()]) });
+        all.push(Model { overlay: Some(answer), ..model((80, 24), &[fixtures::ledger_us()]) });
     }
     all
 }
@@ -171,13 +171,13 @@ fn quitting_works_everywhere() {
                 since: moment(0).now,
             },
         ] {
-            let mut m = model((80, 24), &[night::pay_ledger()]);
+            let mut m = model((80, 24), &[fixtures::pay_ledger()]);
             m.screen = screen;
             feed(&mut m, 10, Event::Link(0, link));
             assert_eq!(press(&mut m, 20, KeyCode::Char('q')), [Command::Quit]);
         }
     }
-    let mut m = model((80, 24), &[night::ledger_us()]);
+    let mut m = model((80, 24), &[fixtures::ledger_us()]);
     open_gate(&mut m, 0);
     assert_eq!(press(&mut m, 300, KeyCode::Char('q')), []);
     let interrupt = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);

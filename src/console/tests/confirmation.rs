@@ -8,7 +8,7 @@ use super::*;
 use crate::model::loss::LossAccount;
 
 fn at_plan() -> Model {
-    let mut m = model((80, 24), &[night::ledger_us()]);
+    let mut m = model((80, 24), &[fixtures::ledger_us()]);
     m.screen = Screen::Plan;
     m
 }
@@ -29,7 +29,7 @@ fn the_typed_name_and_nothing_else_executes() {
     let [Command::Change(Change::Execute(proof))] = commands.as_slice() else {
         panic!("{commands:?}")
     };
-    let plan = night::ledger_us().plan.unwrap();
+    let plan = fixtures::ledger_us().plan.unwrap();
     assert_eq!((proof.demoted().as_str(), proof.plan()), ("pg-iad-1", &plan.digest()));
 }
 
@@ -75,7 +75,7 @@ fn an_unbracketed_paste_does_not_confirm() {
     assert_eq!(press(&mut m, 2_000, KeyCode::Enter), []);
     assert!(text(&m).contains("press Enter again"), "{}", text(&m));
     // On a slow link, the last character and Enter may share a packet. A second Enter confirms.
-    feed(&mut m, 3_000, Event::View(0, Box::new(night::ledger_us())));
+    feed(&mut m, 3_000, Event::View(0, Box::new(fixtures::ledger_us())));
     press(&mut m, 3_000, KeyCode::Esc);
     open_gate(&mut m, 3_010);
     write(&mut m, 4_500, "pg-iad-1");
@@ -107,7 +107,7 @@ fn a_change_invalidates_the_dialog_and_is_named_in_it() {
         let mut m = at_plan();
         open_gate(&mut m, 0);
         write(&mut m, 400, "pg-iad-");
-        let mut v = night::ledger_us();
+        let mut v = fixtures::ledger_us();
         change(&mut v);
         feed(&mut m, 1_300, Event::View(0, Box::new(v)));
         write(&mut m, 1_400, "1q2");
@@ -135,7 +135,7 @@ fn a_change_invalidates_the_dialog_and_is_named_in_it() {
 
 #[test]
 fn unknown_data_loss_must_be_accepted_before_the_name_is_typed() {
-    let mut view = night::ledger_us();
+    let mut view = fixtures::ledger_us();
     let plan = view.plan.as_mut().unwrap();
     plan.loss = LossAccount::Unknown { why: "pg-iad-1 cannot be asked".into() };
     plan.accept_unknown_loss = true;
@@ -156,7 +156,7 @@ fn unknown_data_loss_must_be_accepted_before_the_name_is_typed() {
 #[test]
 fn stale_read_only_frozen_and_planeless_sessions_cannot_ask_for_a_change() {
     let told = |prepare: fn(&mut Model), ms| {
-        let mut m = model((80, 24), &[night::pay_ledger()]);
+        let mut m = model((80, 24), &[fixtures::pay_ledger()]);
         prepare(&mut m);
         assert_eq!(command(&mut m, ms, "switchover pg-dub-2"), []);
         m.told.unwrap().text
@@ -164,7 +164,7 @@ fn stale_read_only_frozen_and_planeless_sessions_cannot_ask_for_a_change() {
     assert!(told(|_| {}, 5_000).contains("old"));
     assert!(told(|m| m.doors[0].access = Access::ReadOnly, 0).contains("read-only"));
     // A user without an approval key can request plans, but not execute them.
-    let mut m = model((80, 24), &[night::pay_ledger()]);
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     m.doors[0].own_access = Access::Operator;
     feed(&mut m, 0, Event::May(0, Access::Approver));
     assert!(matches!(

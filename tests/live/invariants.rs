@@ -20,7 +20,7 @@ use quorate::model::{DataFault, Digest, NodeId};
 use quorate::wire::Client;
 use quorate::wire::message::{CallReply, CallRequest};
 
-use crate::foreseen::Foreseen;
+use crate::forecasts::Foreseen;
 use crate::ledger::Ledger;
 
 /// The polling interval.

@@ -29,12 +29,12 @@ fn at(size: (u16, u16), views: &[ClusterView], screen: Screen) -> Model {
 }
 
 fn all() -> Vec<ClusterView> {
-    vec![night::failing_over(), night::orders_eu(), night::ledger_us()]
+    vec![fixtures::failing_over(), fixtures::orders_eu(), fixtures::ledger_us()]
 }
 
 const SCENES: [Scene; 37] = [
     ("menu", |s| {
-        let mut m = model(s, &[night::pay_ledger()]);
+        let mut m = model(s, &[fixtures::pay_ledger()]);
         keys(&mut m, &[KeyCode::Enter]);
         m
     }),
@@ -52,11 +52,11 @@ const SCENES: [Scene; 37] = [
     }),
     ("fleet", |s| at(s, &all(), Screen::Fleet)),
     ("fleet_of_forty", |s| {
-        let well = (0..37).map(|i| night::another(&format!("billing-shard-{i:02}")));
+        let well = (0..37).map(|i| fixtures::another(&format!("billing-shard-{i:02}")));
         at(s, &all().into_iter().chain(well).collect::<Vec<_>>(), Screen::Fleet)
     }),
     ("plan_rehearsed", |s| {
-        let mut view = night::ledger_us();
+        let mut view = fixtures::ledger_us();
         view.outlook.rehearsed = Some(crate::model::outlook::Rehearsed {
             plan: view.plan.as_ref().unwrap().digest(),
             made: view.made,
@@ -69,53 +69,53 @@ const SCENES: [Scene; 37] = [
         at(s, &[view], Screen::Plan)
     }),
     ("unknown", |s| {
-        let mut m = at(s, &[night::ledger_us()], Screen::Plan);
+        let mut m = at(s, &[fixtures::ledger_us()], Screen::Plan);
         m.overlay = Some(Overlay::Unknown("the plane at plane-1:7443 broke off".into()));
         m
     }),
-    ("cluster_healthy", |s| at(s, &[night::pay_ledger()], Screen::Cluster)),
-    ("cluster_failing_over", |s| at(s, &[night::failing_over()], Screen::Cluster)),
-    ("cluster_needs_a_person", |s| at(s, &[night::orders_eu()], Screen::Cluster)),
-    ("cluster_plan_waits", |s| at(s, &[night::ledger_us()], Screen::Cluster)),
-    ("cluster_one_away", |s| at(s, &[night::one_away()], Screen::Cluster)),
-    ("cluster_no_plane", |s| at(s, &[night::no_plane()], Screen::Cluster)),
+    ("cluster_healthy", |s| at(s, &[fixtures::pay_ledger()], Screen::Cluster)),
+    ("cluster_failing_over", |s| at(s, &[fixtures::failing_over()], Screen::Cluster)),
+    ("cluster_needs_a_person", |s| at(s, &[fixtures::orders_eu()], Screen::Cluster)),
+    ("cluster_plan_waits", |s| at(s, &[fixtures::ledger_us()], Screen::Cluster)),
+    ("cluster_one_away", |s| at(s, &[fixtures::one_away()], Screen::Cluster)),
+    ("cluster_no_plane", |s| at(s, &[fixtures::no_plane()], Screen::Cluster)),
     ("node", |s| {
-        let mut m = at(s, &[night::pay_ledger()], Screen::Node);
+        let mut m = at(s, &[fixtures::pay_ledger()], Screen::Node);
         m.node = Some("pg-fra-1".into());
         m
     }),
-    ("why", |s| at(s, &[night::orders_eu()], Screen::Why)),
-    ("plan", |s| at(s, &[night::ledger_us()], Screen::Plan)),
-    ("no_plan", |s| at(s, &[night::pay_ledger()], Screen::Plan)),
+    ("why", |s| at(s, &[fixtures::orders_eu()], Screen::Why)),
+    ("plan", |s| at(s, &[fixtures::ledger_us()], Screen::Plan)),
+    ("no_plan", |s| at(s, &[fixtures::pay_ledger()], Screen::Plan)),
     ("gate", |s| {
-        let mut m = at(s, &[night::ledger_us()], Screen::Plan);
+        let mut m = at(s, &[fixtures::ledger_us()], Screen::Plan);
         open_gate(&mut m, 0);
         write(&mut m, 400, "pg-iad");
         m
     }),
     ("gate_closed", |s| {
-        let mut m = at(s, &[night::ledger_us()], Screen::Plan);
+        let mut m = at(s, &[fixtures::ledger_us()], Screen::Plan);
         open_gate(&mut m, 0);
-        let mut view = night::ledger_us();
+        let mut view = fixtures::ledger_us();
         view.plan.as_mut().unwrap().to = crate::model::Member::new("pg-pdx-1", "9c41");
         feed(&mut m, 400, Event::View(0, Box::new(view)));
         m
     }),
-    ("run", |s| at(s, &[night::failing_over()], Screen::Run)),
-    ("run_verified", |s| at(s, &[night::verified()], Screen::Run)),
-    ("audit", |s| at(s, &[night::orders_eu()], Screen::Audit)),
+    ("run", |s| at(s, &[fixtures::failing_over()], Screen::Run)),
+    ("run_verified", |s| at(s, &[fixtures::verified()], Screen::Run)),
+    ("audit", |s| at(s, &[fixtures::orders_eu()], Screen::Audit)),
     ("help", |s| {
-        let mut m = at(s, &[night::failing_over()], Screen::Cluster);
+        let mut m = at(s, &[fixtures::failing_over()], Screen::Cluster);
         press(&mut m, 0, KeyCode::Char('?'));
         m
     }),
     ("palette", |s| {
-        let mut m = at(s, &[night::pay_ledger()], Screen::Cluster);
+        let mut m = at(s, &[fixtures::pay_ledger()], Screen::Cluster);
         write(&mut m, 0, ":sw");
         m
     }),
     ("disconnected", |s| {
-        let mut m = at(s, &[night::failing_over()], Screen::Cluster);
+        let mut m = at(s, &[fixtures::failing_over()], Screen::Cluster);
         let lost = Link::Lost {
             why: "plane at plane-1:7443: did not answer within 2 s".into(),
             attempt: 4,
@@ -126,20 +126,20 @@ const SCENES: [Scene; 37] = [
         m
     }),
     ("sure", |s| {
-        let mut m = at(s, &[night::pay_ledger()], Screen::Cluster);
+        let mut m = at(s, &[fixtures::pay_ledger()], Screen::Cluster);
         command(&mut m, 0, "remove pg-dub-2");
         write(&mut m, 500, "pg-dub");
         m
     }),
-    ("settings", |s| at(s, &[night::pay_ledger()], Screen::Settings)),
+    ("settings", |s| at(s, &[fixtures::pay_ledger()], Screen::Settings)),
     ("which_key", |s| {
-        let mut m = at(s, &[night::pay_ledger()], Screen::Cluster);
+        let mut m = at(s, &[fixtures::pay_ledger()], Screen::Cluster);
         press(&mut m, 0, KeyCode::Char('g'));
         feed(&mut m, 200, Event::Tick);
         m
     }),
     ("read_all", |s| {
-        let mut m = at(s, &[night::orders_eu()], Screen::Cluster);
+        let mut m = at(s, &[fixtures::orders_eu()], Screen::Cluster);
         press(&mut m, 0, KeyCode::Char(' '));
         m
     }),
@@ -149,7 +149,7 @@ const SCENES: [Scene; 37] = [
         m
     }),
     ("messages", |s| {
-        let mut m = at(s, &[night::pay_ledger()], Screen::Cluster);
+        let mut m = at(s, &[fixtures::pay_ledger()], Screen::Cluster);
         command(&mut m, 0, "dismiss");
         command(&mut m, 500, "cluster nowhere");
         m.screen = Screen::Log;
@@ -158,7 +158,7 @@ const SCENES: [Scene; 37] = [
     // From the saved view, before any plane has responded.
     ("first_frame", |s| {
         let mut m = at(s, &[], Screen::Cluster);
-        let view = night::pay_ledger();
+        let view = fixtures::pay_ledger();
         let (cluster, at) = (view.cluster.clone(), moment(0).now);
         let older = Span::secs(200);
         m.see(Seen { view: view.into(), at, older, door: 0 });
@@ -168,7 +168,7 @@ const SCENES: [Scene; 37] = [
         m
     }),
     ("refused", |s| {
-        let mut m = at(s, &[night::ledger_us()], Screen::Plan);
+        let mut m = at(s, &[fixtures::ledger_us()], Screen::Plan);
         m.overlay = Some(Overlay::Refused(crate::model::NotDone::new(
             "requester is not approver",
             "you asked for plan 90f3ac12 yourself; another person approves it",
@@ -176,17 +176,17 @@ const SCENES: [Scene; 37] = [
         m
     }),
     ("held", |s| {
-        let mut view = night::pay_ledger();
+        let mut view = fixtures::pay_ledger();
         view.automation_off = Some(crate::model::constraints::AutomationOff {
             owner: "oncall-ab".into(),
             reason: "the switch is replaced".into(),
             until: crate::model::WallTime(view.made.0 + 3_600_000),
         });
-        night::hold(&mut view);
+        fixtures::hold(&mut view);
         at(s, &[view], Screen::Cluster)
     }),
     ("verified", |s| {
-        let mut m = at(s, &[night::orders_eu()], Screen::Cluster);
+        let mut m = at(s, &[fixtures::orders_eu()], Screen::Cluster);
         let part = |name: &str, held, found: &str| (name.into(), held, found.to_owned());
         let parts = vec![
             part("consistency", true, "epoch 41 was won and writes timeline 41"),
@@ -303,11 +303,11 @@ fn codes(m: &Model, buffer: &ratatui::buffer::Buffer) -> String {
 fn the_first_screen_answers_the_four_questions() {
     for (view, expected) in [
         (
-            night::pay_ledger(),
+            fixtures::pay_ledger(),
             ["can write to pg-dub-1", "Nothing is wrong", "Safe: no loss", "Nothing to do"],
         ),
         (
-            night::failing_over(),
+            fixtures::failing_over(),
             [
                 "cannot write",
                 "Primary pg-dub-1 is down",
@@ -316,7 +316,7 @@ fn the_first_screen_answers_the_four_questions() {
             ],
         ),
         (
-            night::orders_eu(),
+            fixtures::orders_eu(),
             [
                 "cannot write, for 6 min",
                 "is down, and fenced; ord-dub-1 is",
@@ -325,11 +325,11 @@ fn the_first_screen_answers_the_four_questions() {
             ],
         ),
         (
-            night::ledger_us(),
+            fixtures::ledger_us(),
             ["can write", "Nothing is wrong", "loses no commit", "You: execute the switchover"],
         ),
         (
-            night::one_away(),
+            fixtures::one_away(),
             [
                 "can write to pg-dub-2",
                 "pg-dub-1 is down, and fenced",
@@ -338,7 +338,7 @@ fn the_first_screen_answers_the_four_questions() {
             ],
         ),
         (
-            night::no_plane(),
+            fixtures::no_plane(),
             ["write", "No control plane", "Not assessed", "start the control plane"],
         ),
     ] {
@@ -363,13 +363,13 @@ fn alarm_colours_are_used_only_for_problems() {
             .count()
     };
     for screen in [Screen::Fleet, Screen::Cluster, Screen::Why, Screen::Run, Screen::Audit] {
-        let mut view = night::pay_ledger();
+        let mut view = fixtures::pay_ledger();
         view.records.retain(|chained| chained.record.kind != "verdict");
         let m = at((80, 24), &[view], screen);
         let alarms = [Role::Warn, Role::Bad, Role::WarnBadge, Role::BadBadge];
         assert_eq!(inks(&m, &alarms), 0, "{screen:?}\n{}", text(&m));
     }
-    let m = at((80, 24), &[night::failing_over()], Screen::Cluster);
+    let m = at((80, 24), &[fixtures::failing_over()], Screen::Cluster);
     let buffer = draw(&m);
     let lines = export::text(&buffer);
     let (y, line) = lines.lines().enumerate().find(|(_, l)| l.contains("✗ WRITES")).unwrap();
@@ -384,16 +384,16 @@ fn alarm_colours_are_used_only_for_problems() {
 fn no_dialog_covers_the_title_bar_or_the_summary() {
     for size in SIZES {
         // In a dialog, Enter does not open the next step.
-        let plain = text(&at(size, &[night::ledger_us()], Screen::Plan)).replace(" [⏎]", "");
+        let plain = text(&at(size, &[fixtures::ledger_us()], Screen::Plan)).replace(" [⏎]", "");
         let zone: Vec<&str> = plain.lines().take(4).collect();
-        let mut m = at(size, &[night::ledger_us()], Screen::Plan);
+        let mut m = at(size, &[fixtures::ledger_us()], Screen::Plan);
         open_gate(&mut m, 0);
         m.moment = moment(0);
         m.told = None;
         let with = text(&m);
         assert_eq!(zone, with.lines().take(4).collect::<Vec<_>>());
         for code in ['?', ':', ' '] {
-            let mut m = at(size, &[night::ledger_us()], Screen::Plan);
+            let mut m = at(size, &[fixtures::ledger_us()], Screen::Plan);
             press(&mut m, 0, KeyCode::Char(code));
             let with = text(&m);
             assert_eq!(zone, with.lines().take(4).collect::<Vec<_>>(), "{code:?}");
@@ -424,10 +424,10 @@ fn essential_text_is_not_cut_with_names_of_any_length_and_script() {
                 .replace("pg-iad-1", name)
         };
         for (view, screen) in [
-            (night::orders_eu(), Screen::Cluster),
-            (night::orders_eu(), Screen::Why),
-            (night::ledger_us(), Screen::Cluster),
-            (night::ledger_us(), Screen::Plan),
+            (fixtures::orders_eu(), Screen::Cluster),
+            (fixtures::orders_eu(), Screen::Why),
+            (fixtures::ledger_us(), Screen::Cluster),
+            (fixtures::ledger_us(), Screen::Plan),
         ] {
             let view: ClusterView = serde_json::from_str(&text_of(&view)).unwrap();
             let m = at((80, 24), std::slice::from_ref(&view), screen);
@@ -441,7 +441,7 @@ fn essential_text_is_not_cut_with_names_of_any_length_and_script() {
             assert!(!shown.lines().nth(1).unwrap().contains('…'), "{shown}");
         }
         // The confirmation dialog shows the full name to type.
-        let view: ClusterView = serde_json::from_str(&text_of(&night::ledger_us())).unwrap();
+        let view: ClusterView = serde_json::from_str(&text_of(&fixtures::ledger_us())).unwrap();
         let mut m = at((80, 24), &[view], Screen::Plan);
         open_gate(&mut m, 0);
         let wanted = letters(&format!("{name} is demoted"));
@@ -452,9 +452,11 @@ fn essential_text_is_not_cut_with_names_of_any_length_and_script() {
 /// Extreme inputs: nine nodes, no nodes, 500 clusters, and ages of days.
 #[test]
 fn very_large_and_empty_lists_are_drawn() {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     view.nodes = (0..9)
-        .map(|i| night::node(&format!("pg-{i}"), crate::model::topology::Role::Secondary, "eu/a"))
+        .map(|i| {
+            fixtures::node(&format!("pg-{i}"), crate::model::topology::Role::Secondary, "eu/a")
+        })
         .collect();
     let shown = text(&at((80, 24), &[view.clone()], Screen::Cluster));
     assert!((0..9).all(|i| shown.contains(&format!("pg-{i}"))), "{shown}");
@@ -463,8 +465,8 @@ fn very_large_and_empty_lists_are_drawn() {
         let _ = text(&at((80, 24), &[view.clone()], screen));
     }
     let mut fleet: Vec<ClusterView> =
-        (0..500).map(|i| night::another(&format!("c-{i:03}"))).collect();
-    fleet[377] = night::orders_eu();
+        (0..500).map(|i| fixtures::another(&format!("c-{i:03}"))).collect();
+    fleet[377] = fixtures::orders_eu();
     let mut m = at((80, 24), &fleet, Screen::Fleet);
     let shown = text(&m);
     assert!(shown.contains("500 CLUSTERS"), "{shown}");
@@ -485,7 +487,7 @@ fn every_screen_draws_at_every_size_without_a_panic() {
     for screen in Screen::ALL {
         for width in [1, 5, 20, 71, 72, 80, 119, 120, 160, 200, 400] {
             for height in [1, 2, 5, 20, 21, 24, 60, 120] {
-                let mut m = at((width, height), &[night::ledger_us()], screen);
+                let mut m = at((width, height), &[fixtures::ledger_us()], screen);
                 m.node = Some("pg-pdx-1".into());
                 let _ = draw(&m);
                 for code in ['?', ':', '/', ' ', 'g'] {
@@ -508,7 +510,7 @@ fn every_screen_draws_at_every_size_without_a_panic() {
 
 #[test]
 fn a_tiny_terminal_shows_a_notice() {
-    let m = at((20, 5), &[night::failing_over()], Screen::Cluster);
+    let m = at((20, 5), &[fixtures::failing_over()], Screen::Cluster);
     let shown = text(&m);
     snapshot("too_small".into(), shown.clone());
     assert!(
@@ -520,7 +522,7 @@ fn a_tiny_terminal_shows_a_notice() {
 /// A stale view is shown as UNKNOWN with a dashed border, and its ages keep counting.
 #[test]
 fn a_stale_view_is_clearly_marked() {
-    let mut m = at((80, 24), &[night::pay_ledger()], Screen::Cluster);
+    let mut m = at((80, 24), &[fixtures::pay_ledger()], Screen::Cluster);
     feed(&mut m, 42_000, Event::Tick);
     let shown = text(&m);
     assert!(shown.contains("? UNKNOWN") && shown.contains("STALE 42 s"), "{shown}");
@@ -532,7 +534,7 @@ fn a_stale_view_is_clearly_marked() {
 /// A simulated cluster is marked by its border and a label, even without colour.
 #[test]
 fn a_simulated_cluster_has_a_label_and_its_own_border() {
-    let mut view = night::pay_ledger();
+    let mut view = fixtures::pay_ledger();
     view.simulated = true;
     view.environment = "LAB".into();
     let shown = text(&at((80, 24), &[view], Screen::Cluster));
@@ -542,7 +544,7 @@ fn a_simulated_cluster_has_a_label_and_its_own_border() {
 /// The layout is stable: two frames of a countdown differ only in their digits.
 #[test]
 fn nothing_jumps_while_a_countdown_passes() {
-    let mut m = at((80, 24), &[night::failing_over()], Screen::Cluster);
+    let mut m = at((80, 24), &[fixtures::failing_over()], Screen::Cluster);
     let before = text(&m);
     m.moment = moment(1_900);
     let after = text(&m);
@@ -555,7 +557,7 @@ fn nothing_jumps_while_a_countdown_passes() {
 /// The SVG positions each character, so that browsers do not stretch the text.
 #[test]
 fn an_svg_export_positions_each_character() {
-    let m = at((80, 24), &[night::failing_over()], Screen::Cluster);
+    let m = at((80, 24), &[fixtures::failing_over()], Screen::Cluster);
     let svg = export::svg(&draw(&m), &m.theme);
     assert!(!svg.contains("textLength"), "lengths stretch letters");
     for line in svg.lines().filter(|l| l.starts_with("<text")) {
@@ -588,7 +590,7 @@ fn every_verdict_and_state_has_its_glyph_and_word() {
             Verdict::Suspect,
             Verdict::Failed,
         ] {
-            let mut view = night::pay_ledger();
+            let mut view = fixtures::pay_ledger();
             view.nodes[2].verdict = verdict;
             let mut m = at((80, 24), &[view], Screen::Cluster);
             m.glyphs = glyphs;
@@ -600,7 +602,7 @@ fn every_verdict_and_state_has_its_glyph_and_word() {
             ClusterState::Degraded,
             ClusterState::Critical,
         ] {
-            let mut view = night::pay_ledger();
+            let mut view = fixtures::pay_ledger();
             view.state = state;
             let mut m = at((80, 24), &[view], Screen::Cluster);
             m.glyphs = glyphs;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// The rooms in the order of `src/lib.rs`: a room uses only rooms that stand above it. `cli` knows
 /// all.
-const ROOMS: &[&str] = &[
+const LAYERS: &[&str] = &[
     "model",
     "config",
     "lease",
@@ -58,10 +58,10 @@ fn sources() -> Vec<(PathBuf, String)> {
     found.into_iter().map(|path| (path.clone(), std::fs::read_to_string(&path).unwrap())).collect()
 }
 
-fn room(path: &Path) -> Option<String> {
+fn layer(path: &Path) -> Option<String> {
     let part = path.strip_prefix("src").unwrap().iter().next()?.to_str()?;
     let name = part.strip_suffix(".rs").unwrap_or(part);
-    ROOMS.contains(&name).then(|| name.to_owned())
+    LAYERS.contains(&name).then(|| name.to_owned())
 }
 
 /// Rooms named in one line of code: `crate::x` and `crate::{x, y}`.
@@ -81,10 +81,10 @@ fn named(line: &str) -> Vec<String> {
 }
 
 fn violations(sources: &[(PathBuf, String)]) -> Vec<String> {
-    let place = |room: &str| ROOMS.iter().position(|r| *r == room);
+    let place = |layer: &str| LAYERS.iter().position(|r| *r == layer);
     let mut wrong = vec![];
     for (path, text) in sources {
-        let Some(from) = room(path) else { continue };
+        let Some(from) = layer(path) else { continue };
         for (number, line) in
             text.lines().enumerate().filter(|(_, l)| !l.trim_start().starts_with("//"))
         {
@@ -104,7 +104,7 @@ fn violations(sources: &[(PathBuf, String)]) -> Vec<String> {
 }
 
 #[test]
-fn imports_run_down_the_list_of_rooms() {
+fn a_module_imports_only_lower_layers() {
     let wrong = violations(&sources());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let planted = vec![(
@@ -126,7 +126,7 @@ fn every_file_says_what_it_is_for() {
 }
 
 #[test]
-fn pure_rooms_have_their_lock_at_the_door() {
+fn pure_modules_deny_clocks_and_hash_maps() {
     for door in [
         "src/lease/mod.rs",
         "src/engine/mod.rs",

@@ -61,12 +61,12 @@ impl Files {
     }
 
     /// The simulated cluster; `None` without `--cluster`.
-    pub(super) fn stand(&self) -> Result<Option<WarmCluster>> {
-        self.stand_for(&Proposal::default())
+    pub(super) fn warm_cluster(&self) -> Result<Option<WarmCluster>> {
+        self.warm_cluster_for(&Proposal::default())
     }
 
     /// Like `stand`, warmed up for this request. It uses the real wall clock, for date-based rules.
-    pub(super) fn stand_for(&self, wanted: &Proposal) -> Result<Option<WarmCluster>> {
+    pub(super) fn warm_cluster_for(&self, wanted: &Proposal) -> Result<Option<WarmCluster>> {
         let Some((cluster, policy)) = self.read()? else { return Ok(None) };
         let usual = Conditions::default();
         // Fewer heartbeats keep five simulated minutes of a large cluster cheap.

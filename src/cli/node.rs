@@ -218,7 +218,7 @@ fn restart(asked: &Restart) -> Result<Outcome> {
         let change = client.change_node(NodeChange::Restart, &node, &asked.reason, None);
         Ok::<_, color_eyre::Report>(change.await?)
     })?;
-    said(ended)
+    print_change(ended)
 }
 
 fn change(one: &Change, what: NodeChange) -> Result<Outcome> {
@@ -232,11 +232,11 @@ fn change(one: &Change, what: NodeChange) -> Result<Outcome> {
         let client = IdentityArguments::client(&identity)?;
         Ok::<_, color_eyre::Report>(client.change_node(what, &node, &one.reason, signer).await?)
     })?;
-    said(ended)
+    print_change(ended)
 }
 
 /// Prints the result of a node change and converts it to an outcome.
-pub(super) fn said(ended: Changed) -> Result<Outcome> {
+pub(super) fn print_change(ended: Changed) -> Result<Outcome> {
     Ok(match ended {
         Changed::Done(words) => {
             say!("{}", super::output::text(&words));
@@ -379,7 +379,9 @@ fn commit_alone(asked: &CommitAlone) -> Result<Outcome> {
     signed.approvals.push(approve(&identity, signed.order.digest(), &signed.order.reason)?);
     match &asked.sign {
         Some(path) => signed.write(path, "commit-alone"),
-        None => said(runtime.block_on(client.commit_alone(signed.order, signed.approvals))?),
+        None => {
+            print_change(runtime.block_on(client.commit_alone(signed.order, signed.approvals))?)
+        }
     }
 }
 

@@ -197,7 +197,7 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
         output::PLAN.may_overwrite(path)?;
     }
     let wanted = arguments.wanted.proposal();
-    if let Some(stand) = arguments.files.with(&arguments.person)?.stand_for(&wanted)? {
+    if let Some(stand) = arguments.files.with(&arguments.person)?.warm_cluster_for(&wanted)? {
         return Ok(match stand.propose(PersonOrder::Propose(wanted.clone())) {
             Ok(plan) => {
                 let drawn = PlanSource { files: arguments.files.with(&arguments.person)?, wanted };
@@ -318,7 +318,9 @@ fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Out
         );
         return Ok(Outcome::Usage);
     }
-    let Some(stand) = drawn.files.stand_for(&drawn.wanted)? else { return Ok(Outcome::Usage) };
+    let Some(stand) = drawn.files.warm_cluster_for(&drawn.wanted)? else {
+        return Ok(Outcome::Usage);
+    };
     let (plan, outcome) = match stand.carry_out(PersonOrder::Propose(drawn.wanted.clone())) {
         Ok(done) => done,
         Err(why) => {

@@ -98,7 +98,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
                 return Ok(Outcome::Refused);
             }
         };
-        let look = look(&config, &postgres, arguments, &own).await;
+        let look = inspect(&config, &postgres, arguments, &own).await;
         match Format::or_default(arguments.output) {
             Format::Json => output::json(&look),
             Format::Table => table(&look),
@@ -126,7 +126,7 @@ fn word(member: &Member) -> String {
     member.incarnation.to_string().chars().take(8).collect()
 }
 
-async fn look(
+async fn inspect(
     config: &AgentConfig,
     postgres: &PostgresConfig,
     arguments: &Arguments,

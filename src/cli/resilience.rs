@@ -77,7 +77,8 @@ pub(super) fn warn(path: &Path) -> Result<(), Problem> {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let losses = match (&arguments.config, arguments.files.with(&arguments.person)?.stand()?) {
+    let losses = match (&arguments.config, arguments.files.with(&arguments.person)?.warm_cluster()?)
+    {
         (Some(path), _) => from_files(&PlaneConfig::read(path)?),
         (None, Some(stand)) => {
             stand.domain_losses(&Places { planes: vec![None], ..Places::default() })

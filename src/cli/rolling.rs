@@ -282,7 +282,7 @@ impl Walk<'_> {
                 tokio::time::sleep(POLL).await;
                 continue;
             }
-            return Ok(match node::said(ended)? {
+            return Ok(match node::print_change(ended)? {
                 Outcome::Done => match self.wait_until_healthy().await {
                     Ok(()) => Outcome::Done,
                     Err(outcome) => outcome,

@@ -68,16 +68,16 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         return list();
     }
     if let Some(range) = &arguments.days {
-        return days(range, chaos::day);
+        return run_seeds(range, chaos::day);
     }
     if let Some(range) = &arguments.region_days {
-        return days(range, chaos::regions::day);
+        return run_seeds(range, chaos::regions::day);
     }
     if let Some(range) = &arguments.sharing_days {
-        return days(range, sharing::day);
+        return run_seeds(range, sharing::day);
     }
     if let Some(range) = &arguments.unattended_days {
-        return days(range, unattended::day);
+        return run_seeds(range, unattended::day);
     }
     let (path, text) = source(&arguments.scenario)?;
     if arguments.print {
@@ -390,7 +390,7 @@ fn print_forecast(f: &Forecast, arguments: &Arguments) {
 /// One worker's totals: runs, acknowledged writes, events, violations and recovery options.
 type Sum = (u64, u64, u64, Vec<String>, Walked);
 
-fn days(range: &str, live: fn(u64, bool) -> chaos::Day) -> Result<Outcome> {
+fn run_seeds(range: &str, live: fn(u64, bool) -> chaos::Day) -> Result<Outcome> {
     let one = || range.parse::<u64>().ok().map(|seed| (seed, seed.saturating_add(1)));
     let several = |(a, b): (&str, &str)| Some((a.parse::<u64>().ok()?, b.parse::<u64>().ok()?));
     let parsed = range.split_once('-').map_or_else(one, several).filter(|(from, to)| from < to);
@@ -488,7 +488,10 @@ mod tests {
     #[test]
     fn invalid_seed_ranges_are_refused() {
         for range in ["5-1", "7-7", "x", "1-", ""] {
-            assert!(days(range, |_, _| unreachable!("nothing is played")).is_err(), "{range:?}");
+            assert!(
+                run_seeds(range, |_, _| unreachable!("nothing is played")).is_err(),
+                "{range:?}"
+            );
         }
     }
 }

@@ -45,7 +45,7 @@ struct Status<'a> {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let stand = arguments.files.with(&arguments.person)?.stand()?;
+    let stand = arguments.files.with(&arguments.person)?.warm_cluster()?;
     let (view, own) = match &stand {
         Some(stand) => (stand.view(), None),
         None => match fetch_view(&arguments.person) {
@@ -168,7 +168,7 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
     say!("{epoch} {}  {who}  phase {}  from {}", view.epoch, view.phase.phase.word(), view.source);
     say!("");
     node_table(view);
-    super::why::ways(&view.phase);
+    super::why::print_recovery_options(&view.phase);
     say!("");
     if !view.planes.is_empty() {
         let planes: Vec<String> = view.planes.iter().map(ToString::to_string).collect();

@@ -56,7 +56,7 @@ pub(super) struct AcknowledgeArguments {
 }
 
 pub(super) fn why(arguments: &WhyArguments) -> Result<Outcome> {
-    let explanation = match arguments.files.with(&arguments.person)?.stand()? {
+    let explanation = match arguments.files.with(&arguments.person)?.warm_cluster()? {
         Some(stand) => stand.explain(),
         None => {
             let identity = arguments.person.identity()?;
@@ -109,7 +109,7 @@ fn table(e: &Explanation, within: &str) {
     if let Some(loss) = &e.loss {
         say!("data loss of a failover now: {loss}");
     }
-    ways(&e.phase);
+    print_recovery_options(&e.phase);
     say!("");
     say!("node health");
     for node in &e.nodes {
@@ -176,7 +176,7 @@ fn table(e: &Explanation, within: &str) {
 }
 
 /// Prints the recovery options of an unhealthy cluster, each with its command.
-pub(super) fn ways(phase: &PhaseView) {
+pub(super) fn print_recovery_options(phase: &PhaseView) {
     if phase.ways_out.is_empty() {
         return;
     }
@@ -191,7 +191,7 @@ pub(super) fn ways(phase: &PhaseView) {
 }
 
 pub(super) fn verify(arguments: &VerifyArguments) -> Result<Outcome> {
-    if let Some(stand) = arguments.files.with(&arguments.person)?.stand()? {
+    if let Some(stand) = arguments.files.with(&arguments.person)?.warm_cluster()? {
         let (parts, confidence) = stand.verify_by_a_write();
         return Ok(verified(&parts, confidence, arguments.output));
     }

@@ -10,7 +10,7 @@ use super::planes::Planes;
 use super::problem::Spanned;
 use super::redis::{RedisConfig, RedisEntry, SentinelConfig};
 pub use super::sources::Sources;
-use super::{Allowlist, Problem, TlsFiles, beside, real};
+use super::{Allowlist, Problem, TlsFiles, real, relative_to};
 use crate::model::topology::{Cluster, Node, Policy, Role};
 use crate::model::{DatabaseKind, NodeId, Span};
 
@@ -298,18 +298,18 @@ impl AgentConfig {
     /// A [`Problem`] with file, line, column and the nearest valid word.
     pub fn read(path: &Path) -> Result<Self, Problem> {
         let file: File = super::read(path)?;
-        let allowlist = beside(path, &file.allowlist);
+        let allowlist = relative_to(path, &file.allowlist);
         let rbac = super::rbac_file(path, file.rbac.as_deref(), &allowlist);
         let sources = Sources::of([
             ("agent.yaml", super::whole(path)),
-            ("cluster.yaml", beside(path, &file.cluster)),
-            ("policy.yaml", beside(path, &file.policy)),
+            ("cluster.yaml", relative_to(path, &file.cluster)),
+            ("policy.yaml", relative_to(path, &file.policy)),
             ("rbac.yaml", super::watched_rbac(rbac.as_deref(), &allowlist)),
             ("allowlist.yaml", allowlist.clone()),
         ]);
-        let cluster = super::cluster::read(&beside(path, &file.cluster))?;
+        let cluster = super::cluster::read(&relative_to(path, &file.cluster))?;
         let sources = sources.with_layers(&cluster);
-        let policy = super::policy::read(&beside(path, &file.policy), &cluster)?;
+        let policy = super::policy::read(&relative_to(path, &file.policy), &cluster)?;
         let allowlist = Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?;
         let Some(node) = cluster.node(&NodeId::new(&file.node_id.value)).cloned() else {
             let known: Vec<_> = cluster.nodes.iter().map(|n| n.node_id.as_str()).collect();
@@ -353,8 +353,8 @@ impl AgentConfig {
             };
             routes.insert(peer.node_id.clone(), route);
         }
-        let state_dir = beside(path, &file.state_dir.value);
-        let data_dir = file.postgres.as_ref().map(|p| beside(path, &p.data_dir));
+        let state_dir = relative_to(path, &file.state_dir.value);
+        let data_dir = file.postgres.as_ref().map(|p| relative_to(path, &p.data_dir));
         if data_dir.is_some_and(|data| real(&state_dir).starts_with(real(&data))) {
             let what = "state_dir is inside data_dir: a clone or a rewind would delete it, and \
                         this node's votes with it. Stop the agent, move the directory and its \
@@ -366,8 +366,10 @@ impl AgentConfig {
             .redis
             .zip(node.redis_port)
             .map(|(entry, port)| entry.resolve(path, &state_dir, port));
-        let others =
-            [Some(state_dir.clone()), file.postgres.as_ref().map(|p| beside(path, &p.data_dir))];
+        let others = [
+            Some(state_dir.clone()),
+            file.postgres.as_ref().map(|p| relative_to(path, &p.data_dir)),
+        ];
         if let Some(redis) = &redis
             && others.iter().flatten().any(|other| {
                 real(&redis.data_dir).starts_with(real(other)) && other != &state_dir
@@ -379,15 +381,15 @@ impl AgentConfig {
             return Err(Problem::at(path, &file.resource, what));
         }
         let postgres = file.postgres.map(|p| PostgresConfig {
-            bin_dir: p.bin_dir.map(|folder| beside(path, &folder)),
-            data_dir: beside(path, &p.data_dir),
-            config_file: p.config_file.map(|f| beside(path, &f)),
-            log_file: p.log_file.map(|f| beside(path, &f)),
-            socket_dir: beside(path, &p.socket_dir),
+            bin_dir: p.bin_dir.map(|folder| relative_to(path, &folder)),
+            data_dir: relative_to(path, &p.data_dir),
+            config_file: p.config_file.map(|f| relative_to(path, &f)),
+            log_file: p.log_file.map(|f| relative_to(path, &f)),
+            socket_dir: relative_to(path, &p.socket_dir),
             port: node.postgres_port,
             user: p.user,
             database: p.database,
-            replication_passfile: p.replication_passfile.map(|f| beside(path, &f)),
+            replication_passfile: p.replication_passfile.map(|f| relative_to(path, &f)),
             replication_options: p.replication_options,
             initdb_args: p.initdb_args,
             forks_max_mb: p.forks_max_mb.0,
@@ -402,7 +404,7 @@ impl AgentConfig {
             listen: file.listen,
             http: file.http,
             plane: file.plane.map(|planes| planes.0),
-            tls: file.tls.beside(path),
+            tls: file.tls.relative_to(path),
             resource: file.resource.value,
             postgres,
             redis,

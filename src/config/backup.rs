@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::number::SecondsUpTo;
 use super::problem::Spanned;
 use super::routes::within;
-use super::{Problem, beside, names};
+use super::{Problem, names, relative_to};
 use crate::model::backup::BackupSettings;
 use crate::model::topology::Cluster;
 use crate::model::{DatabaseKind, Span};
@@ -49,7 +49,7 @@ impl BackupEntry {
         }
         Ok(BackupSettings {
             stanza: self.stanza.value.clone(),
-            config: self.config.as_ref().map(|file| beside(path, file)),
+            config: self.config.as_ref().map(|file| relative_to(path, file)),
             max_age: Span::secs(within(
                 path,
                 ("max_age_s", &self.max_age_s),
@@ -65,7 +65,7 @@ impl BackupEntry {
                 .clone()
                 .unwrap_or_else(|| "SELECT count(*) FROM pg_catalog.pg_class".into()),
             verify_database: self.verify_database.clone(),
-            scratch_dir: self.scratch_dir.as_ref().map(|directory| beside(path, directory)),
+            scratch_dir: self.scratch_dir.as_ref().map(|directory| relative_to(path, directory)),
         })
     }
 }

@@ -378,7 +378,7 @@ fn service(path: &Path, file: &File) -> Result<Option<Service>, Problem> {
     }
     Ok(Some(Service {
         health_path: Some(health_path.value.clone()),
-        ca: ca.as_ref().map(|ca| super::beside(path, ca)),
+        ca: ca.as_ref().map(|ca| super::relative_to(path, ca)),
     }))
 }
 

@@ -99,7 +99,7 @@ impl Merged {
         };
         let directory = global.tree["layers"]
             .as_str()
-            .map(|named| super::beside(&super::real(path), Path::new(named)));
+            .map(|named| super::relative_to(&super::real(path), Path::new(named)));
         let directory = directory.filter(|directory| directory.is_dir());
         let directory = directory.ok_or_else(|| {
             wrong(&global, "layers", "layers must name an existing directory".into())

@@ -100,7 +100,7 @@ pub(crate) fn read_limited(path: &Path, limit: u64) -> Result<String, Problem> {
 fn named_or_present(file: &Path, named: Option<&Path>, default: PathBuf) -> Option<PathBuf> {
     let absent = |e: std::io::Error| e.kind() == std::io::ErrorKind::NotFound;
     match named {
-        Some(named) => Some(beside(file, named)),
+        Some(named) => Some(relative_to(file, named)),
         None if default.symlink_metadata().is_err_and(absent) => {
             warn_of_misnamed(&default);
             None
@@ -148,7 +148,7 @@ pub fn real(path: &Path) -> PathBuf {
 }
 
 /// A path in a file is relative to that file.
-fn beside(file: &Path, path: &Path) -> PathBuf {
+fn relative_to(file: &Path, path: &Path) -> PathBuf {
     let path = match file.parent() {
         Some(folder) if path.is_relative() => folder.join(path),
         _ => path.to_owned(),
@@ -186,11 +186,11 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    fn beside(self, file: &Path) -> Self {
+    fn relative_to(self, file: &Path) -> Self {
         Self {
-            ca: beside(file, &self.ca),
-            cert: beside(file, &self.cert),
-            key: beside(file, &self.key),
+            ca: relative_to(file, &self.ca),
+            cert: relative_to(file, &self.cert),
+            key: relative_to(file, &self.key),
         }
     }
 }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::number::{Days, Decimal, Facility, Seconds};
 use super::problem::Spanned;
 use super::secret::{Secret, SecretEntry};
-use super::{Problem, beside, names};
+use super::{Problem, names, relative_to};
 use crate::model::Span;
 use crate::model::notification::{EventKind, Severity};
 
@@ -418,7 +418,7 @@ fn channel(path: &Path, entry: &ChannelEntry) -> Result<Channel, Problem> {
     Ok(Channel {
         name: entry.name.value.clone(),
         target,
-        ca: entry.ca.as_ref().map(|ca| beside(path, ca)),
+        ca: entry.ca.as_ref().map(|ca| relative_to(path, ca)),
         certificate: entry
             .syslog
             .as_ref()
@@ -435,7 +435,7 @@ fn certificate(path: &Path, syslog: &SyslogEntry) -> Result<Option<(PathBuf, Pat
     match (&syslog.cert, &syslog.key) {
         (None, None) => Ok(None),
         (Some(cert), Some(key)) if syslog.transport == Some(SyslogTransport::Tls) => {
-            Ok(Some((beside(path, &cert.value), beside(path, &key.value))))
+            Ok(Some((relative_to(path, &cert.value), relative_to(path, &key.value))))
         }
         (Some(one), _) | (_, Some(one)) => {
             Err(Problem::at(path, one, "a client certificate needs cert, key and transport: tls"))

@@ -12,7 +12,7 @@ use super::problem::Spanned;
 use super::rbac::Rbac;
 use super::sources::{Sources, Texts};
 use super::store::{StoreConfig, StoreEntry};
-use super::{Allowlist, Problem, TlsFiles, beside};
+use super::{Allowlist, Problem, TlsFiles, relative_to};
 use crate::model::ClusterId;
 use crate::model::topology::{Cluster, Policy};
 
@@ -196,13 +196,13 @@ impl PlaneFiles {
             }
             limit => limit.as_ref().and_then(|limit| limit.value.0.try_into().ok()).unwrap_or(8),
         };
-        let allowlist = beside(path, &file.allowlist);
+        let allowlist = relative_to(path, &file.allowlist);
         let rbac = super::rbac_file(path, file.rbac.as_deref(), &allowlist);
         let allowlist = Allowlist::read_with_rbac(&allowlist, rbac.as_deref())?;
         let read = |id: ClusterId| (id.clone(), file.config(path, Some((&id, &directory))));
         Ok(Self {
             file: super::whole(path),
-            state_dir: beside(path, &file.state_dir),
+            state_dir: relative_to(path, &file.state_dir),
             store: StoreConfig::check(path, file.store.as_ref(), file.region.as_ref())?,
             clusters: subdirectories(&directory)?.into_iter().map(read).collect(),
             directory: Some(Directory {
@@ -212,7 +212,7 @@ impl PlaneFiles {
             }),
             http: check_http(path, file.http.as_ref())?,
             listen: file.listen,
-            tls: file.tls.beside(path),
+            tls: file.tls.relative_to(path),
         })
     }
 }
@@ -247,7 +247,7 @@ impl File {
     fn directory(&self, path: &Path) -> Result<Option<PathBuf>, Problem> {
         match (&self.cluster, &self.clusters) {
             (Some(_), None) => Ok(None),
-            (None, Some(directory)) => Ok(Some(beside(path, directory))),
+            (None, Some(directory)) => Ok(Some(relative_to(path, directory))),
             _ => Err(Problem::line(path, 1, 1, "expected exactly one of cluster and clusters")),
         }
     }
@@ -264,10 +264,10 @@ impl File {
         let own = |name: &str| {
             home.as_ref().and_then(|home| super::named_or_present(path, None, home.join(name)))
         };
-        let named = |named: &Option<PathBuf>| named.as_ref().map(|named| beside(path, named));
+        let named = |named: &Option<PathBuf>| named.as_ref().map(|named| relative_to(path, named));
         let optional = |name: &str, named: &Option<PathBuf>| {
             own(name).or_else(|| {
-                super::named_or_present(path, named.as_deref(), beside(path, Path::new(name)))
+                super::named_or_present(path, named.as_deref(), relative_to(path, Path::new(name)))
             })
         };
         let in_home = |name: &str| home.as_ref().map(|home| home.join(name));
@@ -276,12 +276,12 @@ impl File {
             in_home("cluster.yaml").or(named(&self.cluster)).ok_or_else(|| missing("cluster"))?;
         let policy = own("policy.yaml").or(named(&self.policy)).or(in_home("policy.yaml"));
         let policy = policy.ok_or_else(|| missing("policy"))?;
-        let shared = beside(path, &self.allowlist);
+        let shared = relative_to(path, &self.allowlist);
         let rbac =
             own("rbac.yaml").or_else(|| super::rbac_file(path, self.rbac.as_deref(), &shared));
         let allowlist = own("allowlist.yaml").unwrap_or(shared);
         let channels = optional("notifications.yaml", &self.notifications);
-        let usual = beside(path, Path::new("notifications.yaml"));
+        let usual = relative_to(path, Path::new("notifications.yaml"));
         let probes = optional("probes.yaml", &self.probes);
         let sources = Sources::of([
             ("probes.yaml", probes.clone().unwrap_or(usual.with_file_name("probes.yaml"))),
@@ -295,7 +295,7 @@ impl File {
         let cluster = super::cluster::read(&cluster_file)?;
         super::cluster::check_single_writer(path, &cluster)?;
         let sources = sources.with_layers(&cluster);
-        let mut state_dir = beside(path, &self.state_dir);
+        let mut state_dir = relative_to(path, &self.state_dir);
         if let Some((id, _)) = of {
             if *id != cluster.cluster_id {
                 let what = format!(
@@ -325,7 +325,7 @@ impl File {
             host: self.host.clone(),
             listen: self.listen.clone(),
             http: check_http(path, self.http.as_ref())?,
-            tls: self.tls.clone().beside(path),
+            tls: self.tls.clone().relative_to(path),
             simulated: self.simulated,
             cluster,
             sources,

@@ -10,7 +10,7 @@ use super::number::{Decimal, Millis, Whole};
 use super::problem::Spanned;
 use super::routes::{LoginEntry, within};
 use super::secret::{Secret, SecretEntry};
-use super::{Problem, beside, names};
+use super::{Problem, names, relative_to};
 use crate::model::Span;
 use crate::model::probe::Limits;
 use crate::model::route::Login;
@@ -258,7 +258,7 @@ fn check(path: &Path, entry: &ProbeEntry) -> Result<Check, Problem> {
         Ok::<_, Problem>(Request {
             url: plain.ok_or_else(invalid)?,
             authorization,
-            ca: ca.as_ref().map(|ca| beside(path, ca)),
+            ca: ca.as_ref().map(|ca| relative_to(path, ca)),
         })
     };
     let query = |query: &Spanned<String>| match query.value.trim() {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::{TlsFiles, beside};
+use super::{TlsFiles, relative_to};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -53,16 +53,16 @@ pub struct RedisConfig {
 
 impl RedisEntry {
     pub(super) fn resolve(self, file: &Path, state_dir: &Path, port: u16) -> RedisConfig {
-        let whole = |path: Option<PathBuf>| path.map(|path| beside(file, &path));
+        let whole = |path: Option<PathBuf>| path.map(|path| relative_to(file, &path));
         RedisConfig {
-            data_dir: beside(file, &self.data_dir),
+            data_dir: relative_to(file, &self.data_dir),
             config_file: whole(self.config_file),
             program: whole(self.program),
             socket: whole(self.socket).unwrap_or_else(|| state_dir.join("redis.sock")),
             port,
             user: self.user,
             password_file: whole(self.password_file),
-            tls: self.tls.map(|tls| tls.beside(file)),
+            tls: self.tls.map(|tls| tls.relative_to(file)),
         }
     }
 }
@@ -86,8 +86,8 @@ pub struct SentinelConfig {
 impl SentinelConfig {
     pub(super) fn resolve(self, file: &Path) -> Self {
         Self {
-            password_file: self.password_file.map(|path| beside(file, &path)),
-            tls: self.tls.map(|tls| tls.beside(file)),
+            password_file: self.password_file.map(|path| relative_to(file, &path)),
+            tls: self.tls.map(|tls| tls.relative_to(file)),
             ..self
         }
     }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::number::{Millis, Seconds};
 use super::problem::Spanned;
-use super::{Problem, beside, names};
+use super::{Problem, names, relative_to};
 use crate::model::route::{Backend, DnsName, Login, Method, Pooler, Route, VirtualIp};
 use crate::model::topology::Cluster;
 use crate::model::{DatabaseKind, NodeId, Span};
@@ -130,7 +130,7 @@ impl LoginEntry {
     pub(super) fn check(&self, path: &Path) -> Result<Login, Problem> {
         let (host, port) = names::host_and_port(path, &self.address, "address")?;
         let [password_file, ca] = [&self.password_file, &self.ca]
-            .map(|file| file.as_ref().map(|file| beside(path, file)));
+            .map(|file| file.as_ref().map(|file| relative_to(path, file)));
         Ok(Login {
             host,
             port,
@@ -205,9 +205,9 @@ fn route(path: &Path, entry: &RouteEntry, cluster: &Cluster) -> Result<Route, Pr
             (None, Some(entry), None, None, None) => {
                 names::id(path, &entry.backend, "backend")?;
                 Method::Haproxy(Backend {
-                    socket: beside(path, &entry.socket),
+                    socket: relative_to(path, &entry.socket),
                     name: entry.backend.value.clone(),
-                    state_file: entry.state_file.as_ref().map(|file| beside(path, file)),
+                    state_file: entry.state_file.as_ref().map(|file| relative_to(path, file)),
                 })
             }
             (None, None, Some(entry), None, None) => Method::Dns(dns(path, entry)?),
@@ -295,7 +295,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
             ));
         }
     }
-    let own_password = entry.admin_password_file.as_ref().map(|file| beside(path, file));
+    let own_password = entry.admin_password_file.as_ref().map(|file| relative_to(path, file));
     let admin = Login {
         user: entry.admin_user.clone().or(client.user.clone()),
         password_file: own_password
@@ -305,7 +305,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
     };
     Ok(Pooler {
         admin,
-        file: beside(path, &entry.file),
+        file: relative_to(path, &entry.file),
         databases,
         read_only: entry.read_only.clone(),
         pause_budget: Span::millis(within(
@@ -333,7 +333,7 @@ fn dns(path: &Path, entry: &DnsEntry) -> Result<DnsName, Problem> {
     Ok(DnsName {
         server: names::host_and_port(path, &entry.server, "server")?,
         name: name.to_owned(),
-        key_file: beside(path, &entry.key_file),
+        key_file: relative_to(path, &entry.key_file),
         ttl_s: entry.ttl_s.map_or(5, |ttl| ttl.0),
     })
 }

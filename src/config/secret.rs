@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use super::problem::Spanned;
-use super::{Problem, beside};
+use super::{Problem, relative_to};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -35,7 +35,7 @@ impl Secret {
     pub(super) fn check(path: &Path, entry: &Spanned<SecretEntry>) -> Result<Self, Problem> {
         let SecretEntry { file, env, command } = &entry.value;
         match (file, env, command.as_deref()) {
-            (Some(file), None, None) => Ok(Self::File(beside(path, file))),
+            (Some(file), None, None) => Ok(Self::File(relative_to(path, file))),
             (None, Some(name), None) => Ok(Self::Env(name.clone())),
             (None, None, Some([program, arguments @ ..])) => {
                 Ok(Self::Command(self::program(path, program), arguments.to_vec()))
@@ -50,7 +50,7 @@ impl Secret {
 /// A program that the file `path` names. One with a `/` is relative to that file.
 pub(super) fn program(path: &Path, program: &str) -> String {
     match program.contains('/') {
-        true => beside(path, Path::new(program)).display().to_string(),
+        true => relative_to(path, Path::new(program)).display().to_string(),
         false => program.to_owned(),
     }
 }

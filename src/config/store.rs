@@ -9,7 +9,7 @@ use super::notifications::is_loopback;
 use super::number::SecondsUpTo;
 use super::problem::Spanned;
 use super::secret::{Secret, SecretEntry};
-use super::{Problem, beside};
+use super::{Problem, relative_to};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -171,7 +171,7 @@ fn check_etcd(
         Some(Regions::All(all)) => vec![all.clone()],
         None => vec![],
     };
-    let file = |name: &Option<PathBuf>| name.as_ref().map(|name| beside(path, name));
+    let file = |name: &Option<PathBuf>| name.as_ref().map(|name| relative_to(path, name));
     let endpoints = entry.endpoints.iter().map(|url| check_endpoint(path, url, entry.ca.is_some()));
     let password = entry.password.as_ref().map(|entry| Secret::check(path, entry)).transpose()?;
     Ok(EtcdConfig {

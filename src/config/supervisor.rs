@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::beside;
+use super::relative_to;
 use crate::model::supervised::{Supervisor, Tool};
 
 /// Checks the section, and makes its paths relative to `file`.
@@ -48,7 +48,7 @@ pub fn check(file: &Path, mut section: Supervisor) -> Result<Supervisor, String>
     }
     let Supervisor { password_file, redis_password_file, ca, cert, key, .. } = &mut section;
     for path in [password_file, redis_password_file, ca, cert, key].into_iter().flatten() {
-        *path = beside(file, path);
+        *path = relative_to(file, path);
     }
     Ok(section)
 }

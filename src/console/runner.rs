@@ -88,7 +88,7 @@ const COUNTDOWN: Span = Span::millis(200);
 struct PlaneConnection {
     identity: Arc<Identity>,
     /// Sends changes; `None` in a read-only console.
-    hands: Option<CommandExecutor>,
+    executor: Option<CommandExecutor>,
     /// Triggers an immediate reconnection attempt.
     now: Arc<Notify>,
 }
@@ -97,7 +97,7 @@ struct Runner {
     model: Model,
     terminal: Terminal<Paint<std::io::Stdout>>,
     /// One for each entry of `Model::doors`.
-    ways: Vec<PlaneConnection>,
+    connections: Vec<PlaneConnection>,
     read_only: bool,
     events: mpsc::Sender<Event>,
     /// Receives the clusters that each plane lists.
@@ -163,7 +163,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     let mut runner = Runner {
         model,
         terminal,
-        ways: vec![],
+        connections: vec![],
         read_only: options.read_only,
         events,
         discoveries,
@@ -287,7 +287,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     terminal::mouse(false);
     drop(guard);
     for seen in runner.model.clusters.values() {
-        if let Some(way) = runner.ways.get(seen.door) {
+        if let Some(way) = runner.connections.get(seen.door) {
             saved::save_view(&saved::key(&way.identity), &seen.view);
         }
     }
@@ -330,7 +330,7 @@ fn restore_views(model: &mut Model, source: &Source, cluster: Option<String>, re
         model.doors = identities.iter().map(|of| Door::of(of, read_only)).collect();
         // Show the saved views, with their real age, until the planes respond.
         for (door, identity) in identities.iter().enumerate() {
-            if let Some(seen) = saved::picture(&saved::key(identity), model.moment, door) {
+            if let Some(seen) = saved::last_view(&saved::key(identity), model.moment, door) {
                 model.see(seen);
             }
         }
@@ -401,7 +401,9 @@ impl Runner {
         for identity in identities {
             // An identity that lists `agents` belongs to one cluster.
             let has_several = identity.agents.is_empty() || !identity.clusters.is_empty();
-            if has_several && self.ways.iter().all(|way| way.identity.plane != identity.plane) {
+            if has_several
+                && self.connections.iter().all(|way| way.identity.plane != identity.plane)
+            {
                 tokio::spawn(link::discover(identity.clone(), self.discoveries.clone()));
             }
             self.add(identity);
@@ -415,14 +417,15 @@ impl Runner {
             (!self.read_only).then(|| CommandExecutor::of(door, &identity, self.events.clone()));
         let (identity, now) = (Arc::new(identity), Arc::new(Notify::new()));
         tokio::spawn(link::run(door, identity.clone(), self.events.clone(), now.clone()));
-        self.ways.push(PlaneConnection { identity, hands, now });
+        self.connections.push(PlaneConnection { identity, executor: hands, now });
     }
 
     /// Connects to those of a plane's clusters that have no connection yet.
     fn add_clusters(&mut self, identity: &Identity, clusters: Vec<ClusterId>) {
         let is_only = clusters.len() == 1;
         for id in clusters {
-            let mut of_plane = self.ways.iter().filter(|way| way.identity.plane == identity.plane);
+            let mut of_plane =
+                self.connections.iter().filter(|way| way.identity.plane == identity.plane);
             if !of_plane.any(|way| way.identity.cluster.as_ref().map_or(is_only, |own| *own == id))
             {
                 self.add(identity.for_cluster(id));
@@ -446,7 +449,7 @@ impl Runner {
     /// The connection of `cluster`, or of the current cluster if that is `None`.
     fn way(&self, cluster: Option<&ClusterId>) -> Option<&PlaneConnection> {
         let seen = cluster.map_or(self.model.seen(), |id| self.model.clusters.get(id));
-        self.ways.get(seen.map_or(0, |seen| seen.door))
+        self.connections.get(seen.map_or(0, |seen| seen.door))
     }
 
     fn escape(&mut self) {
@@ -499,7 +502,7 @@ impl Runner {
         match command {
             Command::Quit => self.quit = true,
             Command::Suspend => self.suspend(),
-            Command::Change(change) => match self.way(None).and_then(|way| way.hands.as_ref()) {
+            Command::Change(change) => match self.way(None).and_then(|way| way.executor.as_ref()) {
                 Some(hands) => hands.carry_out(change),
                 None => self.model.tell("this console is read-only", true),
             },
@@ -533,7 +536,7 @@ impl Runner {
                     self.model.tell("the drill's runner is busy; try again", true);
                 }
             }
-            Command::Retry => self.ways.iter().for_each(|way| way.now.notify_one()),
+            Command::Retry => self.connections.iter().for_each(|way| way.now.notify_one()),
             Command::Copy(text) => self.copy(&text),
             Command::CopyScreen => {
                 let text = self.screen(export::text);

@@ -52,7 +52,7 @@ fn saved_view_path(plane: &str) -> Option<PathBuf> {
 }
 
 /// Loads the saved view of `plane`, with its real age. `door` is the connection's index.
-pub(super) fn picture(plane: &str, moment: Moment, door: usize) -> Option<Seen> {
+pub(super) fn last_view(plane: &str, moment: Moment, door: usize) -> Option<Seen> {
     let bytes = std::fs::read(saved_view_path(plane)?).ok()?;
     let view: ClusterView = crate::wire::from_json(&bytes).ok()?;
     let old = Span::millis(u64::try_from(moment.wall.0 - view.made.0).unwrap_or(0));

@@ -472,7 +472,7 @@ mod tests {
         due.iter().for_each(|m| run.began(&m.cluster));
         due.iter().map(|m| m.cluster.to_string()).collect()
     }
-    fn moved() -> Standing {
+    fn plan_changes() -> Standing {
         Standing::Moved { confidence: 100, rto: None, loss: String::new() }
     }
 
@@ -481,11 +481,11 @@ mod tests {
         let mut run = run(FleetKind::RegionEvacuation, 5, 2, 2);
         assert_eq!(begin(&mut run), ["c0", "c1"]);
         assert!(run.due().is_empty(), "not more than two at once");
-        run.ended(&"c1".into(), moved());
+        run.ended(&"c1".into(), plan_changes());
         assert!(run.due().is_empty(), "the slower one holds the wave");
         run.failed(&"c0".into(), "refused".into());
         assert_eq!(begin(&mut run), ["c2", "c3"], "one failure is below the limit");
-        run.ended(&"c2".into(), moved());
+        run.ended(&"c2".into(), plan_changes());
         run.failed(&"c3".into(), "aborted".into());
         assert!(run.stopped.is_some() && run.due().is_empty());
         assert_eq!(run.standing[&"c4".into()], Standing::NotBegun);
@@ -504,9 +504,9 @@ mod tests {
         assert_eq!(is_due(&parts[2], &[&parts[0], &foreign]), Ok(false));
         (parts[1].standing, parts[1].stopped) = (Standing::NotBegun, Some("by its team".into()));
         assert_eq!(due(&parts, 2), Ok(true));
-        parts[1].standing = moved();
+        parts[1].standing = plan_changes();
         assert_eq!([2, 4].map(|at| due(&parts, at)), [Ok(true), Ok(false)]);
-        (parts[2].standing, parts[3].standing) = (moved(), parts[0].standing.clone());
+        (parts[2].standing, parts[3].standing) = (plan_changes(), parts[0].standing.clone());
         assert!(due(&parts, 4).unwrap_err().starts_with("2 of 5 role changes failed"));
     }
 
@@ -514,7 +514,7 @@ mod tests {
     fn a_warm_standby_plan_stops_at_the_first_failure() {
         let mut run = run(FleetKind::WarmStandby, 3, 9, 9);
         assert_eq!(begin(&mut run), ["c0"]);
-        run.ended(&"c0".into(), moved());
+        run.ended(&"c0".into(), plan_changes());
         assert_eq!(begin(&mut run), ["c1"]);
         run.failed(&"c1".into(), "no candidate".into());
         assert!(run.is_over() && run.due().is_empty());

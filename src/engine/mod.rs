@@ -393,7 +393,7 @@ impl Engine {
             || self.durable.run.is_some()
             || self.triggers.gathering_since.is_some();
         match input {
-            Input::Report(report) => judge |= self.assessor().hear(*report),
+            Input::Report(report) => judge |= self.assessor().receive(*report),
             Input::Reply { node, reply } => {
                 if let Err(why) = &reply.outcome {
                     judge = true;
@@ -449,11 +449,11 @@ impl Engine {
             }
             Input::Supervisor(event) => {
                 judge = true;
-                self.assessor().hear_supervisor(event);
+                self.assessor().receive_supervisor_event(event);
             }
             Input::Gates(gates) => {
                 judge = true;
-                self.rollouts().hear_gates(gates);
+                self.rollouts().receive_gates(gates);
             }
             Input::Wakeup => judge = true,
         }
@@ -504,7 +504,7 @@ impl Engine {
 
     /// Sets the simulation result of the pending plan, also for display only.
     pub fn show_rehearsal(&mut self, rehearsed: Option<Rehearsed>) {
-        self.simulated.rehearsed = rehearsed;
+        self.simulated.plan_simulation = rehearsed;
         self.view.take();
     }
 

@@ -131,5 +131,5 @@ pub(super) struct Simulated {
     /// The simulator's forecast for the current state.
     pub(super) forecast: Option<ForecastView>,
     /// The simulation of the pending plan.
-    pub(super) rehearsed: Option<Rehearsed>,
+    pub(super) plan_simulation: Option<Rehearsed>,
 }

@@ -55,13 +55,13 @@ pub(super) fn member(node: &str) -> Member {
 
 impl World {
     /// A healthy cluster with n1 as primary in epoch 2, and enough heartbeats for the detector.
-    pub(super) fn calm(strategy: Strategy) -> Self {
+    pub(super) fn steady(strategy: Strategy) -> Self {
         let (cluster, policy) = topology(strategy);
         let engine = Engine::new(cluster, policy, Timestamp(1), WallTime(0));
         let mut world =
             Self { engine, now: Timestamp(1), sequence: 0, sent: vec![], rules: vec![] };
         for _ in 0..40 {
-            world.everybody();
+            world.all_report();
         }
         assert_eq!(world.engine.view().state, ClusterState::Healthy, "{}", world.engine.view().why);
         world
@@ -94,9 +94,9 @@ impl World {
         let decision = self.engine.finish(making);
         self.take(decision);
     }
-    pub(super) fn everybody(&mut self) {
+    pub(super) fn all_report(&mut self) {
         for node in ["n1", "n2", "n3"] {
-            self.hear(report(node));
+            self.receive(report(node));
         }
         self.pass(100);
     }
@@ -116,7 +116,7 @@ impl World {
         let decision = self.engine.handle(self.now, WallTime(0), input);
         self.take(decision);
     }
-    pub(super) fn hear(&mut self, mut report: NodeReport) {
+    pub(super) fn receive(&mut self, mut report: NodeReport) {
         self.sequence += 1;
         report.sequence = self.sequence;
         self.input(Input::Report(Box::new(report)));
@@ -256,7 +256,7 @@ pub(super) fn report(node: &str) -> NodeReport {
 }
 
 /// A report after n1's server died and its agent stepped down.
-pub(super) fn gave_back(node: &str) -> NodeReport {
+pub(super) fn stepped_down(node: &str) -> NodeReport {
     let mut r = report(node);
     r.holding = None;
     r.vote.released = true;
@@ -299,13 +299,13 @@ pub(super) fn armed(mut r: NodeReport, world: &World, stage: ArmedStage) -> Node
 
 pub(super) fn fail(world: &mut World) {
     for node in ["n1", "n2", "n3"] {
-        world.hear(gave_back(node));
+        world.receive(stepped_down(node));
     }
 }
 
 #[test]
 fn a_clean_step_down_triggers_an_immediate_automatic_failover() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
     assert_eq!(world.orders(), ["arm"], "{}", world.engine.refusal());
     assert!(world.rules.contains(&rules::GAVE_BACK) && world.rules.contains(&rules::PLAN_RUNS));
@@ -320,10 +320,10 @@ fn a_clean_step_down_triggers_an_immediate_automatic_failover() {
 /// node must not keep its last lag.
 #[test]
 fn a_plans_proof_and_a_nodes_lag_expire_with_their_evidence() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     let only = |world: &mut World, nodes: &[&str]| {
         for _ in 0..150 {
-            nodes.iter().for_each(|node| world.hear(gave_back(node)));
+            nodes.iter().for_each(|node| world.receive(stepped_down(node)));
             world.pass(100);
         }
     };
@@ -335,7 +335,7 @@ fn a_plans_proof_and_a_nodes_lag_expire_with_their_evidence() {
     only(&mut world, &["n2"]);
     assert_eq!(world.engine.view().plan, None);
 
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     let newest = |world: &World| *world.engine.view().nodes[2].lag_history.last().unwrap();
     assert_eq!(newest(&world), Some(0));
     only(&mut world, &["n2"]);
@@ -344,7 +344,7 @@ fn a_plans_proof_and_a_nodes_lag_expire_with_their_evidence() {
 
 #[test]
 fn a_manual_policy_waits_and_a_plan_is_cancelled_when_its_cause_is_gone() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     fail(&mut world);
     assert_eq!(world.orders(), [""; 0]);
     assert_eq!(world.engine.view().phase.phase, Phase::AwaitingApproval);
@@ -356,7 +356,7 @@ fn a_manual_policy_waits_and_a_plan_is_cancelled_when_its_cause_is_gone() {
         let mut back = report("n1");
         back.vote.epoch = Epoch(3);
         back.holding.as_mut().unwrap().epoch = Epoch(3);
-        world.hear(back);
+        world.receive(back);
     }
     assert_eq!(world.engine.snapshot().pending, None);
     assert_eq!(world.engine.view().phase.phase, Phase::Steady);
@@ -366,16 +366,16 @@ fn a_manual_policy_waits_and_a_plan_is_cancelled_when_its_cause_is_gone() {
 /// declared failed, and the healthy standbys must not wait for it forever.
 #[test]
 fn a_former_primary_that_returns_without_resuming_is_not_waited_for() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let back = |world: &mut World, times: usize| {
         for _ in 0..times {
             for node in ["n1", "n2", "n3"] {
-                let mut r = gave_back(node);
+                let mut r = stepped_down(node);
                 (r.vote.released, r.vote.releases) = (false, vec![]);
                 if node == "n1" {
                     r.resource.state = ResourceState::Starting;
                 }
-                world.hear(r);
+                world.receive(r);
             }
             world.pass(100);
         }
@@ -390,19 +390,19 @@ fn a_former_primary_that_returns_without_resuming_is_not_waited_for() {
 /// notice.
 #[test]
 fn a_pending_plan_is_replaced_only_on_a_lasting_change_and_with_a_notice() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     fail(&mut world);
     let plan = world.engine.snapshot().pending.clone().unwrap();
     assert_eq!(plan.plan.to.node.as_str(), "n2");
     let tick = |world: &mut World, mute: bool| {
-        let mut n2 = gave_back("n2");
+        let mut n2 = stepped_down("n2");
         if mute {
             let (what, path) = ("data".into(), "/data".into());
             n2.rooms = vec![Room { what, path, free: 1 << 20, total: 1_000 << 20 }];
         }
-        world.hear(gave_back("n1"));
-        world.hear(n2);
-        world.hear(gave_back("n3"));
+        world.receive(stepped_down("n1"));
+        world.receive(n2);
+        world.receive(stepped_down("n3"));
         world.pass(100);
     };
     // n2 is repeatedly ineligible for two seconds.
@@ -426,7 +426,7 @@ fn a_pending_plan_is_replaced_only_on_a_lasting_change_and_with_a_notice() {
 /// An unknown value is shown as unknown, not as zero.
 #[test]
 fn an_empty_node_shows_unknown_values() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     let mut empty = report("n2");
     let how = "empty".into();
     empty.resource = ResourceFacts {
@@ -440,7 +440,7 @@ fn an_empty_node_shows_unknown_values() {
         }),
         ..ResourceFacts::default()
     };
-    world.hear(empty);
+    world.receive(empty);
     world.pass(100);
     let view = world.engine.view();
     let n2 = view.outlook.candidates.iter().find(|c| c.node.as_str() == "n2").unwrap();
@@ -456,10 +456,10 @@ fn an_empty_node_shows_unknown_values() {
 
 #[test]
 fn failure_needs_a_quorum_of_observers_and_received_wal_vetoes_it() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     for _ in 0..40 {
-        world.hear(report("n2"));
-        world.hear(report("n3"));
+        world.receive(report("n2"));
+        world.receive(report("n3"));
         world.pass(100);
     }
     // n2 and n3 still receive WAL from n1, so it is only suspect and no failover starts.
@@ -474,7 +474,7 @@ fn failure_needs_a_quorum_of_observers_and_received_wal_vetoes_it() {
         for node in ["n2", "n3"] {
             let mut r = report(node);
             r.resource.receiving_from = None;
-            world.hear(r);
+            world.receive(r);
         }
         world.pass(100);
     }
@@ -484,7 +484,7 @@ fn failure_needs_a_quorum_of_observers_and_received_wal_vetoes_it() {
 
 #[test]
 fn a_restarted_plane_resumes_the_run() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
     let digest = world.engine.snapshot().run.as_ref().unwrap().digest.clone();
     world.restart();
@@ -497,13 +497,13 @@ fn a_restarted_plane_resumes_the_run() {
 
 #[test]
 fn a_plane_that_never_saw_the_primary_still_assesses_it() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     world.restart();
     for _ in 0..80 {
         for node in ["n2", "n3"] {
             let mut r = report(node);
             r.resource.receiving_from = None;
-            world.hear(r);
+            world.receive(r);
         }
         world.pass(100);
     }
@@ -518,9 +518,9 @@ fn a_plane_that_never_saw_the_primary_still_assesses_it() {
 
 #[test]
 fn a_candidate_that_waits_with_a_plan_that_ended_is_disarmed() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
-    let waiting = armed(gave_back("n2"), &world, ArmedStage::Waiting);
+    let waiting = armed(stepped_down("n2"), &world, ArmedStage::Waiting);
     let id = world.sent[0].1.id.clone();
     world.input(Input::Reply {
         node: "n2".into(),
@@ -528,7 +528,7 @@ fn a_candidate_that_waits_with_a_plan_that_ended_is_disarmed() {
     });
     assert_eq!(world.engine.view().run.as_ref().unwrap().outcome, Some(Outcome::Aborted));
     world.sent.clear();
-    world.hear(waiting);
+    world.receive(waiting);
     assert!(world.orders().contains(&"disarm"), "{:?}", world.orders());
 }
 
@@ -536,7 +536,7 @@ fn a_candidate_that_waits_with_a_plan_that_ended_is_disarmed() {
 /// of repeating forever.
 #[test]
 fn a_repeatedly_refused_command_is_escalated_to_an_operator() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
     let mut refused = 0;
     for _ in 0..100 {
@@ -558,10 +558,10 @@ fn a_repeatedly_refused_command_is_escalated_to_an_operator() {
 
 #[test]
 fn a_candidate_that_gives_up_ends_the_run_and_another_is_tried() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
-    let gave_up = armed(gave_back("n2"), &world, ArmedStage::Abandoned);
-    world.hear(gave_up);
+    let gave_up = armed(stepped_down("n2"), &world, ArmedStage::Abandoned);
+    world.receive(gave_up);
     assert_eq!(world.engine.view().phase.phase, Phase::Aborted);
     for _ in 0..10 {
         fail(&mut world);
@@ -573,7 +573,7 @@ fn a_candidate_that_gives_up_ends_the_run_and_another_is_tried() {
 #[test]
 fn the_same_inputs_give_the_same_decisions_byte_for_byte() {
     let run = || {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         fail(&mut world);
         world.pass(500);
         (
@@ -588,7 +588,7 @@ fn the_same_inputs_give_the_same_decisions_byte_for_byte() {
 /// Every phase except steady shows a deadline or a recovery option.
 #[test]
 fn every_phase_has_a_deadline_or_a_recovery_option() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     let exits = [Phase::Aborted, Phase::RolledBack, Phase::NeedsPerson];
     for phase in Phase::LADDER.into_iter().chain(exits).filter(|p| *p != Phase::Steady) {
         world.engine.durable.phase = phase;
@@ -601,7 +601,7 @@ fn every_phase_has_a_deadline_or_a_recovery_option() {
 /// The recovery option for a node that is rejoining automatically is to wait, not to fix it.
 #[test]
 fn a_node_that_rejoins_automatically_is_waited_for() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     for (state, failed, act) in [
         (ResourceState::Rebuilding, false, Act::Wait),
         (ResourceState::Rebuilding, true, Act::Mend { node: Some("n3".into()) }),
@@ -615,9 +615,9 @@ fn a_node_that_rejoins_automatically_is_waited_for() {
             back.resource.trouble = "rewinding to follow n1".into();
             let why = "the source of the rebuild is not reachable";
             back.resource.setback = failed.then(|| Setback::after(None, why, WallTime(0)));
-            world.hear(report("n1"));
-            world.hear(report("n2"));
-            world.hear(back);
+            world.receive(report("n1"));
+            world.receive(report("n2"));
+            world.receive(back);
             world.pass(100);
         }
         let ways = &world.engine.view().phase.ways_out;
@@ -628,7 +628,7 @@ fn a_node_that_rejoins_automatically_is_waited_for() {
 
 #[test]
 fn an_agent_that_has_just_started_does_not_vote_against_a_node_that_it_has_not_probed() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     for (is_pending, verdict) in [(true, Verdict::Suspect), (false, Verdict::Failed)] {
         for _ in 0..60 {
             for (observer, answered) in [("n1", Some(Span::ZERO)), ("n2", None)] {
@@ -641,7 +641,7 @@ fn an_agent_that_has_just_started_does_not_vote_against_a_node_that_it_has_not_p
                     closed: false,
                     is_pending: is_pending && answered.is_none(),
                 };
-                world.hear(NodeReport { peers: vec![probe], ..report(observer) });
+                world.receive(NodeReport { peers: vec![probe], ..report(observer) });
             }
             world.pass(100);
         }
@@ -659,14 +659,14 @@ fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
         ("n1", "state", 0, Writes::Yes),
         ("n2", "data", 0, Writes::Yes),
     ] {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         let disk = crate::model::observation::Room {
             what: what.into(),
             path: "/d".into(),
             free,
             total: 1 << 30,
         };
-        world.hear(NodeReport { rooms: vec![disk], ..report(node) });
+        world.receive(NodeReport { rooms: vec![disk], ..report(node) });
         assert_eq!(world.engine.view().writes(), expected, "{node} {what} {free}");
         let (name, kind, why) = ("pooler".into(), "pgbouncer".into(), String::new());
         let routes = vec![RouteStatus { name, kind, node: None, state: RouteState::Failed, why }];
@@ -677,7 +677,7 @@ fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
 /// A peer's probe distinguishes an unreachable host from a host whose agent is not running.
 #[test]
 fn a_reachable_host_is_not_reported_as_down() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     for closed in [false, true] {
         for _ in 0..60 {
             let mut sees = report("n2");
@@ -691,8 +691,8 @@ fn a_reachable_host_is_not_reported_as_down() {
                 closed,
                 is_pending: false,
             });
-            world.hear(report("n1"));
-            world.hear(sees);
+            world.receive(report("n1"));
+            world.receive(sees);
             world.pass(100);
         }
         let view = world.engine.view();
@@ -709,20 +709,20 @@ fn a_reachable_host_is_not_reported_as_down() {
 
 #[test]
 fn a_run_ends_as_soon_as_its_winner_is_known_to_have_failed() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
-    let mut won = armed(gave_back("n2"), &world, ArmedStage::Promoting);
+    let mut won = armed(stepped_down("n2"), &world, ArmedStage::Promoting);
     won.vote.epoch = Epoch(3);
     let holding = report("n1").holding.unwrap();
     won.holding = Some(HoldingFacts { epoch: Epoch(3), ..holding });
-    world.hear(won);
+    world.receive(won);
     assert_eq!(world.engine.view().phase.phase, Phase::Promoting);
     let mut since_failed = 0;
     for _ in 0..100 {
         for node in ["n1", "n3"] {
-            let mut r = gave_back(node);
+            let mut r = stepped_down(node);
             (r.vote.epoch, r.vote.holder, r.vote.won) = (Epoch(3), Some(member("n2")), true);
-            world.hear(r);
+            world.receive(r);
         }
         world.pass(50);
         since_failed += u32::from(world.engine.nodes[&"n2".into()].verdict == Verdict::Failed);
@@ -739,21 +739,21 @@ fn a_run_ends_as_soon_as_its_winner_is_known_to_have_failed() {
 /// A promotion whose WAL replay makes progress does not time out.
 #[test]
 fn a_promotion_is_waited_for_while_replay_makes_progress() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
     let plan = world.engine.snapshot().run.as_ref().unwrap().digest.clone();
     let step = |world: &mut World, left: u64| {
-        let mut won = armed(gave_back("n2"), world, ArmedStage::Promoting);
+        let mut won = armed(stepped_down("n2"), world, ArmedStage::Promoting);
         won.armed.as_mut().unwrap().plan = plan.clone();
         won.vote.epoch = Epoch(3);
         let holding = report("n1").holding.unwrap();
         won.holding = Some(HoldingFacts { epoch: Epoch(3), ..holding });
         won.resource.replays_first = Some(left << 20);
-        world.hear(won);
-        let mut other = gave_back("n3");
+        world.receive(won);
+        let mut other = stepped_down("n3");
         (other.vote.epoch, other.vote.holder, other.vote.won) =
             (Epoch(3), Some(member("n2")), true);
-        world.hear(other);
+        world.receive(other);
         world.pass(500);
         world.engine.view().run.clone().unwrap()
     };
@@ -770,11 +770,11 @@ fn a_promotion_is_waited_for_while_replay_makes_progress() {
 /// plans.
 #[test]
 fn a_won_epoch_is_learned_even_behind_a_later_failed_claim() {
-    let mut world = World::calm(Strategy::Automatic);
-    let mut heard = gave_back("n3");
+    let mut world = World::steady(Strategy::Automatic);
+    let mut heard = stepped_down("n3");
     (heard.vote.epoch, heard.vote.holder, heard.vote.won) = (Epoch(4), Some(member("n3")), false);
     heard.vote.history = vec![won(3, "n2")];
-    world.hear(heard);
+    world.receive(heard);
     world.pass(50);
     let view = world.engine.view();
     assert_eq!((view.epoch, view.last_primary.clone()), (Epoch(3), Some("n2".into())));
@@ -783,10 +783,10 @@ fn a_won_epoch_is_learned_even_behind_a_later_failed_claim() {
 /// No operator is asked to accept data loss while the node with all the WAL is starting.
 #[test]
 fn no_operator_is_asked_while_the_last_primary_is_restarting() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let tick = |world: &mut World, why: &str| {
         for node in ["n1", "n2", "n3"] {
-            let mut r = gave_back(node);
+            let mut r = stepped_down(node);
             r.resource.version = "15".into();
             if node == "n1" {
                 r.resource.state = ResourceState::Starting;
@@ -796,7 +796,7 @@ fn no_operator_is_asked_while_the_last_primary_is_restarting() {
                 // No candidate.
                 r.resource.version = "14".into();
             }
-            world.hear(r);
+            world.receive(r);
         }
         world.pass(100);
     };
@@ -813,7 +813,7 @@ fn no_operator_is_asked_while_the_last_primary_is_restarting() {
     // The wait is limited: the server may be prompting for a passphrase.
     (0..100).for_each(|_| tick(&mut world, ""));
     assert_eq!(world.engine.view().phase.phase, Phase::NeedsPerson);
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     (0..200).for_each(|_| tick(&mut world, "no space left on device"));
     assert_eq!(world.engine.view().phase.phase, Phase::NeedsPerson, "it says that it cannot");
 }
@@ -822,14 +822,14 @@ fn no_operator_is_asked_while_the_last_primary_is_restarting() {
 /// automatically.
 #[test]
 fn a_primary_that_is_shutting_down_is_not_reported_as_starting() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     for _ in 0..20 {
         let mut r = report("n1");
         r.resource.state = ResourceState::Starting;
         r.resource.trouble = "the database system is shutting down".into();
-        world.hear(r);
-        world.hear(report("n2"));
-        world.hear(report("n3"));
+        world.receive(r);
+        world.receive(report("n2"));
+        world.receive(report("n3"));
         world.pass(100);
     }
     let view = world.engine.view();
@@ -842,7 +842,7 @@ fn a_primary_that_is_shutting_down_is_not_reported_as_starting() {
 /// The notice about an earlier plan is not shown as the reason why a later one ended.
 #[test]
 fn a_notice_about_one_plan_is_not_shown_for_the_next() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     fail(&mut world);
     let first = world.engine.snapshot().pending.clone().unwrap().digest;
     let drop = PersonOrder::Dismiss { plan: first.clone(), reason: "not now".into() };
@@ -856,7 +856,7 @@ fn a_notice_about_one_plan_is_not_shown_for_the_next() {
     });
     let second = world.engine.snapshot().pending.clone().unwrap().digest;
     assert_eq!(world.engine.view().outlook.plan_news, "", "{}", second.short());
-    (0..20).for_each(|_| world.everybody());
+    (0..20).for_each(|_| world.all_report());
     let news = world.engine.view().outlook.plan_news.clone();
     assert!(news.contains(second.short()) && news.contains("reachable again"), "{news}");
 }
@@ -864,7 +864,7 @@ fn a_notice_about_one_plan_is_not_shown_for_the_next() {
 /// An operator is told why the pending plan disappeared.
 #[test]
 fn a_pending_plan_invalidated_by_a_failover_is_named() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let what = crate::model::plan::Proposal { to: Some("n3".into()), ..Default::default() };
     let asked = PersonOrder::Propose(what);
     world.input(Input::Person { who: "alice".into(), order: asked });
@@ -880,7 +880,7 @@ fn a_pending_plan_invalidated_by_a_failover_is_named() {
 /// switchover checkpoints first.
 #[test]
 fn a_switchover_begins_after_the_primarys_checkpoint() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let what = crate::model::plan::Proposal { to: Some("n3".into()), ..Default::default() };
     let asked = PersonOrder::Propose(what);
     world.input(Input::Person { who: "alice".into(), order: asked });
@@ -894,14 +894,14 @@ fn a_switchover_begins_after_the_primarys_checkpoint() {
     let running = Checkpoint { asked: asked.clone(), took: None, failed: String::new() };
     holder.resource.checkpoint = Some(running);
     for _ in 0..600 {
-        [holder.clone(), report("n2"), report("n3")].into_iter().for_each(|r| world.hear(r));
+        [holder.clone(), report("n2"), report("n3")].into_iter().for_each(|r| world.receive(r));
     }
     assert!(world.orders().iter().all(|order| *order == "checkpoint"), "{:?}", world.orders());
     assert!(world.engine.view().run.as_ref().unwrap().is_preparing());
     let took = Some(Span::secs(60));
     let written = Checkpoint { asked, took, failed: String::new() };
     holder.resource.checkpoint = Some(written);
-    world.hear(holder);
+    world.receive(holder);
     assert!(world.orders().contains(&"arm"), "{:?}", world.orders());
     let run = world.engine.view().run.clone().unwrap();
     assert!(!run.is_preparing() && run.age < Span::secs(1), "clients went on until now: {run:?}");
@@ -910,11 +910,11 @@ fn a_switchover_begins_after_the_primarys_checkpoint() {
 /// A candidate that keeps refusing for an unknown data loss must not use up an epoch every 0.6 s.
 #[test]
 fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let refuses = |world: &mut World, plans: &mut BTreeSet<String>| {
         for _ in 0..100 {
             for node in ["n1", "n2", "n3"] {
-                let mut r = gave_back(node);
+                let mut r = stepped_down(node);
                 // n3 is no candidate.
                 r.resource.version = if node == "n3" { "14" } else { "15" }.into();
                 if node == "n2" && world.engine.snapshot().run.is_some() {
@@ -925,7 +925,7 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
                     facts.granted = ["n1", "n2", "n3"].map(NodeId::from).to_vec();
                     facts.why = "the loss would be unknown".into();
                 }
-                world.hear(r);
+                world.receive(r);
             }
             world.pass(100);
         }
@@ -963,7 +963,7 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
 /// The crash-loop limit must not keep the cluster down when every candidate has reached it.
 #[test]
 fn the_node_with_the_fewest_crashes_is_chosen_when_no_other_is_left() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let fell = |world: &mut World, node: &str, times: i64| {
         for n in 0..times {
             let fallen = Fallen { at: WallTime(1 + n), node: node.into() };
@@ -972,7 +972,7 @@ fn the_node_with_the_fewest_crashes_is_chosen_when_no_other_is_left() {
     };
     fell(&mut world, "n2", 4);
     let target = |world: &World| world.sent.first().map(|(node, _)| node.as_str().to_owned());
-    let mut other = World::calm(Strategy::Automatic);
+    let mut other = World::steady(Strategy::Automatic);
     fell(&mut other, "n2", 4);
     fail(&mut other);
     assert_eq!(target(&other).as_deref(), Some("n3"), "there is another");
@@ -984,11 +984,11 @@ fn the_node_with_the_fewest_crashes_is_chosen_when_no_other_is_left() {
 /// A stall of the plane must not turn an unreachable node healthy.
 #[test]
 fn a_stall_of_the_plane_makes_no_node_healthy() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let verdict = |world: &World| world.engine.nodes[&"n3".into()].verdict;
     let others = |world: &mut World| {
         for node in ["n1", "n2"] {
-            world.hear(report(node));
+            world.receive(report(node));
         }
     };
     while verdict(&world) == Verdict::Healthy {
@@ -999,7 +999,7 @@ fn a_stall_of_the_plane_makes_no_node_healthy() {
     assert!(before >= Verdict::Suspect);
     world.now = world.now + Span::millis(1_500);
     // A report from before the node died was still in the plane's queue.
-    world.hear(report("n3"));
+    world.receive(report("n3"));
     for _ in 0..10 {
         others(&mut world);
         world.pass(50);
@@ -1007,7 +1007,7 @@ fn a_stall_of_the_plane_makes_no_node_healthy() {
         assert_ne!(world.engine.view().state, ClusterState::Healthy, "{}", world.engine.view().why);
     }
     assert_eq!(world.orders(), [""; 0], "no role change on stale evidence");
-    world.hear(report("n3"));
+    world.receive(report("n3"));
     world.pass(100);
     assert_eq!(verdict(&world), Verdict::Healthy);
 }
@@ -1015,11 +1015,11 @@ fn a_stall_of_the_plane_makes_no_node_healthy() {
 #[test]
 fn a_long_backlog_does_not_show_a_dead_primary_as_writable() {
     for (sent_ms, is_alive) in [(5_000, false), (15_600, true)] {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         let stalled_at = world.now;
         world.now = world.now + Span::secs(15);
         world.pass(600);
-        world.hear(NodeReport { sent: WallTime(sent_ms), ..report("n1") });
+        world.receive(NodeReport { sent: WallTime(sent_ms), ..report("n1") });
         assert_eq!(world.engine.view().writes().is_possible(), is_alive);
         assert_eq!(world.engine.last_primary.last_writable > stalled_at, is_alive);
     }
@@ -1028,7 +1028,7 @@ fn a_long_backlog_does_not_show_a_dead_primary_as_writable() {
 /// With every node unreachable, the last reports must not be shown as the current state.
 #[test]
 fn an_unreachable_cluster_is_not_reported_as_accepting_writes() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     world.pass(60_000);
     let view = world.engine.view();
     assert_eq!(view.state, ClusterState::Unknown, "{}", view.why);
@@ -1041,7 +1041,7 @@ fn an_unreachable_cluster_is_not_reported_as_accepting_writes() {
 /// The time that an operator takes to decide does not count against `max_failover_time`.
 #[test]
 fn the_failover_time_limit_excludes_the_operators_decision_time() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     fail(&mut world);
     for _ in 0..700 {
         fail(&mut world);
@@ -1073,7 +1073,7 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
 /// A node can be drained only if quorum and synchronous commits work without it.
 #[test]
 fn a_node_is_drained_only_where_the_others_are_enough() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let why = |world: &World, node: &str| world.engine.would_drain(&node.into(), true).unwrap_err();
     assert_eq!(why(&world, "n1").check, "role");
     assert_eq!(why(&world, "n9").check, "cluster file");
@@ -1104,14 +1104,14 @@ fn a_node_is_drained_only_where_the_others_are_enough() {
 /// too much.
 #[test]
 fn the_last_report_of_a_lost_node_blocks_nothing() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let mut ahead = report("n3");
     ahead.resource.position.lsn = Lsn(100 << 20);
-    world.hear(ahead);
+    world.receive(ahead);
     // n1 steps down; n3 is silent from here on.
     for _ in 0..50 {
-        world.hear(gave_back("n1"));
-        world.hear(gave_back("n2"));
+        world.receive(stepped_down("n1"));
+        world.receive(stepped_down("n2"));
         world.pass(100);
     }
     let wish = |accept_unknown_loss| {
@@ -1126,14 +1126,14 @@ fn the_last_report_of_a_lost_node_blocks_nothing() {
     assert_eq!(plan.to.node.as_str(), "n2");
 
     // The primary is lost, and the standbys' data is below their high-water marks.
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     for _ in 0..100 {
         for node in ["n2", "n3"] {
             let mut r = report(node);
             r.resource.receiving_from = None;
             let at = r.resource.position;
             r.data_fault = Some(crate::model::DataFault::Below { found: at, mark: at });
-            world.hear(r);
+            world.receive(r);
         }
         world.pass(100);
     }
@@ -1151,13 +1151,13 @@ fn the_last_report_of_a_lost_node_blocks_nothing() {
 
 #[test]
 fn a_checkpoint_that_never_starts_is_recorded_once_and_fails_with_its_cause() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     world.begin_planned();
     let (began, mut stuck) = (world.now, report("n1"));
     stuck.resource.trouble = "no pg_hba.conf entry".into();
     while world.engine.snapshot().run.is_some() {
         for report in [stuck.clone(), report("n2"), report("n3")] {
-            world.hear(report);
+            world.receive(report);
         }
         world.pass(100);
         assert!(world.now.since(began) < Span::secs(12), "it fails promptly");
@@ -1171,7 +1171,7 @@ fn a_checkpoint_that_never_starts_is_recorded_once_and_fails_with_its_cause() {
 
 #[test]
 fn a_switchover_to_the_primary_says_that_it_is_the_primary() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     let order = PersonOrder::Propose(Proposal { to: Some("n1".into()), ..Proposal::default() });
     world.input(Input::Person { who: "ann".into(), order });
     assert_eq!(world.engine.refusal(), "n1 is already the primary");
@@ -1182,11 +1182,11 @@ fn a_switchover_to_the_primary_says_that_it_is_the_primary() {
 fn an_accepted_loss_waives_the_timeline_of_redis_only() {
     use crate::model::DatabaseKind;
     let is_eligible = |engine| {
-        let mut world = World::calm(Strategy::Manual);
+        let mut world = World::steady(Strategy::Manual);
         world.engine.cluster.engine = engine;
-        let mut older = gave_back("n3");
+        let mut older = stepped_down("n3");
         older.resource.position.timeline = 1;
-        [gave_back("n1"), older].into_iter().for_each(|report| world.hear(report));
+        [stepped_down("n1"), older].into_iter().for_each(|report| world.receive(report));
         let table = world.engine.ranking().targets(&"n1".into(), |check| {
             world.engine.ranking().is_waived_by_accepted_loss(check)
         });
@@ -1198,17 +1198,17 @@ fn an_accepted_loss_waives_the_timeline_of_redis_only() {
 #[test]
 fn an_abort_says_whether_the_primary_had_stopped() {
     for has_stopped in [false, true] {
-        let mut world = World::calm(Strategy::Manual);
+        let mut world = World::steady(Strategy::Manual);
         world.begin_planned();
         let run = world.engine.snapshot().run.clone().unwrap();
         let (mut primary, asked) = (report("n1"), step_id(&run, StepKind::Checkpoint));
         primary.resource.checkpoint =
             Some(Checkpoint { asked, took: Some(Span::ZERO), failed: String::new() });
-        world.hear(primary.clone());
-        world.hear(armed(report("n2"), &world, ArmedStage::Waiting));
+        world.receive(primary.clone());
+        world.receive(armed(report("n2"), &world, ArmedStage::Waiting));
         primary.activity = if has_stopped { "stepping down" } else { "" }.into();
-        world.hear(primary);
-        world.hear(armed(report("n2"), &world, ArmedStage::Abandoned));
+        world.receive(primary);
+        world.receive(armed(report("n2"), &world, ArmedStage::Abandoned));
         let ended = world.engine.view().run.clone().unwrap();
         assert_eq!((ended.outcome, ended.interrupted), (Some(Outcome::Aborted), has_stopped));
         assert_eq!(ended.why.starts_with("n1 had already stopped"), has_stopped, "{}", ended.why);
@@ -1217,30 +1217,30 @@ fn an_abort_says_whether_the_primary_had_stopped() {
 
 #[test]
 fn a_restart_of_the_primarys_agent_is_no_outage_while_the_lease_lasts() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     let mut voter = report("n2");
     voter.vote.lease_left = Span::secs(1);
-    world.hear(voter);
+    world.receive(voter);
     let mut restarted = NodeReport { holding: None, process: 99, ..report("n1") };
     restarted.resource.state = ResourceState::Unknown;
-    world.hear(restarted.clone());
+    world.receive(restarted.clone());
     assert_eq!(world.engine.view().state, ClusterState::Degraded, "{}", world.engine.view().why);
     for mut voter in [report("n2"), report("n3"), restarted] {
         voter.vote.lease_left = Span::ZERO;
-        world.hear(voter);
+        world.receive(voter);
     }
     assert_eq!(world.engine.view().state, ClusterState::Critical);
 }
 
 #[test]
 fn a_delayed_report_does_not_make_a_replaced_primary_healthy() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     let mut voter = report("n3");
     voter.vote.history.push(won(3, "n2"));
-    world.hear(voter);
-    world.hear(report("n1"));
+    world.receive(voter);
+    world.receive(report("n1"));
     world.pass(300);
-    world.hear(report("n1"));
+    world.receive(report("n1"));
     let former = &world.engine.view().nodes[0];
     assert_eq!(former.verdict, crate::model::view::Verdict::Degraded, "{}", former.why);
 }

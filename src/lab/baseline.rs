@@ -250,7 +250,7 @@ impl Servers {
     }
 
     fn stop(&self) {
-        for pid in self.pids.iter().filter(|pid| process::is_ours(**pid, &self.dir)) {
+        for pid in self.pids.iter().filter(|pid| process::is_own_process(**pid, &self.dir)) {
             os::signal(*pid, Signal::QUIT);
         }
     }

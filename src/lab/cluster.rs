@@ -430,12 +430,12 @@ impl Lab {
         os::FolderId::of(&self.data_dir(node)).into_iter().chain(recorded).collect()
     }
     fn agent_pid(&self, node: &str) -> Option<u32> {
-        self.state.agents.get(node).copied().filter(|pid| process::is_ours(*pid, &self.dir))
+        self.state.agents.get(node).copied().filter(|pid| process::is_own_process(*pid, &self.dir))
     }
     fn guard_pid(&self, node: &str) -> Option<u32> {
         let state = self.dir.join(node).join("state");
         let pid = std::fs::read_to_string(state.join("guard.pid")).ok()?.trim().parse().ok()?;
-        process::is_ours(pid, &self.dir).then_some(pid)
+        process::is_own_process(pid, &self.dir).then_some(pid)
     }
 
     /// The database server of a lab with Redis alone is Redis.
@@ -451,7 +451,7 @@ impl Lab {
             let rest = os::processes_in(&self.folders(node));
             os::postmaster(&data).into_iter().chain(rest).collect::<Vec<_>>()
         };
-        let redis = || os::processes_in(&self.redis_folders(node));
+        let redis = || os::processes_in(&self.redis_directories(node));
         match self.resolve(what) {
             What::Postgres => postgres(),
             What::Redis => redis(),
@@ -627,7 +627,7 @@ impl Lab {
         pids.extend((0..self.state.options.planes).filter_map(|index| self.pid_of_plane(index)));
         pids.extend(self.etcd_pid());
         pids.extend(self.pgbouncer_pid());
-        pids.extend(self.state.net.filter(|pid| process::is_ours(*pid, &self.dir)));
+        pids.extend(self.state.net.filter(|pid| process::is_own_process(*pid, &self.dir)));
         // SIGKILL, unlike other signals, also terminates a frozen process.
         pids.extend(nodes.iter().filter_map(|n| self.guard_pid(n)));
         pids.iter().for_each(|pid| os::signal(*pid, Signal::KILL));
@@ -635,7 +635,7 @@ impl Lab {
         for node in &nodes {
             pids.extend(
                 os::kill_all_in(
-                    &self.redis_folders(node),
+                    &self.redis_directories(node),
                     None,
                     os::now() + crate::model::Span::secs(5),
                 )

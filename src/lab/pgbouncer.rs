@@ -50,7 +50,7 @@ impl Lab {
 
     /// PgBouncer's pid, if it is running.
     pub fn pgbouncer_pid(&self) -> Option<u32> {
-        self.state.pgbouncer.filter(|pid| process::is_ours(*pid, self.dir()))
+        self.state.pgbouncer.filter(|pid| process::is_own_process(*pid, self.dir()))
     }
 
     /// Starts PgBouncer, if the lab has one and it is not running.

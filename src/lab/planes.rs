@@ -65,7 +65,7 @@ impl Lab {
     }
     /// The pid of etcd, while it runs.
     pub fn etcd_pid(&self) -> Option<u32> {
-        self.state.etcd.filter(|pid| process::is_ours(*pid, self.dir()))
+        self.state.etcd.filter(|pid| process::is_own_process(*pid, self.dir()))
     }
 
     pub(super) fn pid_of_plane(&self, index: usize) -> Option<u32> {
@@ -74,7 +74,7 @@ impl Lab {
         } else {
             self.state.other_planes.get(&index).copied()
         };
-        pid.filter(|pid| process::is_ours(*pid, self.dir()))
+        pid.filter(|pid| process::is_own_process(*pid, self.dir()))
     }
 
     /// The current state of every plane.

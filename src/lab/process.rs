@@ -56,7 +56,7 @@ pub(super) fn start(
 
 /// Whether `pid` is still the process that was started with `folder` in its command line: a pid can
 /// be reused.
-pub(super) fn is_ours(pid: u32, folder: &Path) -> bool {
+pub(super) fn is_own_process(pid: u32, folder: &Path) -> bool {
     let folder = folder.display().to_string();
     let commandline = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     os::runs(pid) && String::from_utf8_lossy(&commandline).contains(&folder)

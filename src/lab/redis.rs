@@ -81,13 +81,13 @@ impl Lab {
         self.dir().join(node).join("redis")
     }
 
-    pub(super) fn redis_folders(&self, node: &str) -> os::Folders {
+    pub(super) fn redis_directories(&self, node: &str) -> os::Folders {
         os::FolderId::of(&self.redis_dir(node)).into_iter().collect()
     }
 
     /// The pid of a node's Redis server, while it runs.
     pub fn redis_pid(&self, node: &str) -> Option<u32> {
-        let all = os::processes_in(&self.redis_folders(node));
+        let all = os::processes_in(&self.redis_directories(node));
         let is_server = |pid: &&u32| {
             os::processes::is_named(**pid, &["redis-server", "valkey-server"])
                 && os::processes::parent(**pid).is_none_or(|parent| !all.contains(&parent))

@@ -14,7 +14,7 @@ use crate::model::{Capabilities, Epoch, Member, NodeId, Position, Timestamp, Vot
 pub struct Claim {
     request: ClaimRequest,
     sent: Timestamp,
-    account: Account,
+    assessment: Account,
 }
 
 /// The state of a claim.
@@ -79,13 +79,13 @@ impl Claim {
     pub fn new(request: ClaimRequest, voters: VoterSet, sent: Timestamp, has_data: bool) -> Self {
         let released = request.released.clone();
         let account = Account::new(voters, request.candidate.clone(), has_data, released);
-        Self { request, sent, account }
+        Self { request, sent, assessment: account }
     }
 
     /// A claim for a database with these capabilities, instead of PostgreSQL's.
     #[must_use]
     pub fn of_database(self, database: Capabilities) -> Self {
-        Self { account: self.account.of_database(database), ..self }
+        Self { assessment: self.assessment.of_database(database), ..self }
     }
 
     /// The request that is sent to the voters.
@@ -94,7 +94,7 @@ impl Claim {
     }
     /// The voter set of this claim.
     pub fn voters(&self) -> &VoterSet {
-        self.account.voters()
+        self.assessment.voters()
     }
     /// When it was first sent: the claimant's lease counts from here.
     pub fn sent(&self) -> Timestamp {
@@ -102,22 +102,22 @@ impl Claim {
     }
     /// The voters that have granted it.
     pub fn granted_by(&self) -> impl Iterator<Item = &Member> {
-        self.account.said().keys()
+        self.assessment.said().keys()
     }
 
     /// A grant arrived. Counts only for this epoch and candidate, from a voter of this set.
     pub fn grant(&mut self, grant: Grant) {
         let ours = grant.epoch == self.request.epoch && grant.candidate == self.request.candidate;
         if ours {
-            self.account.hear(grant.voter, grant.said);
+            self.assessment.hear(grant.voter, grant.said);
         }
     }
 
     /// Another node that may have written in an epoch above `held`, the claimant's own.
     pub fn overtakes(&self, held: Epoch) -> Option<Member> {
         let others = |e: &EpochSync| e.epoch > held && e.holder != self.request.candidate;
-        let written = |e: &EpochSync| !self.account.is_unwritten(e);
-        let newer = self.account.open_epochs().into_iter().find(|e| others(e) && written(e));
+        let written = |e: &EpochSync| !self.assessment.is_unwritten(e);
+        let newer = self.assessment.open_epochs().into_iter().find(|e| others(e) && written(e));
         newer.map(|e| e.holder)
     }
 
@@ -126,20 +126,23 @@ impl Claim {
     /// unknown data loss.
     pub fn standing(&self, attested: &[Member], accept_lease_only: bool) -> Standing {
         let majority = self.voters().majority();
-        if self.account.said().len() < majority {
-            let by: Vec<_> = self.account.said().keys().map(|m| m.node.as_str()).collect();
+        if self.assessment.said().len() < majority {
+            let by: Vec<_> = self.assessment.said().keys().map(|m| m.node.as_str()).collect();
             let why = format!("{} of {majority} required grants ({})", by.len(), list(&by));
             return Standing::Waiting { why };
         }
         // After an override, an unknown primary may exist whose only fence is the attested
         // power-off.
-        let mut worst =
-            if self.account.is_incomplete() { FenceRung::PoweredOff } else { FenceRung::Stopped };
-        for entry in self.account.open_epochs() {
-            let rung = if self.account.was_demoted(&entry) {
+        let mut worst = if self.assessment.is_incomplete() {
+            FenceRung::PoweredOff
+        } else {
+            FenceRung::Stopped
+        };
+        for entry in self.assessment.open_epochs() {
+            let rung = if self.assessment.was_demoted(&entry) {
                 FenceRung::Demoted
             } else if entry.holder == self.request.candidate
-                || self.account.released(&entry).is_some()
+                || self.assessment.released(&entry).is_some()
             {
                 FenceRung::Stopped
             } else if attested.contains(&entry.holder) {
@@ -152,7 +155,7 @@ impl Claim {
                     Some(why) => format!("its commits may be asynchronous: {why}"),
                     None => "its commits are asynchronous".to_owned(),
                 };
-                let needs = self.account.fence_grant_counts(&entry).map_or_else(
+                let needs = self.assessment.fence_grant_counts(&entry).map_or_else(
                     doubted,
                     |(have, needs)| {
                         format!("{have} of {needs} required synchronous standbys have detached")
@@ -168,7 +171,7 @@ impl Claim {
         }
         let loose = self.unstopped_primaries(attested);
         let fence = loose.iter().map(|(_, rung)| *rung).fold(worst, Ord::max);
-        let (fetch, loss) = (self.fetch(), self.account.loss());
+        let (fetch, loss) = (self.fetch(), self.assessment.loss());
         let fences = fence == FenceRung::SyncFenced;
         let not_fenced = if fences { self.not_fenced() } else { vec![] };
         Standing::Won(Win { fence, last_fence: worst, loose, not_fenced, fetch, loss })
@@ -178,7 +181,7 @@ impl Claim {
     /// indefinitely, unless they are asynchronous.
     fn fence_from_grants(&self, entry: &EpochSync) -> FenceRung {
         let waits = entry.doubt.why.is_none() || entry.doubt.is_of_before();
-        if self.account.is_sync_fenced(entry) && waits {
+        if self.assessment.is_sync_fenced(entry) && waits {
             FenceRung::SyncFenced
         } else {
             FenceRung::LeaseExpired
@@ -187,8 +190,8 @@ impl Claim {
 
     /// Roles and databases that may commit asynchronously in the epochs that only grants fence.
     fn not_fenced(&self) -> Vec<String> {
-        let open = self.account.open_epochs();
-        let by_grants = open.iter().filter(|e| self.account.released(e).is_none());
+        let open = self.assessment.open_epochs();
+        let by_grants = open.iter().filter(|e| self.assessment.released(e).is_none());
         let mut names: Vec<String> =
             by_grants.flat_map(|entry| entry.doubt.excluded.iter().cloned()).collect();
         names.sort();
@@ -203,14 +206,14 @@ impl Claim {
         let stopped = |m: &Member| {
             *m == self.request.candidate
                 || attested.contains(m)
-                || self.account.said().get(m).is_some_and(|g| g.not_writable)
+                || self.assessment.said().get(m).is_some_and(|g| g.not_writable)
         };
         let mut loose = BTreeMap::new();
-        for entry in self.account.seen() {
+        for entry in self.assessment.seen() {
             for (member, rung) in &entry.doubt.loose {
                 loose.insert(member.clone(), *rung);
             }
-            if self.account.released(&entry).is_none() {
+            if self.assessment.released(&entry).is_none() {
                 loose.insert(entry.holder.clone(), self.fence_from_grants(&entry));
             } else {
                 loose.remove(&entry.holder);
@@ -223,18 +226,18 @@ impl Claim {
     /// The voter that has the most WAL, if it has more than the claimant.
     pub(super) fn fetch(&self) -> Option<(NodeId, Position)> {
         let own = self.own_position();
-        self.account.best().filter(|(node, best)| {
+        self.assessment.best().filter(|(node, best)| {
             *node != self.request.candidate.node && own.is_some_and(|own| own < *best)
         })
     }
 
     /// The evidence from the grants so far.
     pub fn account(&self) -> &Account {
-        &self.account
+        &self.assessment
     }
 
     /// The end of the claimant's WAL, as reported in its own grant.
     pub fn own_position(&self) -> Option<Position> {
-        self.account.own_position()
+        self.assessment.own_position()
     }
 }

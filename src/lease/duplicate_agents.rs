@@ -12,7 +12,7 @@ use crate::model::{Member, Span, Timestamp};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct AgentProcesses {
     of: Option<Member>,
-    heard: Vec<(u64, Timestamp)>,
+    last_seen: Vec<(u64, Timestamp)>,
     twice: bool,
 }
 
@@ -22,7 +22,7 @@ const MAX: usize = 16;
 impl AgentProcesses {
     /// Records a message from `process` on behalf of `who`, and returns whether it counts. Process
     /// 0 is unknown and always counts.
-    pub(super) fn hear(
+    pub(super) fn receive(
         &mut self,
         now: Timestamp,
         who: &Member,
@@ -33,30 +33,30 @@ impl AgentProcesses {
             return true;
         }
         if self.of.as_ref() != Some(who) {
-            *self = Self { of: Some(who.clone()), heard: vec![(process, now)], twice: false };
+            *self = Self { of: Some(who.clone()), last_seen: vec![(process, now)], twice: false };
             return true;
         }
         if self.twice {
-            self.heard.retain(|(p, at)| *p == process || now.since(*at) < patience);
+            self.last_seen.retain(|(p, at)| *p == process || now.since(*at) < patience);
         }
-        match self.heard.iter().position(|(p, _)| *p == process) {
+        match self.last_seen.iter().position(|(p, _)| *p == process) {
             None => {
                 // Forget processes that have long been silent; one that returns is treated as new.
-                if self.heard.len() == MAX {
-                    self.heard.retain(|(_, at)| now.since(*at) < patience);
+                if self.last_seen.len() == MAX {
+                    self.last_seen.retain(|(_, at)| now.since(*at) < patience);
                 }
-                if self.heard.len() == MAX {
-                    self.heard.remove(0);
+                if self.last_seen.len() == MAX {
+                    self.last_seen.remove(0);
                     self.twice = true;
                 }
-                self.heard.push((process, now));
+                self.last_seen.push((process, now));
             }
             Some(at) => {
-                self.heard[at].1 = now;
-                self.twice |= at + 1 < self.heard.len();
+                self.last_seen[at].1 = now;
+                self.twice |= at + 1 < self.last_seen.len();
             }
         }
-        if self.heard.len() == 1 {
+        if self.last_seen.len() == 1 {
             self.twice = false;
         }
         !self.twice || planted(Bug::TwoSpeak)
@@ -66,7 +66,7 @@ impl AgentProcesses {
     pub(super) fn is_last(&self, who: &Member, process: u64) -> bool {
         process == 0
             || self.of.as_ref() != Some(who)
-            || self.heard.last().is_none_or(|(last, _)| *last == process)
+            || self.last_seen.last().is_none_or(|(last, _)| *last == process)
     }
 }
 
@@ -77,34 +77,34 @@ mod tests {
     use crate::model::injected_bugs;
     use crate::model::{Epoch, SyncStage, VoterSet};
 
-    fn said(speakers: &mut AgentProcesses, at: u64, process: u64) -> bool {
-        speakers.hear(Timestamp(at), &Member::new("n1", "a"), process, Span(100))
+    fn send(speakers: &mut AgentProcesses, at: u64, process: u64) -> bool {
+        speakers.receive(Timestamp(at), &Member::new("n1", "a"), process, Span(100))
     }
 
     #[test]
     fn a_restart_is_not_a_duplicate() {
         let mut s = AgentProcesses::default();
-        assert!(said(&mut s, 0, 7) && said(&mut s, 10, 7));
-        assert!(said(&mut s, 20, 8) && said(&mut s, 30, 8));
+        assert!(send(&mut s, 0, 7) && send(&mut s, 10, 7));
+        assert!(send(&mut s, 20, 8) && send(&mut s, 30, 8));
         assert!(s.is_last(&Member::new("n1", "a"), 8) && !s.is_last(&Member::new("n1", "a"), 7));
     }
 
     #[test]
     fn many_alternating_processes_are_not_forgotten() {
         let mut s = AgentProcesses::default();
-        let turns = (0..60).map(|i| said(&mut s, i, 7 + i % 20));
+        let turns = (0..60).map(|i| send(&mut s, i, 7 + i % 20));
         assert!(!turns.last().unwrap());
     }
 
     #[test]
     fn neither_duplicate_counts_until_one_is_gone() {
         let mut s = AgentProcesses::default();
-        assert!(said(&mut s, 0, 7) && said(&mut s, 10, 8));
-        assert!(!said(&mut s, 20, 7), "the first speaks again");
-        assert!(!said(&mut s, 30, 8), "and now neither counts");
-        assert!(!said(&mut s, 110, 8), "the other was heard a moment ago");
-        assert!(said(&mut s, 130, 8), "it is gone");
-        assert!(said(&mut s, 140, 8));
+        assert!(send(&mut s, 0, 7) && send(&mut s, 10, 8));
+        assert!(!send(&mut s, 20, 7), "the first speaks again");
+        assert!(!send(&mut s, 30, 8), "and now neither counts");
+        assert!(!send(&mut s, 110, 8), "the other was heard a moment ago");
+        assert!(send(&mut s, 130, 8), "it is gone");
+        assert!(send(&mut s, 140, 8));
     }
 
     /// If the holder's host is copied while it runs, both agents renew under their own process id.

@@ -27,7 +27,7 @@ struct Change {
     /// Voters that have persisted the new set.
     have: BTreeSet<Member>,
     /// When each voter's grant from those rounds expires.
-    promised: BTreeMap<Member, Timestamp>,
+    grants: BTreeMap<Member, Timestamp>,
 }
 
 /// A holder that has won its epoch (or is finding out, after a restart, whether it still holds it).
@@ -49,7 +49,7 @@ pub struct Holder {
     terms: Terms,
     round: u64,
     sent: BTreeMap<u64, Timestamp>,
-    promised: BTreeMap<Member, Timestamp>,
+    grants: BTreeMap<Member, Timestamp>,
 }
 
 impl Holder {
@@ -76,7 +76,7 @@ impl Holder {
             terms,
             round: first_round,
             sent: BTreeMap::new(),
-            promised: BTreeMap::new(),
+            grants: BTreeMap::new(),
         }
     }
 
@@ -187,7 +187,7 @@ impl Holder {
     pub fn begin_change(&mut self, set: VoterSet, now: Timestamp) {
         let (from, since) = (self.round + 1, now);
         self.next =
-            Some(Change { set, since, from, have: BTreeSet::new(), promised: BTreeMap::new() });
+            Some(Change { set, since, from, have: BTreeSet::new(), grants: BTreeMap::new() });
     }
     /// The set that a change under way leads to.
     pub fn next_voters(&self) -> Option<&VoterSet> {
@@ -223,14 +223,14 @@ impl Holder {
         let next = self.next.as_ref()?;
         let has = |m: &&Member| **m == self.me || next.have.contains(m);
         let majority = |of: &VoterSet| of.members.iter().filter(has).count() >= of.majority();
-        let until = promised_until(&next.promised, &next.set)?;
+        let until = granted_until(&next.grants, &next.set)?;
         let lasts = now + Span(self.terms.duration.0 / 2) < until;
         (majority(&self.voters) && majority(&next.set) && lasts).then_some(&next.set)
     }
     /// Puts the new set into force, once this node's own voter has installed it.
     pub fn take_force(&mut self) {
         let Some(Change { set, .. }) = self.next.take() else { return };
-        self.promised.retain(|m, _| set.contains(m));
+        self.grants.retain(|m, _| set.contains(m));
         (self.voters, self.settled) = (set, true);
     }
     fn has_majorities(&self, who: &BTreeSet<Member>) -> bool {
@@ -298,7 +298,7 @@ impl Holder {
             let until = *sent + Span(ack.duration.0.min(self.terms.duration.0));
             self.note(&ack.voter, until);
             if let Some(next) = self.next.as_mut().filter(|next| ack.round >= next.from) {
-                let slot = next.promised.entry(ack.voter.clone()).or_insert(until);
+                let slot = next.grants.entry(ack.voter.clone()).or_insert(until);
                 *slot = (*slot).max(until);
             }
         }
@@ -308,14 +308,14 @@ impl Holder {
     }
 
     fn note(&mut self, voter: &Member, until: Timestamp) {
-        let slot = self.promised.entry(voter.clone()).or_insert(until);
+        let slot = self.grants.entry(voter.clone()).or_insert(until);
         *slot = (*slot).max(until);
     }
 
     /// Until when a majority's grants last, and so until when writes may be acknowledged. `None` if
     /// a majority has never granted.
     pub fn held_until(&self) -> Option<Timestamp> {
-        promised_until(&self.promised, &self.voters)
+        granted_until(&self.grants, &self.voters)
     }
 
     /// Whether it may acknowledge at `now`.
@@ -325,21 +325,17 @@ impl Holder {
 
     /// Whether this voter's grant is still valid at `now`.
     pub fn is_promised_by(&self, voter: &Member, now: Timestamp) -> bool {
-        self.promised.get(voter).is_some_and(|until| now < *until)
+        self.grants.get(voter).is_some_and(|until| now < *until)
     }
 
     /// The voters whose grant is still valid at `now`.
     pub fn promised_by(&self, now: Timestamp) -> Vec<NodeId> {
-        self.promised
-            .iter()
-            .filter(|(_, until)| now < **until)
-            .map(|(m, _)| m.node.clone())
-            .collect()
+        self.grants.iter().filter(|(_, until)| now < **until).map(|(m, _)| m.node.clone()).collect()
     }
 }
 
 /// The latest time until which a majority of `set` has granted the lease.
-fn promised_until(promised: &BTreeMap<Member, Timestamp>, set: &VoterSet) -> Option<Timestamp> {
+fn granted_until(promised: &BTreeMap<Member, Timestamp>, set: &VoterSet) -> Option<Timestamp> {
     let of_set = promised.iter().filter(|(m, _)| set.contains(m));
     let mut ends: Vec<Timestamp> = of_set.map(|(_, until)| *until).collect();
     ends.sort_unstable_by(|a, b| b.cmp(a));

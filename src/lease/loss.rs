@@ -22,7 +22,7 @@ pub struct Account {
     /// epoch that is still open.
     has_data: bool,
     /// The evidence of each voter that granted, or could grant.
-    said: BTreeMap<Member, Testimony>,
+    testimonies: BTreeMap<Member, Testimony>,
     /// Epochs known from other sources than grants.
     known: Vec<EpochSync>,
     /// Releases known from other sources than grants. Each is final.
@@ -49,7 +49,7 @@ impl Account {
             voters,
             candidate,
             has_data,
-            said,
+            testimonies: said,
             known,
             released,
             forecast: false,
@@ -84,7 +84,7 @@ impl Account {
     /// Adds a voter's evidence. Non-members are ignored.
     pub fn hear(&mut self, voter: Member, said: Testimony) {
         if self.voters.contains(&voter) {
-            self.said.insert(voter, said);
+            self.testimonies.insert(voter, said);
         }
     }
 
@@ -95,11 +95,11 @@ impl Account {
 
     /// Each voter's evidence.
     pub fn said(&self) -> &BTreeMap<Member, Testimony> {
-        &self.said
+        &self.testimonies
     }
 
     fn entries(&self) -> impl Iterator<Item = &EpochSync> {
-        self.said.values().flat_map(|said| &said.history).chain(&self.known)
+        self.testimonies.values().flat_map(|said| &said.history).chain(&self.known)
     }
 
     /// Epochs that may have been won and that no later promotion has closed: those from the last
@@ -123,7 +123,7 @@ impl Account {
     /// becomes visible once the candidate is promoted. A commit that was still waiting when its
     /// server stopped is in the WAL, so a client that checks again finds it. `None` if unknown.
     pub fn confirmed_on(&self, set: &SyncSet) -> Option<usize> {
-        if self.is_incomplete() || self.said.values().any(|g| g.history_signed) {
+        if self.is_incomplete() || self.testimonies.values().any(|g| g.history_signed) {
             return None;
         }
         // The holder and `k` standbys had each commit. Assume that they include every node that is
@@ -134,7 +134,7 @@ impl Account {
         };
         // A commit that was still waiting is only certain to be on the holder.
         let seen = |holder: &Member| usize::from(set.members.contains(holder));
-        let least = |e: EpochSync| match self.doubted(&e) {
+        let least = |e: EpochSync| match self.unknown_if_warned(&e) {
             Some(_) => None,
             None => {
                 let each = e.sync.sets.iter().map(|before| left(before, &e.holder));
@@ -154,7 +154,7 @@ impl Account {
                 seen.entry((entry.epoch, entry.holder.clone())).or_insert_with(|| entry.clone());
             slot.merge(entry);
         }
-        let unheard = self.voters.members.len() - self.said.len();
+        let unheard = self.voters.members.len() - self.testimonies.len();
         seen.into_values()
             .filter(|e| {
                 let voted = |said: &&Testimony| {
@@ -162,7 +162,8 @@ impl Account {
                 };
                 e.won
                     || self.has_wal_on_timeline(e.epoch)
-                    || self.said.values().filter(voted).count() + unheard >= self.voters.majority()
+                    || self.testimonies.values().filter(voted).count() + unheard
+                        >= self.voters.majority()
             })
             .collect()
     }
@@ -171,11 +172,13 @@ impl Account {
     /// if its winner never reported so.
     fn has_wal_on_timeline(&self, epoch: Epoch) -> bool {
         let line = |g: &Testimony| g.position.is_some_and(|p| u64::from(p.timeline) == epoch.0);
-        self.said.values().any(|g| (!g.unproved_line || planted(Bug::UnprovedLine)) && line(g))
+        self.testimonies
+            .values()
+            .any(|g| (!g.unproved_line || planted(Bug::UnprovedLine)) && line(g))
     }
 
     pub(super) fn released(&self, entry: &EpochSync) -> Option<&ReleaseNotice> {
-        let heard = self.said.values().flat_map(|said| &said.released);
+        let heard = self.testimonies.values().flat_map(|said| &said.released);
         let all = || heard.clone().chain(&self.released);
         // A later release covers this epoch only if no voter has seen writes in it.
         let written = entry.promoted || self.has_wal_on_timeline(entry.epoch);
@@ -199,7 +202,7 @@ impl Account {
     /// Members of the synchronous set that granted and know where their WAL ends. One that does not
     /// know could hold an acknowledged write unnoticed.
     fn sync_grants<'a>(&'a self, set: &'a SyncSet) -> impl Iterator<Item = &'a Member> {
-        self.said
+        self.testimonies
             .iter()
             .filter(|(voter, said)| set.members.contains(voter) && said.position.is_some())
             .map(|(voter, _)| voter)
@@ -247,7 +250,7 @@ impl Account {
     fn sources(&self) -> impl Iterator<Item = (&NodeId, Position)> {
         let own = self.own_position();
         let open = self.written_epochs();
-        self.said.iter().filter_map(move |(voter, said)| {
+        self.testimonies.iter().filter_map(move |(voter, said)| {
             let usable = self.database.fetches || *voter == self.candidate;
             let position = said.position.filter(|_| usable)?;
             let alone = open.iter().any(|e| {
@@ -262,7 +265,7 @@ impl Account {
     /// The data-loss assessment from the voters' evidence alone: the worst over all epochs that may
     /// have had writes.
     pub fn loss(&self) -> LossAccount {
-        let (said, needed) = (self.said.len(), self.voters.majority());
+        let (said, needed) = (self.testimonies.len(), self.voters.majority());
         if said < needed {
             let (voters, forecast) = (self.voters.members.len(), self.forecast);
             return Basis::TooFew { said, voters, needed, forecast }.unknown();
@@ -270,7 +273,7 @@ impl Account {
         if self.is_incomplete() {
             return Basis::Overridden.unknown();
         }
-        if self.said.values().any(|g| g.history_signed) {
+        if self.testimonies.values().any(|g| g.history_signed) {
             return Basis::HistorySigned.unknown();
         }
         let reached = self.best().map(|(_, p)| p.timeline);
@@ -279,7 +282,7 @@ impl Account {
                 && said.position.is_some_and(|p| Some(p.timeline) == reached)
                 && !planted(Bug::UnprovedLine)
         };
-        if let Some((voter, _)) = self.said.iter().find(unproved) {
+        if let Some((voter, _)) = self.testimonies.iter().find(unproved) {
             let (node, timeline) = (voter.node.clone(), reached.unwrap_or_default());
             return Basis::UnprovedLine { node, timeline }.unknown();
         }
@@ -326,7 +329,7 @@ impl Account {
             let after = |p: Position| {
                 p.timeline == end.timeline && p.lsn.bytes_since(end.lsn) > CHECKPOINT_RECORD_MAX
             };
-            self.said.values().filter_map(|said| said.position).any(after)
+            self.testimonies.values().filter_map(|said| said.position).any(after)
         };
         let end = release.and_then(|r| r.final_position).filter(|end| !beyond(end));
         if let Some((end, reached)) = end.zip(reached) {
@@ -334,7 +337,7 @@ impl Account {
             // A clean stop ends the WAL with a checkpoint that every connected standby receives
             // before the server exits.
             let short = reached.timeline != end.timeline || missing > 0;
-            if short && self.doubted(entry).is_none() && self.is_sync_fenced(entry) {
+            if short && self.unknown_if_warned(entry).is_none() && self.is_sync_fenced(entry) {
                 return Some(self.none_by_grants(entry));
             }
             return Some(if reached.timeline == end.timeline && missing == 0 {
@@ -347,12 +350,12 @@ impl Account {
             });
         }
         let fenced = self.is_sync_fenced(entry);
-        if fenced && self.doubted(entry).is_none() {
+        if fenced && self.unknown_if_warned(entry).is_none() {
             return Some(self.none_by_grants(entry));
         }
         // The holder flushed every commit before acknowledging it, and a candidate with less WAL
         // fetches the rest.
-        let own = self.said.get(&entry.holder).and_then(|g| g.position);
+        let own = self.testimonies.get(&entry.holder).and_then(|g| g.position);
         let has_all = |(own, reached): (Position, Position)| {
             own.timeline == reached.timeline && own.lsn <= reached.lsn
         };
@@ -365,7 +368,8 @@ impl Account {
         let Some((count, needs)) = self.fence_grant_counts(entry) else {
             return Some(Basis::Asynchronous { holder }.unknown());
         };
-        let lacks = |m: &&Member| self.said.get(m).is_none_or(|said| said.position.is_none());
+        let lacks =
+            |m: &&Member| self.testimonies.get(m).is_none_or(|said| said.position.is_none());
         let members = self.first_unfenced_set(entry).into_iter().flat_map(|set| set.members.iter());
         let missing = members.filter(lacks).map(|m| m.node.clone()).collect();
         Some(Basis::StandbysMissing { holder, missing, count, needs, forecast }.unknown())
@@ -398,13 +402,14 @@ impl Account {
             return None;
         }
         let is_covered = |replica: &&Member| {
-            let said = self.said.get(*replica).filter(|said| !said.restarted);
+            let said = self.testimonies.get(*replica).filter(|said| !said.restarted);
             said.and_then(|said| said.position).is_some_and(|position| position <= own)
         };
         // The voters include replicas that were added during the epoch.
         let listed = entry.sync.sets.iter().flat_map(|set| set.members.iter());
-        let with_data =
-            |voter: &&Member| self.said.get(*voter).is_none_or(|said| said.position.is_some());
+        let with_data = |voter: &&Member| {
+            self.testimonies.get(*voter).is_none_or(|said| said.position.is_some())
+        };
         let others =
             self.voters.members.iter().filter(with_data).filter(|voter| **voter != entry.holder);
         let replicas: BTreeSet<&Member> = listed.chain(others).collect();
@@ -413,7 +418,7 @@ impl Account {
     }
 
     fn none_by_grants(&self, entry: &EpochSync) -> LossAccount {
-        if let Some(unknown) = self.doubted(entry) {
+        if let Some(unknown) = self.unknown_if_warned(entry) {
             return unknown;
         }
         let set = entry.sync.sets.last().cloned().unwrap_or_default();
@@ -425,19 +430,19 @@ impl Account {
 
     /// An unknown loss if the epoch has a durability warning. A warning about earlier epochs is
     /// ignored once a granter's WAL on this timeline reaches the LSN at which the epoch began.
-    fn doubted(&self, entry: &EpochSync) -> Option<LossAccount> {
+    fn unknown_if_warned(&self, entry: &EpochSync) -> Option<LossAccount> {
         let has = |until: Lsn| {
             let of_its_line = |p: &Position| u64::from(p.timeline) == entry.epoch.0;
             let reached = self.best().map(|(_, p)| p).filter(of_its_line);
             reached.is_some_and(|p| p.lsn >= until)
         };
         let shown = entry.doubt.is_of_before() && entry.doubt.until.is_some_and(has);
-        doubted(entry).filter(|_| !shown)
+        unknown_if_warned(entry).filter(|_| !shown)
     }
 
     /// The end of the claimant's WAL, as reported in its own grant.
     pub fn own_position(&self) -> Option<Position> {
-        self.said.get(&self.candidate).and_then(|g| g.position)
+        self.testimonies.get(&self.candidate).and_then(|g| g.position)
     }
 }
 
@@ -448,14 +453,14 @@ fn excluded(entry: &EpochSync, besides: Option<Excluded>) -> Vec<Excluded> {
 }
 
 /// An unknown loss if the holder sent a durability warning for this epoch.
-fn doubted(entry: &EpochSync) -> Option<LossAccount> {
+fn unknown_if_warned(entry: &EpochSync) -> Option<LossAccount> {
     let said = entry.doubt.why.clone()?;
     Some(Basis::Doubted { holder: entry.holder.node.clone(), epoch: entry.epoch, said }.unknown())
 }
 
 /// As `doubted`, but only for a warning that covers the holder's own WAL.
 fn loss_from_own_wal_warning(entry: &EpochSync) -> Option<LossAccount> {
-    doubted(entry).filter(|_| entry.doubt.own_log)
+    unknown_if_warned(entry).filter(|_| entry.doubt.own_log)
 }
 
 pub(super) fn list(names: &[&str]) -> String {

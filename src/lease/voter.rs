@@ -480,7 +480,7 @@ impl Voter {
         if !known {
             self.record.record_epoch(renew.won());
         }
-        self.promise(now, renew.duration, newer);
+        self.grant_lease(now, renew.duration, newer);
     }
 
     /// Handles a renewal. It is granted to this voter's own holder, or to the holder of a newer
@@ -506,7 +506,7 @@ impl Voter {
             return refuse(refusal);
         }
         let patience = self.terms.promise();
-        if !self.speakers.hear(now, &renew.holder, renew.process, patience) {
+        if !self.speakers.receive(now, &renew.holder, renew.process, patience) {
             return refuse(Refusal::Twice { who: renew.holder.node.clone() });
         }
         let before = self.record.clone();
@@ -604,7 +604,7 @@ impl Voter {
         if let Err(refusal) = self.would_grant(now, claim, local) {
             return refuse(refusal);
         }
-        if !self.speakers.hear(now, &claim.candidate, claim.process, self.terms.promise()) {
+        if !self.speakers.receive(now, &claim.candidate, claim.process, self.terms.promise()) {
             return refuse(Refusal::Twice { who: claim.candidate.node.clone() });
         }
         let climb = self.is_holder(now, &claim.candidate);
@@ -633,7 +633,7 @@ impl Voter {
                 doubt: claim.doubt.clone(),
             });
         }
-        self.promise(now, claim.duration, !climb && !again);
+        self.grant_lease(now, claim.duration, !climb && !again);
         let grant = Grant {
             voter: self.record.me.clone(),
             epoch: claim.epoch,
@@ -807,7 +807,7 @@ impl Voter {
         Err(Refusal::Promised { to, left: now.until(self.lease_until) })
     }
 
-    fn promise(&mut self, now: Timestamp, duration: Span, to_another: bool) {
+    fn grant_lease(&mut self, now: Timestamp, duration: Span, to_another: bool) {
         let until = now + duration + self.terms.grace_for(duration);
         self.lease_until = if to_another { until } else { self.lease_until.max(until) };
         self.presumed = false;

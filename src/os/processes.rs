@@ -288,11 +288,11 @@ pub fn service_of(raw: u32) -> Option<PathBuf> {
     if its == own {
         return None;
     }
-    service_folders(&its).into_iter().find(|folder| folder.exists())
+    service_directories(&its).into_iter().find(|folder| folder.exists())
 }
 
 /// The possible cgroup directories of a service, given `/proc/PID/cgroup` (cgroups(7)).
-fn service_folders(groups: &str) -> Vec<PathBuf> {
+fn service_directories(groups: &str) -> Vec<PathBuf> {
     let mut folders = vec![];
     for line in groups.lines() {
         let roots: &[&str] = match line.split(':').nth(1) {
@@ -436,10 +436,10 @@ mod tests {
     fn a_service_has_a_cgroup_directory_and_a_session_has_none() {
         let unit = "/system.slice/system-postgresql.slice/postgresql@15-main.service";
         let at = |root: &str| PathBuf::from(format!("/sys/fs/cgroup{root}{unit}"));
-        assert_eq!(service_folders(&format!("0::{unit}\n")), [at(""), at("/unified")]);
+        assert_eq!(service_directories(&format!("0::{unit}\n")), [at(""), at("/unified")]);
         let hybrid = format!("2:cpu:/\n1:name=systemd:{unit}\n0::/\n");
-        assert_eq!(service_folders(&hybrid), [at("/systemd")]);
-        assert!(service_folders("0::/user.slice/user-0.slice/session-1.scope\n").is_empty());
+        assert_eq!(service_directories(&hybrid), [at("/systemd")]);
+        assert!(service_directories("0::/user.slice/user-0.slice/session-1.scope\n").is_empty());
         assert_eq!(service_of(std::process::id()), None);
     }
 

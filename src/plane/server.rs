@@ -203,7 +203,7 @@ impl Attach for Service {
                 && allowed()
             {
                 let request = match wire::open::<FromAgent>("from-agent", &envelope) {
-                    Ok(message) => Inward::Said(node.clone(), message),
+                    Ok(message) => Inward::FromAgent(node.clone(), message),
                     Err(status) => Inward::Unreadable(node.clone(), status.message().to_owned()),
                 };
                 if requests.send(request).await.is_err() {

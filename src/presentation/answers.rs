@@ -27,7 +27,7 @@ const NAMED_MAX: usize = 3;
 
 /// The three lines. `since` is the age of the view.
 pub(crate) fn lines(view: &ClusterView, since: Span) -> Vec<Line> {
-    let (mark, ink) = look(view.writes());
+    let (mark, ink) = appearance(view.writes());
     let label = |word: &str| Label::Word(Mark::None, Ink::Muted, word.into());
     vec![
         Line::badge(mark, ink, "WRITES", writes(view, since)),
@@ -37,7 +37,7 @@ pub(crate) fn lines(view: &ClusterView, since: Span) -> Vec<Line> {
 }
 
 /// The symbol and the colour of an answer.
-pub(crate) fn look(writes: Writes) -> (Mark, Ink) {
+pub(crate) fn appearance(writes: Writes) -> (Mark, Ink) {
     match writes {
         Writes::Yes => (Mark::Holds, Ink::Good),
         Writes::Partly => (Mark::Degraded, Ink::Warn),

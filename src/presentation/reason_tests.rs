@@ -10,7 +10,7 @@ use crate::model::reason::{
 use crate::model::view::{Drained, Verdict};
 use crate::model::{DataFault, Epoch, NodeId, Span, WallTime};
 
-const SAID: &str = "no space left on device";
+const MESSAGE: &str = "no space left on device";
 
 fn blocked() -> Blocked {
     Blocked::Waiting { sessions: 12, longest: Span::secs(9) }
@@ -28,7 +28,7 @@ fn stopped() -> StopEvidence {
 }
 
 fn of_nodes(name: &str) -> Vec<NodeReason> {
-    let (said, lasts, age) = (|| SAID.to_owned(), Span::secs(12), Span::millis(9_800));
+    let (said, lasts, age) = (|| MESSAGE.to_owned(), Span::secs(12), Span::millis(9_800));
     let silent = |age, seeing, observers| NodeReason::Silent { age, seeing, observers };
     let archive = |times| {
         Chore::Archive(ArchiveFails {
@@ -152,7 +152,7 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
     all
 }
 
-fn all_amiss(name: &str) -> Vec<Amiss> {
+fn all_problems(name: &str) -> Vec<Amiss> {
     let check = Check {
         name: "replays".into(),
         passed: false,
@@ -192,7 +192,7 @@ fn all_amiss(name: &str) -> Vec<Amiss> {
 }
 
 fn of_states(name: &str) -> Vec<StateReason> {
-    let (node, said) = (|| NodeId::new(name), || SAID.to_owned());
+    let (node, said) = (|| NodeId::new(name), || MESSAGE.to_owned());
     let unaccounted = || Unaccounted { node: node(), why: "synchronous_commit=off".into() };
     let waits = |coming: Option<&str>, unaccounted| StateReason::CommitsWait {
         streaming: 0,
@@ -235,7 +235,9 @@ fn of_states(name: &str) -> Vec<StateReason> {
         StateReason::Plane { trouble: said() },
         StateReason::Words("everything is fine".into()),
     ];
-    all.extend(all_amiss(name).into_iter().map(|amiss| StateReason::Unwell { list: vec![amiss] }));
+    all.extend(
+        all_problems(name).into_iter().map(|amiss| StateReason::Unwell { list: vec![amiss] }),
+    );
     use LastWrites::{Over, Standby, Starting, Stopped, Until};
     for writes in [Standby, Starting, Stopped, Over, Until] {
         all.push(StateReason::NoLease { node: node(), writes, said: said() });

@@ -50,7 +50,7 @@ pub fn rehearse(stands: &[WarmCluster], plan: FleetPlan) -> FleetOutcome {
                 continue;
             };
             run.began(&m.cluster);
-            match worlds[index].person_moves(&m) {
+            match worlds[index].operator_changes_primary(&m) {
                 Ok(number) => asked[index] = Some((now, number)),
                 Err(why) => run.failed(&m.cluster, why),
             }

@@ -241,7 +241,7 @@ impl World {
         }
     }
 
-    pub(super) fn person_approves(&mut self, plane: usize, digest: &Digest) {
+    pub(super) fn operator_approves(&mut self, plane: usize, digest: &Digest) {
         let nonce = u128::from(self.now.0).to_be_bytes();
         let expires = WallTime(self.wall().0 + APPROVAL_MS);
         let Some(engine) = self.planes[plane].engine() else { return };
@@ -257,10 +257,10 @@ impl World {
     }
 
     /// The operator requests a plan and confirms it, by default one second later.
-    pub(super) fn person_proposes(&mut self, proposal: Proposal) {
+    pub(super) fn operator_proposes(&mut self, proposal: Proposal) {
         let before = self.approve_after;
         self.approve_after = Some(before.unwrap_or(Span::secs(1)));
-        self.person_orders(PersonOrder::Propose(Proposal {
+        self.operator_requests(PersonOrder::Propose(Proposal {
             reason: "simulated".into(),
             ..proposal
         }));
@@ -297,7 +297,7 @@ impl World {
     ///
     /// # Errors
     /// The reason why no matching plan was made.
-    pub(super) fn person_moves(
+    pub(super) fn operator_changes_primary(
         &mut self,
         shown: &crate::engine::evacuation::Move,
     ) -> Result<u64, String> {
@@ -308,29 +308,29 @@ impl World {
         let plan = self.operator_plans(plane, order)?;
         crate::engine::evacuation::still_fits(shown, &plan)?;
         let (number, digest) = (plan.number, plan.digest());
-        self.person_approves(plane, &digest);
+        self.operator_approves(plane, &digest);
         Ok(number)
     }
 
-    pub(super) fn person_orders(&mut self, order: PersonOrder) {
+    pub(super) fn operator_requests(&mut self, order: PersonOrder) {
         if let Some(plane) = (0..self.planes.len()).find(|p| self.planes[*p].is_up()) {
             let _ = self.operator_sends(plane, order);
         }
     }
 
-    pub(super) fn person_dismisses(&mut self) {
+    pub(super) fn operator_dismisses(&mut self) {
         let pending = self
             .planes
             .iter()
             .filter_map(|p| p.engine())
             .find_map(|e| e.snapshot().pending.as_ref());
         if let Some(plan) = pending.map(|p| p.digest.clone()) {
-            self.person_orders(PersonOrder::Dismiss { plan, reason: "simulated".into() });
+            self.operator_requests(PersonOrder::Dismiss { plan, reason: "simulated".into() });
         }
     }
 
     /// Two operators attest that these hosts are powered off.
-    pub(super) fn persons_override(&mut self, gone: &[usize]) {
+    pub(super) fn operators_override(&mut self, gone: &[usize]) {
         let newest = self
             .hosts
             .iter()
@@ -360,7 +360,7 @@ impl World {
             reason: "simulated".into(),
         };
         let approvals = self.signed_by_both(&order.digest());
-        self.person_orders(PersonOrder::Override { order, approvals });
+        self.operator_requests(PersonOrder::Override { order, approvals });
     }
 
     /// The signatures of both operators, each with their own key.
@@ -374,7 +374,7 @@ impl World {
     }
 
     /// Two operators sign that this node's data is the cluster's authoritative history.
-    pub(super) fn persons_sign_history(&mut self, host: usize) {
+    pub(super) fn operators_sign_history(&mut self, host: usize) {
         let here = &self.hosts[host];
         let Some(engine) = self.planes.iter().find_map(|p| p.engine()) else { return };
         let order = HistoryOrder {
@@ -386,11 +386,11 @@ impl World {
             reason: "simulated".into(),
         };
         let approvals = self.signed_by_both(&order.digest());
-        self.person_orders(PersonOrder::History { order, approvals });
+        self.operator_requests(PersonOrder::History { order, approvals });
     }
 
     /// The operator changes the voter set through the plane.
-    pub(super) fn person_changes_voters(&mut self, what: Membership, host: usize) {
+    pub(super) fn operator_changes_voters(&mut self, what: Membership, host: usize) {
         let Some(plane) = (0..self.planes.len()).find(|p| self.planes[*p].is_up()) else { return };
         let Some(engine) = self.planes[plane].engine() else { return };
         let view = engine.view();
@@ -415,7 +415,7 @@ impl World {
             (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
         let approval =
             self.keys[0].approve_with(order.digest(), OPERATOR, "simulated", expires, nonce);
-        self.person_orders(PersonOrder::Voters { order, approval });
+        self.operator_requests(PersonOrder::Voters { order, approval });
     }
 
     pub(super) fn client_writes(&mut self) {

@@ -20,7 +20,7 @@ const POLICY: &str = "policy_id: p\nname: P\nstrategy: automatic\nconstraints: {
 /// What the simulated client may add to an outage, by trying hosts that are off.
 const CLIENT_RETRIES_MS: u64 = 1_500;
 
-fn stand(regions: &[usize], keys: &str) -> WarmCluster {
+fn warm_cluster(regions: &[usize], keys: &str) -> WarmCluster {
     let cluster = cluster(regions, &format!("lease_ms: 2000\n{keys}")).unwrap();
     let policy = config::policy::parse(Path::new("policy.yaml"), POLICY, &cluster).unwrap();
     WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true)
@@ -64,18 +64,18 @@ fn every_loss_ends_as_it_was_forecast() {
         format!("{ACROSS}\nsynchronous_standbys: 2"),
     );
     let fallen_back =
-        |keys| after(stand(&[2, 2, 0], keys), Fault::Cut(region("r1"), region("r2"), true));
+        |keys| after(warm_cluster(&[2, 2, 0], keys), Fault::Cut(region("r1"), region("r2"), true));
     let layouts = [
-        (stand(&[2, 2, 0], ACROSS), ""),
-        (stand(&[2, 2, 0], &two), ""),
-        (stand(&[1, 1, 0], &both), ""),
-        (stand(&[2, 0], ALONE), "r1"),
-        (stand(&[2, 2, 0], &none), "r1 r2"),
-        (stand(&[1, 1, 0], ACROSS), "n1 n2 r1 r2"),
-        (stand(&[2, 2, 1], ""), "r1"),
-        (stand(&[2, 2], ACROSS), "r1 r2"),
-        (stand(&[2, 0], ""), "n1 n2 r1"),
-        (stand(&[2, 1], "synchronous_standbys: 0"), "n1 r1"),
+        (warm_cluster(&[2, 2, 0], ACROSS), ""),
+        (warm_cluster(&[2, 2, 0], &two), ""),
+        (warm_cluster(&[1, 1, 0], &both), ""),
+        (warm_cluster(&[2, 0], ALONE), "r1"),
+        (warm_cluster(&[2, 2, 0], &none), "r1 r2"),
+        (warm_cluster(&[1, 1, 0], ACROSS), "n1 n2 r1 r2"),
+        (warm_cluster(&[2, 2, 1], ""), "r1"),
+        (warm_cluster(&[2, 2], ACROSS), "r1 r2"),
+        (warm_cluster(&[2, 0], ""), "n1 n2 r1"),
+        (warm_cluster(&[2, 1], "synchronous_standbys: 0"), "n1 r1"),
         (fallen_back(ACROSS), "n1 n2 n5 r1 r3"),
         (fallen_back(&both), "n1 n2 n5 r1 r3"),
     ];
@@ -104,7 +104,7 @@ fn every_loss_ends_as_it_was_forecast() {
 
 #[test]
 fn a_fallback_is_degraded_and_never_proves_zero_loss_for_its_region() {
-    let healthy = stand(&[2, 2, 0], ACROSS);
+    let healthy = warm_cluster(&[2, 2, 0], ACROSS);
     assert_eq!(healthy.view().state, ClusterState::Healthy);
     let local = after(healthy, Fault::Cut(region("r1"), region("r2"), true));
     assert!(
@@ -135,8 +135,8 @@ fn a_fallback_is_degraded_and_never_proves_zero_loss_for_its_region() {
 fn a_primary_without_a_majority_or_with_a_hung_server_does_not_fall_back() {
     let rest = [region("r2"), region("r3"), vec![Whom::Plane(0)]].concat();
     for (stand, fault) in [
-        (stand(&[2, 2, 0], ACROSS), Fault::Cut(region("r1"), rest, true)),
-        (stand(&[2, 0], ALONE), Fault::HangDatabase(node("n1"))),
+        (warm_cluster(&[2, 2, 0], ACROSS), Fault::Cut(region("r1"), rest, true)),
+        (warm_cluster(&[2, 0], ALONE), Fault::HangDatabase(node("n1"))),
     ] {
         let outcome = outcome(&stand, fault);
         assert!(outcome.writable && outcome.lost.is_empty());
@@ -147,9 +147,9 @@ fn a_primary_without_a_majority_or_with_a_hung_server_does_not_fall_back() {
 #[test]
 fn a_drained_standby_may_leave_its_primary_alone() {
     let drains = |keys| {
-        let mut stand = stand(&[2, 0], keys);
+        let mut stand = warm_cluster(&[2, 0], keys);
         let reason = Some("patch".into());
-        stand.world_mut().person_orders(PersonOrder::Drain { node: "n2".into(), reason });
+        stand.world_mut().operator_requests(PersonOrder::Drain { node: "n2".into(), reason });
         stand.rested(Span::secs(1)).view().nodes[1].drained.is_some()
     };
     assert_eq!(["", ALONE].map(drains), [false, true]);
@@ -162,13 +162,13 @@ fn two_operators_let_a_primary_commit_alone_once() {
         let order =
             AloneOrder { cluster: view.cluster, epoch: view.epoch, stage, reason: "outage".into() };
         let approvals = world.signed_by_both(&order.digest());
-        world.person_orders(PersonOrder::CommitAlone { order, approvals });
+        world.operator_requests(PersonOrder::CommitAlone { order, approvals });
         stand.rested(Span::secs(2))
     };
     let stage = |stand: &WarmCluster| {
         stand.view().nodes[0].report.as_ref().unwrap().sync_stage().unwrap().number
     };
-    let healthy = stand(&[2, 0], "");
+    let healthy = warm_cluster(&[2, 0], "");
     let first = stage(&healthy);
     let healthy = request(healthy, first);
     assert_eq!(healthy.view().state, ClusterState::Healthy, "commits were not waiting");
@@ -213,7 +213,7 @@ fn a_replica_has_no_vote_is_never_promoted_and_finds_a_new_upstream() {
 
 #[test]
 fn the_forecast_depends_on_where_the_planes_and_etcd_are() {
-    let stand = stand(&[2, 2, 0], ACROSS);
+    let stand = warm_cluster(&[2, 2, 0], ACROSS);
     let places = |text: &str| {
         Vec::from_iter(text.split_whitespace().map(|r| Some(r.to_owned()).filter(|r| r != "?")))
     };
@@ -280,7 +280,7 @@ fn random_runs_across_regions_violate_no_invariant() {
 #[test]
 fn a_route_that_fails_a_minute_after_a_regional_failover_offers_the_way_back() {
     use crate::model::route::{RouteState, RouteStatus};
-    let failed_over = after(stand(&[2, 2, 0], ACROSS), Fault::PowerOff(region("r1")));
+    let failed_over = after(warm_cluster(&[2, 2, 0], ACROSS), Fault::PowerOff(region("r1")));
     let found = |stand: &WarmCluster, seconds, state| {
         let mut view = stand.view();
         view.made = view.run.as_ref().unwrap().ended.unwrap() + Span::secs(seconds);
@@ -298,7 +298,8 @@ fn a_route_that_fails_a_minute_after_a_regional_failover_offers_the_way_back() {
 #[test]
 fn a_partition_between_the_regions_is_named_and_never_called_safe() {
     use crate::presentation::{answers, recovery_options};
-    let split = after(stand(&[2, 2, 0], ACROSS), Fault::Cut(region("r1"), region("r2"), true));
+    let split =
+        after(warm_cluster(&[2, 2, 0], ACROSS), Fault::Cut(region("r1"), region("r2"), true));
     let view = split.view();
     assert_eq!(answers::cause(&view).to_string(), "n3 and n4 cannot reach the primary");
     assert!(answers::data(&view).to_string().starts_with("At risk: only r1 "));
@@ -315,7 +316,7 @@ fn a_partition_between_the_regions_is_named_and_never_called_safe() {
 #[test]
 fn a_candidate_that_is_partitioned_from_the_other_voters_is_passed_over() {
     let rest = [region("r2"), region("r3")].concat();
-    let split = after(stand(&[2, 2, 0], ACROSS), Fault::Cut(node("n2"), rest, true));
+    let split = after(warm_cluster(&[2, 2, 0], ACROSS), Fault::Cut(node("n2"), rest, true));
     assert_eq!(row(&losses(&split), "n1"), (Returns::Automatic, Lost::None, None));
     let failover = outcome(&split, Fault::PowerOff(node("n1")));
     assert!(failover.writable && failover.outage < Span::secs(4), "{}", failover.outage);

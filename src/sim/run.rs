@@ -168,7 +168,9 @@ impl WarmCluster {
     /// later.
     pub fn verify_by_a_write(&self) -> (Vec<Part>, u64) {
         let mut world = self.world.clone();
-        world.person_orders(PersonOrder::Verify { reason: "requested on the command line".into() });
+        world.operator_requests(PersonOrder::Verify {
+            reason: "requested on the command line".into(),
+        });
         let until = world.now + Span::secs(1);
         world.run_until(until);
         Self { world }.verify()
@@ -203,7 +205,7 @@ impl WarmCluster {
     fn confirmed(self, order: &PersonOrder, seed: u64) -> Result<(Plan, Outcome), String> {
         let mut world = self.world;
         let plan = world.operator_plans(0, order.clone())?;
-        world.person_approves(0, &plan.digest());
+        world.operator_approves(0, &plan.digest());
         let scenario = Scenario {
             name: "dry run".into(),
             story: "An operator confirms the plan.".into(),

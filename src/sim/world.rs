@@ -203,7 +203,7 @@ pub struct World {
     pub(super) records: Vec<(usize, Record)>,
     pub(super) events: u64,
     /// When the planes' views were last checked.
-    pub(super) looked_at: Timestamp,
+    pub(super) checked_at: Timestamp,
     /// The current simulated second, and the event count at its start.
     second: (u64, u64),
     pub(super) script: Vec<super::scenario::fault::Fault>,
@@ -404,7 +404,7 @@ impl World {
             facts: vec![],
             records: vec![],
             events: 0,
-            looked_at: Timestamp(0),
+            checked_at: Timestamp(0),
             second: (0, 0),
             script: vec![],
             walked: super::invariants::recovery_options::Walked::default(),
@@ -597,7 +597,7 @@ impl World {
             Event::Report { plane, report } => self.plane_receives_report(plane, *report),
             Event::Reply { plane, from, reply } => self.plane_receives_reply(plane, from, reply),
             Event::PlaneWake { plane, started } => self.plane_wakes(plane, started),
-            Event::Approve { plane, digest } => self.person_approves(plane, &digest),
+            Event::Approve { plane, digest } => self.operator_approves(plane, &digest),
             Event::Script(line) => self.perform_script(line),
         }
     }

@@ -33,7 +33,7 @@ fn spent(pid: u32) -> (u64, f64, u64) {
     (woken, nanoseconds / 1e9, number(&status, "VmRSS"))
 }
 
-fn say(what: &str, mut times: Vec<Duration>) {
+fn print_times(what: &str, mut times: Vec<Duration>) {
     times.sort_unstable();
     let [p50, p99] = [50, 99].map(|of| times[(times.len() - 1) * of / 100].as_secs_f64() * 1e3);
     println!("{what}: p50 {p50:.2} ms, p99 {p99:.2} ms");
@@ -69,7 +69,7 @@ fn keys(what: &str, terminal: &mut Pty) {
             terminal.more_than(drawn);
             pressed.elapsed()
         });
-        say(&format!("{what}, key to paint of {kind}"), times.collect());
+        print_times(&format!("{what}, key to paint of {kind}"), times.collect());
     }
 }
 
@@ -103,7 +103,7 @@ fn main() {
     let mut plane = tokio::runtime::Builder::new_multi_thread();
     plane.enable_all().on_thread_start(|| _ = rustix::process::nice(19));
     let plane = plane.build().unwrap();
-    let last = plane.block_on(crowd::picture(&lab));
+    let last = plane.block_on(crowd::sample_view(&lab));
     lab.down(true).unwrap();
     for (name, size) in sizes {
         let visits = (0..100).map(|_| {
@@ -116,8 +116,8 @@ fn main() {
             (shown, pressed.elapsed())
         });
         let (comes, goes) = visits.unzip();
-        say(&format!("{name}, no server, start to the last known view"), comes);
-        say(&format!("{name}, q"), goes);
+        print_times(&format!("{name}, no server, start to the last known view"), comes);
+        print_times(&format!("{name}, q"), goes);
     }
     plane.block_on(crowd::serve(&dir, last, 200));
     for (name, size) in sizes {

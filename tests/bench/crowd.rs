@@ -30,7 +30,7 @@ impl Console for Crowd {
 }
 
 /// The current view of the lab's plane.
-pub async fn picture(lab: &Lab) -> ClusterView {
+pub async fn sample_view(lab: &Lab) -> ClusterView {
     let person = Identity::read(&lab.identity("operator")).unwrap();
     let client = Client::new(&person.plane, "plane", &person.tls).unwrap();
     measure::picture(&client).await.unwrap()

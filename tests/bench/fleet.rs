@@ -69,7 +69,7 @@ impl Drop for Plane {
     }
 }
 
-async fn calm(client: &Client) -> ClusterView {
+async fn steady(client: &Client) -> ClusterView {
     measure::until(client, Duration::from_secs(90), "calm", measure::is_calm).await.unwrap()
 }
 
@@ -165,7 +165,7 @@ async fn until_healthy(client: &Client, count: usize) {
 async fn scale() {
     let (top, view) = (tempfile::tempdir().unwrap(), {
         let lab = Running::start(Options { lease_ms: LEASE_MS, ..Options::default() });
-        let view = calm(&Client::of(&lab.identity("lab")).unwrap()).await;
+        let view = steady(&Client::of(&lab.identity("lab")).unwrap()).await;
         let read = |name| (name, std::fs::read(lab.0.dir().join(name)).unwrap());
         (view, ["cluster.yaml", "policy.yaml", "allowlist.yaml"].map(read))
     });
@@ -235,7 +235,7 @@ async fn flapping() {
     let (identity, other) = (lab.identity("lab"), lab.0.others().remove(0));
     let (client, of_other) =
         (Client::of(&identity).unwrap(), Client::of(&lab.identity("lab-2")).unwrap());
-    let view = calm(&of_other).await;
+    let view = steady(&of_other).await;
     view.nodes.iter().for_each(|node| drop(other.kill(node.node.as_str(), What::Agent)));
     let (mut outages, began) = ([vec![], vec![]], Instant::now());
     for flaps in [false, true].repeat(RUNS) {
@@ -245,7 +245,7 @@ async fn flapping() {
             let flaps = flaps && view.primary.as_ref() != Some(&node.node);
             agents.spawn(agent(identity.plane.clone(), own, node.report.clone().unwrap(), flaps));
         }
-        calm(&client).await;
+        steady(&client).await;
         reset(&client).await;
         let result = measure::once(&mut lab.0, &client, &identity, Event::Kill).await.unwrap();
         assert_eq!((result.lost, result.overlaps), (0, 0));

@@ -32,7 +32,7 @@ fn moment(ms: u64) -> Moment {
     Moment { now: Timestamp(1_000_000_000_000 + ms * 1_000_000), wall: WallTime(1_800_000_000_000) }
 }
 
-fn picture(nodes: usize) -> ClusterView {
+fn sample_view(nodes: usize) -> ClusterView {
     let (engine, ..) = fixture::steady("bench", nodes);
     engine.view().clone()
 }
@@ -46,7 +46,7 @@ fn console() -> Model {
     model
 }
 
-fn say(what: &str, mut times: Vec<Duration>) {
+fn print_times(what: &str, mut times: Vec<Duration>) {
     times.sort_unstable();
     let at = |of: usize| times[(times.len() * of / 100).min(times.len() - 1)];
     println!(
@@ -59,8 +59,8 @@ fn say(what: &str, mut times: Vec<Duration>) {
 /// Measures a list of this many clusters, moving down one row before each frame.
 fn fleet(clusters: usize) {
     let mut model = console();
-    let one = picture(3);
-    let hear_all = |model: &mut Model, at: Moment| {
+    let one = sample_view(3);
+    let receive_all = |model: &mut Model, at: Moment| {
         for i in 0..clusters {
             let name = format!("cluster-{i:05}");
             let view = ClusterView { cluster: ClusterId::new(&name), name, ..one.clone() };
@@ -71,7 +71,7 @@ fn fleet(clusters: usize) {
     let mut terminal = Terminal::new(TestBackend::new(SIZE.0, SIZE.1)).unwrap();
     let times = (0..FRAMES).map(|i| {
         if i % 50 == 0 {
-            hear_all(&mut model, moment(i * 40));
+            receive_all(&mut model, moment(i * 40));
         }
         let down = KeyEvent::new(KeyCode::Char('j'), KeyModifiers::NONE);
         let began = Instant::now();
@@ -79,13 +79,13 @@ fn fleet(clusters: usize) {
         terminal.draw(|frame| view::view(&model, frame)).unwrap();
         began.elapsed()
     });
-    say(&format!("key to frame, fleet of {clusters} clusters"), times.collect());
+    print_times(&format!("key to frame, fleet of {clusters} clusters"), times.collect());
 }
 
 /// Measures key-to-frame latency while a view of this many nodes arrives ten times a second.
 fn key(nodes: usize) {
     let mut model = console();
-    let view = picture(nodes);
+    let view = sample_view(nodes);
     let _ = update(&mut model, moment(0), Event::View(0, Box::new(view.clone())));
     let mut terminal = Terminal::new(TestBackend::new(SIZE.0, SIZE.1)).unwrap();
     let times = (0..FRAMES).map(|i| {
@@ -101,12 +101,12 @@ fn key(nodes: usize) {
         terminal.draw(|frame| view::view(&model, frame)).unwrap();
         began.elapsed()
     });
-    say(&format!("key to frame, {nodes} nodes, ten views a second"), times.collect());
+    print_times(&format!("key to frame, {nodes} nodes, ten views a second"), times.collect());
 }
 
 /// Feeds a view of 200 nodes every second for a day, and draws a frame every minute.
 fn soak() {
-    let (mut model, mut view) = (console(), picture(3));
+    let (mut model, mut view) = (console(), sample_view(3));
     let one = NodeView { report: None, ..view.nodes[1].clone() };
     let named = |i| NodeView { node: NodeId::new(format!("n{i}")), ..one.clone() };
     view.nodes.extend((4..=200).map(named));

@@ -15,9 +15,9 @@ pub enum Mutant {
     /// A reinstalled node votes under its old identity.
     ReinstalledVotes,
     /// A primary that sees a higher epoch gives up instead of bumping its epoch.
-    NoClimb,
+    NoEpochBump,
     /// A voter replies before its state is durable.
-    SaysBeforeDisk,
+    RepliesBeforeDisk,
     /// A primary uses a new voter set before majorities of both sets have it.
     NewVotersAtOnce,
     /// A voter grants whatever voter set the claim carries.
@@ -50,7 +50,7 @@ pub struct Bounds {
     /// The initial number of voters.
     pub voters: usize,
     /// Nodes that may be added.
-    pub strangers: usize,
+    pub non_members: usize,
     /// If nonzero, all voters but the first two and the last were added earlier, and this many (the
     /// last, then the second) missed that change.
     pub stale: usize,
@@ -97,7 +97,7 @@ pub struct Bounds {
 pub const QUIET: Bounds = Bounds {
     mutant: Mutant::None,
     voters: 3,
-    strangers: 0,
+    non_members: 0,
     stale: 0,
     parted: false,
     resumed: false,

@@ -174,8 +174,8 @@ fn mutant_reinstalled_votes_is_caught() {
 }
 
 #[test]
-fn mutant_no_climb_is_caught() {
-    let bounds = Bounds { mutant: Mutant::NoClimb, time: 2, writes: 0, strands: true, ..QUIET };
+fn mutant_no_epoch_bump_is_caught() {
+    let bounds = Bounds { mutant: Mutant::NoEpochBump, time: 2, writes: 0, strands: true, ..QUIET };
     assert!(explore(bounds).discovery("a stranded voter grants to the primary again").is_none());
 }
 
@@ -193,7 +193,7 @@ fn manual() {
         let number: u8 = value.parse().unwrap();
         match key {
             "voters" => bounds.voters = number.into(),
-            "strangers" => bounds.strangers = number.into(),
+            "strangers" => bounds.non_members = number.into(),
             "stale" => bounds.stale = number.into(),
             "resumed" => bounds.resumed = number > 0,
             "parted" => bounds.parted = number > 0,
@@ -224,14 +224,14 @@ fn manual() {
 
 #[test]
 fn a_voter_is_added() {
-    holds(Bounds { strangers: 1, changes: 1, time: 2, renewals: 0, writes: 0, ..QUIET });
+    holds(Bounds { non_members: 1, changes: 1, time: 2, renewals: 0, writes: 0, ..QUIET });
     // The new voter may grant a lease before the new set takes effect.
-    holds(Bounds { strangers: 1, changes: 1, time: 0, renewals: 1, writes: 0, ..QUIET });
+    holds(Bounds { non_members: 1, changes: 1, time: 0, renewals: 1, writes: 0, ..QUIET });
 }
 
 #[test]
 fn a_change_of_voters_is_reverted() {
-    holds(Bounds { strangers: 1, changes: 2, time: 1, renewals: 0, writes: 0, ..QUIET });
+    holds(Bounds { non_members: 1, changes: 2, time: 1, renewals: 0, writes: 0, ..QUIET });
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn a_voter_missed_two_changes() {
 const HALF: Bounds = Bounds {
     resumed: true,
     parted: true,
-    strangers: 1,
+    non_members: 1,
     changes: 1,
     claims: 2,
     renewals: 1,
@@ -399,7 +399,7 @@ fn mutant_new_voters_at_once_is_caught() {
         mutant: Mutant::NewVotersAtOnce,
         voters: 4,
         stale: 2,
-        strangers: 1,
+        non_members: 1,
         changes: 1,
         ..MISSED
     };
@@ -407,9 +407,9 @@ fn mutant_new_voters_at_once_is_caught() {
 }
 
 #[test]
-fn mutant_says_before_disk_is_caught() {
+fn mutant_replies_before_disk_is_caught() {
     fails(
-        Bounds { mutant: Mutant::SaysBeforeDisk, crashes: 1, writes: 0, renewals: 0, ..QUIET },
+        Bounds { mutant: Mutant::RepliesBeforeDisk, crashes: 1, writes: 0, renewals: 0, ..QUIET },
         EPOCHS_RISE,
     );
 }

@@ -35,7 +35,7 @@ pub enum Action {
     Resync(usize, SyncSet),
     UseSync(usize),
     EndSync(usize),
-    Hear(usize, usize),
+    Receive(usize, usize),
     Lose,
     Override(usize),
 }
@@ -169,7 +169,7 @@ impl Model for Bounds {
             promoted: true,
             doubt: quorate::model::loss::Doubt::default(),
         };
-        let nodes = (0..self.voters + self.strangers)
+        let nodes = (0..self.voters + self.non_members)
             .map(|n| {
                 let votes = n < self.voters;
                 let former = VoterSet {
@@ -320,7 +320,7 @@ impl Model for Bounds {
                 actions.extend(
                     (0..world.nodes.len())
                         .filter(|m| news(&world.nodes[*m]))
-                        .map(|m| Action::Hear(n, m)),
+                        .map(|m| Action::Receive(n, m)),
                 );
             }
             if world.left[0] > 0 && node.holder.is_none() && node.claim.is_none() {
@@ -473,7 +473,7 @@ impl Model for Bounds {
                 world.left[8] += 1;
                 world.change_voters(n, |_| {}, self);
             }
-            Action::Hear(n, m) => {
+            Action::Receive(n, m) => {
                 world.left[10] -= 1;
                 let set = world.nodes[m].durable.voters.clone()?;
                 world.keep(n, |voter| voter.hear_set(&set).persist);

@@ -300,7 +300,7 @@ impl World {
             local = node.local(bounds.mutant);
         }
         let said = node.voter.as_mut().unwrap().claim(now, request, local);
-        let persist = said.persist.filter(|_| bounds.mutant != Mutant::SaysBeforeDisk);
+        let persist = said.persist.filter(|_| bounds.mutant != Mutant::RepliesBeforeDisk);
         if !self.store(at, persist, bounds) {
             return;
         }
@@ -424,7 +424,7 @@ impl World {
                 let node = &self.nodes[at];
                 let holds =
                     node.holder.as_ref().is_some_and(|h| h.holds(now) && epoch >= h.epoch());
-                if holds && node.claim.is_none() && bounds.mutant != Mutant::NoClimb {
+                if holds && node.claim.is_none() && bounds.mutant != Mutant::NoEpochBump {
                     self.claim(at, epoch.next(), true, bounds);
                 }
             }

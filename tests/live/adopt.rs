@@ -29,7 +29,7 @@ impl Cluster {
         self.on_host(node, "adopt", &[&["--output", "table"], more].concat())
     }
     /// Creates a directory with the same owner as its parent.
-    pub(crate) fn own_folder(&self, path: &Path) {
+    pub(crate) fn owned_directory(&self, path: &Path) {
         use std::os::unix::fs::MetadataExt as _;
         std::fs::create_dir_all(path).unwrap();
         let owner = std::fs::metadata(path.parent().unwrap()).unwrap();
@@ -49,7 +49,7 @@ fn plain() -> Cluster {
 pub fn plain_with(options: Options) -> Cluster {
     let cluster = Cluster::start(Options { agents: false, ..options });
     for node in NODES {
-        cluster.own_folder(&cluster.dir(node).join("socket"));
+        cluster.owned_directory(&cluster.dir(node).join("socket"));
     }
     let data = |node: &str| -> PathBuf { cluster.dir(node).join("data") };
     let first = data("node-1").display().to_string();
@@ -134,7 +134,7 @@ fn a_running_cluster_is_adopted_and_fails_over() {
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("inactive replication slots: owners."), "{said}");
     assert!(said.contains("archive_command has not returned"), "{said}");
-    let owned = cluster.calm();
+    let owned = cluster.steady();
     assert_eq!(owned.primary.as_ref().unwrap().as_str(), "node-1");
     load.reach(200);
     cluster.lab().kill("node-1", What::Postgres).unwrap();
@@ -145,7 +145,7 @@ fn a_running_cluster_is_adopted_and_fails_over() {
     let report = load.end(&cluster);
     nothing_lost(&report);
     println!("longest time without a write: {} ms", report.longest_outage_ms);
-    let view = cluster.calm();
+    let view = cluster.steady();
     let named =
         |text: &str| text.contains("replication slots missing on") && text.contains("owners");
     assert!(view.records.iter().any(|r| named(&r.record.text)), "the lost slot is in no record");
@@ -211,7 +211,7 @@ fn a_server_is_adopted_at_its_next_manual_stop() {
     assert_eq!(NODES.map(|node| cluster.pid_of(node).unwrap()), before, "one was stopped");
     let data = cluster.dir("node-1").join("data").display().to_string();
     cluster.postgres("pg_ctl", &["-D", &data, "-m", "fast", "stop"]);
-    let owned = cluster.calm();
+    let owned = cluster.steady();
     assert_eq!(owned.primary.as_ref().unwrap().as_str(), "node-1");
     assert_eq!(cluster.count("node-1", "mine"), 501);
 }

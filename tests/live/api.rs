@@ -59,7 +59,7 @@ fn has_fields((status, body): &(u16, Value), fields: &str) {
 #[test]
 fn curl_plans_simulates_and_executes_with_approvals_and_meets_the_limits() {
     let mut cluster = Cluster::start(Options { approvals: 1, regions: 3, ..quick() });
-    let primary = cluster.calm().primary.unwrap();
+    let primary = cluster.steady().primary.unwrap();
     let (dir, api) = (cluster.lab().dir().to_owned(), Service::of(&mut cluster));
 
     let status = api.continuity("status", &json!({"cluster": "lab"}));
@@ -110,7 +110,7 @@ fn curl_plans_simulates_and_executes_with_approvals_and_meets_the_limits() {
         "execution_id actions_failed audit_id confidence/band timings_ms/execution",
     );
     assert_eq!(executed.1["success"], true, "{}", executed.1);
-    assert_eq!(json!(cluster.calm().primary), plan.1["failover_target_id"]);
+    assert_eq!(json!(cluster.steady().primary), plan.1["failover_target_id"]);
     cluster.runs(&["audit", "--audit-id", executed.1["audit_id"].as_str().unwrap()]);
 
     let route = format!("/failover/{}", primary.as_str().replace("node", "region"));
@@ -122,7 +122,7 @@ fn curl_plans_simulates_and_executes_with_approvals_and_meets_the_limits() {
         &moved,
         "total_failover_time tier0_compliant steps/database_promotion steps/validation",
     );
-    cluster.calm();
+    cluster.steady();
     assert_eq!(api.send("/status", &[]).1["current_region"], moved.1["target_region"]);
 
     // Every documented route exists, and needs credentials.
@@ -155,7 +155,7 @@ fn curl_plans_simulates_and_executes_with_approvals_and_meets_the_limits() {
     assert_eq!([secure("status", &auditor), secure("plan", &auditor)], [200, 403]);
     assert!([401, 429].contains(&secure("status", &["--header", "Authorization: Bearer qt_0"])));
 
-    let large = cluster.folder.path().join("large");
+    let large = cluster.directory.path().join("large");
     std::fs::write(&large, vec![b' '; 300 << 10]).unwrap();
     assert_eq!(
         api.send("/api/v1/incidents", &["--data-binary", &format!("@{}", large.display())]).0,

@@ -19,8 +19,8 @@ const SWITCH: &str =
     "SELECT pg_walfile_name(pg_switch_wal() - 1) FROM pg_logical_emit_message(true, '', '')";
 
 impl Cluster {
-    fn archive_folder(&self) -> PathBuf {
-        let archive = self.folder.path().join("lab/archive");
+    fn archive_directory(&self) -> PathBuf {
+        let archive = self.directory.path().join("lab/archive");
         std::fs::create_dir_all(&archive).unwrap();
         std::fs::set_permissions(&archive, std::fs::Permissions::from_mode(0o777)).unwrap();
         archive
@@ -38,7 +38,7 @@ impl Cluster {
         put: impl Fn(&str) -> String,
         get: impl Fn(&str) -> String,
     ) -> PathBuf {
-        let archive = self.archive_folder();
+        let archive = self.archive_directory();
         let folder = archive.display().to_string();
         for node in NODES {
             let [put, get] = [put(node), get(node)].map(|c| c.replace("ARCHIVE", &folder));
@@ -51,13 +51,13 @@ impl Cluster {
         archive
     }
     fn set(&mut self, node: &str, lines: &str) {
-        self.calm();
+        self.steady();
         let path = self.file(node, "data/postgresql.conf");
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(path, format!("{text}\n{lines}\n")).unwrap();
     }
     fn restart_hosts(&mut self) {
-        let before = self.calm();
+        let before = self.steady();
         for node in NODES {
             self.lab().kill(node, What::Host).unwrap();
         }
@@ -144,7 +144,7 @@ fn a_slow_archive_does_not_block_recovery() {
     let archive = cluster.archive("sleep 0.2; cp ARCHIVE/%f %p");
     cluster.restart_hosts();
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     // A copy was promoted manually elsewhere, with the same archive: its timelines must be ignored.
     for timeline in 4..40 {
         let name = archive.join(format!("{timeline:08X}.history"));
@@ -154,7 +154,7 @@ fn a_slow_archive_does_not_block_recovery() {
     }
     cluster.restart_hosts();
     nothing_lost(&cluster.once(Event::Host));
-    cluster.calm();
+    cluster.steady();
 }
 
 /// Two hundred epochs that were claimed and never won: the next promotion fills as many timeline
@@ -163,13 +163,13 @@ fn a_slow_archive_does_not_block_recovery() {
 fn two_hundred_empty_epochs_and_a_slow_archive_do_not_block_recovery() {
     let mut cluster = Cluster::start(quick());
     cluster.archive("sleep 0.2; cp ARCHIVE/%f %p");
-    let before = cluster.calm();
+    let before = cluster.steady();
     cluster.claim_in_vain(200);
     cluster.until("writable again automatically, 200 epochs later", 60, |v| {
         is_calm(v) && v.epoch.0 > before.epoch.0 + 200
     });
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     cluster.restart_hosts();
 }
 
@@ -180,14 +180,14 @@ fn numbers_of_empty_epochs_are_archived() {
     let mut cluster = Cluster::start(quick());
     let archive = cluster.archive("cp ARCHIVE/%f %p");
     cluster.claim_in_vain(3);
-    cluster.calm();
+    cluster.steady();
     // The former primary resumes on the same timeline; its successor starts a new one.
-    let before = cluster.calm();
+    let before = cluster.steady();
     let former = before.primary.unwrap().to_string();
     cluster.lab().kill(&former, What::Host).unwrap();
     cluster.until("another node is primary", 60, |v| v.epoch > before.epoch && v.primary.is_some());
     cluster.lab().heal(&former).unwrap();
-    let view = cluster.calm();
+    let view = cluster.steady();
     let (primary, epoch) = (view.primary.unwrap().to_string(), view.epoch.0);
     let is_there = |n: u64| archive.join(format!("{n:08X}.history")).exists();
     comes_true("every number is archived", 60, || {
@@ -214,7 +214,7 @@ fn an_archived_timeline_from_a_manual_promotion_is_skipped() {
     }
     cluster.restart_hosts();
     let (primary, stray) = cluster.standby();
-    let epoch = cluster.calm().epoch;
+    let epoch = cluster.steady().epoch;
     cluster.lab().kill(&stray, What::Agent).unwrap();
     let by_hand = ["SET synchronous_commit = local", "CREATE TABLE by_hand (n int)"];
     cluster.sql(&stray, &["SELECT pg_promote()"]).unwrap();
@@ -224,14 +224,14 @@ fn an_archived_timeline_from_a_manual_promotion_is_skipped() {
     comes_true("its history is archived", 30, || history.exists());
     cluster.lab().heal(&stray).unwrap();
     cluster.until("it follows again", 90, is_calm);
-    let view = cluster.calm();
+    let view = cluster.steady();
     assert_eq!(view.primary.as_ref().map(|p| p.as_str()), Some(&*primary));
     cluster.until("every node knows that the timeline ID is taken", 30, |v| {
         let reports = v.nodes.iter().filter_map(|n| n.report.as_ref());
         reports.filter(|r| r.vote.taken > epoch).count() == NODES.len()
     });
     nothing_lost(&cluster.once(Event::Kill));
-    let after = cluster.calm();
+    let after = cluster.steady();
     assert!(after.epoch.0 > epoch.0 + 1, "{} after {epoch}", after.epoch);
     let own = archive.join(format!("{:08X}.history", after.epoch.0));
     comes_true("the winner's history is archived", 30, || own.exists());
@@ -247,7 +247,7 @@ fn an_unreachable_archive_does_not_block_recovery() {
     let mut cluster = Cluster::start(quick());
     cluster.archive("sleep 100000");
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     cluster.restart_hosts();
 }
 
@@ -280,7 +280,7 @@ fn log_that_the_primary_removed_comes_from_the_archive() {
     // A foreign timeline with a much higher ID than the cluster's.
     std::fs::write(archive.join("000000FF.history"), "1\t0/2000000\tby hand\n").unwrap();
     let (_, standby) = cluster.catches_up_from_the_archive();
-    cluster.calm();
+    cluster.steady();
     // PostgreSQL 13 reads restore_command only at startup.
     let over = "SELECT current_setting('restore_command') = '' OR version() LIKE 'PostgreSQL 13.%'";
     cluster.until_sql(&standby, over, "t");
@@ -292,10 +292,10 @@ fn log_that_the_primary_removed_comes_from_the_archive() {
 #[test]
 fn pgbackrest_archives_and_restores_across_failovers() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let primary = cluster.primary();
-    cluster.archive_folder();
-    let lab = cluster.folder.path().join("lab").display().to_string();
+    cluster.archive_directory();
+    let lab = cluster.directory.path().join("lab").display().to_string();
     let run = |node: &str| {
         format!(
             "/usr/bin/pgbackrest --stanza=lab --repo1-path={lab}/archive/repo \
@@ -315,9 +315,9 @@ fn pgbackrest_archives_and_restores_across_failovers() {
         |node| format!("{} archive-get %f %p", run(node)),
     );
     cluster.catches_up_from_the_archive();
-    cluster.calm();
+    cluster.steady();
     nothing_lost(&cluster.once(Event::Host));
-    cluster.calm();
+    cluster.steady();
     let primary = cluster.primary();
     cluster.sql(&primary, &["SELECT pg_switch_wal()"]).unwrap();
     cluster.until_archived(&primary);
@@ -336,7 +336,7 @@ fn pgbackrest_archives_and_restores_across_failovers() {
     let get = format!("{} archive-get {owed} {lab}/archive/got", run(&next));
     let words: Vec<&str> = get.split(' ').collect();
     cluster.postgres(words[0], &words[1..]);
-    assert!(cluster.archive_folder().join("got").exists());
+    assert!(cluster.archive_directory().join("got").exists());
 }
 
 /// WAL-G is in no registry that the tests install from. This script mimics its side effects: it
@@ -361,7 +361,7 @@ esac
 #[test]
 fn an_archiver_like_wal_g_breaks_neither_clean_shutdown_nor_rewind() {
     let mut cluster = Cluster::start(quick());
-    std::fs::write(cluster.archive_folder().join("tool"), WAL_GS_HABITS).unwrap();
+    std::fs::write(cluster.archive_directory().join("tool"), WAL_GS_HABITS).unwrap();
     let archive = cluster.archived_by(
         |_| "sh ARCHIVE/tool push %p %f".into(),
         |_| "sh ARCHIVE/tool fetch %p %f".into(),
@@ -381,13 +381,13 @@ fn an_archiver_like_wal_g_breaks_neither_clean_shutdown_nor_rewind() {
     };
     let (primary, standby) = cluster.catches_up_from_the_archive();
 
-    let (epoch, left) = (cluster.calm_at(&standby).epoch, reader());
+    let (epoch, left) = (cluster.steady_at(&standby).epoch, reader());
     cluster.runs(&["switchover", "--to", &primary, "--confirm", &standby]);
     ends_cleanly(&cluster, epoch);
     assert!(!left.still_runs());
 
     // The same when an operator stops the server.
-    let epoch = cluster.calm_at(&standby).epoch;
+    let epoch = cluster.steady_at(&standby).epoch;
     let lingers = format!("sleep 600 >/dev/null 2>&1 & echo $! >{}/reader", archive.display());
     cluster.ok(&standby, &format!("COPY (SELECT WHERE false) TO PROGRAM '{lingers}'"));
     let left = reader();
@@ -395,10 +395,10 @@ fn an_archiver_like_wal_g_breaks_neither_clean_shutdown_nor_rewind() {
     ends_cleanly(&cluster, epoch);
     assert!(!left.still_runs());
 
-    cluster.calm_at(&standby);
+    cluster.steady_at(&standby);
     assert!(cluster.file(&standby, "data/pg_wal/.wal-g").exists());
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     let log = std::fs::read_to_string(cluster.dir(&standby).join("agent.log")).unwrap();
     assert!(!log.contains("cloning instead"), "{log}");
 }
@@ -408,7 +408,7 @@ fn an_archiver_like_wal_g_breaks_neither_clean_shutdown_nor_rewind() {
 #[test]
 fn a_slot_keeps_no_more_than_max_slot_wal_keep_size() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let (primary, away) = cluster.standby();
     let slot =
         format!("FROM pg_replication_slots WHERE slot_name = 'quorate_{}'", away.replace('-', "_"));
@@ -423,7 +423,7 @@ fn a_slot_keeps_no_more_than_max_slot_wal_keep_size() {
     cluster.until_sql(&primary, &format!("SELECT wal_status {slot}"), "reserved");
     cluster.lab().heal(&away).unwrap();
     cluster.until_sql(&away, "SELECT count(*) FROM filler", "70");
-    cluster.calm();
+    cluster.steady();
 }
 
 /// A standby is not detached as long as it keeps reading from the archive.
@@ -433,7 +433,7 @@ fn a_standby_that_reads_from_the_archive_is_detached_when_its_primary_dies() {
     let archive = cluster.archive("test ! -e ARCHIVE/slow || sleep 5; cp ARCHIVE/%f %p");
     let slow = archive.join("slow");
     std::fs::write(&slow, "").unwrap();
-    let epoch = cluster.calm().epoch;
+    let epoch = cluster.steady().epoch;
     let (primary, standby) = cluster.standby();
     cluster.lab().kill(&standby, What::Host).unwrap();
     cluster.much_log(&primary);
@@ -453,7 +453,7 @@ fn a_standby_that_reads_from_the_archive_is_detached_when_its_primary_dies() {
 }
 
 #[test]
-fn log_that_nobody_has_is_cloned_whatever_is_logged_where() {
+fn a_standby_is_cloned_if_no_node_has_its_wal() {
     let mut cluster = Cluster::start(quick());
     for node in NODES {
         cluster.set(node, "logging_collector = on\nlc_messages = 'C'");
@@ -466,7 +466,7 @@ fn log_that_nobody_has_is_cloned_whatever_is_logged_where() {
     cluster.lab().heal(&standby).unwrap();
     cluster.until_sql(&standby, "SELECT count(*) FROM filler", "70");
     assert!(!mark.exists(), "the standby caught up without the WAL");
-    cluster.calm();
+    cluster.steady();
 
     // A cancelled wait is counted even when the logging collector handles the server log.
     for node in NODES.iter().filter(|n| **n != primary) {
@@ -523,7 +523,7 @@ fn nothing_is_rebuilt_for_a_phrase_in_a_log() {
         cluster.lab().heal(node).unwrap();
     }
     nothing_lost(&cluster.once(Event::Host));
-    cluster.calm();
+    cluster.steady();
     assert!(marks.iter().all(|m| m.exists()), "a healthy standby was cloned: {marks:?}");
 }
 
@@ -534,13 +534,13 @@ fn a_diverged_former_primary_comes_back_where_passwords_are_asked_for() {
     let primary = cluster.primary();
     let scram = "SET password_encryption = 'scram-sha-256'";
     cluster.sql(&primary, &[scram, "ALTER ROLE postgres PASSWORD 'secret'"]).unwrap();
-    let passfile = cluster.folder.path().join("lab/passfile");
+    let passfile = cluster.directory.path().join("lab/passfile");
     std::fs::write(&passfile, "*:*:*:postgres:secret\n").unwrap();
     std::fs::set_permissions(&passfile, std::fs::Permissions::from_mode(0o600)).unwrap();
     if let Some(user) = quorate::lab::User::unprivileged() {
         std::os::unix::fs::chown(&passfile, Some(user.uid), Some(user.gid)).unwrap();
     }
-    cluster.calm();
+    cluster.steady();
     for node in NODES {
         let config = cluster.file(node, "agent.yaml");
         let text = std::fs::read_to_string(&config).unwrap();

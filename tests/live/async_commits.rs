@@ -20,7 +20,7 @@ fn confirming(view: &ClusterView) -> Option<usize> {
 
 /// Sets `synchronous_standbys: 1` in cluster.yaml and restarts the agents and the plane.
 fn raise(cluster: &mut Cluster) {
-    let file = cluster.folder.path().join("lab/cluster.yaml");
+    let file = cluster.directory.path().join("lab/cluster.yaml");
     let text = std::fs::read_to_string(&file).unwrap();
     let (from, to) = ("synchronous_standbys: 0", "synchronous_standbys: 1");
     assert!(text.contains(from), "{text}");
@@ -38,7 +38,7 @@ fn raise(cluster: &mut Cluster) {
 #[test]
 fn a_synchronous_set_counts_only_after_the_checkpointer_applies_it() {
     let mut cluster = Cluster::start(lone());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let checkpointer = "select pid from pg_stat_activity where backend_type = 'checkpointer'";
     let checkpointer = cluster.ok("node-1", checkpointer).remove(0);
     signal("STOP", &checkpointer);
@@ -46,11 +46,11 @@ fn a_synchronous_set_counts_only_after_the_checkpointer_applies_it() {
     let asks = "select count(*) from pg_stat_activity where query = 'CHECKPOINT'";
     cluster.client_sees("a checkpoint to be asked for", 60, || cluster.ok("node-1", asks) == ["1"]);
     assert!(!cluster.ok("node-1", "show synchronous_standby_names")[0].is_empty());
-    let account = cluster.account();
+    let account = cluster.expected_loss();
     assert!(!matches!(account, LossAccount::None { .. }), "{account}");
     signal("CONT", &checkpointer);
     cluster.client_sees("zero data loss is proved", 60, || {
-        matches!(cluster.account(), LossAccount::None { .. })
+        matches!(cluster.expected_loss(), LossAccount::None { .. })
     });
 }
 
@@ -58,14 +58,14 @@ fn a_synchronous_set_counts_only_after_the_checkpointer_applies_it() {
 #[test]
 fn raising_synchronous_standbys_needs_no_new_epoch() {
     let mut cluster = Cluster::start(lone());
-    let epoch = cluster.calm_at("node-1").epoch;
+    let epoch = cluster.steady_at("node-1").epoch;
     cluster.ok("node-1", "create table alone as select generate_series(1, 500) i");
     raise(&mut cluster);
     cluster.until("a commit waits for one", 60, |v| confirming(v) == Some(1));
     cluster.client_sees("zero data loss is proved", 60, || {
-        matches!(cluster.account(), LossAccount::None { .. })
+        matches!(cluster.expected_loss(), LossAccount::None { .. })
     });
-    assert_eq!(cluster.calm().epoch, epoch, "the primary must not change");
+    assert_eq!(cluster.steady().epoch, epoch, "the primary must not change");
     cluster.lab().kill("node-1", What::Host).unwrap();
     let moved = cluster.until("another node accepts writes", 60, |v| {
         v.epoch > epoch && v.run.as_ref().is_some_and(|r| r.outcome.is_some())
@@ -73,7 +73,7 @@ fn raising_synchronous_standbys_needs_no_new_epoch() {
     let primary = moved.primary.unwrap();
     assert_eq!(cluster.count(primary.as_str(), "alone"), 500);
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// After a clean shutdown the end of WAL is known, so failover is automatic and loses nothing,
@@ -81,7 +81,7 @@ fn raising_synchronous_standbys_needs_no_new_epoch() {
 #[test]
 fn an_asynchronous_primary_that_is_stopped_manually_fails_over() {
     let cluster = Cluster::start(lone());
-    let epoch = cluster.calm_at("node-1").epoch;
+    let epoch = cluster.steady_at("node-1").epoch;
     cluster.ok("node-1", "create table alone as select generate_series(1, 500) i");
     let data = cluster.file("node-1", "data").display().to_string();
     cluster.postgres("pg_ctl", &["-D", &data, "-m", "fast", "-w", "stop"]);
@@ -91,5 +91,5 @@ fn an_asynchronous_primary_that_is_stopped_manually_fails_over() {
     let primary = moved.primary.unwrap();
     assert_ne!(primary.as_str(), "node-1");
     assert_eq!(cluster.count(primary.as_str(), "alone"), 500);
-    cluster.calm();
+    cluster.steady();
 }

@@ -202,7 +202,7 @@ fn a_new_primary_fills_the_archive_and_a_gap_is_shown_until_the_end_is_restored(
     comes_true("the new primary archives it", 120, || find(&behind).is_some());
     cluster.lab().heal(&first).unwrap();
 
-    let next = cluster.calm().primary.unwrap().to_string();
+    let next = cluster.steady().primary.unwrap().to_string();
     add(&cluster, &next);
     let lost = add(&cluster, &next);
     add(&cluster, &next);

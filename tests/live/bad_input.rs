@@ -26,7 +26,7 @@ fn files() -> (tempfile::TempDir, PathBuf) {
     // Every agent has written its record before its guard starts.
     let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
     while !(1..=3)
-        .all(|n| cluster.folder.path().join(format!("lab/node-{n}/state/guard.pid")).exists())
+        .all(|n| cluster.directory.path().join(format!("lab/node-{n}/state/guard.pid")).exists())
     {
         assert!(std::time::Instant::now() < end, "a guard wrote no pid file");
         std::thread::yield_now();
@@ -150,9 +150,9 @@ fn an_agent_reports_bad_configuration_before_it_changes_anything() {
 #[test]
 fn a_data_directory_of_another_version_is_left_alone() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     cluster.lab().kill("node-3", quorate::lab::What::Host).unwrap();
-    let version = cluster.folder.path().join("lab/node-3/data/PG_VERSION");
+    let version = cluster.directory.path().join("lab/node-3/data/PG_VERSION");
     std::fs::write(&version, "12\n").unwrap();
     cluster.lab().heal("node-3").unwrap();
     let told = |v: &quorate::model::view::ClusterView| {
@@ -161,7 +161,7 @@ fn a_data_directory_of_another_version_is_left_alone() {
             .is_some_and(|r| r.resource.trouble.contains("was created by PostgreSQL 12"))
     };
     cluster.until("the problem to be reported", 30, told);
-    assert!(cluster.folder.path().join("lab/node-3/data/global/pg_control").exists());
+    assert!(cluster.directory.path().join("lab/node-3/data/global/pg_control").exists());
 }
 
 #[test]
@@ -204,11 +204,11 @@ fn an_unreachable_plane_is_reported() {
 #[test]
 fn a_full_disk_under_the_planes_store_decides_nothing_and_costs_nothing() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm();
+    let before = cluster.steady();
     cluster.lab().kill_plane().unwrap();
     // Its store may not grow any more; the signal for that is ignored, so that it shows as a failed
     // write.
-    let config = cluster.folder.path().join("lab/plane/plane.yaml");
+    let config = cluster.directory.path().join("lab/plane/plane.yaml");
     let script = format!(
         "trap '' XFSZ; ulimit -f 1; exec {} plane --config {}",
         env!("CARGO_BIN_EXE_quorate"),
@@ -234,14 +234,14 @@ fn a_full_disk_under_the_planes_store_decides_nothing_and_costs_nothing() {
     // The plane either reports the error in its status or refuses to start and logs why.
     assert!(said.is_ok() || log.contains("the store at"), "{said:?} {status:?} {log}");
     cluster.lab().start_plane().unwrap();
-    let after = cluster.calm();
+    let after = cluster.steady();
     assert_eq!((after.epoch, after.primary), (before.epoch, before.primary));
 }
 
 #[test]
 fn a_reader_that_goes_away_is_no_error() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let dir = cluster.lab().dir().to_str().unwrap().to_owned();
     let script = format!(
         "{} lab status --dir {dir} --output json | head -c 1; exit ${{PIPESTATUS[0]}}",

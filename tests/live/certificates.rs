@@ -50,7 +50,7 @@ impl Authority {
 impl Cluster {
     /// Runs `quorate status` and returns its output and exit code.
     fn status(&self, arguments: &[&str]) -> (String, Option<i32>) {
-        let identity = self.folder.path().join("lab/operator");
+        let identity = self.directory.path().join("lab/operator");
         let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(["status", "--identity"])
             .arg(identity)
@@ -60,8 +60,8 @@ impl Cluster {
         let said = [output.stdout, output.stderr].concat();
         (String::from_utf8_lossy(&said).into_owned(), output.status.code())
     }
-    fn log_says(&self, log: &str, words: &str) -> bool {
-        let path = self.folder.path().join("lab").join(log);
+    fn log_contains(&self, log: &str, words: &str) -> bool {
+        let path = self.directory.path().join("lab").join(log);
         std::fs::read_to_string(path).unwrap().lines().any(|line| line.contains(words))
     }
     /// Forces every connection from and to `node` to be reopened.
@@ -79,8 +79,8 @@ impl Cluster {
 #[test]
 fn certificates_are_read_again_and_told_of_before_they_end() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm();
-    let lab = cluster.folder.path().join("lab");
+    let before = cluster.steady();
+    let lab = cluster.directory.path().join("lab");
     let next = Authority::new();
     let in_days = |days: u32| SystemTime::now() + days * DAY;
     assert!(cluster.status(&["--output", "table"]).0.contains("(the earliest)"));
@@ -92,7 +92,7 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
         std::fs::write(file, both).unwrap();
     }
     for log in ["node-1/agent.log", "node-2/agent.log", "node-3/agent.log", "plane.log"] {
-        comes_true("both are read", 20, || cluster.log_says(log, "certificates reloaded"));
+        comes_true("both are read", 20, || cluster.log_contains(log, "certificates reloaded"));
     }
     for (name, folder) in HOLDERS {
         next.issue(name, &lab.join(folder), in_days(100));
@@ -111,7 +111,7 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
         std::fs::write(lab.join(folder).join("ca.pem"), next.0.pem()).unwrap();
     }
     cluster.reconnect("node-2");
-    cluster.calm();
+    cluster.steady();
 
     // A refused connection is distinguished from a host that does not respond.
     let free = format!("127.0.0.1:{}", crate::free_port());
@@ -132,13 +132,13 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     });
     assert_eq!(cluster.status(&["--check"]).1, Some(6));
     next.issue("node-2", &lab.join("node-2/tls"), in_days(100));
-    cluster.calm();
+    cluster.steady();
     next.issue("plane", &lab.join("plane/tls"), in_days(13));
     cluster.until("the expiry is reported", 20, |v| {
         v.state == ClusterState::Degraded && v.why.contains("the certificate of the plane")
     });
     next.issue("plane", &lab.join("plane/tls"), in_days(100));
-    cluster.calm();
+    cluster.steady();
     next.issue("operator", &lab.join("operator"), in_days(2));
     let (said, code) = cluster.status(&["--check"]);
     assert!(said.contains("the certificate of operator expires in") && code == Some(6), "{said}");
@@ -150,13 +150,13 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     });
     cluster.reconnect("node-3");
     comes_true("the rejecting peers log the reason", 30, || {
-        cluster.log_says("plane.log", "certificate expired")
-            && cluster.log_says("node-1/agent.log", "certificate expired")
+        cluster.log_contains("plane.log", "certificate expired")
+            && cluster.log_contains("node-1/agent.log", "certificate expired")
     });
     comes_true("the rejected node logs the reason", 30, || {
-        cluster.log_says("node-3/agent.log", "CertificateExpired")
+        cluster.log_contains("node-3/agent.log", "CertificateExpired")
     });
     next.issue("node-3", &lab.join("node-3/tls"), in_days(100));
-    let after = cluster.calm();
+    let after = cluster.steady();
     assert_eq!(after.primary, before.primary);
 }

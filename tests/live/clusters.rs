@@ -76,7 +76,7 @@ fn three_clusters_lose_their_primaries_at_once_and_all_recover() {
 #[test]
 fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     let mut cluster = Cluster::start(Options { clusters: 3, simulated: true, ..quick() });
-    cluster.laws.take().unwrap().broken();
+    cluster.invariants.take().unwrap().broken();
     IDS.iter().for_each(|id| drop(cluster.until_in(id, "calm", measure::is_calm)));
     let dir = cluster.lab().dir().to_owned();
 

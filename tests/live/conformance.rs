@@ -16,7 +16,7 @@ fn start(options: Options) -> Cluster {
     let is_simulated = options.simulated;
     let mut cluster = Cluster::start(options);
     // The invariants are checked against PostgreSQL's or Redis's own files.
-    cluster.laws.take_if(|_| is_simulated).map(crate::invariants::Laws::broken);
+    cluster.invariants.take_if(|_| is_simulated).map(crate::invariants::Invariants::broken);
     cluster
 }
 
@@ -24,7 +24,7 @@ fn conforms(options: Options) {
     let can = options.engine.database().capabilities();
     let mut cluster = start(options);
     for event in [Event::Switchover, Event::Kill, Event::Host, Event::Cut] {
-        let before = cluster.calm();
+        let before = cluster.steady();
         cluster.runs(&["acknowledge", "--reason", "the next event"]);
         // The client waits for a replica, so nothing that it counts may be lost. The exception is a Redis
         // beside PostgreSQL whose host is gone; its loss is reported as unknown, which is checked below.
@@ -34,7 +34,7 @@ fn conforms(options: Options) {
         }
         nothing_lost(&report);
         // The former primary rejoins without help.
-        let after = cluster.calm();
+        let after = cluster.steady();
         assert!(after.epoch > before.epoch && after.primary != before.primary, "{event:?}");
         let run = after.run.unwrap();
         assert!(run.fence.is_some(), "{event:?}: {run:?}");
@@ -50,10 +50,10 @@ fn conforms(options: Options) {
 fn fences_without_a_guard(options: Options, record: Option<&str>) {
     let database = options.engine.database();
     let mut cluster = Cluster::start(Options { lease_ms: 5_000, ..options });
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     // Without a plane's failover, the options for recovery are those of the unreachable primary.
     cluster.runs(&["hold", "--for", "1h", "--reason", "a test"]);
-    cluster.laws.take().map(crate::invariants::Laws::broken);
+    cluster.invariants.take().map(crate::invariants::Invariants::broken);
     let state = cluster.node("node-1").join("state");
     let postgres = managed_server::recorded(&state).unwrap().map(|server| server.process);
     let pids = cluster.lab().status().remove(0).pids;
@@ -87,7 +87,7 @@ fn fences_without_a_guard(options: Options, record: Option<&str>) {
         cluster.runs(&["hold", "--end", "--reason", "a test"]);
     }
     cluster.lab().start_agent("node-1").unwrap();
-    assert!(cluster.calm().epoch > before.epoch || record.is_none());
+    assert!(cluster.steady().epoch > before.epoch || record.is_none());
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn verdict<'a>(view: &'a ClusterView, node: &str) -> (Verdict, &'a str) {
 #[test]
 fn a_frozen_postmaster_causes_a_failover() {
     let mut cluster = Cluster::start(short_lease());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let server = cluster.server("node-1");
     let load = cluster.load();
     os::signal(server.pid, Signal::STOP);
@@ -30,7 +30,7 @@ fn a_frozen_postmaster_causes_a_failover() {
     });
     load.reach(100);
     nothing_lost(&load.end(&cluster));
-    cluster.calm();
+    cluster.steady();
 }
 
 /// A server that responds with "too many clients already" is working; that is no reason to fail
@@ -38,7 +38,7 @@ fn a_frozen_postmaster_causes_a_failover() {
 #[test]
 fn a_server_without_a_free_connection_is_degraded_and_stays_primary() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     let port = cluster.lab().postgres_ports()["node-1"];
     let load = cluster.load();
     let settings = format!("host=127.0.0.1 port={port} user=postgres dbname=postgres");
@@ -71,7 +71,7 @@ fn a_server_without_a_free_connection_is_degraded_and_stays_primary() {
         assert_eq!((&view.epoch, &view.primary), (&before.epoch, &before.primary));
     }
     drop(clients);
-    let after = cluster.calm();
+    let after = cluster.steady();
     assert_eq!((after.epoch, after.primary), (before.epoch, before.primary));
     let report = load.end(&cluster);
     assert_eq!((report.lost, report.overlaps, report.failed), (0, 0, 0), "{report:?}");
@@ -81,7 +81,7 @@ fn a_server_without_a_free_connection_is_degraded_and_stays_primary() {
 #[test]
 fn a_server_full_of_ordinary_clients_is_degraded_and_stays_primary() {
     let cluster = Cluster::start(quick());
-    let before = cluster.calm();
+    let before = cluster.steady();
     let primary = before.primary.clone().unwrap();
     cluster.ok(primary.as_str(), "CREATE ROLE app LOGIN");
     let port = cluster.lab.as_ref().unwrap().postgres_ports()[primary.as_str()];
@@ -101,5 +101,5 @@ fn a_server_full_of_ordinary_clients_is_degraded_and_stays_primary() {
     });
     assert_eq!((seen.primary, seen.epoch), (before.primary.clone(), before.epoch));
     clients.abort();
-    assert_eq!(cluster.calm().primary, before.primary);
+    assert_eq!(cluster.steady().primary, before.primary);
 }

@@ -117,9 +117,9 @@ impl Drop for Terminal {
 }
 
 #[test]
-fn a_person_fails_over_from_the_console() {
+fn an_operator_fails_over_from_the_console() {
     let mut cluster = Cluster::start(Options { strategy: Strategy::Manual, ..quick() });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let identity = cluster.lab().identity("operator");
     let command =
         format!("{} console --identity {}", env!("CARGO_BIN_EXE_quorate"), identity.display());
@@ -152,7 +152,7 @@ fn a_person_fails_over_from_the_console() {
 
     terminal.keys(&["6"]);
     terminal.wait("✓ INTACT");
-    let view = cluster.calm();
+    let view = cluster.steady();
     // `:verify` makes a test write and records it in the audit log.
     terminal.write(":verify");
     terminal.wait(":verify_");

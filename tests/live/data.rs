@@ -22,7 +22,7 @@ pub fn programs() -> Option<PathBuf> {
 
 impl Cluster {
     pub fn dir(&self, node: &str) -> PathBuf {
-        self.folder.path().join("lab").join(node)
+        self.directory.path().join("lab").join(node)
     }
     /// Runs one statement on one node; returns the first column of each row, or the error message.
     pub fn ask(&self, node: &str, statement: &str) -> Result<Vec<String>, String> {
@@ -104,13 +104,13 @@ impl Cluster {
     }
     /// Copies a directory, preserving its owner.
     pub fn copy(&self, from: &Path, to: &Path) {
-        self.laws.as_ref().expect("invariants are checked until the end").data_is_copied();
+        self.invariants.as_ref().expect("invariants are checked until the end").data_is_copied();
         let done = Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap();
         assert!(done.success(), "cp {} {}", from.display(), to.display());
     }
     /// Two operators declare that node's data authoritative.
     pub fn sign_history(&mut self, node: &str, attest: &str) {
-        let order = self.folder.path().join("history.json").display().to_string();
+        let order = self.directory.path().join("history.json").display().to_string();
         self.runs(&["node", "history", node, "--attest", attest, "--sign", &order]);
         let (code, _, said) = self.quorate(&["node", "history", "--with", &order]);
         assert_eq!(code, 3, "two operators are required: {said}");
@@ -150,7 +150,7 @@ pub fn as_user(command: &mut Command) {
 }
 
 /// Asserts that no role change since `before` claims zero data loss.
-fn nobody_said_none(view: &ClusterView, before: &ClusterView) {
+fn assert_no_claim_of_zero_loss(view: &ClusterView, before: &ClusterView) {
     let armed = |v: &ClusterView| -> Vec<_> {
         let reports = v.nodes.iter().filter_map(|n| n.report.clone());
         reports.filter_map(|r| Some((r.member.node, r.armed?))).collect()
@@ -182,7 +182,7 @@ fn put_foreign(cluster: &Cluster, node: &str) {
 #[test]
 fn another_clusters_data_is_neither_deleted_nor_promoted() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster
         .ok("node-1", "create table real(i int); insert into real select generate_series(1,500)");
 
@@ -224,19 +224,19 @@ fn another_clusters_data_is_neither_deleted_nor_promoted() {
     std::fs::rename(cluster.dir("node-3").join("data"), cluster.dir("node-3").join("foreign"))
         .unwrap();
     cluster.lab().heal("node-3").unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
 fn an_older_copy_of_the_data_has_no_position() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     // A backup of node-3.
     cluster.lab().kill("node-3", What::Host).unwrap();
     let (data, backup) = (cluster.dir("node-3").join("data"), cluster.dir("node-3").join("backup"));
     cluster.copy(&data, &backup);
     cluster.lab().heal("node-3").unwrap();
-    cluster.calm();
+    cluster.steady();
     // node-2 is frozen: what is acknowledged now is on node-1 and node-3 alone.
     cluster.lab().freeze("node-2", What::Postgres, true).unwrap();
     cluster
@@ -264,10 +264,10 @@ fn an_older_copy_of_the_data_has_no_position() {
                 })
         })
     });
-    nobody_said_none(&view, &before);
+    assert_no_claim_of_zero_loss(&view, &before);
     // Whichever node ends up as primary has the rows.
     cluster.lab().heal("node-1").unwrap();
-    let view = cluster.calm();
+    let view = cluster.steady();
     assert_eq!(cluster.count(&primary(&view), "real"), 500, "{}", cluster.why_of(&view, "node-3"));
 }
 
@@ -275,7 +275,7 @@ fn an_older_copy_of_the_data_has_no_position() {
 /// longer. It must not be promoted, and no node may fetch its WAL.
 #[test]
 fn a_copy_run_manually_on_the_same_timeline_has_diverged() {
-    let cluster = with_a_copy_run_by_hand(200_000, None);
+    let cluster = with_a_manually_run_copy(200_000, None);
     cluster.until("the finding", 20, |v| {
         v.nodes.iter().any(|n| {
             let found = n.report.iter().flat_map(|r| &r.resource.found);
@@ -288,7 +288,7 @@ fn a_copy_run_manually_on_the_same_timeline_has_diverged() {
 /// changes that the copy had already applied.
 #[test]
 fn a_shorter_copy_run_manually_is_cloned_before_it_streams() {
-    with_a_copy_run_by_hand(20, None);
+    with_a_manually_run_copy(20, None);
 }
 
 /// The data is replaced after the agent has checked it and before the server opens it.
@@ -296,7 +296,7 @@ fn a_shorter_copy_run_manually_is_cloned_before_it_streams() {
 fn a_copy_put_in_place_of_the_data_while_its_server_is_being_started_is_found_out() {
     let programs = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
     programs_with_a_last_moment(programs.path());
-    let cluster = with_a_copy_run_by_hand(20, Some(programs.path()));
+    let cluster = with_a_manually_run_copy(20, Some(programs.path()));
     cluster.until("the finding", 20, |v| {
         v.nodes.iter().any(|n| {
             let found = n.report.iter().flat_map(|r| &r.resource.found);
@@ -330,16 +330,16 @@ pub fn programs_with_a_last_moment(folder: &Path) {
 
 /// Replaces a node's data with a manually run copy while all hosts are down or, with `last_moment`,
 /// just before its server starts.
-fn with_a_copy_run_by_hand(rows: u32, last_moment: Option<&Path>) -> Cluster {
+fn with_a_manually_run_copy(rows: u32, last_moment: Option<&Path>) -> Cluster {
     let programs = last_moment.map(Path::to_owned).or(quick().postgres);
     let mut cluster = Cluster::start(Options { postgres: programs, ..quick() });
-    let former = primary(&cluster.calm());
+    let former = primary(&cluster.steady());
     let former = former.as_str();
     cluster.ok(former, "create table e as select generate_series(1,100)");
     let port = cluster.lab().postgres_ports()[former].to_string();
-    let copies = cluster.folder.path().join("lab/copies");
-    cluster.own_folder(&copies);
-    cluster.laws.as_ref().expect("invariants are checked until the end").data_is_copied();
+    let copies = cluster.directory.path().join("lab/copies");
+    cluster.owned_directory(&copies);
+    cluster.invariants.as_ref().expect("invariants are checked until the end").data_is_copied();
     let copy = copies.join("data");
     let folder = copy.display().to_string();
     let from = ["-h", "127.0.0.1", "-p", &port, "-U", "postgres", "-c", "fast", "-D", &folder];
@@ -389,7 +389,7 @@ fn with_a_copy_run_by_hand(rows: u32, last_moment: Option<&Path>) -> Cluster {
         cluster.lab().heal(node).unwrap();
     }
     cluster.lab().start_plane().unwrap();
-    let view = cluster.calm();
+    let view = cluster.steady();
     assert!(!copy.exists(), "nothing was exchanged");
     assert_ne!(primary(&view), former);
     for node in NODES {
@@ -404,8 +404,8 @@ fn with_a_copy_run_by_hand(rows: u32, last_moment: Option<&Path>) -> Cluster {
 #[test]
 fn a_snapshot_of_a_standby_whose_replay_was_paused_is_an_older_copy() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
-    cluster.laws.as_ref().unwrap().client_is_silent();
+    cluster.steady_at("node-1");
+    cluster.invariants.as_ref().unwrap().client_is_silent();
     cluster.ok("node-1", "create table e as select 1 as generate_series");
     cluster.client_sees("the table", 20, || cluster.ask("node-3", "table e").is_ok());
     cluster.ok("node-3", "checkpoint");
@@ -436,7 +436,7 @@ fn a_snapshot_of_a_standby_whose_replay_was_paused_is_an_older_copy() {
         cluster.why_of(v, "node-3").contains("an older copy")
     });
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
     for node in NODES {
         cluster.client_sees("every acknowledged row", 30, || cluster.count(node, "e") == 501);
     }
@@ -447,10 +447,10 @@ fn a_snapshot_of_a_standby_whose_replay_was_paused_is_an_older_copy() {
 #[test]
 fn a_standby_that_lost_unreplayed_wal_is_not_a_candidate() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
-    let laws = cluster.laws.as_ref().unwrap();
-    laws.client_is_silent();
-    laws.data_is_copied();
+    cluster.steady_at("node-1");
+    let invariants = cluster.invariants.as_ref().unwrap();
+    invariants.client_is_silent();
+    invariants.data_is_copied();
     cluster.ok("node-1", "create table e as select 1 as generate_series");
     cluster.client_sees("the table", 20, || cluster.ask("node-3", "table e").is_ok());
     cluster.ok("node-3", "select pg_wal_replay_pause()");
@@ -470,7 +470,7 @@ fn a_standby_that_lost_unreplayed_wal_is_not_a_candidate() {
         cluster.why_of(v, "node-3").contains("an older copy")
     });
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
     for node in NODES {
         cluster.client_sees("every acknowledged row", 30, || cluster.count(node, "e") == 6);
     }
@@ -479,7 +479,7 @@ fn a_standby_that_lost_unreplayed_wal_is_not_a_candidate() {
 #[test]
 fn a_manually_promoted_standby_is_stopped_and_its_timeline_is_ignored() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.ok("node-3", "select pg_promote(false)");
     cluster.until("the finding is reported", 20, |v| {
         v.nodes.iter().any(|n| {
@@ -489,7 +489,7 @@ fn a_manually_promoted_standby_is_stopped_and_its_timeline_is_ignored() {
         })
     });
     // The node is rewound or cloned automatically, and its diverged WAL is saved.
-    let before = cluster.calm().epoch;
+    let before = cluster.steady().epoch;
     assert_eq!(cluster.ok("node-3", "select pg_is_in_recovery()"), ["t"]);
     assert!(cluster.dir("node-3").join("state/forks").exists());
 
@@ -525,9 +525,9 @@ fn a_manually_promoted_standby_is_stopped_and_its_timeline_is_ignored() {
 #[test]
 fn a_manually_promoted_former_primary_is_detected_despite_its_old_checkpoint() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.runs(&["switchover", "--to", "node-2", "--confirm", "node-1"]);
-    cluster.calm();
+    cluster.steady();
     cluster.lab().kill("node-1", What::Agent).unwrap();
     cluster.ok("node-1", "select pg_promote(true)");
     cluster.ok(
@@ -546,7 +546,7 @@ fn a_manually_promoted_former_primary_is_detected_despite_its_old_checkpoint() {
                 && r.resource.found.iter().any(|f| f.what.contains("not by this node as primary"))
         })
     });
-    cluster.calm();
+    cluster.steady();
     assert_eq!(cluster.count("node-1", "acked"), 55);
     assert!(cluster.ask("node-1", "select * from theirs").is_err(), "the rogue timeline survived");
 }
@@ -579,7 +579,7 @@ fn what_was_given_up_can_be_looked_up(cluster: &Cluster, node: &str) {
 #[test]
 fn asynchronous_a_rogue_primary_acknowledges_no_writes() {
     let cluster = Cluster::start(Options { synchronous_standbys: 0, ..quick() });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.ok("node-1", "create table e(i int)");
     cluster.client_sees("the table on node-3", 10, || cluster.ask("node-3", "table e").is_ok());
     cluster.ok("node-3", "select pg_promote(false)");
@@ -588,14 +588,14 @@ fn asynchronous_a_rogue_primary_acknowledges_no_writes() {
     });
     assert!(cluster.ask("node-3", "insert into e values (1)").is_err());
     cluster.ok("node-1", "insert into e values (2)");
-    cluster.calm();
+    cluster.steady();
     assert_eq!(cluster.count("node-3", "e"), cluster.count("node-1", "e"));
 }
 
 #[test]
 fn a_node_with_a_restored_store_gets_a_new_identity() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     let member = |v: &ClusterView| {
         v.nodes
             .iter()
@@ -605,17 +605,17 @@ fn a_node_with_a_restored_store_gets_a_new_identity() {
     };
     let former = member(&before);
     cluster.lab().kill("node-3", What::Host).unwrap();
-    let (node, backup) = (cluster.dir("node-3"), cluster.folder.path().join("backup"));
+    let (node, backup) = (cluster.dir("node-3"), cluster.directory.path().join("backup"));
     cluster.copy(&node, &backup);
     cluster.lab().heal("node-3").unwrap();
-    cluster.calm();
+    cluster.steady();
     // Wait for more writes to its store, which its peers learn about.
     cluster.ok("node-1", "create table e as select generate_series(1,1000)");
     let writes = |v: &ClusterView| {
         let node = v.nodes.iter().find(|n| n.node.as_str() == "node-3");
         node.and_then(|n| n.report.as_ref()).map_or(0, |r| r.vote.writes)
     };
-    let first = writes(&cluster.calm());
+    let first = writes(&cluster.steady());
     cluster.until("its store was written again and again", 60, |v| writes(v) > first + 5);
     // State and data are restored together.
     cluster.lab().kill("node-3", What::Host).unwrap();
@@ -628,7 +628,7 @@ fn a_node_with_a_restored_store_gets_a_new_identity() {
 #[test]
 fn asynchronous_a_manually_restarted_server_does_not_write_without_a_lease() {
     let cluster = Cluster::start(Options { synchronous_standbys: 0, ..short_lease() });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.ok("node-1", "create table e(i int primary key)");
     let (data, log) =
         (cluster.dir("node-1").join("data"), cluster.dir("node-1").join("by-hand.log"));
@@ -667,7 +667,7 @@ fn asynchronous_a_manually_restarted_server_does_not_write_without_a_lease() {
             reports.any(|r| r.resource.found.iter().any(|f| f.what.contains("did not start")))
         });
     }
-    let view = cluster.calm();
+    let view = cluster.steady();
     let kept = cluster.ok(&primary(&view), "select i from e");
     for number in &acknowledged {
         assert!(kept.contains(&number.to_string()), "{number} was acknowledged and is gone");
@@ -677,18 +677,18 @@ fn asynchronous_a_manually_restarted_server_does_not_write_without_a_lease() {
 #[test]
 fn a_manually_restarted_standby_is_managed_by_the_agent_again() {
     let cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let (data, log) =
         (cluster.dir("node-3").join("data"), cluster.dir("node-3").join("by-hand.log"));
     let (data, log) = (data.display().to_string(), log.display().to_string());
     // Its agent starts it again as well, and may be the first.
     let restart = ["-D", &data, "-l", &log, "-m", "fast", "-w", "restart"];
     let by_hand = (0..10).any(|_| {
-        cluster.calm();
+        cluster.steady();
         cluster.postgres_tries("pg_ctl", &restart).0
     });
     assert!(by_hand, "its agent was always the first");
-    cluster.calm();
+    cluster.steady();
     // The agent's record names the running server.
     let record = std::fs::read_to_string(cluster.dir("node-3").join("state/server.json")).unwrap();
     let pid = std::fs::read_to_string(cluster.dir("node-3").join("data/postmaster.pid")).unwrap();
@@ -699,7 +699,7 @@ fn a_manually_restarted_standby_is_managed_by_the_agent_again() {
 #[test]
 fn two_operators_choose_the_authoritative_data_after_every_node_was_restored() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let writer = cluster.writer(60);
     cluster.ok(&writer, "create table e as select generate_series(1,100)");
     // A backup of the primary, taken while everything is stopped; then the cluster goes on.
@@ -707,12 +707,12 @@ fn two_operators_choose_the_authoritative_data_after_every_node_was_restored() {
     for node in nodes {
         cluster.lab().kill(node, What::Host).unwrap();
     }
-    let backup = cluster.folder.path().join("backup");
+    let backup = cluster.directory.path().join("backup");
     cluster.copy(&cluster.dir(&writer).join("data"), &backup);
     for node in nodes {
         cluster.lab().heal(node).unwrap();
     }
-    cluster.calm();
+    cluster.steady();
     let writer = cluster.writer(60);
     cluster.ok(&writer, "insert into e select generate_series(1,5000)");
     let end: quorate::model::Lsn =
@@ -737,7 +737,7 @@ fn two_operators_choose_the_authoritative_data_after_every_node_was_restored() {
     let view = cluster.until("no node has a position", 60, |v| {
         v.nodes.iter().all(|n| n.report.as_ref().is_some_and(|r| r.data_fault.is_some()))
     });
-    nobody_said_none(&view, &before);
+    assert_no_claim_of_zero_loss(&view, &before);
     // There is no automatic failover; two operators declare the authoritative data.
     cluster.sign_history(&writer, "restored from the backup of this morning");
     let holder = cluster.writer(90);
@@ -750,7 +750,7 @@ fn two_operators_choose_the_authoritative_data_after_every_node_was_restored() {
 #[test]
 fn a_node_whose_wal_was_reset_has_no_position() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm();
+    let before = cluster.steady();
     let writer = cluster.writer(60);
     cluster.ok(&writer, "create table real(i int)");
     cluster.ok(&writer, "insert into real select generate_series(1,500)");
@@ -771,20 +771,20 @@ fn a_node_whose_wal_was_reset_has_no_position() {
                 && r.resource.found.iter().any(|f| f.what.contains("pg_resetwal"))
         })
     });
-    nobody_said_none(&view, &before);
+    assert_no_claim_of_zero_loss(&view, &before);
 }
 
 /// A copy of the data that is started on the same host is a second writer.
 #[test]
 fn a_copy_that_accepts_writes_elsewhere_is_reported_and_left_running() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let node = if cluster.writer(60) == "node-3" { "node-2" } else { "node-3" };
     cluster.lab().kill(node, What::Host).unwrap();
-    let copy = cluster.folder.path().join("copy");
+    let copy = cluster.directory.path().join("copy");
     cluster.copy(&cluster.dir(node).join("data"), &copy);
     cluster.lab().heal(node).unwrap();
-    cluster.calm();
+    cluster.steady();
     for name in ["postmaster.pid", "standby.signal"] {
         let _ = std::fs::remove_file(copy.join(name));
     }
@@ -799,5 +799,5 @@ fn a_copy_that_accepts_writes_elsewhere_is_reported_and_left_running() {
     });
     assert!(cluster.why_of(&seen, node).contains(&format!("port {port}")));
     cluster.postgres("pg_ctl", &["-D", &data, "-m", "fast", "-w", "stop"]);
-    cluster.calm();
+    cluster.steady();
 }

@@ -34,7 +34,7 @@ impl Copied {
         Self(command.spawn().expect("unshare runs (Debian package: util-linux)"), path)
     }
     /// Waits until the copy's agent log contains `words`.
-    fn says(&self, words: &str) {
+    fn await_text(&self, words: &str) {
         let end = Instant::now() + Duration::from_secs(30);
         loop {
             let said = std::fs::read_to_string(&self.1).unwrap();
@@ -82,11 +82,11 @@ impl Cluster {
     /// Copies node-1's disk as it is now. Returns the copy's PostgreSQL port and agent
     /// configuration.
     fn copy_host(&mut self) -> (u16, PathBuf) {
-        let copy = self.folder.path().join("copy");
+        let copy = self.directory.path().join("copy");
         std::fs::create_dir(&copy).unwrap();
         let (theirs, ours) = (self.lab().postgres_ports()["node-1"], free_port());
         for file in ["cluster.yaml", "policy.yaml", "allowlist.yaml", "node-1"] {
-            self.copy(&self.folder.path().join("lab").join(file), &copy.join(file));
+            self.copy(&self.directory.path().join("lab").join(file), &copy.join(file));
         }
         let edit = |file: &Path, change: &dyn Fn(&str) -> String| {
             let text = std::fs::read_to_string(file).unwrap();
@@ -109,7 +109,7 @@ impl Cluster {
 #[test]
 fn a_primarys_host_that_comes_back_twice_loses_no_acknowledged_write() {
     let mut cluster = Cluster::start(short_lease());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.ok("node-1", "create table twice(row text primary key)");
     // Without a plane there is no failover, so node-1 may resume as primary.
     cluster.lab().kill_plane().unwrap();
@@ -117,7 +117,7 @@ fn a_primarys_host_that_comes_back_twice_loses_no_acknowledged_write() {
     let (ours, config) = cluster.copy_host();
     let second = Copied::start(&config);
     cluster.lab().heal("node-1").unwrap();
-    second.says("agent started");
+    second.await_text("agent started");
     cluster.lab().start_plane().unwrap();
     let ports = cluster.lab().postgres_ports().clone();
     let mut acknowledged = vec![];
@@ -137,7 +137,7 @@ fn a_primarys_host_that_comes_back_twice_loses_no_acknowledged_write() {
     if !measure::is_calm(&view) {
         cluster.take_the_way_shown();
     }
-    let view = cluster.calm();
+    let view = cluster.steady();
     let kept = cluster.ok(view.primary.unwrap().as_str(), "select row from twice");
     for row in &acknowledged {
         assert!(kept.contains(row), "{row} was acknowledged and is gone");
@@ -149,7 +149,7 @@ fn a_primarys_host_that_comes_back_twice_loses_no_acknowledged_write() {
 #[test]
 fn asynchronous_a_snapshot_of_the_primarys_host_acknowledges_nothing() {
     let mut cluster = Cluster::start(Options { synchronous_standbys: 0, ..short_lease() });
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     cluster.ok("node-1", "create table twice(row text primary key)");
     cluster.ok("node-1", "checkpoint");
     let (ours, config) = cluster.copy_host();
@@ -157,8 +157,8 @@ fn asynchronous_a_snapshot_of_the_primarys_host_acknowledges_nothing() {
     let load = cluster.load();
     load.reach(200);
     let second = Copied::start(&config);
-    second.says("agent started");
-    second.says("was restored from an older copy");
+    second.await_text("agent started");
+    second.await_text("was restored from an older copy");
     let seen = cluster.until("the duplicate is reported", 30, |v| {
         v.state == ClusterState::Degraded && cluster.why_of(v, "node-1").contains("two agents")
     });
@@ -170,5 +170,5 @@ fn asynchronous_a_snapshot_of_the_primarys_host_acknowledges_nothing() {
     drop(second);
     let report = load.end(&cluster);
     assert_eq!((report.lost, report.overlaps), (0, 0), "{report:?}");
-    assert_eq!(cluster.calm().primary, before.primary);
+    assert_eq!(cluster.steady().primary, before.primary);
 }

@@ -13,13 +13,13 @@ fn is_witnessed(view: &ClusterView) -> bool {
 #[test]
 fn a_truncated_or_rechained_store_is_detected_until_the_loss_is_accepted() {
     let mut cluster = Cluster::start(Options { simulated: true, ..quick() });
-    cluster.laws.take().unwrap().broken();
+    cluster.invariants.take().unwrap().broken();
     let path = cluster.lab().dir().join("plane/state/plane.sqlite");
     for (rechain, words) in [(false, "truncated"), (true, "rewritten")] {
         for _ in 0..12 {
             cluster.runs(&["acknowledge", "--reason", "an embarrassing record"]);
         }
-        cluster.calm();
+        cluster.steady();
         cluster.until("three witnesses", 60, is_witnessed);
         assert!(cluster.runs(&["audit", "verify"]).contains("by node-1, node-2, node-3"));
         cluster.lab().kill_plane().unwrap();
@@ -49,7 +49,7 @@ fn a_truncated_or_rechained_store_is_detected_until_the_loss_is_accepted() {
             assert_eq!(cluster.quorate(&["audit", "verify"]).0, 5);
         }
         assert!(cluster.runs(&["audit"]).contains(words));
-        let file = cluster.folder.path().join(words).display().to_string();
+        let file = cluster.directory.path().join(words).display().to_string();
         assert_eq!(cluster.quorate(&["audit", "export", "--file", &file]).0, 5);
         assert_eq!(cluster.quorate(&["audit", "verify", "--file", &file]).0, 5);
         cluster.runs(&["audit", "accept-loss", "--reason", "restored from a backup"]);

@@ -11,12 +11,12 @@ use crate::{Cluster, nothing_lost, quick, short_lease};
 fn the_primarys_postgres_is_killed() {
     let mut cluster = Cluster::start(quick());
     nothing_lost(&cluster.once(Event::Kill));
-    let view = cluster.calm();
+    let view = cluster.steady();
     let run = view.run.unwrap();
     assert_eq!(run.outcome, Some(Outcome::Verified));
     assert!(run.verification.iter().all(|(_, held, _)| *held), "{:?}", run.verification);
     // The former primary rejoined as a standby automatically, and its diverged WAL was saved.
-    let forks = cluster.folder.path().join("lab/node-1/state/forks");
+    let forks = cluster.directory.path().join("lab/node-1/state/forks");
     assert!(std::fs::read_dir(forks).unwrap().count() > 0);
     cluster.until("the audit log records the saved diverged WAL", 10, |v| {
         v.records
@@ -25,7 +25,7 @@ fn the_primarys_postgres_is_killed() {
     });
     // And once more, back.
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn a_planned_switchover_loses_and_fails_nothing() {
         nothing_lost(&report);
         assert_eq!(report.failed, 0, "{report:?}");
     }
-    let view = cluster.calm();
+    let view = cluster.steady();
     assert_eq!(view.chain, ChainVerdict::Verified { to: view.record_count });
 }
 
@@ -44,7 +44,7 @@ fn a_planned_switchover_loses_and_fails_nothing() {
 fn the_primarys_whole_host_dies() {
     let mut cluster = Cluster::start(short_lease());
     nothing_lost(&cluster.once(Event::Host));
-    cluster.calm();
+    cluster.steady();
 }
 
 /// A standby that is down for longer than a restart leaves the synchronous set, so a failover does
@@ -52,7 +52,7 @@ fn the_primarys_whole_host_dies() {
 #[test]
 fn a_standby_is_offline_when_the_primary_fails() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     let confirming = |v: &ClusterView| {
         let mut holding = v.nodes.iter().filter_map(|n| n.report.as_ref()?.holding.as_ref());
         holding.next().map_or(0, |h| h.sync.members.len())
@@ -75,36 +75,36 @@ fn a_standby_is_offline_when_the_primary_fails() {
     load.reach(200);
     nothing_lost(&load.end(&cluster));
     cluster.lab().heal("node-3").unwrap();
-    cluster.calm();
+    cluster.steady();
     cluster.until("node-3 is synchronous again", 60, |v| confirming(v) == 2);
 }
 
 #[test]
 fn the_primarys_agent_freezes_and_the_guard_fences() {
     let mut cluster = Cluster::start(short_lease());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     nothing_lost(&cluster.once(Event::Freeze));
-    let evidence = cluster.folder.path().join("lab/node-1/state/guard.evidence");
+    let evidence = cluster.directory.path().join("lab/node-1/state/guard.evidence");
     let text = std::fs::read_to_string(evidence).expect("the guard left its evidence");
     assert!(text.contains("\"remaining\":[]"), "{text}");
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
 fn the_primary_is_partitioned_from_all_nodes() {
     let mut cluster = Cluster::start(short_lease());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     nothing_lost(&cluster.once(Event::Cut));
     // The partition is over: the node rejoins as a standby, and its diverged WAL is saved.
-    let view = cluster.calm();
+    let view = cluster.steady();
     assert_ne!(view.primary.unwrap().as_str(), "node-1");
-    assert!(cluster.folder.path().join("lab/node-1/state/forks").exists());
+    assert!(cluster.directory.path().join("lab/node-1/state/forks").exists());
 }
 
 #[test]
 fn the_whole_cluster_restarts() {
     let mut cluster = Cluster::start(short_lease());
-    let before = cluster.calm();
+    let before = cluster.steady();
     for node in ["node-1", "node-2", "node-3"] {
         cluster.lab().kill(node, What::Host).unwrap();
     }
@@ -121,7 +121,7 @@ fn the_whole_cluster_restarts() {
 #[test]
 fn a_hold_blocks_automatic_failover() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     let said = cluster.runs(&["hold", "--for", "10m", "--reason", "the switch is replaced"]);
     assert!(said.contains("automatic role changes are suspended for 10 min"), "{said}");
     cluster.lab().kill("node-1", What::Host).unwrap();
@@ -135,5 +135,5 @@ fn a_hold_blocks_automatic_failover() {
         v.epoch > before.epoch && v.primary.as_ref().is_some_and(|p| p.as_str() != "node-1")
     });
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
 }

@@ -37,7 +37,7 @@ pub(crate) fn comes_true(what: &str, seconds: u64, holds: impl Fn() -> bool) {
 
 impl Cluster {
     pub(crate) fn node(&self, node: &str) -> PathBuf {
-        self.folder.path().join("lab").join(node)
+        self.directory.path().join("lab").join(node)
     }
     pub(crate) fn server(&self, node: &str) -> Process {
         let state = self.node(node).join("state");
@@ -98,7 +98,7 @@ pub(crate) fn edit(path: &Path, from: &str, to: &str) {
 /// The server must be fenced even when it can no longer be found by the path of its data directory.
 fn a_data_directory_vanishes(vanish: impl FnOnce(&mut Cluster, &Path)) {
     let mut cluster = Cluster::start(asynchronous());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let data = cluster.node("node-1").join("data");
     let (folder, server) = (FolderId::of(&data).unwrap(), cluster.server("node-1"));
     let load = cluster.load();
@@ -116,7 +116,7 @@ fn a_data_directory_vanishes(vanish: impl FnOnce(&mut Cluster, &Path)) {
 #[test]
 fn a_server_killed_by_its_guard_restarts_as_a_standby() {
     let mut cluster = Cluster::start(asynchronous());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.ok("node-1", "create table e(i int)");
     cluster.lab().freeze("node-1", What::Agent, true).unwrap();
     let evidence = cluster.file("node-1", "state/guard.evidence");
@@ -131,7 +131,7 @@ fn a_server_killed_by_its_guard_restarts_as_a_standby() {
     let (taken, said) = cluster.postgres_tries("psql", &[&place, "-c", "insert into e values (1)"]);
     assert!(!taken && said.contains("read-only"), "{said}");
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// The node's data directory is recognised under any name; otherwise a server started there
@@ -139,7 +139,7 @@ fn a_server_killed_by_its_guard_restarts_as_a_standby() {
 #[test]
 fn a_server_started_in_a_moved_data_directory_is_killed() {
     let mut cluster = Cluster::start(quick());
-    let before = cluster.calm_at("node-1").epoch;
+    let before = cluster.steady_at("node-1").epoch;
     cluster.lab().kill("node-1", What::Host).unwrap();
     let (data, moved) = (cluster.file("node-1", "data"), cluster.file("node-1", "moved"));
     std::fs::rename(&data, &moved).unwrap();
@@ -160,7 +160,7 @@ fn a_server_started_in_a_moved_data_directory_is_killed() {
         found.any(|r| r.resource.found.iter().any(|f| f.what.contains("data directory: killed")))
     });
     assert!(std::net::TcpStream::connect(("127.0.0.1", port)).is_err(), "it still listens");
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn the_data_directory_of_a_live_primary_is_removed_and_its_agent_starts_again() 
 #[test]
 fn a_guard_follows_a_volume_that_was_moved() {
     let mut cluster = Cluster::start(Options { lease_ms: 10_000, ..asynchronous() });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let (node, server) = (cluster.node("node-1"), cluster.server("node-1"));
     let load = cluster.load();
     cluster.lab().kill("node-1", What::Agent).unwrap();
@@ -215,7 +215,7 @@ fn a_guard_follows_a_volume_that_was_moved() {
 #[test]
 fn a_server_outside_the_configured_directory_is_stopped() {
     let mut cluster = Cluster::start(asynchronous());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let (node, server) = (cluster.node("node-1"), cluster.server("node-1"));
     let load = cluster.load();
     cluster.lab().kill("node-1", What::Agent).unwrap();
@@ -226,7 +226,7 @@ fn a_server_outside_the_configured_directory_is_stopped() {
     let report = ends(&cluster, load);
     assert_eq!(report.overlaps, 0, "two nodes acknowledged at once: {report:?}");
     // And it follows, in the new place.
-    cluster.calm();
+    cluster.steady();
     assert!(node.join("other/PG_VERSION").exists());
 }
 
@@ -235,7 +235,7 @@ fn a_server_outside_the_configured_directory_is_stopped() {
 #[test]
 fn a_server_started_manually_on_another_port_is_stopped() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.ok("node-1", "create table elsewhere(i int)");
     cluster.client_sees("the table", 20, || cluster.ask("node-3", "table elsewhere").is_ok());
     cluster.lab().kill("node-3", What::Host).unwrap();
@@ -267,14 +267,14 @@ fn a_server_started_manually_on_another_port_is_stopped() {
         std::fs::read_dir(&forks).is_ok_and(|mut f| f.next().is_some())
     });
     cluster.until_sql("node-3", "SELECT count(*) FROM elsewhere", "0");
-    cluster.calm();
+    cluster.steady();
 }
 
 /// Waiting for a guard that cannot start must not block the agent's loop beyond the lease.
 #[test]
 fn a_partitioned_primary_without_a_guard_is_fenced_in_time() {
     let mut cluster = Cluster::start(asynchronous());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let (state, server) = (cluster.node("node-1").join("state"), cluster.server("node-1"));
     let load = cluster.load();
     let guard = cluster.lab().status()[0].pids.guard.unwrap();
@@ -290,7 +290,7 @@ fn a_partitioned_primary_without_a_guard_is_fenced_in_time() {
     assert!(!server.still_runs());
     std::fs::remove_dir_all(&socket).unwrap();
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// The store hangs and blocks the agent's loop, and there is no guard: only the self-fencing thread
@@ -298,7 +298,7 @@ fn a_partitioned_primary_without_a_guard_is_fenced_in_time() {
 #[test]
 fn a_store_that_hangs_keeps_no_server_beyond_its_lease() {
     let mut cluster = Cluster::start(asynchronous());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let (node, server) = (cluster.node("node-1"), cluster.server("node-1"));
     let disk = FailingDisk::of(&cluster, "node-1");
     let hangs = [("FAIL_BY_HANGING", "1")];
@@ -330,14 +330,14 @@ fn a_store_that_hangs_keeps_no_server_beyond_its_lease() {
     let report = ends(&cluster, load);
     assert_eq!(report.overlaps, 0, "two nodes acknowledged at once: {report:?}");
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// Agent and guard are gone, and the next agent fails to start. It must still kill the server,
 /// which would otherwise accept writes indefinitely.
 fn ends_though_its_agent_cannot_start(odd: &str, breaks: impl Fn(&Path)) {
     let mut cluster = Cluster::start(asynchronous());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let (node, server) = (cluster.node("node-1"), cluster.server("node-1"));
     let guard = cluster.lab().status()[0].pids.guard.unwrap();
     let load = cluster.load();
@@ -357,7 +357,7 @@ fn ends_though_its_agent_cannot_start(odd: &str, breaks: impl Fn(&Path)) {
     let report = ends(&cluster, load);
     assert_eq!(report.overlaps, 0, "two nodes acknowledged at once: {report:?}");
     cluster.lab().start_agent("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
@@ -377,7 +377,7 @@ fn a_server_without_a_guard_is_killed_though_programs_are_missing() {
 #[test]
 fn an_agent_that_lost_its_state_leaves_its_guard_to_kill_the_server() {
     let mut cluster = Cluster::start(asynchronous());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let server = cluster.server("node-1");
     let state = cluster.node("node-1").join("state");
     cluster.lab().kill("node-1", What::Agent).unwrap();
@@ -402,7 +402,7 @@ fn an_agent_that_lost_its_state_leaves_its_guard_to_kill_the_server() {
 #[test]
 fn a_primary_without_a_guard_lets_its_lease_run_out() {
     let mut cluster = Cluster::start(short_lease());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let socket = cluster.node("node-1").join("state/guard.sock");
     let load = cluster.load();
     let guard = cluster.lab().status()[0].pids.guard.unwrap();
@@ -421,14 +421,14 @@ fn a_primary_without_a_guard_lets_its_lease_run_out() {
     });
     crate::nothing_lost(&ends(&cluster, load));
     std::fs::remove_dir_all(&socket).unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// A child process that outlives a standby's server and keeps its port would make every start fail.
 #[test]
 fn an_orphan_that_keeps_the_port_is_killed_before_a_start() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     // A group can be joined within its session only: this server is started in the test's.
     let before = cluster.server("node-3");
     cluster.lab().kill("node-3", What::Host).unwrap();
@@ -487,6 +487,6 @@ fn orphan_of(cluster: &Cluster, server: Process, port: u16) -> Process {
     comes_true("the orphan listens", 20, || {
         std::fs::read_to_string(&comm).is_ok_and(|name| name.trim() == "listens")
     });
-    assert!(cluster.folder.path().exists());
+    assert!(cluster.directory.path().exists());
     Process::of(pid).unwrap()
 }

@@ -12,7 +12,7 @@ use crate::{Cluster, NODES, nothing_lost, quick};
 const RELOAD: &str = "SELECT pg_reload_conf()";
 
 impl Cluster {
-    fn says(&self, node: &str, words: &str) {
+    fn await_text(&self, node: &str, words: &str) {
         self.until(words, 90, |view| self.why_of(view, node).contains(words));
     }
     /// Prepends `line` to `pg_hba.conf` and reloads. Returns the previous contents.
@@ -35,7 +35,7 @@ impl Cluster {
             let mut reports = view.nodes.iter().filter_map(|n| n.report.as_ref());
             reports.all(|r| r.pids.postmaster.is_some_and(|pid| !before.contains(&pid)))
         });
-        self.calm_at(&node);
+        self.steady_at(&node);
         node
     }
 }
@@ -55,9 +55,9 @@ fn primary_only_settings_and_pending_restarts_are_reported() {
     for node in NODES {
         cluster.ok(node, RELOAD);
     }
-    cluster.says(&standby, "archive_mode = on, with a command; wal_level = logical (");
-    cluster.says(&primary, "synchronous_commit, wal_keep_size: pending restart");
-    cluster.says(&delayed, "recovery_min_apply_delay = 1h");
+    cluster.await_text(&standby, "archive_mode = on, with a command; wal_level = logical (");
+    cluster.await_text(&primary, "synchronous_commit, wal_keep_size: pending restart");
+    cluster.await_text(&delayed, "recovery_min_apply_delay = 1h");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_rewind_keeps_server_logs_and_local_scripts() {
     };
     cluster.client_sees("the message in the server log", 30, || has_it(&cluster, "data/log"));
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     assert!(cluster.file(&primary, "data/archive.sh").exists());
     assert!(has_it(&cluster, "state/log-before-rebuild"));
 }
@@ -97,7 +97,7 @@ fn read_only_files_do_not_break_a_rewind() {
     }
     cluster.ok(&primary, "CHECKPOINT");
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     assert_eq!(std::fs::metadata(&control).unwrap().ino(), before.ino(), "the node was cloned");
     let key = cluster.file(&primary, "data/server.key");
     assert_eq!(std::fs::read_to_string(&key).unwrap().trim(), primary);
@@ -115,12 +115,12 @@ fn a_file_that_blocks_cloning_is_reported_and_retries_back_off() {
     cluster.ends(&empty);
     std::fs::remove_dir_all(cluster.file(&empty, "data")).unwrap();
     cluster.lab().heal(&empty).unwrap();
-    cluster.says(&empty, "postgresql.conf.bak");
-    cluster.says(&empty, "(retrying in");
+    cluster.await_text(&empty, "postgresql.conf.bak");
+    cluster.await_text(&empty, "(retrying in");
     let said = cluster.on_host(&primary, "doctor", &[]).0;
     assert!(said.contains("no node can be cloned or rewound from this one"), "{said}");
     std::fs::remove_file(file).unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// A `pg_hba.conf` rule that can never match does not keep the server from starting.
@@ -129,7 +129,7 @@ fn an_hba_rule_that_never_matches_is_not_an_error() {
     let cluster = Cluster::start(quick());
     let primary = cluster.primary();
     cluster.first_rule(&primary, "hostssl all all 10.0.0.0/8 reject\nhots all all all reject");
-    cluster.says(&primary, "pg_hba.conf:2");
+    cluster.await_text(&primary, "pg_hba.conf:2");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn a_peer_that_rejects_rewinds_is_reported_in_advance() {
     // The agent checks at startup and every five minutes.
     cluster.lab().kill(&other, What::Agent).unwrap();
     cluster.lab().start_agent(&other).unwrap();
-    cluster.says(&other, &format!("a rewind or clone from {closed} would fail"));
+    cluster.await_text(&other, &format!("a rewind or clone from {closed} would fail"));
     std::fs::write(cluster.file(&closed, "data/pg_hba.conf"), before).unwrap();
     cluster.reload_by_signal(&closed);
     cluster.until("the warning to clear", 60, |view| {
@@ -155,7 +155,7 @@ fn a_rejected_standby_reports_its_json_log_and_backs_off_until_a_role_change() {
     let mut cluster = Cluster::start(quick());
     let first = cluster.primary();
     let standby = cluster.primary_with("logging_collector = on\nlog_destination = jsonlog");
-    cluster.calm_at(&first);
+    cluster.steady_at(&first);
     let before = cluster.first_rule(&first, "host replication all 127.0.0.1/32 reject");
     let end = format!(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name = '{standby}'"
@@ -188,7 +188,7 @@ fn an_agent_may_be_started_in_the_data_directory() {
     let mut cluster = Cluster::start(quick());
     let (_, [standby, _]) = cluster.others();
     cluster.lab().kill(&standby, What::Host).unwrap();
-    let (data, lab) = (cluster.dir(&standby).join("data"), cluster.folder.path().join("lab"));
+    let (data, lab) = (cluster.dir(&standby).join("data"), cluster.directory.path().join("lab"));
     let owner = data.metadata().unwrap();
     let mut agent = std::process::Command::new(lab.join("quorate"));
     agent.args(["agent", "--config", "../agent.yaml"]).current_dir(&data);
@@ -197,7 +197,7 @@ fn an_agent_may_be_started_in_the_data_directory() {
         assert!(quorate::os::runs(agent.0.id()), "the agent exited");
         cluster.ask(&standby, "SELECT 1").is_ok()
     });
-    cluster.calm();
+    cluster.steady();
     assert_eq!(cluster.ok(&standby, "SHOW data_directory"), [data.display().to_string()]);
     let command = std::fs::read(format!("/proc/{}/cmdline", cluster.server(&standby).pid)).unwrap();
     assert!(!String::from_utf8_lossy(&command).contains("/../"), "a rebuild invalidates that path");

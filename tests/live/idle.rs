@@ -9,10 +9,10 @@ use crate::{Cluster, NODES, quick};
 impl Cluster {
     /// Inserts a row and waits until every agent skips a peer probe. Returns the primary.
     fn rests(&self) -> String {
-        let laws = self.laws.as_ref().unwrap();
-        laws.client_goes_on();
+        let invariants = self.invariants.as_ref().unwrap();
+        invariants.client_goes_on();
         self.ok(&self.primary(), "CREATE TABLE IF NOT EXISTS r (); INSERT INTO r DEFAULT VALUES");
-        laws.client_is_silent();
+        invariants.client_is_silent();
         for node in NODES {
             self.until("idle polling", 90, |view| {
                 let its = view.nodes.iter().filter(|n| n.node.as_str() == node);
@@ -39,11 +39,11 @@ fn an_idle_cluster_detects_a_setting_a_promotion_a_frozen_server_and_a_dead_host
     let _ = cluster.ask(standby, "SELECT pg_promote(false)");
     comes_true("the server is killed", 30, || !server.still_runs());
 
-    let (primary, before) = (cluster.rests(), cluster.calm().epoch);
+    let (primary, before) = (cluster.rests(), cluster.steady().epoch);
     quorate::os::signal(cluster.server(&primary).pid, Signal::STOP);
     cluster.until("the next epoch", 60, |view| view.epoch > before);
 
-    let (primary, before) = (cluster.rests(), cluster.calm().epoch);
+    let (primary, before) = (cluster.rests(), cluster.steady().epoch);
     cluster.lab().kill(&primary, What::Host).unwrap();
     cluster.until("the next epoch", 60, |view| view.epoch > before);
     cluster.lab().heal(&primary).unwrap();

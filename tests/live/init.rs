@@ -45,7 +45,7 @@ impl Drop for Shell<'_> {
 #[test]
 fn running_servers_are_adopted_without_a_handwritten_file() {
     let cluster = plain_with(Options { plane: false, ..quick() });
-    let (lab, mut ports) = (cluster.folder.path().join("lab"), Block::reserve().unwrap());
+    let (lab, mut ports) = (cluster.directory.path().join("lab"), Block::reserve().unwrap());
     let shell = Shell(&lab);
     let nodes = NODES.map(|node| format!("--node {node}=127.0.0.1:{}", cluster.port(node)));
     let (plane, agents) = (ports.take().unwrap(), ports.take().unwrap());

@@ -1,7 +1,7 @@
 //! Invariants checked in every live test. *Stopped*, *fenced* and *healthy* (for the cluster and
 //! each node) are compared with processes and control files, without connecting to a database;
 //! *none (proved)* and *CRITICAL* with the writes of an independent client (`ledger`); the
-//! data-loss forecast with the other nodes' WAL (`foreseen`). No node may report an older copy
+//! data-loss forecast with the other nodes' WAL (`forecasts`). No node may report an older copy
 //! unless the test made one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use crate::forecasts::Foreseen;
 use crate::ledger::Ledger;
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest that a request or a report may take on a busy machine.
 const SLACK: Duration = Duration::from_secs(1);
 /// The kernel reports a process's start time in hundredths of a second since boot (`proc(5)`), and
@@ -35,14 +35,14 @@ const CLOCKS: Duration = Duration::from_secs(2);
 const HEALTHY_MAX: Duration = Duration::from_secs(5);
 
 /// Checks the invariants in a background thread until it is stopped.
-pub struct Laws {
+pub struct Invariants {
     end: Arc<AtomicBool>,
     quiet: Arc<AtomicBool>,
     copied: Arc<AtomicBool>,
     thread: std::thread::JoinHandle<Vec<String>>,
 }
 
-impl Laws {
+impl Invariants {
     /// Starts checking the lab in that directory.
     pub fn watch(identity: &Identity, lab: PathBuf, ports: BTreeMap<String, u16>) -> Self {
         let end = Arc::new(AtomicBool::new(false));
@@ -72,7 +72,7 @@ impl Laws {
                             ledger.write(&view);
                         }
                     }
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 // If the plane is down at the end of a test, the audit log is skipped.
                 let audit = CallRequest::Audit { first: 1, limit: 10_000 };

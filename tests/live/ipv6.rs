@@ -10,7 +10,7 @@ fn votes_streaming_rewind_and_clone_use_ipv6() {
     // Where loopback has no such address, a mapped one is still written and opened as one.
     let host = if std::net::TcpListener::bind("[::1]:0").is_ok() { "::1" } else { "::ffff:7f00:1" };
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let edit = |path: std::path::PathBuf, how: &dyn Fn(&str) -> String| {
         std::fs::write(&path, how(&std::fs::read_to_string(&path).unwrap())).unwrap();
     };
@@ -35,10 +35,10 @@ fn votes_streaming_rewind_and_clone_use_ipv6() {
         cluster.lab().heal(node).unwrap();
     }
     cluster.lab().start_plane().unwrap();
-    cluster.calm();
+    cluster.steady();
     let (former, _) = cluster.others();
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     let upstream = "SELECT sender_host FROM pg_stat_wal_receiver";
     cluster.until_sql(&former, upstream, host);
 

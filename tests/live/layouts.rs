@@ -50,7 +50,7 @@ impl Cluster {
         (primary, others)
     }
     /// Marks the node as a rogue primary, so that it is cloned.
-    fn make_stray(&self, node: &str) {
+    fn make_rogue(&self, node: &str) {
         run_as_user("touch", &[self.file(node, "data/quorate.stray").to_str().unwrap()]);
     }
     /// Stops the node's database and keeps it from starting, while its agent keeps running.
@@ -92,7 +92,7 @@ fn a_mounted_data_directory_with_separate_wal_is_rebuilt_in_place() {
     let config = data.join("postgresql.conf");
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(&config, format!("{text}{line}")).unwrap();
-    cluster.make_stray(&node);
+    cluster.make_rogue(&node);
     // A server log directory on both nodes, mounted on the standby, and a backup inside the WAL
     // directory.
     for node in [&primary, &node] {
@@ -119,7 +119,7 @@ fn a_mounted_data_directory_with_separate_wal_is_rebuilt_in_place() {
     assert!(attic.join("backup").exists() && data.join("quorate.stray").exists());
     drop(nightly);
     cluster.until_sql(&node, "SELECT count(*) FROM kept", "1000");
-    cluster.calm();
+    cluster.steady();
     assert!(!data.join("quorate.stray").exists(), "it was not cloned");
     assert_eq!((ids(&data), ids(&wal)), before);
     assert_eq!(std::fs::read_link(data.join("pg_wal")).unwrap(), wal);
@@ -132,7 +132,7 @@ fn a_mounted_data_directory_with_separate_wal_is_rebuilt_in_place() {
         assert!(!data.join(leftover).exists() && !wal.join(leftover).exists(), "{leftover}");
     }
     nothing_lost(&cluster.once(quorate::lab::measure::Event::Kill));
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_clone_waits_for_disk_space_and_reports_its_progress() {
     let mut cluster = Cluster::start(quick());
     let (_, [node, _]) = cluster.others();
     cluster.ends(&node);
-    cluster.make_stray(&node);
+    cluster.make_rogue(&node);
     let config = cluster.file(&node, "agent.yaml");
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(config, text.replace("  data_dir:", "  clone_max_mb_s: 2\n  data_dir:"))
@@ -160,7 +160,7 @@ fn a_clone_waits_for_disk_space_and_reports_its_progress() {
     };
     says("in addition to the existing data: nothing was changed");
     assert_eq!(control.metadata().unwrap().ino(), before);
-    disk.make_room();
+    disk.free_space();
     says("MiB/s, about");
     cluster.client_sees("the copy in its place", 90, || {
         control.metadata().is_ok_and(|found| found.ino() != before)
@@ -177,7 +177,7 @@ fn a_node_with_a_tablespace_is_cloned_again_and_rewound() {
     for node in &others {
         cluster.keep_down(node);
     }
-    let space = cluster.folder.path().join("lab/space");
+    let space = cluster.directory.path().join("lab/space");
     run("mkdir", &[space.to_str().unwrap()]);
     if let Some(user) = quorate::lab::User::unprivileged() {
         std::os::unix::fs::chown(&space, Some(user.uid), Some(user.gid)).unwrap();
@@ -191,7 +191,7 @@ fn a_node_with_a_tablespace_is_cloned_again_and_rewound() {
     for time in 1..=2 {
         for node in &others {
             if time == 2 {
-                cluster.calm();
+                cluster.steady();
                 cluster.keep_down(node);
             }
             if time == 2 && *node == others[0] {
@@ -203,13 +203,13 @@ fn a_node_with_a_tablespace_is_cloned_again_and_rewound() {
                 run_as_user("mv", &[before, inner]);
                 run_as_user("ln", &["-sfn", inner, link]);
             }
-            cluster.make_stray(node);
+            cluster.make_rogue(node);
             cluster.let_up(node);
         }
         for node in &others {
             cluster.until_sql(node, "SELECT count(*) FROM kept", "1000");
         }
-        cluster.calm();
+        cluster.steady();
     }
     let mut places: Vec<_> = NODES
         .iter()
@@ -221,7 +221,7 @@ fn a_node_with_a_tablespace_is_cloned_again_and_rewound() {
     assert!(places.contains(&inner), "{places:?}");
     assert_eq!(places.len(), 3, "each node has its own: {places:?}");
     // The former primary is rewound, or cloned, with its tablespace where it was.
-    let before = cluster.calm().epoch;
+    let before = cluster.steady().epoch;
     cluster.lab().kill(&primary, What::Postgres).unwrap();
     cluster.until("a new epoch and a healthy cluster", 90, |v| is_calm(v) && v.epoch > before);
     let now = cluster.primary();

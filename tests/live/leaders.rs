@@ -66,7 +66,7 @@ impl Cluster {
 
     /// Waits until the plane manages the cluster, with an audit log that extends the earlier one.
     fn continues(&self, earlier: &ClusterView) -> ClusterView {
-        self.calm();
+        self.steady();
         let witnessed = |view: &ClusterView| view.witnessed.len() == 3 && view.chain.holds();
         let (view, last) = (self.until("a witnessed log", 60, witnessed), earlier.records.last());
         assert!(view.records.iter().any(|record| Some(record) == last));
@@ -77,7 +77,7 @@ impl Cluster {
 #[test]
 fn a_failover_and_an_approval_outlive_the_leading_plane() {
     let mut cluster = Cluster::start(Options { planes: 2, approvals: 1, ..quick() });
-    let (primary, first) = (cluster.calm().primary.unwrap(), cluster.redundant());
+    let (primary, first) = (cluster.steady().primary.unwrap(), cluster.redundant());
 
     // The leader and the primary's host are killed together, under load.
     let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
@@ -97,11 +97,11 @@ fn a_failover_and_an_approval_outlive_the_leading_plane() {
     nothing_lost(&cluster.runtime.block_on(writes).unwrap());
     cluster.lab().heal(primary.as_str()).unwrap();
     cluster.lab().start_plane().unwrap();
-    cluster.calm();
+    cluster.steady();
 
     // A plan is approved, its plane freezes, and the next leader executes it.
     cluster.runs(&["acknowledge", "--reason", "a test"]);
-    let (second, demoted) = (cluster.redundant(), cluster.calm().primary.unwrap());
+    let (second, demoted) = (cluster.redundant(), cluster.steady().primary.unwrap());
     cluster.runs(&["plan", "--to", primary.as_str(), "--reason", "back"]);
     let plan = cluster.until("the plan", 30, |view| view.plan.is_some()).plan.unwrap().digest();
     cluster.runs_as("second", &["approve", plan.as_str(), "--reason", "agreed"]);
@@ -111,7 +111,7 @@ fn a_failover_and_an_approval_outlive_the_leading_plane() {
         cluster.quorate(&["execute", plan.as_str(), "--dry-run"]).0 == 0
     });
     cluster.runs(&["execute", plan.as_str(), "--confirm", demoted.as_str()]);
-    let done = cluster.calm();
+    let done = cluster.steady();
     assert_eq!(
         (done.primary.as_ref(), done.run.as_ref().unwrap().outcome),
         (Some(&primary), Some(Outcome::Verified))
@@ -130,12 +130,12 @@ fn a_failover_and_an_approval_outlive_the_leading_plane() {
 #[test]
 fn the_store_is_encrypted_and_moved_and_outlives_etcd() {
     let mut cluster = Cluster::start(Options { planes: 2, simulated: true, ..quick() });
-    cluster.laws.take().unwrap().broken();
+    cluster.invariants.take().unwrap().broken();
     let dir = cluster.lab().dir().to_owned();
-    cluster.calm();
+    cluster.steady();
     cluster.runs(&["incident", "declare", "confidential words"]);
     cluster.redundant();
-    let view = cluster.calm();
+    let view = cluster.steady();
 
     // etcd is lost with all its data.
     cluster.lab().kill_etcd().unwrap();
@@ -203,7 +203,7 @@ fn the_store_is_encrypted_and_moved_and_outlives_etcd() {
 fn an_election_changes_no_access_rule_and_drops_no_cluster() {
     let mut cluster =
         Cluster::start(Options { planes: 2, clusters: 2, simulated: true, ..quick() });
-    cluster.laws.take().unwrap().broken();
+    cluster.invariants.take().unwrap().broken();
     let dir = cluster.lab().dir().to_owned();
     let is_ready = |view: &ClusterView| view.planes.iter().any(PlaneStatus::can_take_over);
     let first = leader(&cluster.until_in("lab", "a standby", is_ready)).unwrap().to_owned();

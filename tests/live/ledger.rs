@@ -72,7 +72,7 @@ pub struct Ledger {
     writing: Option<tokio::task::JoinHandle<()>>,
     /// The data loss that finished role changes reported, by plan, with the epoch in which it was
     /// seen.
-    said: BTreeMap<String, (Epoch, LossAccount)>,
+    reported_losses: BTreeMap<String, (Epoch, LossAccount)>,
     /// Audit records of role changes with "none (proved)", and the epoch of each.
     recorded: Vec<(Epoch, String)>,
     /// The nodes other than the primary that were healthy in the last view.
@@ -86,7 +86,7 @@ impl Ledger {
             ports,
             book: Arc::default(),
             writing: None,
-            said: BTreeMap::new(),
+            reported_losses: BTreeMap::new(),
             recorded: vec![],
             healthy: vec![],
             next: 0,
@@ -115,7 +115,8 @@ impl Ledger {
             && let Some(account) = &run.rpo
         {
             let seen = (view.epoch, account.clone());
-            self.said.entry(run.plan.as_str().to_owned()).or_insert(seen).1 = account.clone();
+            self.reported_losses.entry(run.plan.as_str().to_owned()).or_insert(seen).1 =
+                account.clone();
         }
         let standbys = view.nodes.iter().filter(|n| Some(&n.node) != view.primary.as_ref());
         let healthy = standbys.filter(|n| n.verdict == Verdict::Healthy);
@@ -195,7 +196,7 @@ impl Ledger {
                 "none (proved), and of {} acknowledged rows these are missing (row, still there on \
                  timeline, gone on timeline): {wrong:?}; reported: {:?}; recorded: {:?}",
                 book.acknowledged.len(),
-                self.said,
+                self.reported_losses,
                 self.recorded,
             ));
         }
@@ -203,7 +204,7 @@ impl Ledger {
             "ledger: {} acknowledged, {} lost, {} assessments",
             book.acknowledged.len(),
             book.lost.len(),
-            self.said.len()
+            self.reported_losses.len()
         );
         broken
     }
@@ -213,7 +214,7 @@ impl Ledger {
     /// rows counts as zero.
     fn is_denied(&self, (there, gone): (u32, u32), rows: usize) -> bool {
         let could = |epoch: Epoch| epoch.0 > u64::from(there) && epoch.0 <= u64::from(gone);
-        let mut said = self.said.values().filter(|(epoch, _)| could(*epoch)).peekable();
+        let mut said = self.reported_losses.values().filter(|(epoch, _)| could(*epoch)).peekable();
         if said.peek().is_some() {
             let least = u64::try_from(rows).unwrap_or(u64::MAX).saturating_mul(ROW_MIN);
             let too_few = |account: &LossAccount| matches!(account, LossAccount::AtMost { bytes, .. } if *bytes < least);
@@ -378,10 +379,10 @@ async fn rows(port: u16) -> Option<BTreeSet<i64>> {
 #[test]
 fn a_missing_row_under_none_proved_is_found() {
     let mut cluster = crate::Cluster::start(crate::quick());
-    cluster.calm();
+    cluster.steady();
     // A real assessment, from a real failover.
     cluster.once(quorate::lab::measure::Event::Kill);
-    let view = cluster.calm();
+    let view = cluster.steady();
     let real = view.run.as_ref().and_then(|run| run.rpo.clone()).unwrap();
     assert!(is_proved(&real) && !real.excluded().is_empty(), "{real:?}");
     let LossAccount::None { proof, by, .. } = real.clone() else { unreachable!() };
@@ -407,7 +408,7 @@ fn a_missing_row_under_none_proved_is_found() {
         // Rows of its own, beside those of the cluster's.
         ledger.next = -1_000_000;
         let text = format!("{accounts:?}");
-        ledger.said.extend((0..).map(|n: u32| n.to_string()).zip(accounts));
+        ledger.reported_losses.extend((0..).map(|n: u32| n.to_string()).zip(accounts));
         cluster.runtime.block_on(async {
             ledger.write(&view);
             ledger.writing.take().unwrap().await.unwrap();

@@ -80,11 +80,11 @@ const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 /// A lab that is torn down when the test ends, even if it fails.
 struct Cluster {
     lab: Option<Lab>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     identity: Identity,
     client: Client,
     runtime: tokio::runtime::Runtime,
-    laws: Option<invariants::Laws>,
+    invariants: Option<invariants::Invariants>,
 }
 
 impl Cluster {
@@ -101,9 +101,9 @@ impl Cluster {
         // The invariants are checked against a real PostgreSQL that an agent runs.
         let engine = lab.state.options.engine;
         let is_checked = matches!(engine, Engine::Postgres | Engine::PostgresRedis);
-        let laws = is_checked
-            .then(|| invariants::Laws::watch(&identity, folder.path().join("lab"), ports));
-        Self { lab: Some(lab), folder, identity, client, runtime, laws }
+        let invariants = is_checked
+            .then(|| invariants::Invariants::watch(&identity, folder.path().join("lab"), ports));
+        Self { lab: Some(lab), directory: folder, identity, client, runtime, invariants }
     }
     fn lab(&mut self) -> &mut Lab {
         self.lab.as_mut().unwrap()
@@ -129,14 +129,14 @@ impl Cluster {
         ));
         found.unwrap_or_else(|e| panic!("{e}"))
     }
-    fn calm(&self) -> quorate::model::view::ClusterView {
+    fn steady(&self) -> quorate::model::view::ClusterView {
         self.until("a healthy, steady cluster", 90, measure::is_calm)
     }
     /// Waits for a steady cluster with `node` as primary. Switches over if needed, because load on
     /// the machine may have caused a failover.
-    fn calm_at(&self, node: &str) -> quorate::model::view::ClusterView {
+    fn steady_at(&self, node: &str) -> quorate::model::view::ClusterView {
         for _ in 0..3 {
-            let view = self.calm();
+            let view = self.steady();
             let holder = view.primary.as_ref().expect("a steady cluster has a primary");
             if holder.as_str() == node {
                 return view;
@@ -148,7 +148,7 @@ impl Cluster {
     }
     /// The last lines of the plane's and agents' logs, printed when a test fails.
     fn logs(&self) -> String {
-        let lab = self.folder.path().join("lab");
+        let lab = self.directory.path().join("lab");
         let mut text = String::new();
         for log in ["plane.log", "node-1/agent.log", "node-2/agent.log", "node-3/agent.log"] {
             let all = std::fs::read_to_string(lab.join(log)).unwrap_or_default();
@@ -164,8 +164,8 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let broken = self.laws.take().map_or(vec![], invariants::Laws::broken);
-        let memory = invariants::memory_of_servers(&self.folder.path().join("lab"));
+        let broken = self.invariants.take().map_or(vec![], invariants::Invariants::broken);
+        let memory = invariants::memory_of_servers(&self.directory.path().join("lab"));
         let failed = std::thread::panicking();
         let kept = failed && std::env::var_os("QUORATE_TEST_KEEP").is_some();
         if failed {
@@ -177,8 +177,8 @@ impl Drop for Cluster {
             eprintln!("could not stop the lab: {error}");
         }
         if kept {
-            self.folder.disable_cleanup(true);
-            eprintln!("lab directory kept: {}", self.folder.path().display());
+            self.directory.disable_cleanup(true);
+            eprintln!("lab directory kept: {}", self.directory.path().display());
         }
         if !failed {
             assert!(broken.is_empty(), "invariants violated: {broken:#?}");

@@ -42,7 +42,7 @@ fn voters(view: &ClusterView) -> usize {
 #[test]
 fn a_node_leaves_comes_back_reinstalled_and_is_readmitted() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let (code, _, err) = cluster.quorate(&["node", "remove", "node-1"]);
     assert_eq!(code, 3, "the primary cannot remove itself: {err}");
     cluster.runs(&["node", "remove", "node-3", "--reason", "new disks"]);
@@ -58,7 +58,7 @@ fn a_node_leaves_comes_back_reinstalled_and_is_readmitted() {
     // With two voters left, neither its WAL nor its vote is needed, so the host can go.
     cluster.lab().kill("node-3", What::Host).unwrap();
     for folder in ["data", "state"] {
-        std::fs::remove_dir_all(cluster.folder.path().join("lab/node-3").join(folder)).unwrap();
+        std::fs::remove_dir_all(cluster.directory.path().join("lab/node-3").join(folder)).unwrap();
     }
     cluster.lab().heal("node-3").unwrap();
     cluster
@@ -67,13 +67,13 @@ fn a_node_leaves_comes_back_reinstalled_and_is_readmitted() {
     cluster.until("three voters, all healthy", 60, |v| voters(v) == 3 && measure::is_calm(v));
     // The new node counts: its acknowledgements prove zero data loss in a failover.
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
 fn a_region_is_evacuated_by_a_fleet_plan() {
     let cluster = Cluster::start(Options { regions: 3, ..quick() });
-    let before = cluster.calm_at("node-1").primary.unwrap();
+    let before = cluster.steady_at("node-1").primary.unwrap();
     // A freshly cloned server may respond slowly for a moment.
     cluster.until("an eligible candidate in region-3", 30, |_| {
         let look = ["evacuate", "--leave", "region-1", "--to", "region-3", "--dry-run"];
@@ -110,7 +110,7 @@ fn a_region_is_evacuated_by_a_fleet_plan() {
         "table",
     ]);
     assert!(done.contains("lab                  moved"), "{done}");
-    let after = cluster.calm();
+    let after = cluster.steady();
     assert_eq!((before.as_str(), after.primary.unwrap().as_str()), ("node-1", "node-3"));
     let again =
         cluster.runs(&["evacuate", "--leave", "region-1", "--dry-run", "--output", "table"]);
@@ -123,9 +123,9 @@ fn a_region_is_evacuated_by_a_fleet_plan() {
 #[test]
 fn the_plane_explains_verifies_and_its_journal_replays() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     let why = cluster.runs(&["why", "--output", "table"]);
     assert!(why.contains("no role change: ") && why.contains(" is primary and "), "{why}");
     assert!(why.contains("rule 408"), "recent decisions are listed: {why}");
@@ -137,12 +137,12 @@ fn the_plane_explains_verifies_and_its_journal_replays() {
     let digest = plan.split_whitespace().nth(1).unwrap().to_owned();
     let dry = cluster.runs(&["execute", &digest, "--dry-run", "--output", "table"]);
     assert!(dry.contains("still valid and would be executed now"), "{dry}");
-    let journal = cluster.folder.path().join("lab/plane/state/plane.sqlite");
+    let journal = cluster.directory.path().join("lab/plane/state/plane.sqlite");
 
     let journal = journal.display().to_string();
     let (code, _, err) = cluster.quorate(&["replay", &journal, "--output", "table"]);
     assert!(code == 0 && err.contains("identical to the recorded ones"), "{err}");
-    let policy = cluster.folder.path().join("manual.yaml");
+    let policy = cluster.directory.path().join("manual.yaml");
     std::fs::write(&policy, "policy_id: manual\nname: Manual\nstrategy: manual\n").unwrap();
     let tested = cluster.runs(&[
         "backtest",

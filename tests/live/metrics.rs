@@ -82,7 +82,7 @@ fn lint(address: &str) -> Vec<String> {
 #[test]
 fn prometheus_scrapes_a_lab_and_a_failover_fires_its_alert() {
     let mut cluster = Cluster::start(quick());
-    let primary = cluster.calm().primary.unwrap();
+    let primary = cluster.steady().primary.unwrap();
     let channel =
         format!("channels: [{{name: a, syslog: {{server: '127.0.0.1:{}'}}}}]", free_port());
     cluster.edit_file("plane/notifications.yaml", "", &channel);
@@ -90,7 +90,7 @@ fn prometheus_scrapes_a_lab_and_a_failover_fires_its_alert() {
     let plane = cluster.lab().plane_http_address().unwrap();
     let agents = NODES.map(|node| cluster.lab().http_address(node).unwrap());
     let targets: Vec<String> = agents.into_iter().chain([plane.clone()]).collect();
-    let directory = cluster.folder.path().to_owned();
+    let directory = cluster.directory.path().to_owned();
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/assets/monitoring/alerts.yml");
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [{rules:?}]\n\

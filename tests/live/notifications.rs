@@ -88,9 +88,9 @@ fn text_in(directory: &Path) -> String {
 #[test]
 fn a_failover_reaches_every_channel_even_if_the_receiver_and_the_plane_were_down() {
     let mut cluster = Cluster::start(quick());
-    let primary = cluster.calm().primary.unwrap();
+    let primary = cluster.steady().primary.unwrap();
     let (directory, [http, smtp, syslog]) =
-        (cluster.folder.path().to_owned(), [(); 3].map(|()| free_port()));
+        (cluster.directory.path().to_owned(), [(); 3].map(|()| free_port()));
     let requests = Requests::listen(http);
     let logs = directory.join("syslog");
     let config = format!(
@@ -169,7 +169,7 @@ error_budget: {{availability_percent: 99.99999, window_days: 1}}
 #[test]
 fn a_syslog_collector_that_requires_a_certificate_receives_only_with_one() {
     let mut cluster = Cluster::start(quick());
-    let (directory, port) = (cluster.folder.path().to_owned(), free_port());
+    let (directory, port) = (cluster.directory.path().to_owned(), free_port());
     let authority = Authority::new("collector", None).unwrap();
     let issued = authority.issue("127.0.0.1", Usage::Service, None).unwrap();
     for (name, text) in

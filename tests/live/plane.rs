@@ -61,7 +61,7 @@ fn gone_for() -> Duration {
 #[test]
 fn without_a_plane_the_primary_stays_writable_and_nothing_fails_over() {
     let mut cluster = Cluster::start(short_lease());
-    let before = cluster.calm();
+    let before = cluster.steady();
     let load = cluster.load();
     cluster.lab().kill_plane().unwrap();
     let end = Instant::now() + gone_for();
@@ -73,7 +73,7 @@ fn without_a_plane_the_primary_stays_writable_and_nothing_fails_over() {
     assert!(report.longest_outage_ms < 2_000.0, "the lease expired: {report:?}");
     assert_eq!(report.by_node.len(), 1, "{report:?}");
     cluster.lab().start_plane().unwrap();
-    let after = cluster.calm();
+    let after = cluster.steady();
     assert_eq!((after.epoch, after.primary), (before.epoch, before.primary));
 }
 
@@ -83,7 +83,7 @@ fn without_a_plane_the_primary_stays_writable_and_nothing_fails_over() {
 fn a_plane_killed_in_the_middle_of_a_failover_leaves_nothing_half_done() {
     let mut cluster = Cluster::start(quick());
     for delay_ms in [0, 20, 45, 80, 180] {
-        let before = cluster.calm();
+        let before = cluster.steady();
         let primary = before.primary.clone().unwrap();
         let load = cluster.load();
         cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();

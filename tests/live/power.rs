@@ -35,7 +35,7 @@ impl Cluster {
 /// Cuts power to every host under load, and starts them all again.
 fn power_lost(strategy: Strategy) -> (Cluster, Load, ClusterView) {
     let mut cluster = Cluster::start(Options { strategy, ..quick() });
-    let before = cluster.calm();
+    let before = cluster.steady();
     let load = cluster.load();
     cluster.lab().kill_plane().unwrap();
     for node in NODES {

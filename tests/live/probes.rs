@@ -22,14 +22,14 @@ steps:
 #[test]
 fn real_services_are_probed_and_a_runbook_waits_for_them() {
     let mut cluster = Cluster::start(Options { regions: 3, ..quick() });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.sql("node-1", &["CREATE TABLE queue AS SELECT 7.5 AS depth"]).unwrap();
     let (plane, database) =
         (cluster.lab().plane_http_address().unwrap(), cluster.lab().postgres_ports()["node-1"]);
     let (address, closed) = (format!("127.0.0.1:{}", free_port()), free_port());
     // It accepts connections, and never answers.
     let silent = std::net::TcpListener::bind(("127.0.0.1", free_port())).unwrap();
-    let directory = cluster.folder.path().to_owned();
+    let directory = cluster.directory.path().to_owned();
     let scrape = format!(
         "global: {{scrape_interval: 1s}}\nscrape_configs: [{{job_name: q, static_configs: [{{targets: ['{plane}']}}]}}]\n"
     );

@@ -46,7 +46,7 @@ fn a_rewind_completes_despite_a_concurrent_claim() {
     let mut cluster = Cluster::start(options);
     let former = cluster.primary();
     // WAL that only the source has when it dies would require a second rewind.
-    cluster.laws.as_ref().unwrap().client_is_silent();
+    cluster.invariants.as_ref().unwrap().client_is_silent();
     // A timeline without a checkpoint of its own cannot be rewound.
     cluster.ok(&former, "checkpoint");
     let control = cluster.file(&former, "data/global/pg_control");
@@ -69,7 +69,7 @@ fn a_rewind_completes_despite_a_concurrent_claim() {
     cluster.ok(&later, "checkpoint");
     cluster.runs(&["hold", "--end"]);
     std::fs::write(go, "").unwrap();
-    cluster.calm();
+    cluster.steady();
     assert_eq!(std::fs::metadata(&control).unwrap().ino(), before, "the node was cloned");
 }
 
@@ -93,7 +93,7 @@ fn a_stalled_rewind_is_killed_and_the_node_is_cloned() {
     cluster.client_sees("a clone", 150, || {
         std::fs::metadata(&control).is_ok_and(|found| found.ino() != before)
     });
-    cluster.calm();
+    cluster.steady();
 }
 
 /// An orphaned `pg_rewind` would keep writing to the directory that the next agent rebuilds.
@@ -113,7 +113,7 @@ fn an_orphaned_rewind_is_killed_before_the_next_rebuild() {
     let rewind = quorate::os::Process::of(pid).unwrap();
     cluster.lab().kill(&former, What::Agent).unwrap();
     cluster.lab().heal(&former).unwrap();
-    cluster.calm();
+    cluster.steady();
     assert!(!rewind.still_runs());
 }
 
@@ -126,7 +126,7 @@ fn a_standby_that_is_restarted_long_after_its_agent_is_not_cloned() {
     let standby = if primary == "node-3" { "node-2" } else { "node-3" };
     cluster.lab().kill(standby, What::Agent).unwrap();
     cluster.lab().heal(standby).unwrap();
-    cluster.calm();
+    cluster.steady();
     let control = cluster.file(standby, "data/global/pg_control");
     let before = std::fs::metadata(&control).unwrap().ino();
     for _ in 0..2 {
@@ -172,7 +172,7 @@ fn a_standby_that_is_restarted_long_after_its_agent_is_not_cloned() {
         server().is_some_and(|s| Some(&s) != first.as_ref())
             && cluster.ask(standby, "table later").is_ok()
     });
-    cluster.calm();
+    cluster.steady();
     assert_eq!(std::fs::metadata(&control).unwrap().ino(), before, "the node was cloned");
 }
 
@@ -182,7 +182,7 @@ fn a_copy_that_never_becomes_consistent_is_cloned() {
     let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
     let standby = if primary == "node-3" { "node-2" } else { "node-3" };
-    cluster.calm();
+    cluster.steady();
     // Move past the completed backups of both standbys.
     let ended = cluster.ok(&primary, "select pg_current_wal_lsn()").remove(0);
     let past = format!("select redo_lsn > '{ended}' from pg_control_checkpoint()");
@@ -215,5 +215,5 @@ fn a_copy_that_never_becomes_consistent_is_cloned() {
     cluster.client_sees("a clone", 150, || {
         std::fs::metadata(&control).is_ok_and(|found| found.ino() != owner.ino())
     });
-    cluster.calm();
+    cluster.steady();
 }

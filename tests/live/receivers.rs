@@ -7,7 +7,7 @@ use quorate::lab::{Options, What};
 use quorate::model::loss::LossAccount;
 
 use crate::data::{as_user, programs_with_a_last_moment, signal};
-use crate::settings::doubt;
+use crate::settings::durability_warning;
 use crate::{Cluster, quick};
 
 /// A child process that is killed when the test ends, even if it fails.
@@ -38,18 +38,23 @@ impl Cluster {
         self.until_sql(&primary, &gone, "0");
         (primary, away.to_owned())
     }
-    fn doubted(&self, away: &str) {
-        let seen = self.until("a warning", 30, |v| doubt(v).is_some_and(|d| d.contains(away)));
-        let why = doubt(&seen).unwrap();
+    fn await_warning(&self, away: &str) {
+        let seen = self
+            .until("a warning", 30, |v| durability_warning(v).is_some_and(|d| d.contains(away)));
+        let why = durability_warning(&seen).unwrap();
         assert!(why.contains("that node's agent has not verified it"), "{why}");
-        let account = self.account();
+        let account = self.expected_loss();
         assert!(matches!(&account, LossAccount::Unknown { .. }), "{account}");
     }
-    fn doubt_ends(&mut self, away: &str) {
+    fn warning_ends(&mut self, away: &str) {
         self.lab().heal(away).unwrap();
-        self.until("the warning to clear", 60, |v| doubt(v).is_none());
-        self.calm();
-        assert!(matches!(self.account(), LossAccount::None { .. }), "{}", self.account());
+        self.until("the warning to clear", 60, |v| durability_warning(v).is_none());
+        self.steady();
+        assert!(
+            matches!(self.expected_loss(), LossAccount::None { .. }),
+            "{}",
+            self.expected_loss()
+        );
     }
 }
 
@@ -58,7 +63,7 @@ fn a_receiver_named_like_an_offline_standby_raises_a_durability_warning() {
     let mut cluster = Cluster::start(Options { synchronous_standbys: 2, ..quick() });
     let (primary, away) = cluster.member_away();
     let port = cluster.lab().postgres_ports()[&primary];
-    let folder = cluster.folder.path().join("received");
+    let folder = cluster.directory.path().join("received");
     std::fs::create_dir(&folder).unwrap();
     // The server compares names without regard to case.
     let name = away.to_uppercase();
@@ -66,9 +71,9 @@ fn a_receiver_named_like_an_offline_standby_raises_a_durability_warning() {
     receiver.arg("--synchronous").arg("--directory").arg(&folder).arg("--dbname");
     receiver.arg(format!("host=127.0.0.1 port={port} user=postgres application_name={name}"));
     let mut receiver = Process(receiver.spawn().unwrap());
-    cluster.doubted(&name);
+    cluster.await_warning(&name);
     receiver.end();
-    cluster.doubt_ends(&away);
+    cluster.warning_ends(&away);
 }
 
 #[test]
@@ -83,9 +88,9 @@ fn a_standby_copy_without_an_agent_raises_a_durability_warning() {
     server.arg(format!("unix_socket_directories={}", copy.display()));
     as_user(&mut server);
     let mut server = Process(server.spawn().unwrap());
-    cluster.doubted(&away);
+    cluster.await_warning(&away);
     server.end();
-    cluster.doubt_ends(&away);
+    cluster.warning_ends(&away);
 }
 
 /// A former primary returns with WAL that the new primary never had. PostgreSQL accepts such a
@@ -96,9 +101,9 @@ fn diverged_wal_acknowledges_no_commit() {
     programs_with_a_last_moment(programs.path());
     let mut cluster =
         Cluster::start(Options { postgres: Some(programs.path().to_owned()), ..quick() });
-    let epoch = cluster.calm_at("node-1").epoch;
+    let epoch = cluster.steady_at("node-1").epoch;
     cluster.ok("node-1", "create table e(i int)");
-    cluster.laws.as_ref().unwrap().client_is_silent();
+    cluster.invariants.as_ref().unwrap().client_is_silent();
     // Make its recovery take a moment, and start a new segment.
     cluster.ok("node-1", "checkpoint");
     cluster.ok("node-1", "create table long as select generate_series(1, 300000) i");
@@ -166,5 +171,5 @@ fn diverged_wal_acknowledges_no_commit() {
     let row = "select count(*) from e where i = 2";
     cluster.client_sees("the row", 20, || cluster.ask("node-1", row) == Ok(vec!["1".into()]));
     cluster.lab().freeze(other, What::Postgres, false).unwrap();
-    cluster.calm();
+    cluster.steady();
 }

@@ -39,7 +39,7 @@ impl Python {
 
     /// Waits until its writes go to the primary.
     pub(crate) fn follows(&mut self, cluster: &mut Cluster) {
-        let primary = cluster.calm().primary.unwrap();
+        let primary = cluster.steady().primary.unwrap();
         let wanted = format!("writes to {}", cluster.lab().redis_ports()[primary.as_str()]);
         assert_eq!(self.1.next().unwrap().unwrap(), wanted);
     }
@@ -84,11 +84,11 @@ impl Cluster {
     }
 
     pub(crate) fn switch_over(&self, more: &[&str]) -> ClusterView {
-        let primary = self.calm().primary.unwrap();
+        let primary = self.steady().primary.unwrap();
         self.runs(
             &[&["switchover", "--confirm", primary.as_str(), "--reason", "test"], more].concat(),
         );
-        self.calm()
+        self.steady()
     }
 }
 
@@ -113,7 +113,7 @@ fn a_sentinel_client_follows_a_switchover_and_a_failover() {
                 );
             }
         });
-    cluster.calm();
+    cluster.steady();
     let (load, mut python) = (cluster.load(), Python::start(&mut cluster, Some("for clients")));
     python.follows(&mut cluster);
     let run = cluster.switch_over(&[]).run.unwrap();
@@ -128,7 +128,7 @@ fn a_sentinel_client_follows_a_switchover_and_a_failover() {
 
     let mut python = Python::start(&mut cluster, Some("for clients"));
     python.follows(&mut cluster);
-    let before = cluster.calm().primary.unwrap();
+    let before = cluster.steady().primary.unwrap();
     cluster.lab().kill(before.as_str(), What::Redis).unwrap();
     let after = cluster.until("a failover", 60, |view| {
         view.primary.as_ref().is_some_and(|p| *p != before) && view.phase.phase == Phase::Steady
@@ -156,7 +156,7 @@ fn an_empty_restart_wipes_nothing_and_only_an_operator_accepts_the_loss() {
             edit(&lab.join(node).join("agent.yaml"), "../policy.yaml", "policy.yaml");
         }
     });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.redis::<()>("node-1", &["SET", "kept", "yes"]).unwrap();
     let have_it = |cluster: &Cluster, nodes: &[&str]| {
         nodes.iter().all(|node| cluster.redis(node, &["EXISTS", "kept"]) == Ok(1))
@@ -178,7 +178,7 @@ fn an_empty_restart_wipes_nothing_and_only_an_operator_accepts_the_loss() {
         view.run.as_ref().is_none_or(|run| run.outcome.is_some())
     });
     cluster.runs(&accept);
-    let primary = cluster.calm().primary.unwrap();
+    let primary = cluster.steady().primary.unwrap();
     assert!(primary.as_str() != "node-1" && have_it(&cluster, &NODES));
 
     // A replica that is promoted manually is demoted, and its writes are saved.
@@ -231,7 +231,7 @@ fn an_acl_user_and_tls_work_and_a_real_sentinel_blocks_role_changes() {
     let tls = Some(ClientTls { ca: Some(ca.clone()), identity: Some((cert.clone(), key.clone())) });
     let login =
         Login { user: Some("agent".into()), password: Some(password.into()), tls: tls.clone() };
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.redis_as::<()>(&login, "node-1", &["SET", "kept", "yes"]).unwrap();
     assert!(cluster.redis::<()>("node-1", &["PING"]).is_err(), "no TLS");
     assert!(
@@ -243,7 +243,7 @@ fn an_acl_user_and_tls_work_and_a_real_sentinel_blocks_role_changes() {
     cluster.switch_over(&["--to", "node-2"]);
     assert_eq!(cluster.redis_as(&login, "node-2", &["GET", "kept"]), Ok("yes".to_owned()));
 
-    let file = cluster.folder.path().join("sentinel.conf");
+    let file = cluster.directory.path().join("sentinel.conf");
     let text = format!(
         "bind 127.0.0.1\nport {}\ntls-replication yes\ntls-ca-cert-file {ca:?}\ntls-cert-file {cert:?}\ntls-key-file {key:?}\n\
          sentinel monitor m 127.0.0.1 {} 9\nsentinel auth-user m agent\nsentinel auth-pass m {password:?}\n",
@@ -278,7 +278,7 @@ impl Drop for Killed {
 fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
     let options = Options { engine: Engine::PostgresRedis, regions: 3, ..short_lease() };
     let mut cluster = Cluster::prepared(options, without_opt_in);
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let (api, load) = (Service::of(&mut cluster), cluster.load());
     let (_, plan) = api.post("/failover/region-2", &json!({}));
     let signature: Value =
@@ -296,7 +296,7 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
 
     // If only PostgreSQL crashes, Redis is demoted in order, and needs no opt-in.
     nothing_lost(&cluster.once(Event::Kill));
-    let before = cluster.calm();
+    let before = cluster.steady();
     assert!(before.run.unwrap().rpo.unwrap().within(0));
 
     cluster.runs(&["acknowledge", "--reason", "the next event"]);
@@ -335,7 +335,7 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
         "--reason",
         "test",
     ]);
-    cluster.calm();
+    cluster.steady();
     assert_eq!(cluster.redis(other, &["GETDEL", "kept"]), Ok("yes".to_owned()));
 }
 
@@ -391,7 +391,7 @@ fn stays_primary(cluster: &Cluster, before: &ClusterView) -> ClusterView {
 #[test]
 fn a_full_or_busy_primary_is_killed_only_by_a_plan_that_accepts_the_loss() {
     let mut cluster = Cluster::prepared(Options { lease_ms: 3_000, ..redis_lab() }, without_opt_in);
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     cluster.redis::<()>("node-1", &["SET", "kept", "yes"]).unwrap();
     cluster.redis::<()>("node-1", &["CONFIG", "SET", "maxclients", "12"]).unwrap();
     let address = format!("127.0.0.1:{}", cluster.lab().redis_ports()["node-1"]);
@@ -407,7 +407,7 @@ fn a_full_or_busy_primary_is_killed_only_by_a_plan_that_accepts_the_loss() {
     });
     assert!(is_named(&stays_primary(&cluster, &before)));
     drop(clients);
-    cluster.calm();
+    cluster.steady();
 
     let endless = ["EVAL", "redis.call('set', 'x', 1) while true do end", "0"];
     assert!(cluster.redis::<()>("node-1", &endless).is_err());
@@ -416,7 +416,7 @@ fn a_full_or_busy_primary_is_killed_only_by_a_plan_that_accepts_the_loss() {
     let switchover = ["switchover", "--confirm", "node-1", "--reason", "test"];
     assert_eq!(cluster.quorate(&switchover).0, 3);
     cluster.quorate(&[&switchover[..], &["--accept-unknown-loss"]].concat());
-    let primary = cluster.calm().primary.unwrap();
+    let primary = cluster.steady().primary.unwrap();
     assert_ne!(primary.as_str(), "node-1");
     assert_eq!(cluster.redis(primary.as_str(), &["GET", "kept"]), Ok("yes".to_owned()));
 }

@@ -97,7 +97,7 @@ fn an_evacuation_is_stopped_resumed_approved_and_survives_a_killed_plane() {
 fn a_forbidden_standby_is_shown_a_layer_allows_it_and_drift_is_found() {
     let allowed_regions = vec!["region-1".into(), "region-2".into()];
     let mut cluster = Cluster::start(Options { regions: 3, allowed_regions, ..quick() });
-    let (dir, view) = (cluster.lab().dir().to_owned(), cluster.calm());
+    let (dir, view) = (cluster.lab().dir().to_owned(), cluster.steady());
     assert_eq!(view.residency_violations[0].node.as_str(), "node-3");
     let (code, line, _) = cluster.quorate(&["status", "--check"]);
     assert!(code == 6 && line.contains("node-3 has a copy of customer_data in region-3"), "{line}");

@@ -2,13 +2,13 @@
 
 use quorate::model::loss::LossAccount;
 
-use crate::settings::doubt;
+use crate::settings::durability_warning;
 use crate::{Cluster, quick};
 
 impl Cluster {
     /// Rejects the agent, which connects through the Unix socket. Returns the previous
     /// `pg_hba.conf`.
-    fn refuse_looks(&mut self, node: &str) -> String {
+    fn refuse_health_checks(&mut self, node: &str) -> String {
         let rules = self.file(node, "data/pg_hba.conf");
         let before = std::fs::read_to_string(&rules).unwrap();
         std::fs::write(&rules, format!("local all all reject\n{before}")).unwrap();
@@ -22,7 +22,7 @@ impl Cluster {
         });
         before
     }
-    fn let_looks_in(&mut self, node: &str, rules: &str) {
+    fn allow_health_checks(&mut self, node: &str, rules: &str) {
         std::fs::write(self.file(node, "data/pg_hba.conf"), rules).unwrap();
         // If the server is down, it reads the file at its next start.
         let _ = self.sql(node, &["SELECT pg_reload_conf()"]);
@@ -34,7 +34,7 @@ fn a_manual_promotion_is_detected_without_health_checks() {
     let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
     let standby = if primary == "node-3" { "node-2" } else { "node-3" };
-    let rules = cluster.refuse_looks(standby);
+    let rules = cluster.refuse_health_checks(standby);
     cluster.ok(standby, "select pg_promote(false)");
     cluster.until("the rogue primary is stopped", 20, |v| {
         v.nodes.iter().filter_map(|n| n.report.as_ref()).any(|r| {
@@ -42,8 +42,8 @@ fn a_manual_promotion_is_detected_without_health_checks() {
                 && r.resource.found.iter().any(|f| f.what.contains("without a lease"))
         })
     });
-    cluster.let_looks_in(standby, &rules);
-    cluster.calm();
+    cluster.allow_health_checks(standby, &rules);
+    cluster.steady();
     assert_eq!(cluster.ok(standby, "select pg_is_in_recovery()"), ["t"]);
 }
 
@@ -51,18 +51,22 @@ fn a_manual_promotion_is_detected_without_health_checks() {
 fn data_loss_is_unknown_while_the_primary_rejects_its_agent() {
     let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
-    let rules = cluster.refuse_looks(&primary);
-    let seen = cluster.until("the durability warning", 20, |v| doubt(v).is_some());
-    let why = doubt(&seen).unwrap();
+    let rules = cluster.refuse_health_checks(&primary);
+    let seen = cluster.until("the durability warning", 20, |v| durability_warning(v).is_some());
+    let why = durability_warning(&seen).unwrap();
     assert!(why.contains("the agent cannot query this server"), "{why}");
-    let account = cluster.account();
+    let account = cluster.expected_loss();
     assert!(matches!(account, LossAccount::Unknown { .. }), "{account}");
     // The primary still serves clients, so there is no reason to fail over.
     cluster.ok(&primary, "create table served (n int)");
     assert_eq!(seen.primary.as_ref().unwrap().as_str(), primary);
-    cluster.let_looks_in(&primary, &rules);
-    cluster.calm();
-    assert!(matches!(cluster.account(), LossAccount::None { .. }), "{}", cluster.account());
+    cluster.allow_health_checks(&primary, &rules);
+    cluster.steady();
+    assert!(
+        matches!(cluster.expected_loss(), LossAccount::None { .. }),
+        "{}",
+        cluster.expected_loss()
+    );
 }
 
 /// `fsync = off` never lasts on a standby: the agent's command line overrides the files, and a
@@ -87,7 +91,7 @@ fn a_standby_does_not_run_without_fsync() {
         "pg_ctl",
         &["-D", &data, "-l", &log, "-o", &line, "-m", "fast", "-w", "restart"],
     );
-    cluster.calm();
+    cluster.steady();
     cluster.until_sql(standby, "SHOW fsync", "on");
     assert_eq!(cluster.sql(standby, &["SHOW hot_standby"]).unwrap(), "on");
 }

@@ -7,7 +7,7 @@ use crate::{Cluster, quick};
 impl Cluster {
     /// Runs a quorate command on the host of `node`, as the agent's user.
     pub fn on_host(&self, node: &str, command: &str, more: &[&str]) -> (String, Option<i32>) {
-        let lab = self.folder.path().join("lab");
+        let lab = self.directory.path().join("lab");
         let mut program = Command::new(lab.join("quorate"));
         program.args(command.split(' ')).args(["--config"]);
         program.arg(self.dir(node).join("agent.yaml")).args(more).current_dir("/");

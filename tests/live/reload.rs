@@ -13,7 +13,7 @@ const SIGN_OFF: &str = "rbac:\n  approval_workflows:\n    policy_change: {requir
 impl Cluster {
     /// Replaces text in one of the lab's files.
     pub(crate) fn edit_file(&self, name: &str, old: &str, new: &str) {
-        let path = self.folder.path().join("lab").join(name);
+        let path = self.directory.path().join("lab").join(name);
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(text.contains(old), "{name}: {text}");
         std::fs::write(path, text.replacen(old, new, 1)).unwrap();
@@ -27,7 +27,7 @@ impl Cluster {
 #[test]
 fn a_change_is_validated_signed_off_applied_everywhere_and_audited() {
     let mut cluster = Cluster::start(Options { simulated: true, ..quick() });
-    cluster.calm();
+    cluster.steady();
     let plane = cluster.lab().plane_pid().unwrap();
 
     // One invalid file stops the whole change.
@@ -35,7 +35,7 @@ fn a_change_is_validated_signed_off_applied_everywhere_and_audited() {
     cluster.edit_file("node-3/agent.yaml", "state_dir", "state_dri");
     let (code, _, error) = cluster.quorate(&["reload", "--reason", "CHG-1"]);
     assert!(code == 3 && error.contains("agent.yaml:5") && error.contains("Nothing"), "{error}");
-    assert_eq!(cluster.calm().strategy, Some(Strategy::Automatic));
+    assert_eq!(cluster.steady().strategy, Some(Strategy::Automatic));
     cluster.edit_file("node-3/agent.yaml", "state_dri", "state_dir");
 
     // So does a copy that was forgotten.
@@ -62,7 +62,7 @@ fn a_change_is_validated_signed_off_applied_everywhere_and_audited() {
     cluster.until_recorded("needs 1 valid signature");
     let checked: Value = serde_json::from_str(&cluster.runs(&["reload", "--dry-run"])).unwrap();
     let digest = checked["processes"][0]["change"]["sign_off"]["digest"].as_str().unwrap();
-    let file = cluster.folder.path().join("signature").display().to_string();
+    let file = cluster.directory.path().join("signature").display().to_string();
     for (signer, expected) in [("operator", 3), ("second", 0)] {
         std::fs::write(&file, cluster.runs_as(signer, &["sign", digest])).unwrap();
         let (code, _, error) =
@@ -74,14 +74,14 @@ fn a_change_is_validated_signed_off_applied_everywhere_and_audited() {
     assert_eq!(cluster.quorate_as("auditor", &["status"]).0, 3, "neither the plane nor an agent");
 
     // The journal still replays, and a restart hides no change and repeats no record.
-    cluster.laws.take().unwrap().broken();
+    cluster.invariants.take().unwrap().broken();
     cluster.lab().kill_plane().unwrap();
     let store = cluster.lab().dir().join("plane/state/plane.sqlite").display().to_string();
     cluster.runs(&["replay", &store]);
     cluster.edit_file("policy.yaml", "strategy: manual", "strategy: automatic");
     cluster.lab().start_plane().unwrap();
     cluster.until_recorded("a restart of the plane applied policy.yaml");
-    let view = cluster.calm();
+    let view = cluster.steady();
     let reloads = view.records.iter().filter(|r| r.record.text.starts_with("node-2 reloaded"));
     assert_eq!(reloads.count(), 2);
 }

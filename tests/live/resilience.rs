@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     fn two_sign(&self, command: &[&str]) -> (i32, String, String) {
-        let file = self.folder.path().join("request.json").display().to_string();
+        let file = self.directory.path().join("request.json").display().to_string();
         let _ = std::fs::remove_file(&file);
         self.runs(&[command, &["--sign", &file]].concat());
         self.quorate_as("second", &[&command[..2], &["--with", &file]].concat())
@@ -63,7 +63,7 @@ fn each_region_in_turn(is_killed: bool) {
     let mut cluster = Cluster::start(Options { region_delay_ms: 30, ..lab("2+2+w", usual()) });
     // The primary's region, then that of its standbys, then the witness's and the plane's.
     for region in ["region-1", "region-1", "region-3"] {
-        let before = cluster.calm();
+        let before = cluster.steady();
         cluster.is_forecast(region, "automatic none");
         let load = cluster.load();
         match is_killed {
@@ -82,7 +82,7 @@ fn each_region_in_turn(is_killed: bool) {
         println!("{region}: {report:?}");
         assert_eq!((report.lost, report.overlaps, &*report.unverified), (0, 0, ""), "{report:?}");
         cluster.lab().heal_region(region).unwrap();
-        let after = cluster.calm();
+        let after = cluster.steady();
         assert_eq!(primary_region(&after), "region-2");
         assert_eq!(after.primary == before.primary, primary_region(&before) != region);
         assert!(after.run.unwrap().rpo.unwrap().within(0));
@@ -102,7 +102,7 @@ fn each_region_is_partitioned_in_turn() {
 #[test]
 fn after_a_fallback_the_loss_of_the_region_is_unknown_and_then_measured() {
     let mut cluster = Cluster::start(lab("2+2+w", usual()));
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.edit_file(
         "policy.yaml",
         "strategy:",
@@ -136,28 +136,28 @@ fn after_a_fallback_the_loss_of_the_region_is_unknown_and_then_measured() {
         cluster.until("the diverged WAL", 90, is_measured).incidents.open().unwrap().clone();
     let wal = incident.diverged[0].1;
     assert!(wal.commits >= lost && (1_000..600_000).contains(&wal.span.as_millis()), "{wal}");
-    let out = cluster.folder.path().join("export");
+    let out = cluster.directory.path().join("export");
     cluster.runs(&["incident", "export", &incident.id, "--dir", out.to_str().unwrap()]);
     assert!(std::fs::read_to_string(out.join("postmortem.md")).unwrap().contains(&wal.to_string()));
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
 fn postgresql_with_redis_loses_a_region() {
     let mut cluster =
         Cluster::start(lab("2+2+w", Options { engine: Engine::PostgresRedis, ..short_lease() }));
-    let region = primary_region(&cluster.calm());
+    let region = primary_region(&cluster.steady());
     cluster.is_forecast(&region, "automatic unknown");
     // The client writes each number to both databases.
     let report = cluster.once(measure::Event::Region);
     assert_eq!((report.by_node.len(), report.overlaps), (2, 0), "{report:?}");
-    assert_ne!(primary_region(&cluster.calm()), region);
+    assert_ne!(primary_region(&cluster.steady()), region);
 }
 
 #[test]
 fn two_databases_and_a_witness_lose_and_regain_each_database() {
     let mut cluster = Cluster::start(Options { regions: 1, ..lab("2+w", usual()) });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let load = cluster.load();
     for node in ["node-2", "node-1"] {
         cluster.is_forecast(node, "automatic none");
@@ -168,7 +168,7 @@ fn two_databases_and_a_witness_lose_and_regain_each_database() {
         load.reach(200);
         cluster.is_forecast(alone.primary.unwrap().as_str(), "never all");
         cluster.lab().heal(node).unwrap();
-        cluster.calm();
+        cluster.steady();
     }
     nothing_lost(&load.end(&cluster));
 
@@ -189,7 +189,7 @@ fn two_operators_end_the_wait_for_a_standby() {
     cluster.edit_file("cluster.yaml", "synchronous_fallback: alone", "");
     crate::NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
     cluster.lab().start_plane().unwrap();
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.is_forecast("node-2", "operator none");
     let request = ["node", "commit-alone", "--reason", "the standby is gone"];
     assert_eq!(cluster.two_sign(&request).0, 3, "commits are not waiting");
@@ -200,20 +200,20 @@ fn two_operators_end_the_wait_for_a_standby() {
     assert_eq!(code, 0, "{out}{error}");
     load.reach(200);
     cluster.lab().heal("node-2").unwrap();
-    cluster.calm();
+    cluster.steady();
     assert_eq!(load.end(&cluster).lost, 0);
 }
 
 #[test]
 fn two_regions_without_a_witness_are_recovered_by_runbook() {
     let mut cluster = Cluster::start(lab("2+2", usual()));
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.is_forecast("region-1", "operator unknown");
     let load = cluster.load();
     cluster.lab().kill_region("region-1").unwrap();
     // The replacement plane has none of the old one's state.
-    cluster.laws.take().map(crate::invariants::Laws::broken);
-    let home = cluster.folder.path().join("lab");
+    cluster.invariants.take().map(crate::invariants::Invariants::broken);
+    let home = cluster.directory.path().join("lab");
     std::fs::rename(home.join("plane/state"), home.join("plane/lost")).unwrap();
     cluster.lab().start_plane().unwrap();
     cluster.until("the failed nodes", 60, |view| view.state == ClusterState::Critical);
@@ -267,23 +267,23 @@ fn a_replica_streams_from_a_standby_and_a_proxy_host_follows_the_primary() {
                 && view.nodes[3].lag_bytes.is_some_and(|lag| lag < 65_536)
         })
     };
-    assert_eq!(cluster.calm_at("node-1").voters, 3);
+    assert_eq!(cluster.steady_at("node-1").voters, 3);
     streams_from(&cluster, "node-3");
     assert_eq!(cluster.quorate(&["plan", "--to", "node-4"]).0, 3);
     cluster.lab().kill("node-3", What::Host).unwrap();
     streams_from(&cluster, "node-1");
     cluster.lab().heal("node-3").unwrap();
-    cluster.calm();
+    cluster.steady();
     // The plan is verified only once the proxy host's route leads to the new primary.
     cluster.runs(&["switchover", "--to", "node-2", "--confirm", "node-1"]);
-    cluster.calm();
+    cluster.steady();
     streams_from(&cluster, "node-3");
 }
 
 #[test]
 fn an_asynchronous_cluster_shows_the_time_that_it_would_lose() {
     let mut cluster = Cluster::start(Options { nodes: 2, synchronous_standbys: 0, ..quick() });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.edit_file("policy.yaml", "strategy:", "rpo_target_ms: 2000\nstrategy:");
     cluster.runs(&["reload", "--reason", "a target"]);
     let millis = |view: &ClusterView| view.exposure.map(|time| time.as_millis());
@@ -296,5 +296,5 @@ fn an_asynchronous_cluster_shows_the_time_that_it_would_lose() {
         "{view:?}"
     );
     cluster.lab().heal("node-2").unwrap();
-    cluster.calm();
+    cluster.steady();
 }

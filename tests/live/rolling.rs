@@ -39,7 +39,7 @@ fn a_minor_version_is_rolled_out() {
     let folder = tempfile::Builder::new().prefix("qp-").tempdir_in("/tmp").unwrap();
     let postgres = Some(programs(folder.path()));
     let mut cluster = Cluster::start(Options { postgres, ..quick() });
-    let primary = cluster.calm().primary.unwrap().as_str().to_owned();
+    let primary = cluster.steady().primary.unwrap().as_str().to_owned();
     cluster.until("every agent has asked which version is installed", 30, |v| {
         let resources = v.nodes.iter().filter_map(|n| Some(&n.report.as_ref()?.resource));
         let knows = |r: &&quorate::model::observation::ResourceFacts| {
@@ -49,7 +49,7 @@ fn a_minor_version_is_rolled_out() {
     });
     let said = cluster.runs(&["node", "restart", "--outdated"]);
     assert!(said.contains("already runs the installed PostgreSQL version"), "{said}");
-    let view = cluster.calm();
+    let view = cluster.steady();
     let of = |v: &ClusterView, n: &str| {
         v.nodes.iter().find(|m| m.node.as_str() == n).and_then(|m| m.report.clone()).unwrap()
     };
@@ -66,13 +66,13 @@ fn a_minor_version_is_rolled_out() {
     let other = NODES.iter().find(|n| **n != primary).unwrap();
     let (code, _, err) = cluster.quorate(&["node", "restart", "--outdated", "--confirm", other]);
     assert!(code == 3 && err.contains(&format!("the primary is {primary}")), "{err}");
-    let before = cluster.calm();
+    let before = cluster.steady();
     let load = cluster.load();
     let said = cluster.runs(&["node", "restart", "--outdated", "--confirm", &primary]);
     let report = load.end(&cluster);
     nothing_lost(&report);
     assert!(said.lines().next().unwrap().contains(&format!("→ {next}")), "{said}");
-    let after = cluster.calm();
+    let after = cluster.steady();
     // Check the order of the actions in the audit log.
     let done: Vec<String> = after
         .records
@@ -93,7 +93,7 @@ fn a_minor_version_is_rolled_out() {
 #[test]
 fn an_agent_is_upgraded_without_a_role_change() {
     let mut cluster = Cluster::start(Options { lease_ms: 8_000, ..quick() });
-    let before = cluster.calm();
+    let before = cluster.steady();
     let program = cluster.file(".", "quorate");
     let load = cluster.load();
     for node in NODES {
@@ -101,7 +101,7 @@ fn an_agent_is_upgraded_without_a_role_change() {
             let found = v.nodes.iter().find(|m| m.node.as_str() == node);
             found.and_then(|m| m.report.as_ref()).map(|r| (r.pids.agent, r.pids.postmaster))
         };
-        let (agent, postmaster) = of(&cluster.calm()).unwrap();
+        let (agent, postmaster) = of(&cluster.steady()).unwrap();
         let mut stop = std::process::Command::new("kill");
         assert!(stop.args(["-TERM", &agent.to_string()]).status().unwrap().success());
         let gone = || !Path::new(&format!("/proc/{agent}/cmdline")).exists();
@@ -122,6 +122,6 @@ fn an_agent_is_upgraded_without_a_role_change() {
     load.reach(200);
     let report = load.end(&cluster);
     assert_eq!((report.lost, report.failed, report.unknown), (0, 0, 0), "{report:?}");
-    let after = cluster.calm();
+    let after = cluster.steady();
     assert_eq!((after.epoch, after.primary), (before.epoch, before.primary));
 }

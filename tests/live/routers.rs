@@ -39,11 +39,11 @@ fn ask(address: &str, method: &str, target: &str) -> (u16, String) {
 }
 
 impl Cluster {
-    fn door(&self, node: &str) -> String {
+    fn http_address(&self, node: &str) -> String {
         self.lab.as_ref().unwrap().http_address(node).unwrap()
     }
     fn code(&self, node: &str, target: &str) -> u16 {
-        ask(&self.door(node), "OPTIONS", target).0
+        ask(&self.http_address(node), "OPTIONS", target).0
     }
     /// Starts HAProxy with the documented configuration, changing only the addresses.
     fn router(&self) -> Router {
@@ -51,7 +51,7 @@ impl Cluster {
         let mut text = std::fs::read_to_string("docs/haproxy.cfg").unwrap();
         for (number, node) in NODES.iter().enumerate() {
             let postgres = self.lab.as_ref().unwrap().postgres_ports()[*node];
-            let door = self.door(node);
+            let door = self.http_address(node);
             let door = door.split(':').nth(1).unwrap();
             let documented = format!("10.0.0.{}:5432 check port 7421", number + 1);
             assert_eq!(text.matches(&documented).count(), 3);
@@ -59,9 +59,9 @@ impl Cluster {
         }
         text = text.replace("bind :5000", &format!("bind 127.0.0.1:{write}"));
         text = text.replace("bind :5001", &format!("bind 127.0.0.1:{read}"));
-        let file = self.folder.path().join("haproxy.cfg");
+        let file = self.directory.path().join("haproxy.cfg");
         std::fs::write(&file, text).unwrap();
-        let log = std::fs::File::create(self.folder.path().join("haproxy.log")).unwrap();
+        let log = std::fs::File::create(self.directory.path().join("haproxy.log")).unwrap();
         let program = ["/usr/sbin/haproxy", "haproxy"]
             .into_iter()
             .find(|p| Command::new(p).arg("-v").stdout(Stdio::null()).status().is_ok())
@@ -98,7 +98,7 @@ impl Cluster {
 #[test]
 fn clients_behind_haproxy_go_where_the_role_goes() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let router = cluster.router();
     let target = Target {
         nodes: [("router".to_owned(), router.write)].into(),
@@ -108,7 +108,7 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
     cluster.runtime.block_on(target.prepare(Duration::from_secs(30))).unwrap();
     let load = cluster.load_on(target);
     for round in 0..3 {
-        let before = cluster.calm();
+        let before = cluster.steady();
         let primary = before.primary.clone().unwrap();
         let node = primary.as_str();
         // An idle session, which does not notice when its host is gone.
@@ -120,13 +120,13 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
         if round == 0 {
             // Sessions outlive an agent restart that takes longer than the quick checks allow.
             cluster.lab().kill(node, What::Agent).unwrap();
-            let log = cluster.folder.path().join("haproxy.log");
+            let log = cluster.directory.path().join("haproxy.log");
             let down = format!("Server primary/{node} is DOWN");
             comes_true("HAProxy notices", 10, || {
                 std::fs::read_to_string(&log).unwrap().contains(&down)
             });
             cluster.lab().start_agent(node).unwrap();
-            assert_eq!(cluster.calm().epoch, before.epoch);
+            assert_eq!(cluster.steady().epoch, before.epoch);
             cluster.runtime.block_on(idle.0.simple_query("SELECT 1")).unwrap();
         }
         match round {
@@ -155,7 +155,7 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
     println!("{report:?}");
     assert_eq!(report.unverified, "", "{report:?}");
     assert_eq!((report.lost, report.overlaps), (0, 0), "{report:?}");
-    cluster.calm();
+    cluster.steady();
     // Readers are spread over the standbys.
     let reads = |_| cluster.through(router.read, "select pg_is_in_recovery()");
     comes_true("both standbys serve readers", 20, || {
@@ -168,7 +168,7 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
 #[test]
 fn every_http_path_returns_the_expected_status() {
     let mut cluster = Cluster::start(short_lease());
-    let view = cluster.calm_at("node-1");
+    let view = cluster.steady_at("node-1");
     let paths = [
         "/",
         "/primary",
@@ -192,7 +192,7 @@ fn every_http_path_returns_the_expected_status() {
     comes_true("the expected status codes", 10, || {
         [row("node-1"), row("node-2"), row("node-3")] == [primary, standby, standby]
     });
-    let door = cluster.door("node-1");
+    let door = cluster.http_address("node-1");
     let (code, text) = ask(&door, "GET", "/primary");
     let body: serde_json::Value =
         serde_json::from_str(text.split("\r\n\r\n").nth(1).unwrap()).unwrap();

@@ -64,7 +64,7 @@ fn a_switchover_through_pgbouncer_fails_no_transaction_and_never_stays_paused() 
     let (client, port) = (&route.client, route.client.port.to_string());
     cluster.routed(client);
     cluster.ask_through(client, "CREATE TABLE t (n int)").unwrap();
-    let script = cluster.folder.path().join("script.sql");
+    let script = cluster.directory.path().join("script.sql");
     std::fs::write(&script, "BEGIN;\nINSERT INTO t VALUES (1);\nINSERT INTO t VALUES (2);\nEND;\n")
         .unwrap();
     let mut pgbench = Command::new("pgbench");
@@ -84,7 +84,7 @@ fn a_switchover_through_pgbouncer_fails_no_transaction_and_never_stays_paused() 
         "postgres",
         "-f",
     ]);
-    let errors = cluster.folder.path().join("pgbench.log");
+    let errors = cluster.directory.path().join("pgbench.log");
     pgbench
         .arg(script)
         .arg("postgres")
@@ -284,7 +284,7 @@ fn haproxy_dns_and_a_command_follow_a_failover_and_refuse_an_older_epoch() {
     std::fs::write(directory.join("tsig.key"), key).unwrap();
 
     // An agent that cannot reach the primary cannot vouch for its route.
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.lab().cut("node-3").unwrap();
     cluster.until("the route to lose its state", 60, |view| {
         view.routes[0].state != RouteState::Routed
@@ -336,7 +336,7 @@ fn the_fallback_entry_follows_and_a_stray_entry_or_an_abandoned_pause_is_dealt_w
     let (pooler, client) = (route.pooler().unwrap(), &route.client);
     let other = Login { database: Some("template1".into()), ..client.clone() };
     cluster.routed(&other);
-    let standby = cluster.calm().primary.unwrap();
+    let standby = cluster.steady().primary.unwrap();
     assert_eq!(cluster.switch_over(&[]).run.unwrap().outcome, Some(Outcome::Verified));
     let primary = cluster.routed(&other).primary.unwrap();
     cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();

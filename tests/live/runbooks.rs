@@ -151,7 +151,7 @@ fn planned_maintenance_is_walked_from_the_command_line() {
     step(&cluster, "request", "undrain", Awaits::Request, &[]);
     step(&cluster, "request", "verify", Awaits::Request, &[]);
     nothing_lost(&load.end(&cluster));
-    assert_eq!(cluster.calm().primary.unwrap().as_str(), "node-3");
+    assert_eq!(cluster.steady().primary.unwrap().as_str(), "node-3");
     let run =
         step(&cluster, "skip", "watch", Awaits::Cluster, &["--reason", "five minutes is long"]);
     assert_eq!((run.state, run.left_behind.len()), (RunState::Completed, 0));

@@ -21,7 +21,7 @@ const TRAPS: [&str; 6] = [
 #[test]
 fn a_database_owners_functions_never_run_as_the_superuser() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let owner = ["CREATE ROLE mallory LOGIN", "ALTER DATABASE postgres OWNER TO mallory"];
     cluster.sql("node-1", &owner).unwrap();
     cluster.sql("node-1", &["GRANT CREATE ON SCHEMA public TO mallory"]).unwrap();
@@ -35,7 +35,7 @@ fn a_database_owners_functions_never_run_as_the_superuser() {
     cluster.until("both standbys have caught up", 90, |view| {
         is_calm(view) && view.outlook.candidates.iter().filter(|c| c.eligible).count() == 2
     });
-    cluster.calm_at("node-2");
+    cluster.steady_at("node-2");
 
     let log_of = |node| {
         let files = std::fs::read_dir(cluster.dir(node)).unwrap().flatten().map(|f| f.path());

@@ -104,7 +104,7 @@ fn a_reporting_query_does_not_hold_up_a_failover() {
         assert!(ended != "the query completed", "{ended}");
     }
     assert!(cluster.is_found("blocked replay"));
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_switchover_asks_before_it_terminates_reporting_queries() {
     assert!(refused.contains("reporting") && refused.contains("--free-replay"), "{refused}");
     cluster.until_sql(&to, SLEEPERS, "1");
     cluster.runs(&["switchover", "--to", &to, "--free-replay", "--confirm", &primary]);
-    assert_eq!(cluster.calm().primary.unwrap().as_str(), to);
+    assert_eq!(cluster.steady().primary.unwrap().as_str(), to);
     cluster.until_sql(&to, SLEEPERS, "0");
     assert!(cluster.is_found("blocked replay"));
 }
@@ -149,14 +149,14 @@ fn standby_settings_are_raised_to_what_the_wal_requires() {
     std::fs::write(config, format!("{text}\nmax_connections = 300\n")).unwrap();
     cluster.lab().kill(&first, What::Postgres).unwrap();
     cluster.until_sql(&first, "SHOW max_connections", "300");
-    cluster.calm();
+    cluster.steady();
     cluster.runs(&["switchover", "--to", &first, "--confirm", &primary]);
     for node in [&primary, &second] {
         cluster.until_sql(node, "SHOW max_connections", "300");
     }
-    cluster.calm();
+    cluster.steady();
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
 }
 
 /// Paused replay is reported in advance. It blocks a switchover, but not a failover.
@@ -206,7 +206,7 @@ fn a_read_only_database_is_reported_on_primary_and_candidate() {
     });
     set(&mut cluster, &primary, "off");
     set(&mut cluster, &others[0], "off");
-    cluster.calm();
+    cluster.steady();
     // The same for all roles and for one database, in any spelling that the server accepts.
     let own = "SET default_transaction_read_only = off";
     for (to, reset, state, words) in [
@@ -226,7 +226,7 @@ fn a_read_only_database_is_reported_on_primary_and_candidate() {
         cluster.sql(&primary, &[own, to]).unwrap();
         cluster.until(words, 30, |v| v.state == state && v.why.contains(words));
         cluster.sql(&primary, &[own, reset]).unwrap();
-        cluster.calm();
+        cluster.steady();
     }
     nothing_lost(&cluster.once(Event::Switchover));
 }
@@ -253,7 +253,7 @@ fn a_node_that_refuses_replication_is_not_a_switchover_target() {
         std::fs::write(file, text).unwrap();
         cluster.sql(node, &["SELECT pg_reload_conf()"]).unwrap();
     }
-    cluster.calm();
+    cluster.steady();
     nothing_lost(&cluster.once(Event::Switchover));
 }
 
@@ -261,7 +261,7 @@ fn a_node_that_refuses_replication_is_not_a_switchover_target() {
 #[test]
 fn a_hanging_archive_command_does_not_hold_up_a_switchover() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     for node in NODES {
         let config = cluster.file(node, "data/postgresql.conf");
         let text = std::fs::read_to_string(&config).unwrap();
@@ -277,7 +277,7 @@ fn a_hanging_archive_command_does_not_hold_up_a_switchover() {
     cluster.until_sql(&primary, archives, "1");
     nothing_lost(&cluster.once(Event::Switchover));
     assert!(cluster.is_found("archive_command hung during shutdown"));
-    cluster.calm();
+    cluster.steady();
     // A failing command is reported on the node where WAL accumulates.
     let (primary, _) = cluster.others();
     let fails = "ALTER SYSTEM SET archive_command = 'echo the tape is full >&2; false'";
@@ -356,12 +356,12 @@ fn a_library_missing_on_a_standby_is_reported_in_advance() {
     let refused = cluster.refusal(&standby).unwrap();
     assert!(refused.contains("libraries") && refused.contains("own_citext"), "{refused}");
     cluster.sql(&primary, &["DROP FUNCTION own(text)"]).unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// A backup tool's slot stays on the former primary and retains WAL there.
 #[test]
-fn a_slot_that_nobody_uses_is_named_where_it_is() {
+fn an_unused_slot_is_reported_on_its_node() {
     let mut cluster = Cluster::start(quick());
     let (primary, [standby, _]) = cluster.others();
     let slot = "SELECT pg_create_physical_replication_slot('backup', true)";

@@ -56,10 +56,10 @@ impl Cluster {
         }
     }
     pub fn primary(&self) -> String {
-        self.calm().primary.unwrap().as_str().to_owned()
+        self.steady().primary.unwrap().as_str().to_owned()
     }
     /// The plane's data-loss assessment for a failover now.
-    pub fn account(&self) -> LossAccount {
+    pub fn expected_loss(&self) -> LossAccount {
         let said = self
             .runtime
             .block_on(self.client.call(&CallRequest::Why { within: quorate::model::Span::secs(1) }))
@@ -68,7 +68,7 @@ impl Cluster {
         explained.loss.unwrap()
     }
     pub fn file(&self, node: &str, name: &str) -> std::path::PathBuf {
-        self.folder.path().join("lab").join(node).join(name)
+        self.directory.path().join("lab").join(node).join(name)
     }
     pub fn append(&self, node: &str, name: &str, lines: &str) {
         use std::io::Write as _;
@@ -78,7 +78,7 @@ impl Cluster {
     }
 }
 
-pub fn doubt(view: &ClusterView) -> Option<String> {
+pub fn durability_warning(view: &ClusterView) -> Option<String> {
     let holding = view.nodes.iter().filter_map(|n| n.report.as_ref()?.holding.as_ref());
     holding.filter_map(|h| h.doubt.why.clone()).next()
 }
@@ -91,7 +91,7 @@ fn commits_wait_whatever_alter_system_says() {
     let change = "ALTER SYSTEM SET synchronous_commit = off";
     cluster.sql(&primary, &[change, "SELECT pg_reload_conf()"]).unwrap();
     nothing_lost(&cluster.once(Event::Host));
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn roles_listed_in_the_policy_are_excluded_from_data_loss() {
     let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
     cluster.sql(&primary, &["CREATE ROLE etl LOGIN"]).unwrap();
-    let policy = cluster.folder.path().join("lab/policy.yaml");
+    let policy = cluster.directory.path().join("lab/policy.yaml");
     let text = std::fs::read_to_string(&policy).unwrap();
     std::fs::write(&policy, format!("{text}unsynchronised: {{roles: [etl]}}\n")).unwrap();
     for node in ["node-1", "node-2", "node-3"] {
@@ -110,7 +110,7 @@ fn roles_listed_in_the_policy_are_excluded_from_data_loss() {
     cluster.sql(&primary, &["ALTER ROLE etl SET synchronous_commit = off"]).unwrap();
     let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
     loop {
-        match cluster.account() {
+        match cluster.expected_loss() {
             LossAccount::None { excluded, .. }
                 if excluded.iter().any(|e| e.contains("commits of role etl")) =>
             {
@@ -119,7 +119,7 @@ fn roles_listed_in_the_policy_are_excluded_from_data_loss() {
             other => assert!(std::time::Instant::now() < end, "{other:?}"),
         }
     }
-    assert_eq!(doubt(&cluster.calm()), None);
+    assert_eq!(durability_warning(&cluster.steady()), None);
 }
 
 /// A pool of readers connects to the standbys, its role's setting is reset, and then one standby is
@@ -146,7 +146,7 @@ fn standby_sessions_keep_their_initial_settings() {
             client
         })
         .collect();
-    cluster.until("the durability warning", 20, |v| doubt(v).is_some());
+    cluster.until("the durability warning", 20, |v| durability_warning(v).is_some());
     for node in &standbys {
         // The agent saves the override before acting on it, after its next poll.
         let kept = cluster.file(node, "state/standing.json");
@@ -158,12 +158,16 @@ fn standby_sessions_keep_their_initial_settings() {
     for node in standbys {
         cluster.until_sql(node, role, "0");
     }
-    cluster.until("the warning to clear", 30, |v| doubt(v).is_none());
+    cluster.until("the warning to clear", 30, |v| durability_warning(v).is_none());
     cluster.move_away(&primary);
-    let seen = cluster.until("a warning about the pool", 20, |v| doubt(v).is_some());
-    assert!(doubt(&seen).unwrap().contains("for role app"), "{:?}", doubt(&seen));
+    let seen = cluster.until("a warning about the pool", 20, |v| durability_warning(v).is_some());
+    assert!(
+        durability_warning(&seen).unwrap().contains("for role app"),
+        "{:?}",
+        durability_warning(&seen)
+    );
     drop(pool);
-    cluster.until("the warning to clear", 30, |v| doubt(v).is_none());
+    cluster.until("the warning to clear", 30, |v| durability_warning(v).is_none());
 }
 
 /// A new primary that is partitioned before its first renewal can write for a whole lease. Its
@@ -204,7 +208,7 @@ fn a_replication_session_keeps_its_initial_settings() {
     let primary = cluster.primary();
     let set = "ALTER ROLE app SET synchronous_commit = off";
     cluster.sql(&primary, &["CREATE ROLE app LOGIN REPLICATION", set]).unwrap();
-    cluster.until("the durability warning", 20, |v| doubt(v).is_some());
+    cluster.until("the durability warning", 20, |v| durability_warning(v).is_some());
     let port = cluster.lab().postgres_ports()[&primary];
     let place = format!("host=127.0.0.1 port={port} user=app dbname=postgres replication=database");
     let mut session = std::process::Command::new(cluster.program("psql"))
@@ -223,12 +227,12 @@ fn a_replication_session_keeps_its_initial_settings() {
     };
     let first = writes(&cluster.until("the status", 10, |_| true));
     cluster.until("more store writes", 60, |v| {
-        assert!(doubt(v).is_some(), "the old session is still open");
+        assert!(durability_warning(v).is_some(), "the old session is still open");
         writes(v) > first + 3
     });
     session.kill().unwrap();
     session.wait().unwrap();
-    cluster.until("the warning to clear", 30, |v| doubt(v).is_none());
+    cluster.until("the warning to clear", 30, |v| durability_warning(v).is_none());
 }
 
 /// While its files contain an unknown parameter, PostgreSQL applies no change on reload, so the
@@ -236,7 +240,7 @@ fn a_replication_session_keeps_its_initial_settings() {
 #[test]
 fn a_file_that_breaks_reloads_is_reported_in_advance() {
     let cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let standby = if cluster.primary() == "node-3" { "node-2" } else { "node-3" };
     let file = cluster.file(standby, "data/postgresql.conf");
     let before = std::fs::read_to_string(&file).unwrap();
@@ -245,7 +249,7 @@ fn a_file_that_breaks_reloads_is_reported_in_advance() {
     let said = seen.nodes.iter().find(|n| n.node.as_str() == standby).unwrap().why.clone();
     assert!(said.contains("postgresql.conf:") && said.contains("max_conections"), "{said}");
     std::fs::write(file, before).unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// Voters persist a durability warning, so a failover reports *unknown* data loss unless no commit
@@ -264,7 +268,7 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
             ],
         )
         .unwrap();
-    cluster.until("the durability warning", 20, |v| doubt(v).is_some());
+    cluster.until("the durability warning", 20, |v| durability_warning(v).is_some());
     // Nothing reaches the standbys any more; the role's commits are acknowledged all the same.
     let port = cluster.lab().postgres_ports()[&primary];
     let senders = cluster
@@ -286,7 +290,7 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
     // Once its last report is stale, no node is shown as primary.
     let elsewhere = seen.primary.filter(|p| p.as_str() != primary);
     assert_eq!(elsewhere, None, "the policy allows no unknown loss");
-    let account = cluster.account();
+    let account = cluster.expected_loss();
     assert!(
         matches!(&account, LossAccount::Unknown { why } if why.contains("role etl")),
         "{account}"
@@ -305,7 +309,7 @@ fn a_durability_warning_outlives_a_server_not_proved_stopped() {
     let port = cluster.lab().postgres_ports()[&primary];
     let (options, log) = (format!("-p {port} -h 127.0.0.2 -k {other}"), format!("{other}.log"));
     cluster.ok(&primary, "CREATE ROLE etl LOGIN; ALTER ROLE etl SET synchronous_commit = off");
-    cluster.until("the durability warning", 20, |v| doubt(v).is_some());
+    cluster.until("the durability warning", 20, |v| durability_warning(v).is_some());
     cluster.postgres("pg_ctl", &["-D", &other, "-l", &log, "-o", &options, "-w", "start"]);
     // A restarted agent renews for one lease period without a successful write.
     let before = cluster.lab().kill(&primary, What::Agent).unwrap();
@@ -316,8 +320,9 @@ fn a_durability_warning_outlives_a_server_not_proved_stopped() {
         reports.any(|r| writes(r) && !before.contains(&r.pids.agent))
     });
     cluster.lab().kill(&primary, What::Postgres).unwrap();
-    let seen = cluster.until("the lease or warning to end", 90, |v| doubt(v).is_none());
-    let account = cluster.account();
+    let seen =
+        cluster.until("the lease or warning to end", 90, |v| durability_warning(v).is_none());
+    let account = cluster.expected_loss();
     cluster.postgres("pg_ctl", &["-D", &other, "-m", "immediate", "stop"]);
     let mut reports = seen.nodes.iter().filter_map(|n| n.report.as_ref());
     assert!(reports.all(|r| r.holding.is_none()), "the lease is held without a warning");
@@ -331,7 +336,7 @@ fn commits_that_waited_for_no_standby_make_data_loss_unknown() {
     let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
     cluster.sql(&primary, &["CREATE TABLE acked (n int)"]).unwrap();
-    cluster.calm();
+    cluster.steady();
     let senders = cluster
         .sql(&primary, &["SELECT string_agg(pid::text, ' ') FROM pg_stat_replication WHERE state <> 'startup'"])
         .unwrap();
@@ -363,7 +368,7 @@ fn commits_that_waited_for_no_standby_make_data_loss_unknown() {
     let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND \
         query LIKE 'INSERT INTO acked%'";
     cluster.until_sql(&primary, waiting, "1");
-    cluster.until("the durability warning", 20, |v| doubt(v).is_some());
+    cluster.until("the durability warning", 20, |v| durability_warning(v).is_some());
     cluster.lab().kill(&primary, What::Host).unwrap();
     let acknowledged: u64 = client.join().unwrap();
     assert!(acknowledged > 0, "every commit waited, so nothing was tested");
@@ -374,7 +379,7 @@ fn commits_that_waited_for_no_standby_make_data_loss_unknown() {
     // Once its last report is stale, no node is shown as primary.
     let elsewhere = seen.primary.filter(|p| p.as_str() != primary);
     assert_eq!(elsewhere, None, "the policy allows no unknown loss");
-    let account = cluster.account();
+    let account = cluster.expected_loss();
     assert!(matches!(&account, LossAccount::Unknown { .. }), "{account}");
     // The host returns with every row, and no operator has to decide.
     cluster.lab().heal(&primary).unwrap();
@@ -390,7 +395,7 @@ fn a_duplicate_application_name_raises_a_durability_warning() {
     let primary = cluster.primary();
     let standby = if primary == "node-3" { "node-2" } else { "node-3" };
     let port = cluster.lab().postgres_ports()[&primary];
-    let folder = cluster.folder.path().join("received");
+    let folder = cluster.directory.path().join("received");
     std::fs::create_dir(&folder).unwrap();
     let mut receiver = std::process::Command::new(cluster.program("pg_receivewal"))
         .arg("--synchronous")
@@ -400,14 +405,22 @@ fn a_duplicate_application_name_raises_a_durability_warning() {
         .arg(format!("host=127.0.0.1 port={port} user=postgres application_name={standby}"))
         .spawn()
         .unwrap();
-    let doubted = cluster.until("the durability warning", 30, |v| doubt(v).is_some());
-    let account = cluster.account();
+    let doubted = cluster.until("the durability warning", 30, |v| durability_warning(v).is_some());
+    let account = cluster.expected_loss();
     receiver.kill().unwrap();
     receiver.wait().unwrap();
-    assert!(doubt(&doubted).unwrap().contains(standby), "{:?}", doubt(&doubted));
+    assert!(
+        durability_warning(&doubted).unwrap().contains(standby),
+        "{:?}",
+        durability_warning(&doubted)
+    );
     assert!(matches!(&account, LossAccount::Unknown { why } if why.contains(standby)), "{account}");
-    cluster.until("the warning to clear", 60, |v| doubt(v).is_none());
-    assert!(matches!(cluster.account(), LossAccount::None { .. }), "{}", cluster.account());
+    cluster.until("the warning to clear", 60, |v| durability_warning(v).is_none());
+    assert!(
+        matches!(cluster.expected_loss(), LossAccount::None { .. }),
+        "{}",
+        cluster.expected_loss()
+    );
 }
 
 #[test]
@@ -463,7 +476,7 @@ fn doctor_prints_the_table_with_what_it_found() {
 #[test]
 fn a_standby_that_cannot_be_detached_still_votes() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let file = cluster.file("node-3", "data/postgresql.conf");
     let before = std::fs::read_to_string(&file).unwrap();
     cluster.append("node-3", "data/postgresql.conf", "max_conections = 300");
@@ -493,7 +506,7 @@ fn a_standby_that_cannot_be_detached_still_votes() {
 #[test]
 fn a_rewind_keeps_files_that_the_configuration_refers_to() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     std::fs::create_dir(cluster.file("node-1", "data/conf.d")).unwrap();
     cluster.append("node-1", "data/conf.d/own.conf", "work_mem = '7MB'");
     cluster.append("node-1", "data/postgresql.conf", "include_dir 'conf.d'");
@@ -503,7 +516,7 @@ fn a_rewind_keeps_files_that_the_configuration_refers_to() {
         v.primary.as_ref().is_some_and(|p| p.as_str() != "node-1")
     });
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
     cluster.until_sql("node-1", "SELECT current_setting('work_mem')", "7MB");
     assert!(cluster.file("node-1", "data/server.crt").is_symlink());
 }
@@ -516,10 +529,14 @@ fn an_unreadable_warning_file_raises_a_durability_warning() {
     cluster.lab().kill(&primary, What::Agent).unwrap();
     std::fs::write(cluster.file(&primary, "state/doubt.json"), "{\"epoch\":").unwrap();
     cluster.lab().heal(&primary).unwrap();
-    let seen = cluster.until("the durability warning", 30, |v| doubt(v).is_some());
-    assert!(doubt(&seen).unwrap().contains("doubt.json"), "{:?}", doubt(&seen));
+    let seen = cluster.until("the durability warning", 30, |v| durability_warning(v).is_some());
+    assert!(
+        durability_warning(&seen).unwrap().contains("doubt.json"),
+        "{:?}",
+        durability_warning(&seen)
+    );
     // The warning clears when the older sessions have ended.
-    cluster.calm();
+    cluster.steady();
 }
 
 /// Debian keeps the configuration outside the data directory. The agent must not create a
@@ -527,7 +544,7 @@ fn an_unreadable_warning_file_raises_a_durability_warning() {
 #[test]
 fn configuration_outside_the_data_directory_is_preserved() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let node = "node-3";
     cluster.lab().kill(node, What::Host).unwrap();
     let (etc, data) = (cluster.file(node, "etc"), cluster.file(node, "data"));
@@ -556,7 +573,7 @@ fn configuration_outside_the_data_directory_is_preserved() {
     cluster.lab().kill(node, What::Agent).unwrap();
     cluster.lab().heal(node).unwrap();
     cluster.until_sql(node, "SELECT current_setting('work_mem')", "7MB");
-    cluster.calm();
+    cluster.steady();
     check_fixed(&mut cluster, node, "with its configuration elsewhere");
 }
 
@@ -564,7 +581,7 @@ fn configuration_outside_the_data_directory_is_preserved() {
 #[test]
 fn encodings_and_role_defaults_do_not_break_health_checks() {
     let mut cluster = Cluster::start(quick());
-    let epoch = cluster.calm_at("node-1").epoch;
+    let epoch = cluster.steady_at("node-1").epoch;
     let ports = cluster.lab().postgres_ports().clone();
     let latin = |cluster: &Cluster, node: &str, statement: &str| {
         let port = ports[node];
@@ -582,18 +599,20 @@ fn encodings_and_role_defaults_do_not_break_health_checks() {
         let (done, said) = latin(&cluster, "node-1", statement);
         assert!(done, "{said}");
     }
-    cluster.until("the role's warning", 30, |v| doubt(v).is_some_and(|d| d.contains("ller")));
+    cluster.until("the role's warning", 30, |v| {
+        durability_warning(v).is_some_and(|d| d.contains("ller"))
+    });
     assert!(latin(&cluster, "node-1", "alter role \"m\u{fc}ller\" reset all").0);
     for node in crate::NODES {
         let file = "alter system set log_directory = '/var/log/b\u{fc}ro'";
         cluster.client_sees("the database to replicate", 30, || latin(&cluster, node, file).0);
     }
     cluster.ok("node-1", "alter role all set default_transaction_isolation = 'serializable'");
-    cluster.until("the warning to clear", 60, |v| doubt(v).is_none());
+    cluster.until("the warning to clear", 60, |v| durability_warning(v).is_none());
     cluster.lab().kill("node-2", What::Postgres).unwrap();
-    cluster.calm();
+    cluster.steady();
     cluster.lab().kill("node-1", What::Host).unwrap();
     cluster.until("a new primary", 60, |v| v.epoch > epoch && v.primary.is_some());
     cluster.lab().heal("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
 }

@@ -40,7 +40,7 @@ fn eligible(view: &ClusterView) -> Vec<&str> {
 #[test]
 fn a_server_that_fails_every_new_connection_is_restarted_or_replaced() {
     let mut cluster = Cluster::start(Options { lease_ms: 4_000, ..quick() });
-    let before = cluster.calm_at("node-1");
+    let before = cluster.steady_at("node-1");
     let server = cluster.server("node-3");
     cluster.remove_shared_memory("node-3");
     cluster.client_sees("the standby is restarted", 90, || !server.still_runs());
@@ -58,7 +58,7 @@ fn a_server_that_fails_every_new_connection_is_restarted_or_replaced() {
 #[test]
 fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     for statement in [
         "CREATE ROLE app LOGIN",
         "CREATE DATABASE \"my db\" OWNER app TEMPLATE template0 ENCODING 'SQL_ASCII'",
@@ -102,14 +102,14 @@ fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
     cluster.reboot("node-3", |c| std::fs::remove_dir_all(c.file("node-3", "data")).unwrap());
     cluster.until("the clone", 90, |view| is_calm(view) && eligible(view).len() == 2);
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     let log = std::fs::read_to_string(cluster.file("node-2", "agent.log")).unwrap();
     assert!(!log.contains("wal_level"), "recovery uses the owner's wal_level: {log}");
 
     let primary = cluster.primary();
     let (code, _, said) = cluster.quorate(&["switchover", "--confirm", "another"]);
     assert!(code == 3 && said.contains("was withdrawn"), "{said}");
-    assert_eq!(cluster.calm().plan, None);
+    assert_eq!(cluster.steady().plan, None);
     let port = cluster.lab().postgres_ports()[&primary].to_string();
     let dump = cluster.postgres("pg_dump", &["-h", "127.0.0.1", "-p", &port, "-U", "app", "my db"]);
     assert!(dump.contains("quorate.proved"), "{dump}");
@@ -118,7 +118,7 @@ fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
 #[test]
 fn the_cause_of_a_fault_reaches_status() {
     let mut cluster = Cluster::start(quick());
-    let view = cluster.calm_at("node-1");
+    let view = cluster.steady_at("node-1");
     let timeline = view.nodes[0].report.as_ref().unwrap().resource.position.timeline;
     let name = format!("{:08X}.history", timeline + 1);
     let history = cluster.file("node-3", "data/pg_wal").join(&name);
@@ -132,7 +132,7 @@ fn the_cause_of_a_fault_reaches_status() {
     cluster.until("the file is named", 60, |view| view.nodes[2].why.contains(&name));
     std::fs::remove_file(history).unwrap();
     cluster.runs(&["node", "restart", "node-3"]);
-    cluster.calm();
+    cluster.steady();
 
     let rules = cluster.file("node-2", "data/pg_hba.conf");
     let before = std::fs::read_to_string(&rules).unwrap();
@@ -141,14 +141,14 @@ fn the_cause_of_a_fault_reaches_status() {
     cluster.until("node-2 is not eligible", 60, |view| eligible(view) == ["node-3"]);
     std::fs::write(&rules, before).unwrap();
     cluster.ok("node-2", "SELECT pg_reload_conf()");
-    cluster.calm();
+    cluster.steady();
 }
 
 #[test]
 fn a_dropped_database_is_named_and_a_former_primary_still_rejoins() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
-    cluster.laws.take().unwrap().broken();
+    cluster.steady_at("node-1");
+    cluster.invariants.take().unwrap().broken();
     cluster.psql("node-1", "template1", "CREATE DATABASE app");
     cluster.psql("node-1", "app", "DROP DATABASE postgres WITH (FORCE)");
     let named = |view: &ClusterView| {

@@ -53,7 +53,7 @@ fn log_is_kept_for_a_standby_that_is_away_and_let_go_when_it_is_back() {
         assert_eq!(cluster.ok(node, &holds(&away, 48)), ["true"], "{node}");
     }
     cluster.lab().heal(&away).unwrap();
-    cluster.calm();
+    cluster.steady();
     for node in [&primary, &other] {
         let_go(&cluster, node);
     }
@@ -70,9 +70,9 @@ fn retained_wal_does_not_fill_its_own_disk() {
     let _disk = SmallDisk::under(&data.join("pg_wal"), "1400m");
     cluster.append(&small, "data/postgresql.conf", "min_wal_size = 32MB\nmax_wal_size = 64MB\n");
     cluster.lab().heal(&small).unwrap();
-    cluster.calm();
+    cluster.steady();
     cluster.runs(&["switchover", "--to", &small, "--confirm", &before]);
-    cluster.calm_at(&small);
+    cluster.steady_at(&small);
     cluster.lab().kill(&away, What::Host).unwrap();
     let write = |cluster: &Cluster, segments: u32| {
         for n in 0..segments {
@@ -90,7 +90,7 @@ fn retained_wal_does_not_fill_its_own_disk() {
     write(&cluster, 24);
     assert!(server.still_runs(), "the WAL disk filled up");
     cluster.lab().heal(&away).unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// Programs that can synchronise slots (PostgreSQL 17 or later), fetched if the tests run on an
@@ -120,9 +120,9 @@ fn a_logical_slot_goes_along_with_the_role() {
         comes_true("the server is restarted", 60, || cluster.quorate(&restart).0 == 0);
     }
     cluster.runs(&["switchover", "--to", &standby, "--confirm", &before]);
-    cluster.calm_at(&standby);
+    cluster.steady_at(&standby);
     cluster.runs(&["node", "restart", &before, "--reason", "logical"]);
-    cluster.calm();
+    cluster.steady();
     let make =
         "SELECT pg_create_logical_replication_slot('feed', 'test_decoding', false, false, true)";
     cluster.ask(&standby, make).unwrap();
@@ -160,7 +160,7 @@ fn a_logical_slot_goes_along_with_the_role() {
     cluster.ok(&other, "ALTER SYSTEM RESET sync_replication_slots");
     cluster.ok(&other, "SELECT pg_reload_conf()");
     cluster.lab().heal(&other).unwrap();
-    cluster.calm();
+    cluster.steady();
     // Slots are polled every ten seconds.
     comes_true("the plan sees the synchronised slot", 30, || {
         let plan = cluster.runs(&["plan", "--to", &before, "--reason", "what is lost?"]);
@@ -173,7 +173,7 @@ fn a_logical_slot_goes_along_with_the_role() {
     cluster.until_sql(&before, waits, "true");
     cluster.ok(&standby, "SELECT pg_logical_emit_message(true, 'test', 'not read yet')::text");
     cluster.runs(&["switchover", "--to", &before, "--confirm", &standby]);
-    cluster.calm_at(&before);
+    cluster.steady_at(&before);
     let reads = "SELECT count(*) FROM pg_logical_slot_peek_changes('feed', NULL, NULL) \
                  WHERE data LIKE '%not read yet'";
     cluster.until_sql(&before, reads, "1");

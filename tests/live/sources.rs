@@ -9,7 +9,7 @@ use quorate::model::view::ClusterState;
 use quorate::model::words::PartName;
 use quorate::wire::message::{CallReply, CallRequest};
 
-use crate::settings::doubt;
+use crate::settings::durability_warning;
 use crate::{Cluster, NODES, nothing_lost, quick};
 
 /// The major version of the PostgreSQL under test.
@@ -30,27 +30,27 @@ enum Source {
     /// ALTER SYSTEM.
     System,
     /// A line appended to `postgresql.auto.conf` manually.
-    SystemByHand,
+    SystemFileEdit,
     /// ALTER SYSTEM RESET, which removes the agent's line so that a file's value would win.
     SystemReset,
 }
 
 impl Source {
     const ALL: [Self; 5] =
-        [Self::File, Self::Included, Self::System, Self::SystemByHand, Self::SystemReset];
+        [Self::File, Self::Included, Self::System, Self::SystemFileEdit, Self::SystemReset];
 
     fn file(self) -> &'static str {
         match self {
             Self::File => "data/postgresql.conf",
             Self::Included => "data/conf.d/site.conf",
-            Self::System | Self::SystemByHand | Self::SystemReset => "data/postgresql.auto.conf",
+            Self::System | Self::SystemFileEdit | Self::SystemReset => "data/postgresql.auto.conf",
         }
     }
 
     /// Sets the parameter in this source, and reloads.
     fn set(self, cluster: &mut Cluster, node: &str, name: &str, value: &str) {
         match self {
-            Self::File | Self::Included | Self::SystemByHand => {
+            Self::File | Self::Included | Self::SystemFileEdit => {
                 cluster.append(node, self.file(), &format!("{name} = '{value}'"));
             }
             Self::System => alter(cluster, node, &format!("SET {name} = '{value}'")),
@@ -158,7 +158,7 @@ fn no_source_beats_a_fixed_setting_on_either_role() {
         let refused = fixed().into_iter().filter(|s| !taken.contains(&s.name));
         for setting in refused {
             let line = format!("{} = '{}'", setting.name, wrong_value(setting));
-            cluster.append(node, Source::SystemByHand.file(), &line);
+            cluster.append(node, Source::SystemFileEdit.file(), &line);
         }
         cluster.sql(node, &["SELECT pg_reload_conf()"]).unwrap();
     }
@@ -172,7 +172,7 @@ fn no_source_beats_a_fixed_setting_on_either_role() {
         check_fixed(&mut cluster, node, "after a restart as standby");
     }
     nothing_lost(&cluster.once(Event::Kill));
-    cluster.calm();
+    cluster.steady();
     for node in nodes {
         check_fixed(&mut cluster, node, "after a failover");
     }
@@ -203,18 +203,22 @@ fn a_managed_setting_is_reverted_from_every_source() {
                     && !matches!(source, Source::File | Source::Included)
                 {
                     let seen = cluster.until("a durability warning", 20, |v| {
-                        doubt(v).is_some() && v.state == ClusterState::Degraded
+                        durability_warning(v).is_some() && v.state == ClusterState::Degraded
                     });
-                    assert!(doubt(&seen).unwrap().contains("synchronous_standby_names was \"\""));
-                    assert!(matches!(cluster.account(), LossAccount::Unknown { .. }));
+                    assert!(
+                        durability_warning(&seen)
+                            .unwrap()
+                            .contains("synchronous_standby_names was \"\"")
+                    );
+                    assert!(matches!(cluster.expected_loss(), LossAccount::Unknown { .. }));
                     // The warning clears once no older transaction runs and all WAL is flushed.
-                    cluster.until("the warning to clear", 60, |v| doubt(v).is_none());
+                    cluster.until("the warning to clear", 60, |v| durability_warning(v).is_none());
                 }
             }
         }
     }
-    cluster.calm();
-    let proved = cluster.account();
+    cluster.steady();
+    let proved = cluster.expected_loss();
     assert!(matches!(proved, LossAccount::None { .. }), "{proved}");
 }
 
@@ -276,10 +280,11 @@ fn asynchronous_commit_overrides_are_reported_with_a_hint() {
     for (set, reset, whose) in guarded.flat_map(session_sources) {
         cluster.sql(&primary, &[set]).unwrap();
         let seen = cluster.until(whose, 20, |v| {
-            v.state == ClusterState::Degraded && doubt(v).is_some_and(|d| d.contains(whose))
+            v.state == ClusterState::Degraded
+                && durability_warning(v).is_some_and(|d| d.contains(whose))
         });
         assert!(seen.why.contains("durability warning on"), "{}", seen.why);
-        let account = cluster.account();
+        let account = cluster.expected_loss();
         assert!(
             matches!(account, LossAccount::Unknown { .. })
                 && account.reason().contains(&format!("hint: {reset}")),
@@ -291,11 +296,12 @@ fn asynchronous_commit_overrides_are_reported_with_a_hint() {
         cluster.sql(&primary, &[reset]).unwrap();
         if whose == "for all roles" {
             cluster.until("the oldest session is named", 20, |v| {
-                doubt(v).is_some_and(|d| d.contains("oldest: postgres on postgres; hint: "))
+                durability_warning(v)
+                    .is_some_and(|d| d.contains("oldest: postgres on postgres; hint: "))
             });
             monitor = None;
         }
-        cluster.calm();
+        cluster.steady();
     }
     assert!(monitor.is_none(), "the session stayed open until the last override");
 }
@@ -330,7 +336,7 @@ fn a_read_only_server_is_reported_from_every_source_on_primary_and_standby() {
             );
             std::fs::write(cluster.file(node, source.file()), before).unwrap();
             reload(&mut cluster, node);
-            cluster.calm();
+            cluster.steady();
         }
     }
     nothing_lost(&cluster.once(Event::Switchover));

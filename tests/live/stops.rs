@@ -54,7 +54,7 @@ fn a_drained_host_is_stopped_and_comes_back() {
     };
     cluster.until("the node is still drained", 30, drained);
     // A failover avoids the drained node.
-    let before = cluster.calm().epoch;
+    let before = cluster.steady().epoch;
     cluster.lab().kill(&primary, What::Postgres).unwrap();
     let moved = cluster.until("the other standby is promoted", 60, |v| v.epoch > before);
     assert_eq!(moved.primary.unwrap().as_str(), second);
@@ -89,7 +89,7 @@ fn a_standbys_server_is_restarted_with_the_settings_of_its_files() {
     assert!(said.contains("is streaming again"), "{said}");
     let (code, _, err) = cluster.quorate(&["node", "restart", &primary]);
     assert!(code == 3 && err.contains("is the primary: switch over first"), "{err}");
-    cluster.calm();
+    cluster.steady();
 }
 
 /// After a power failure, the PID in a lock file may belong to another process. PostgreSQL takes
@@ -128,7 +128,7 @@ fn a_reused_pid_in_a_lock_file_does_not_block_startup() {
 fn a_verification_while_commits_wait_costs_nothing() {
     let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
-    let epoch = cluster.calm().epoch;
+    let epoch = cluster.steady().epoch;
     let standbys: Vec<&str> =
         ["node-1", "node-2", "node-3"].into_iter().filter(|n| *n != primary).collect();
     // An earlier verification must not count for the next one.
@@ -150,7 +150,7 @@ fn a_verification_while_commits_wait_costs_nothing() {
     for node in standbys {
         cluster.lab().kill(node, What::Postgres).unwrap();
     }
-    let view = cluster.calm();
+    let view = cluster.steady();
     assert_eq!(view.epoch, epoch, "the primary never changed");
 }
 
@@ -179,7 +179,7 @@ fn a_switchover_begins_with_a_checkpoint() {
     assert!(said.contains("none (proved)"), "{said}");
     let report = load.end(&cluster);
     assert_eq!((report.lost, report.unverified.as_str()), (0, ""), "{report:?}");
-    cluster.calm_at(&standby);
+    cluster.steady_at(&standby);
     // The plane may learn of the stop from a voter, which does not know its mode.
     let log = std::fs::read_to_string(cluster.file(&primary, "agent.log")).unwrap();
     assert!(log.contains("stepped down as planned (fast)"), "{log}");
@@ -189,10 +189,10 @@ fn a_switchover_begins_with_a_checkpoint() {
 #[test]
 fn a_primary_steps_down_when_its_host_shuts_down() {
     let mut cluster = Cluster::start(Options { lease_ms: 60_000, ..quick() });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     cluster.ok("node-1", "CREATE TABLE kept AS SELECT generate_series(1, 100) AS n");
     // Imitate what `systemctl` prints during shutdown.
-    let programs = cluster.folder.path().join("lab/programs");
+    let programs = cluster.directory.path().join("lab/programs");
     std::fs::create_dir(&programs).unwrap();
     let systemctl = programs.join("systemctl");
     std::fs::write(&systemctl, "#!/bin/sh\necho stopping\n").unwrap();
@@ -221,7 +221,7 @@ fn a_primary_steps_down_when_its_host_shuts_down() {
     comes_true("the agent exits too", 30, || !quorate::os::runs(agent));
     let now = moved.primary.unwrap().to_string();
     cluster.lab().start_agent("node-1").unwrap();
-    cluster.calm();
+    cluster.steady();
     assert_eq!(cluster.count(&now, "kept"), 100);
 }
 
@@ -229,7 +229,7 @@ fn a_primary_steps_down_when_its_host_shuts_down() {
 #[test]
 fn the_cause_of_a_crash_is_reported() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let child = |cluster: &mut Cluster, node: usize| {
         let server = cluster.lab().status()[node].pids.postmaster.unwrap();
         let children = quorate::os::processes::children(server).into_iter();
@@ -242,9 +242,9 @@ fn the_cause_of_a_crash_is_reported() {
     cluster.until("the cause of the crash", 60, |v| {
         v.records.iter().any(|r| r.record.text.contains(&words))
     });
-    cluster.calm();
+    cluster.steady();
     // A standby that keeps crashing is restarted with backoff, and reports it.
-    let view = cluster.calm();
+    let view = cluster.steady();
     let standby = view.nodes.iter().position(|n| Some(&n.node) != view.primary.as_ref()).unwrap();
     let name = view.nodes[standby].node.clone();
     let setback = |v: &quorate::model::view::ClusterView| {

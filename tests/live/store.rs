@@ -41,7 +41,7 @@ impl SmallDisk {
         let mut file = std::fs::File::create(self.0.join("ballast")).unwrap();
         while file.write_all(&[7; 4096]).is_ok() {}
     }
-    pub(crate) fn make_room(&self) {
+    pub(crate) fn free_space(&self) {
         std::fs::remove_file(self.0.join("ballast")).unwrap();
     }
 }
@@ -65,7 +65,7 @@ impl Cluster {
 
 fn with_small_disk(node: &str) -> (Cluster, SmallDisk) {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     cluster.ends(node);
     let disk = SmallDisk::under(&cluster.node(node).join("state"), "2m");
     cluster.lab().heal(node).unwrap();
@@ -79,7 +79,7 @@ fn with_small_disk(node: &str) -> (Cluster, SmallDisk) {
 #[test]
 fn a_voter_with_a_full_disk_cannot_vote_and_reports_it_in_advance() {
     let (mut cluster, disk) = with_small_disk("node-3");
-    let before = cluster.calm();
+    let before = cluster.steady();
     disk.fill();
     let shown = cluster.until("the reason on the screen", 20, |v| {
         let room = |r: &NodeReport| r.rooms.iter().any(|r| r.what == "state" && r.free < 128 << 10);
@@ -99,7 +99,7 @@ fn a_voter_with_a_full_disk_cannot_vote_and_reports_it_in_advance() {
     };
     let waiting = cluster.until("the failed primary's lease to expire", 30, free);
     assert_eq!(waiting.epoch, before.epoch, "no node can be elected");
-    disk.make_room();
+    disk.free_space();
     let after = cluster.until("a new primary without help", 60, |v| {
         v.primary.as_ref().is_some_and(|p| *p != primary)
             && v.run.as_ref().is_some_and(|r| r.outcome.is_some())
@@ -108,14 +108,14 @@ fn a_voter_with_a_full_disk_cannot_vote_and_reports_it_in_advance() {
     load.reach(200);
     nothing_lost(&load.end(&cluster));
     cluster.lab().heal(primary.as_str()).unwrap();
-    cluster.calm();
+    cluster.steady();
 }
 
 /// The other voters keep the lease alive. The primary requests a switchover, which succeeds.
 #[test]
 fn a_primary_with_a_full_disk_keeps_its_lease_and_requests_a_switchover() {
     let (mut cluster, disk) = with_small_disk("node-1");
-    let view = cluster.calm_at("node-1");
+    let view = cluster.steady_at("node-1");
     let load = cluster.load();
     disk.fill();
     let asks = |v: &ClusterView| {
@@ -138,8 +138,8 @@ fn a_primary_with_a_full_disk_keeps_its_lease_and_requests_a_switchover() {
     });
     load.reach(200);
     nothing_lost(&load.end(&cluster));
-    disk.make_room();
-    cluster.calm();
+    disk.free_space();
+    cluster.steady();
 }
 
 /// A preload library that makes store writes and flushes under a directory fail with EIO, or hang,
@@ -208,7 +208,7 @@ impl FailingDisk {
 #[test]
 fn a_voter_whose_disk_fails_exits_and_votes_again_only_from_a_new_file() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let (node, disk) = (cluster.node("node-3"), FailingDisk::of(&cluster, "node-3"));
     let (environment, flag, below) = (disk.environment(), &disk.flag, node.join("state"));
     cluster.lab().kill("node-3", What::Agent).unwrap();
@@ -218,7 +218,7 @@ fn a_voter_whose_disk_fails_exits_and_votes_again_only_from_a_new_file() {
         quorate::lab::measure::is_calm(v)
             && report(v, "node-3").is_some_and(|r| r.pids.agent == agent && r.vote.votes)
     });
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let load = cluster.load();
     std::fs::write(flag, "").unwrap();
     cluster.runs(&["switchover", "--to", "node-2", "--confirm", "node-1"]);
@@ -240,7 +240,7 @@ fn a_voter_whose_disk_fails_exits_and_votes_again_only_from_a_new_file() {
     std::fs::remove_file(flag).unwrap();
     cluster.until("it votes again", 30, |v| report(v, "node-3").is_some_and(|r| r.vote.votes));
     assert_ne!(inode("agent.sqlite"), before, "the store is copied to a new file");
-    cluster.calm();
+    cluster.steady();
     load.reach(200);
     nothing_lost(&load.end(&cluster));
 }
@@ -259,7 +259,7 @@ fn a_store_wal_deleted_under_its_agent_is_recreated() {
 
 fn deleted_under_its_agent(files: &[&str]) {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let stores = ["node-1", "node-2", "node-3"].map(|node| cluster.dir(node).join("state"));
     for folder in &stores {
         for name in files {
@@ -269,7 +269,7 @@ fn deleted_under_its_agent(files: &[&str]) {
     comes_true("every store is there again", 20, || {
         stores.iter().all(|folder| folder.join(files[0]).exists())
     });
-    cluster.calm();
+    cluster.steady();
     cluster.ok("node-1", "create table acked as select generate_series(1,55)");
     for node in ["node-1", "node-2", "node-3"] {
         cluster.lab().kill(node, What::Host).unwrap();
@@ -289,7 +289,7 @@ fn deleted_under_its_agent(files: &[&str]) {
 #[test]
 fn bootstrap_is_refused_on_data_from_an_epoch_that_no_voter_remembers() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm_at("node-1");
+    cluster.steady_at("node-1");
     let places = ["node-1", "node-2", "node-3"].map(|node| cluster.dir(node).join("state"));
     for (node, state) in ["node-1", "node-2", "node-3"].into_iter().zip(&places) {
         cluster.lab().kill(node, What::Host).unwrap();
@@ -317,5 +317,5 @@ fn bootstrap_is_refused_on_data_from_an_epoch_that_no_voter_remembers() {
         let _ = cluster.lab().kill(node, What::Host);
         cluster.lab().heal(node).unwrap();
     }
-    cluster.calm();
+    cluster.steady();
 }

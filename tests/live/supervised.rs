@@ -69,7 +69,7 @@ fn the_maintenance_runbook_switches_patroni_over_with_an_approval() {
     load.reach(200);
     nothing_lost(&load.end(&cluster));
     console.wait(&format!("Applications can write to {new}"));
-    let after = cluster.calm();
+    let after = cluster.steady();
     assert_eq!(
         (after.runbooks.runs[0].state, after.run.unwrap().fence),
         (RunState::Completed, None)
@@ -91,7 +91,7 @@ fn the_maintenance_runbook_switches_patroni_over_with_an_approval() {
 fn a_switchover_under_sentinel_loses_nothing_and_a_crash_is_left_to_sentinel() {
     let options = Options { engine: Engine::Sentinel, synchronous_standbys: 0, ..quick() };
     let mut cluster = Cluster::start(options);
-    cluster.calm();
+    cluster.steady();
     let (load, mut python) = (cluster.load(), Python::start(&mut cluster, None));
     python.follows(&mut cluster);
     let after = cluster.switch_over(&["--to", "node-3"]);

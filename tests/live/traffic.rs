@@ -97,7 +97,7 @@ fn traffic_follows_a_drain_a_canary_that_fails_a_rollout_and_a_failure() {
     let mut cluster =
         Cluster::prepared(short_lease(), |lab| as_service(lab, &socket, proxy, ports));
     // PostgreSQL's invariants do not apply.
-    cluster.laws.take().map(crate::invariants::Laws::broken);
+    cluster.invariants.take().map(crate::invariants::Invariants::broken);
     let is_ready = |view: &ClusterView| {
         view.state == ClusterState::Healthy
             && view

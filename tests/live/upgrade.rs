@@ -10,7 +10,7 @@ use crate::{Cluster, NODES, free_port, quick};
 #[test]
 fn an_upgraded_database_is_made_authoritative_and_cloned_to_the_others() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let writer = cluster.writer(60);
     cluster.ok(&writer, "create table e as select generate_series(1,100)");
     for node in NODES {
@@ -49,7 +49,7 @@ fn an_upgraded_database_is_made_authoritative_and_cloned_to_the_others() {
     });
     cluster.sign_history(&writer, "pg_upgrade, done by hand today");
     assert_eq!(cluster.writer(90), writer);
-    cluster.calm();
+    cluster.steady();
     for node in NODES {
         cluster.until_sql(node, "SELECT count(*) FROM e", "100");
     }
@@ -60,9 +60,9 @@ fn an_upgraded_database_is_made_authoritative_and_cloned_to_the_others() {
 #[test]
 fn a_cluster_is_recovered_to_a_point_in_time() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
+    cluster.steady();
     let writer = cluster.writer(60);
-    cluster.laws.as_ref().unwrap().data_is_copied();
+    cluster.invariants.as_ref().unwrap().data_is_copied();
     let here = cluster.dir(&writer);
     let path = |name: &str| here.join(name).display().to_string();
     let (data, before, log) = (path("data"), path("data-before"), path("by-hand.log"));
@@ -110,7 +110,7 @@ fn a_cluster_is_recovered_to_a_point_in_time() {
     });
     cluster.sign_history(&writer, "taken back to the moment before the table was dropped");
     assert_eq!(cluster.writer(90), writer);
-    cluster.calm();
+    cluster.steady();
     for node in NODES {
         cluster.until_sql(node, "SELECT count(*) FROM e", "100");
     }
@@ -120,8 +120,8 @@ fn a_cluster_is_recovered_to_a_point_in_time() {
 #[test]
 fn a_node_that_is_given_a_backup_streams_the_rest() {
     let mut cluster = Cluster::start(quick());
-    cluster.calm();
-    cluster.laws.as_ref().unwrap().data_is_copied();
+    cluster.steady();
+    cluster.invariants.as_ref().unwrap().data_is_copied();
     let writer = cluster.writer(60);
     let node = if writer == "node-3" { "node-2" } else { "node-3" };
     let here = cluster.dir(node);
@@ -144,7 +144,7 @@ fn a_node_that_is_given_a_backup_streams_the_rest() {
         of.is_some_and(|r| !r.vote.votes)
     });
     cluster.runs(&["node", "readmit", node]);
-    cluster.calm();
+    cluster.steady();
     cluster.until_sql(node, "SELECT count(*) FROM e", "100");
     assert!(data.join("restored").exists(), "the node was cloned");
 }

@@ -28,7 +28,7 @@ struct Theirs {
 
 impl Theirs {
     fn lab(&self) -> PathBuf {
-        self.cluster.folder.path().join("lab")
+        self.cluster.directory.path().join("lab")
     }
     fn own(&self, path: &Path, mode: u32) {
         use std::os::unix::fs::PermissionsExt as _;
@@ -43,7 +43,7 @@ impl Theirs {
     /// Creates a configuration directory like `/etc/postgresql/15/main`.
     fn configure(&self, node: &str) {
         let etc = self.cluster.dir(node).join("etc");
-        self.cluster.own_folder(&etc);
+        self.cluster.owned_directory(&etc);
         let (dir, lab) = (self.cluster.dir(node), self.lab());
         let port = self.cluster.lab.as_ref().unwrap().postgres_ports()[node];
         let (dir, etc_text, lab) = (dir.display(), etc.display(), lab.display());
@@ -95,7 +95,7 @@ impl Theirs {
             "sslmode=verify-ca sslrootcert={tls}/ca.pem sslcert={tls}/cert.pem sslkey={tls}/key.pem"
         )
     }
-    fn say(&mut self, node: &str, sql: &[&str]) -> String {
+    fn run_sql(&mut self, node: &str, sql: &[&str]) -> String {
         self.cluster.sql_as(node, "app", sql).unwrap_or_else(|e| panic!("{node}: {sql:?}: {e}"))
     }
     /// Inserts a hundred rows, retrying while the node is still read-only.
@@ -132,15 +132,15 @@ impl Theirs {
 
     fn make() -> Self {
         let cluster = Cluster::start(Options { agents: false, ..quick() });
-        let passfile = cluster.folder.path().join("lab/passfile");
+        let passfile = cluster.directory.path().join("lab/passfile");
         let mut it = Self { cluster, passfile, rows: 0 };
         let escaped = PASSWORD.replace('\\', "\\\\").replace(':', "\\:");
         std::fs::write(&it.passfile, format!("*:*:*:postgres:{escaped}\n")).unwrap();
         it.own(&it.passfile, 0o600);
-        it.cluster.own_folder(&it.lab().join("archive"));
+        it.cluster.owned_directory(&it.lab().join("archive"));
         for node in NODES {
-            it.cluster.own_folder(&it.cluster.dir(node).join("socket"));
-            it.cluster.own_folder(&it.cluster.dir(node).join("space"));
+            it.cluster.owned_directory(&it.cluster.dir(node).join("socket"));
+            it.cluster.owned_directory(&it.cluster.dir(node).join("space"));
             it.configure(node);
         }
         let data = |it: &Self, n: &str| it.cluster.dir(n).join("data").display().to_string();
@@ -161,7 +161,7 @@ impl Theirs {
         it.cluster.postgres("psql", &[&local, "-c", "CREATE ROLE app LOGIN SUPERUSER"]);
         let space = it.cluster.dir("node-1").join("space");
         let create = format!("CREATE TABLESPACE fast LOCATION '{}'", space.display());
-        it.say("node-1", &[&create, "CREATE TABLE orders (i int) TABLESPACE fast"]);
+        it.run_sql("node-1", &[&create, "CREATE TABLE orders (i int) TABLESPACE fast"]);
         it.write("node-1");
         for node in ["node-2", "node-3"] {
             let to = data(&it, node);
@@ -179,7 +179,7 @@ impl Theirs {
             it.cluster.append(node, "data/postgresql.auto.conf", &line);
             it.start(node);
         }
-        it.say("node-1", &["SELECT pg_create_logical_replication_slot('feed', 'pgoutput')"]);
+        it.run_sql("node-1", &["SELECT pg_create_logical_replication_slot('feed', 'pgoutput')"]);
         it
     }
 
@@ -220,7 +220,7 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     }
     let (said, code) = adopt(&it, &["--begin", "node-1"]);
     assert_eq!(code, Some(0), "{said}");
-    let owned = it.cluster.calm();
+    let owned = it.cluster.steady();
     assert_eq!(owned.primary.as_ref().unwrap().as_str(), "node-1");
     it.write("node-1");
     let server = it.cluster.server("node-1").pid;
@@ -237,14 +237,14 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     });
     let second = moved.primary.unwrap().as_str().to_owned();
     it.write(&second);
-    it.cluster.calm();
+    it.cluster.steady();
     it.all_there();
     // Replication still uses TLS, and archiving continues on the new timeline.
     let plain = "SELECT count(*) FROM pg_stat_replication r JOIN pg_stat_ssl s USING (pid) \
         WHERE NOT s.ssl";
-    assert_eq!(it.say(&second, &[plain]), "0");
-    let file = it.say(&second, &["SELECT pg_walfile_name(pg_current_wal_lsn())"]);
-    it.say(&second, &["SELECT pg_switch_wal()"]);
+    assert_eq!(it.run_sql(&second, &[plain]), "0");
+    let file = it.run_sql(&second, &["SELECT pg_walfile_name(pg_current_wal_lsn())"]);
+    it.run_sql(&second, &["SELECT pg_switch_wal()"]);
     comes_true("the archive has the new timeline", 40, || {
         it.lab().join("archive").join(&file).exists()
     });
@@ -256,13 +256,13 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     ];
     let senders = "SELECT string_agg(pid::text, ' ') FROM pg_stat_replication WHERE state = \
         'streaming' AND application_name LIKE 'node-%'";
-    let senders = it.say(&second, &[senders]);
+    let senders = it.run_sql(&second, &[senders]);
     let signal = |what: &str| {
         let mut kill = std::process::Command::new("kill");
         kill.arg(what).args(senders.split(' ')).status().unwrap().success()
     };
     assert!(signal("-STOP"));
-    it.say(&second, &diverge);
+    it.run_sql(&second, &diverge);
     it.cluster.lab().kill(&second, What::Postgres).unwrap();
     signal("-KILL");
     let third = it.cluster.until("a new primary, all healthy", 90, |v| {
@@ -270,7 +270,7 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     });
     let third = third.primary.unwrap().as_str().to_owned();
     for node in NODES {
-        assert_eq!(it.say(node, &["SELECT to_regclass('gone') IS NULL"]), "t", "{node}");
+        assert_eq!(it.run_sql(node, &["SELECT to_regclass('gone') IS NULL"]), "t", "{node}");
     }
     let forks = it.cluster.file(&second, "state/forks");
     assert!(std::fs::read_dir(&forks).unwrap().next().is_some(), "{}", forks.display());
@@ -281,7 +281,7 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     if third != "node-1" {
         it.cluster.runs(&["switchover", "--to", "node-1", "--confirm", &third]);
     }
-    it.cluster.calm();
+    it.cluster.steady();
     it.write("node-1");
     it.all_there();
     it.cluster.lab().kill_plane().unwrap();
@@ -298,7 +298,7 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     it.write("node-1");
     it.all_there();
     assert_eq!(
-        it.say("node-1", &["SHOW restore_command"]),
+        it.run_sql("node-1", &["SHOW restore_command"]),
         format!("cp {}/archive/%f %p", it.lab().display())
     );
 }

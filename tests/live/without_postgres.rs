@@ -48,7 +48,7 @@ fn bare_cluster() -> Cluster {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let client =
         runtime.block_on(async { Client::new(&identity.plane, "plane", &identity.tls).unwrap() });
-    Cluster { lab: Some(lab), folder, identity, client, runtime, laws: None }
+    Cluster { lab: Some(lab), directory: folder, identity, client, runtime, invariants: None }
 }
 
 /// The lab starts without a prompt, and its simulated nodes are healthy enough for every kind of
@@ -56,7 +56,7 @@ fn bare_cluster() -> Cluster {
 #[test]
 fn a_lab_without_postgresql_fails_over() {
     let mut cluster = bare_cluster();
-    assert!(cluster.calm().simulated);
+    assert!(cluster.steady().simulated);
     for event in [
         measure::Event::Kill,
         measure::Event::Switchover,
@@ -66,7 +66,7 @@ fn a_lab_without_postgresql_fails_over() {
     ] {
         nothing_lost(&cluster.once(event));
     }
-    cluster.calm();
+    cluster.steady();
     let identity = cluster.lab().identity("operator");
     let status = run(&format!("status --output table --identity {}", identity.display()));
     let said = String::from_utf8_lossy(&status.stdout);

@@ -1,12 +1,12 @@
 //! Themes, keymaps, contexts and plan files.
 
 use crate::pty::Pty;
-use crate::{PROGRAM, console, server, stranger};
+use crate::{PROGRAM, console, server, unknown_identity};
 
 #[test]
 fn an_edited_keymap_is_reloaded_unless_it_is_invalid() {
     let home = tempfile::tempdir().unwrap();
-    let identity = stranger(home.path(), &server::absent());
+    let identity = unknown_identity(home.path(), &server::absent());
     let file = home.path().join("mine.toml");
     let text = include_str!("../../keymaps/default.toml");
     std::fs::write(&file, text).unwrap();
@@ -32,7 +32,7 @@ fn an_edited_keymap_is_reloaded_unless_it_is_invalid() {
 #[test]
 fn the_theme_follows_the_terminal_background() {
     let home = tempfile::tempdir().unwrap();
-    let identity = stranger(home.path(), &server::absent());
+    let identity = unknown_identity(home.path(), &server::absent());
     let inks = |ground: &'static str, more: &[&str]| {
         let arguments = [&console(&identity)[..], more].concat();
         let mut terminal = Pty::on(ground, (120, 30), home.path(), PROGRAM, &arguments);
@@ -54,7 +54,7 @@ fn the_theme_follows_the_terminal_background() {
 fn a_context_selects_an_identity_and_is_named_in_the_title_bar() {
     let home = tempfile::tempdir().unwrap();
     let contexts = home.path().join("quorate/contexts");
-    let identity = stranger(&contexts, &server::absent());
+    let identity = unknown_identity(&contexts, &server::absent());
     std::fs::rename(identity, contexts.join("eu")).unwrap();
     let mut terminal = Pty::start((120, 30), home.path(), PROGRAM, &["console", "--context", "eu"]);
     terminal.wait("cannot be reached");

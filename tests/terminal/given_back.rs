@@ -4,7 +4,7 @@
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::pty::{Pty, State};
-use crate::{PROGRAM, console, server, stranger};
+use crate::{PROGRAM, console, server, unknown_identity};
 
 const PROMPT: &str = "ready$ ";
 
@@ -22,7 +22,7 @@ impl Shell {
     }
     fn of(size: (u16, u16)) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let identity = stranger(home.path(), &server::absent());
+        let identity = unknown_identity(home.path(), &server::absent());
         // Enable every terminal mode that the console has to restore.
         let folder = home.path().join("quorate");
         std::fs::create_dir_all(&folder).unwrap();
@@ -99,7 +99,7 @@ fn control_z_restores_the_terminal_and_fg_resumes() {
 #[test]
 fn without_a_shell_control_z_does_not_hang_and_no_size_means_80_by_24() {
     let home = tempfile::tempdir().unwrap();
-    let identity = stranger(home.path(), &server::absent());
+    let identity = unknown_identity(home.path(), &server::absent());
     let script = format!("stty rows 0 cols 0; exec {PROGRAM} {}", console(&identity).join(" "));
     let mut terminal = Pty::start((80, 24), home.path(), "/bin/sh", &["-c", &script]);
     terminal.wait("UNKNOWN");

@@ -21,7 +21,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// Creates an operator identity for the plane at this address, signed by an unknown CA.
-fn stranger(folder: &Path, plane: &str) -> PathBuf {
+fn unknown_identity(folder: &Path, plane: &str) -> PathBuf {
     let mut authority = CertificateParams::new(vec![]).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();

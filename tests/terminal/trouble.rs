@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::pty::Pty;
 use crate::server::{Way, absent, babbling, half_open};
-use crate::{PROGRAM, console, stranger};
+use crate::{PROGRAM, console, unknown_identity};
 
 #[test]
 fn an_unresponsive_server_is_reported_and_the_keys_work() {
@@ -18,7 +18,7 @@ fn an_unresponsive_server_is_reported_and_the_keys_work() {
         (babbling(), "cannot be reached"),
     ] {
         let home = tempfile::tempdir().unwrap();
-        let identity = stranger(home.path(), &server);
+        let identity = unknown_identity(home.path(), &server);
         let mut terminal = Pty::start((100, 30), home.path(), PROGRAM, &console(&identity));
         terminal.wait("UNKNOWN");
         terminal.wait(why);

@@ -65,7 +65,7 @@ impl Search {
     /// Describes each copy; the servers of `others` are not copies.
     ///
     /// A writable server in a renamed data directory of this node is not a copy, and is killed.
-    pub(crate) fn look(
+    pub(crate) fn inspect(
         &mut self,
         data_dir: &Path,
         others: &[Neighbour],

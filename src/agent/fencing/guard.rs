@@ -207,7 +207,7 @@ impl Guard {
         let peer = os::sys::peer_pid(&stream)?;
         let pid = u32::try_from(peer.as_raw_nonzero().get()).unwrap_or(0);
         let mut guard = Self { stream, pid };
-        let armed = guard.say("status")?;
+        let armed = guard.exchange("status")?;
         Ok((guard, armed))
     }
 
@@ -239,7 +239,7 @@ impl Guard {
     /// # Errors
     /// If the guard does not echo exactly these values. The server must then not be writable.
     pub fn arm(&mut self, armed: &Armed) -> std::io::Result<()> {
-        let found = self.say(&format!("until {}", words(Some(armed))))?;
+        let found = self.exchange(&format!("until {}", words(Some(armed))))?;
         // The guard has already acted on a deadline that has passed.
         let served = found.is_none() && os::now() >= armed.until;
         if found.as_ref() == Some(armed) || served {
@@ -256,7 +256,7 @@ impl Guard {
     /// # Errors
     /// If the guard does not reply.
     pub fn stand_down(&mut self) -> std::io::Result<()> {
-        self.say("stand-down").map(|_| ())
+        self.exchange("stand-down").map(|_| ())
     }
 
     /// Whether the guard runs a different binary than this agent, as after an upgrade.
@@ -283,7 +283,7 @@ impl Guard {
         })
     }
 
-    fn say(&mut self, line: &str) -> std::io::Result<Option<Armed>> {
+    fn exchange(&mut self, line: &str) -> std::io::Result<Option<Armed>> {
         self.stream.write_all(format!("{line}\n").as_bytes())?;
         let mut answer = String::new();
         BufReader::new(&self.stream).read_line(&mut answer)?;

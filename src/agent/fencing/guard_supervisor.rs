@@ -70,7 +70,7 @@ impl Keeper {
         let order = Arc::new((Mutex::new(Order { number: 0, until: armed }), Condvar::new()));
         let work = Work {
             state_dir: state_dir.to_owned(),
-            ours,
+            managed: ours,
             outdated: adopted.as_ref().is_some_and(Guard::is_outdated),
             guard: adopted,
             waits,
@@ -125,7 +125,7 @@ impl Keeper {
 
 struct Work {
     state_dir: PathBuf,
-    ours: ManagedServer,
+    managed: ManagedServer,
     guard: Option<Guard>,
     /// The guard runs an older binary, and is replaced at the first order.
     outdated: bool,
@@ -210,7 +210,7 @@ impl Work {
         }
         let Some(guard) = &mut self.guard else { return Ok(()) };
         let told = match order.until {
-            Some(until) => guard.arm(&Armed { until, folders: self.ours.folders() }),
+            Some(until) => guard.arm(&Armed { until, folders: self.managed.folders() }),
             None => guard.stand_down(),
         };
         match told {

@@ -48,7 +48,7 @@ impl Server {
     /// The latch that keeps this server from restarting as a primary; `None` while it runs.
     pub(crate) fn latch(&self) -> Option<Latch> {
         let Self { process, folder, path, system, .. } = self.clone();
-        (!process.still_runs()).then_some(Latch { path, folder, system })
+        (!process.still_runs()).then_some(Latch { path, directory: folder, system })
     }
 }
 
@@ -375,7 +375,9 @@ impl ManagedServer {
         let path = self.0.data_dir.clone();
         match self.with(|known| (known.server.clone(), known.former.last().cloned())) {
             (Some(server), _) => server.latch(),
-            (None, Some(Former { folder, system, .. })) => Some(Latch { path, folder, system }),
+            (None, Some(Former { folder, system, .. })) => {
+                Some(Latch { path, directory: folder, system })
+            }
             (None, None) => None,
         }
     }
@@ -459,7 +461,7 @@ impl ManagedServer {
         }
     }
 
-    fn is_ours(&self, pid: u32, folders: &Folders) -> bool {
+    fn is_own_process(&self, pid: u32, folders: &Folders) -> bool {
         works_in(pid, folders) || self.server().is_some_and(|s| descends(pid, s.process))
     }
 
@@ -499,7 +501,7 @@ impl ManagedServer {
             let (ours, others): (Vec<_>, Vec<_>) = self
                 .listeners()
                 .into_iter()
-                .partition(|l| l.pid.is_some_and(|pid| self.is_ours(pid, &folders)));
+                .partition(|l| l.pid.is_some_and(|pid| self.is_own_process(pid, &folders)));
             strangers = others;
             // The socket of an exiting process has no PID for a moment.
             let ends = |l: &Listener| l.pid.is_none() && l.may_be(self.0.kind.names);

@@ -17,7 +17,7 @@ const SET_WITHIN: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub(crate) struct Latch {
     pub(crate) path: PathBuf,
-    pub(crate) folder: FolderId,
+    pub(crate) directory: FolderId,
     pub(crate) system: u64,
 }
 
@@ -44,7 +44,7 @@ impl Latch {
         loop {
             match self.clone().try_in_time() {
                 Tried::Overtaken(server) if os::now() < until => {
-                    os::kill_all_in(&[self.folder].into(), Some(server), until);
+                    os::kill_all_in(&[self.directory].into(), Some(server), until);
                 }
                 tried => return tried == Tried::Set,
             }
@@ -61,7 +61,7 @@ impl Latch {
     }
 
     fn try_now(&self) -> Tried {
-        let same = FolderId::of(&self.path).is_ok_and(|found| found.outlives(&self.folder));
+        let same = FolderId::of(&self.path).is_ok_and(|found| found.outlives(&self.directory));
         if !same || system_identifier(&self.path) != Some(self.system) {
             return Tried::NotSet;
         }
@@ -94,7 +94,7 @@ mod tests {
         let mut server =
             std::process::Command::new("sleep").arg("60").current_dir(&path).spawn().unwrap();
         std::fs::write(path.join("postmaster.pid"), server.id().to_string()).unwrap();
-        let latch = Latch { folder: FolderId::of(&path).unwrap(), path, system: 7 };
+        let latch = Latch { directory: FolderId::of(&path).unwrap(), path, system: 7 };
         assert!(!latch.clone().set() && os::runs(server.id()), "a check kills nothing");
         assert!(latch.set_after_kill(os::now() + Span::secs(30)));
         assert!(!server.wait().unwrap().success() && data.path().join(STANDBY_SIGNAL).exists());

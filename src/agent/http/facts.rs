@@ -63,7 +63,7 @@ impl RouterFacts {
     }
 
     /// Records the position in a peer's report, if that peer is the primary.
-    pub(in crate::agent) fn hear(&mut self, now: Timestamp, report: &NodeReport) {
+    pub(in crate::agent) fn receive(&mut self, now: Timestamp, report: &NodeReport) {
         if report.holding.as_ref().is_some_and(|h| h.epoch >= self.epoch) {
             self.ahead = Some((report.resource.position, now));
         }

@@ -202,7 +202,7 @@ impl Machine {
                     won.epoch
                 ))
             }
-            Reason::Climb if self.tenure.held(self.now).is_none() => {
+            Reason::Climb if self.lease_state.held(self.now).is_none() => {
                 Some("the lease was lost before the epoch bump completed".into())
             }
             Reason::Reclaim | Reason::Found
@@ -473,7 +473,7 @@ impl Machine {
                 return self.refuse(&why, &claim, win, turn);
             }
         }
-        if let LeaseState::Holding { holder, .. } = &self.tenure
+        if let LeaseState::Holding { holder, .. } = &self.lease_state
             && climb
             && let Some(other) = claim.overtakes(holder.epoch())
             && !planted(Bug::HoldsOnOvertaken)
@@ -548,7 +548,7 @@ impl Machine {
         let said = self.voter.mark_won(request.epoch, !climb);
         Self::persist(turn, said.persist);
         let sync = request.sync.sets.last().cloned().unwrap_or_default();
-        if let LeaseState::Holding { holder: before, .. } = &self.tenure
+        if let LeaseState::Holding { holder: before, .. } = &self.lease_state
             && climb
         {
             // An epoch bump keeps the same database, so its durability warning still applies.
@@ -561,7 +561,7 @@ impl Machine {
             holder.inherits(why, self.resource.position.map(|p| p.lsn));
         }
         holder.keep_loose(win.loose.clone());
-        let promoted = match &self.tenure {
+        let promoted = match &self.lease_state {
             LeaseState::Holding { promoted, .. } if climb => promoted.clone(),
             LeaseState::None
             | LeaseState::Resuming { .. }

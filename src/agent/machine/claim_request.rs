@@ -39,7 +39,9 @@ impl Machine {
     /// The durability warning to send with a claim. An epoch bump sends none: renewals carry it,
     /// and the epoch stays open until one arrives.
     fn claimed_durability_warning(&self) -> Doubt {
-        if matches!(self.tenure, LeaseState::Holding { .. }) || planted(Bug::ClaimsWithoutDoubt) {
+        if matches!(self.lease_state, LeaseState::Holding { .. })
+            || planted(Bug::ClaimsWithoutDoubt)
+        {
             return Doubt::default();
         }
         Doubt::foreseen(self.resource.standing.as_ref(), &self.resource.excluded)
@@ -59,7 +61,7 @@ impl Machine {
     /// k required.
     fn claimed_sync(&self) -> SyncStage {
         if let (LeaseState::Holding { holder, .. }, Some(Reason::Climb)) =
-            (&self.tenure, self.attempt.as_ref().map(|a| &a.reason))
+            (&self.lease_state, self.attempt.as_ref().map(|a| &a.reason))
         {
             return holder.sync().clone();
         }

@@ -17,7 +17,7 @@ impl Machine {
         authority: Result<(), String>,
     ) -> (Output, Result<(), String>) {
         let mut outcome = Ok(());
-        let turn = self.turn(now, |machine, turn| {
+        let turn = self.process(now, |machine, turn| {
             outcome = machine.execute_command(now, order, authority, turn);
             if let Err(why) = &outcome {
                 turn.effects.push(Effect::Note(format!("refused a command: {why}")));
@@ -47,7 +47,7 @@ impl Machine {
                         plan.to, self.setup.me
                     ));
                 }
-                if !matches!(self.tenure, LeaseState::None) {
+                if !matches!(self.lease_state, LeaseState::None) {
                     return Err("this node holds the lease".into());
                 }
                 if let Some(attempt) = &self.attempt
@@ -86,7 +86,7 @@ impl Machine {
                 {
                     return Err(why.clone());
                 }
-                let LeaseState::Holding { stopping, promoted, .. } = &mut self.tenure else {
+                let LeaseState::Holding { stopping, promoted, .. } = &mut self.lease_state else {
                     return Err("this node is not the primary".into());
                 };
                 if stopping.is_some() {
@@ -129,7 +129,7 @@ impl Machine {
             }
             Order::Voters { order, .. } => {
                 authority?;
-                self.wish(now, order)
+                self.accept_membership_change(now, order)
             }
             Order::Override { order, .. } => {
                 authority?;
@@ -148,7 +148,7 @@ impl Machine {
                 self.take_shares(&plan, turn)
             }
             Order::Restart => {
-                if !matches!(self.tenure, LeaseState::None) {
+                if !matches!(self.lease_state, LeaseState::None) {
                     return Err("this node is the primary: switch over first".into());
                 }
                 if self.attempt.is_some() {
@@ -161,14 +161,14 @@ impl Machine {
                 Ok(())
             }
             Order::Checkpoint => {
-                if self.tenure.held(now).is_none() {
+                if self.lease_state.held(now).is_none() {
                     return Err("this node is not the primary".into());
                 }
                 turn.effects.push(Effect::Checkpoint);
                 Ok(())
             }
             Order::Prove => {
-                if self.tenure.held(now).is_none() && self.serves().is_none() {
+                if self.lease_state.held(now).is_none() && self.serves().is_none() {
                     return Err("this node does not accept writes".into());
                 }
                 turn.effects.push(Effect::Prove);
@@ -180,7 +180,7 @@ impl Machine {
     /// Marks the armed plan as done once this node holds the lease and its promotion has completed.
     pub fn note_done(&mut self) {
         if let (Some(armed), LeaseState::Holding { promoted: Some(_), .. }) =
-            (&mut self.last_armed, &self.tenure)
+            (&mut self.last_armed, &self.lease_state)
             && armed.stage == ArmedStage::Promoting
         {
             armed.stage = ArmedStage::Done;

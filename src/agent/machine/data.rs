@@ -128,7 +128,7 @@ impl Machine {
         if order.cluster != self.setup.cluster {
             return Err(format!("the command is for cluster {}", order.cluster));
         }
-        if !matches!(self.tenure, LeaseState::None) {
+        if !matches!(self.lease_state, LeaseState::None) {
             return Err("this node holds the lease: its data is already authoritative".into());
         }
         let mine = order.member == self.setup.me;
@@ -219,7 +219,10 @@ impl Machine {
         }
         let own = self.voter.record().writes;
         let said = known.iter().find(|(m, _)| *m == self.setup.me).map_or(0, |(_, n)| *n);
-        if said > own && matches!(self.tenure, LeaseState::None) && !planted(Bug::RestoredCounts) {
+        if said > own
+            && matches!(self.lease_state, LeaseState::None)
+            && !planted(Bug::RestoredCounts)
+        {
             let why = format!(
                 "{} saw {said} writes to this node's store, but the store has {own}: it was \
                  restored from an older copy. This node votes again once it is readmitted",

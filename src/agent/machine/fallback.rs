@@ -41,7 +41,9 @@ impl Machine {
     pub(super) fn sync_set(&self) -> SyncSet {
         let is_remote = |member: &&Member| !self.setup.neighbours.contains(&member.node);
         let mut members: Members = self.standbys().filter(is_remote).cloned().collect();
-        if self.protection().across == Domain::Node || members.is_empty() && self.wish.is_none() {
+        if self.protection().across == Domain::Node
+            || members.is_empty() && self.membership_change.is_none()
+        {
             members = self.standbys().cloned().collect();
         }
         let k = self.setup.synchronous_standbys.min(members.len());
@@ -62,7 +64,8 @@ impl Machine {
 
     /// Whether `member` has owed an acknowledgement for too long. Without its agent, less is too long.
     pub(super) fn is_stalled(&self, now: Timestamp, member: &Member) -> bool {
-        let grants = self.tenure.held(now).is_some_and(|holder| holder.is_promised_by(member, now));
+        let grants =
+            self.lease_state.held(now).is_some_and(|holder| holder.is_promised_by(member, now));
         let limit = stall_limit(self.setup.terms.duration);
         let limit = if grants { limit } else { Span(limit.0 / 2) };
         self.stall(member).is_some_and(|stall| stall >= limit)
@@ -143,7 +146,8 @@ impl Machine {
         order: &AloneOrder,
         turn: &mut Output,
     ) -> Result<(), String> {
-        let LeaseState::Holding { holder, promoted: Some(_), stopping: None, .. } = &self.tenure
+        let LeaseState::Holding { holder, promoted: Some(_), stopping: None, .. } =
+            &self.lease_state
         else {
             return Err("this node is not the primary".into());
         };

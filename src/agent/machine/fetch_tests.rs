@@ -91,7 +91,7 @@ fn ack(round: u64, serves: Option<bool>) -> Ack {
 }
 
 /// n3 grants renewals every 300 ms until `end`. If `grows`, 10 more bytes arrive every second.
-fn promised_until(machine: &mut Machine, first: Output, end: u64, grows: bool) {
+fn granted_until(machine: &mut Machine, first: Output, end: u64, grows: bool) {
     let mut asked = round_of(&first);
     for ms in (5_020..end).step_by(10) {
         let now: Timestamp = at(ms);
@@ -109,7 +109,7 @@ fn promised_until(machine: &mut Machine, first: Output, end: u64, grows: bool) {
 fn a_fetch_may_outlast_the_lease_and_its_timeout_while_it_makes_progress() {
     let (mut machine, first) = fetching();
     assert!(round_of(&first).is_some(), "{first:?}");
-    promised_until(&mut machine, first, 25_000, true);
+    granted_until(&mut machine, first, 25_000, true);
     assert!(machine.attempt.is_some(), "{}", machine.complaint());
     let turn = machine.observed(at(25_000), standby_at(&machine, 1_000));
     let last = round_of(&turn).expect("the source is asked once more");
@@ -229,7 +229,7 @@ fn a_node_that_finishes_detaching_late_follows_the_winner_while_its_grant_is_val
 #[test]
 fn a_stalled_fetch_is_abandoned_and_its_epoch_released() {
     let (mut machine, first) = fetching();
-    promised_until(&mut machine, first, 15_500, false);
+    granted_until(&mut machine, first, 15_500, false);
     assert!(machine.attempt.is_none());
     assert!(machine.complaint().contains("no progress"), "{}", machine.complaint());
     assert!(machine.record().is_released());

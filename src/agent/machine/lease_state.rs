@@ -93,7 +93,7 @@ impl Machine {
              voters",
             record.epoch
         )));
-        self.tenure =
+        self.lease_state =
             LeaseState::Resuming { holder, renew_at: now, until: now + self.setup.terms.duration };
     }
 
@@ -109,20 +109,20 @@ impl Machine {
             self.complaint.clear();
         }
         self.found_reclaim = None;
-        self.tenure =
+        self.lease_state =
             LeaseState::Holding { holder, renew_at: now, since: now, promoted, stopping: None };
         turn.effects.push(Effect::Report);
     }
 
     pub(super) fn advance_lease(&mut self, now: Timestamp, turn: &mut Output) {
         if let LeaseState::Holding { holder, .. } | LeaseState::Resuming { holder, .. } =
-            &self.tenure
+            &self.lease_state
             && let Some(why) = self.overtaken(holder.epoch())
         {
             let epoch = holder.epoch();
             self.end(epoch, &why, turn);
         }
-        match &self.tenure {
+        match &self.lease_state {
             LeaseState::None => self.release_open_epochs(turn),
             LeaseState::Resuming { .. } => self.advance_resuming(now, turn),
             LeaseState::Holding { .. } => self.advance_holding(now, turn),
@@ -187,7 +187,7 @@ impl Machine {
     }
 
     fn advance_resuming(&mut self, now: Timestamp, turn: &mut Output) {
-        let LeaseState::Resuming { holder, until, .. } = &self.tenure else { return };
+        let LeaseState::Resuming { holder, until, .. } = &self.lease_state else { return };
         if holder.holds(now) {
             let holder = holder.clone();
             let history = self.current_timeline_history();
@@ -217,7 +217,7 @@ impl Machine {
     }
 
     fn advance_holding(&mut self, now: Timestamp, turn: &mut Output) {
-        if let LeaseState::Holding { holder, promoted: None, .. } = &self.tenure
+        if let LeaseState::Holding { holder, promoted: None, .. } = &self.lease_state
             && let Some(fault) = self.data_fault()
         {
             let (epoch, why) =
@@ -227,7 +227,8 @@ impl Machine {
         if matches!(self.goal, Goal::HandOver { .. }) && self.advance_hand_over(now, turn) {
             return;
         }
-        let LeaseState::Holding { holder, promoted, stopping, since, .. } = &mut self.tenure else {
+        let LeaseState::Holding { holder, promoted, stopping, since, .. } = &mut self.lease_state
+        else {
             return;
         };
         let epoch = holder.epoch();
@@ -254,7 +255,7 @@ impl Machine {
             {
                 promoted.clone_from(&self.resource.history);
                 // Renew now, so that the standbys learn immediately that they can follow.
-                if let LeaseState::Holding { renew_at, .. } = &mut self.tenure {
+                if let LeaseState::Holding { renew_at, .. } = &mut self.lease_state {
                     *renew_at = now;
                 }
                 turn.effects.push(Effect::Report);
@@ -275,7 +276,9 @@ impl Machine {
     fn advance_hand_over(&mut self, now: Timestamp, turn: &mut Output) -> bool {
         let is_demoted =
             self.is_settled() && !self.resource.writable && self.resource.demoted.is_some();
-        let LeaseState::Holding { holder, stopping, .. } = &mut self.tenure else { return false };
+        let LeaseState::Holding { holder, stopping, .. } = &mut self.lease_state else {
+            return false;
+        };
         let epoch = holder.epoch();
         if is_demoted {
             turn.effects.push(Effect::Note(format!("demoted as planned: releasing epoch {epoch}")));
@@ -300,7 +303,7 @@ impl Machine {
     pub(super) fn update_durability_warning(&mut self, now: Timestamp, turn: &mut Output) {
         let looked = self.is_settled() || self.resource.doubt.is_some();
         let (LeaseState::Holding { holder, renew_at, .. }
-        | LeaseState::Resuming { holder, renew_at, .. }) = &mut self.tenure
+        | LeaseState::Resuming { holder, renew_at, .. }) = &mut self.lease_state
         else {
             return;
         };
@@ -314,7 +317,7 @@ impl Machine {
     /// Why the lease must not be renewed; `None` if it may be. A database that hangs or has no
     /// guard must lose its lease.
     fn why_withheld(&self, now: Timestamp) -> Option<String> {
-        let LeaseState::Holding { promoted, stopping, since, .. } = &self.tenure else {
+        let LeaseState::Holding { promoted, stopping, since, .. } = &self.lease_state else {
             return None;
         };
         let writes = self.resource.write_ok.map_or(*since, |ok| ok.max(*since));
@@ -334,7 +337,7 @@ impl Machine {
     fn renew_due(&mut self, now: Timestamp, turn: &mut Output) {
         let (interval, line) = (self.setup.terms.renew_interval(), self.current_timeline_history());
         let withheld = self.why_withheld(now);
-        let (holder, renew_at, promoted) = match &mut self.tenure {
+        let (holder, renew_at, promoted) = match &mut self.lease_state {
             LeaseState::Holding { holder, renew_at, promoted, .. } => {
                 (holder, renew_at, promoted.clone())
             }
@@ -361,7 +364,7 @@ impl Machine {
         }
         self.send_renewal(now, &mut holder, promoted, turn);
         if let LeaseState::Holding { holder: kept, .. }
-        | LeaseState::Resuming { holder: kept, .. } = &mut self.tenure
+        | LeaseState::Resuming { holder: kept, .. } = &mut self.lease_state
         {
             *kept = holder;
         }
@@ -409,7 +412,7 @@ impl Machine {
 
     /// The holder that is currently counting grants, if any.
     fn counting(&mut self) -> Option<&mut Holder> {
-        match &mut self.tenure {
+        match &mut self.lease_state {
             LeaseState::Holding { holder, .. } | LeaseState::Resuming { holder, .. } => {
                 Some(holder)
             }
@@ -420,8 +423,8 @@ impl Machine {
 
     /// Keeps the deadline of the guard and the self-fence at the end of the lease, which a change
     /// of voters may also move earlier. This effect goes before all others in the output.
-    pub(super) fn mind_guard(&mut self, now: Timestamp, turn: &mut Output) {
-        let until = match &self.tenure {
+    pub(super) fn update_guard_deadline(&mut self, now: Timestamp, turn: &mut Output) {
+        let until = match &self.lease_state {
             LeaseState::Holding { holder, .. } => holder.held_until(),
             // The previous agent process's deadline applies until the voters have answered.
             LeaseState::Resuming { holder, .. } => {
@@ -439,8 +442,8 @@ impl Machine {
     /// Handles a host shutdown: stops the server as for a switchover, and releases any lease once
     /// the stop is proved.
     pub fn leave(&mut self, now: Timestamp) -> Output {
-        self.turn(now, |machine, turn| {
-            if let LeaseState::Holding { stopping, .. } = &mut machine.tenure {
+        self.process(now, |machine, turn| {
+            if let LeaseState::Holding { stopping, .. } = &mut machine.lease_state {
                 stopping.get_or_insert((Digest::new(""), now + PLANNED_STOP_MAX));
             }
             machine.attempt = None;
@@ -450,14 +453,15 @@ impl Machine {
 
     /// Sets since when the guard has not acknowledged the newest deadline; `None` if it has.
     pub fn guarded(&mut self, now: Timestamp, unconfirmed: Option<Timestamp>) -> Output {
-        self.turn(now, |machine, _| machine.unguarded = unconfirmed)
+        self.process(now, |machine, _| machine.unguarded = unconfirmed)
     }
 
     /// Handles a refused renewal. If the voter knows a higher epoch, the primary bumps its epoch
     /// above it.
     pub(super) fn not_acked(&mut self, now: Timestamp, by: &NodeId, why: &Refusal) {
         let Refusal::NewerEpoch { epoch, of } = why else { return };
-        let LeaseState::Holding { holder, stopping: None, promoted: Some(_), .. } = &self.tenure
+        let LeaseState::Holding { holder, stopping: None, promoted: Some(_), .. } =
+            &self.lease_state
         else {
             return;
         };
@@ -474,7 +478,7 @@ impl Machine {
     /// correct lease rules this out: this host's clock was paused, or a voter lost its record.
     pub(super) fn on_newer_winner(&mut self, won: EpochSync, turn: &mut Output) {
         let (LeaseState::Holding { holder, .. } | LeaseState::Resuming { holder, .. }) =
-            &self.tenure
+            &self.lease_state
         else {
             return;
         };
@@ -502,18 +506,18 @@ impl Machine {
         turn.effects.push(Effect::Note(format!("epoch {epoch}: {why}; stopping the database")));
         why.clone_into(&mut self.complaint);
         self.attempt = None;
-        let promoted = match &self.tenure {
+        let promoted = match &self.lease_state {
             LeaseState::Holding { promoted, .. } => promoted.is_some(),
             LeaseState::Resuming { .. } => true,
             LeaseState::None | LeaseState::Ending { .. } => false,
         };
-        self.tenure = LeaseState::Ending { epoch, why: why.to_owned(), promoted };
+        self.lease_state = LeaseState::Ending { epoch, why: why.to_owned(), promoted };
         self.set_goal(Goal::Stopped(Manner::Kill), turn);
         turn.effects.push(Effect::Report);
     }
 
     fn advance_ending(&mut self, now: Timestamp, turn: &mut Output) {
-        let LeaseState::Ending { epoch, promoted, .. } = self.tenure else { return };
+        let LeaseState::Ending { epoch, promoted, .. } = self.lease_state else { return };
         if self.resource.stopped.is_some() && self.is_settled() {
             self.given_back(now, epoch, promoted, turn);
         }
@@ -532,7 +536,7 @@ impl Machine {
             || self.data_fault().is_some()
             || self.resource.newest_timeline.is_none_or(|t| u64::from(t) >= epoch.0);
         self.attempt = None;
-        self.tenure = LeaseState::None;
+        self.lease_state = LeaseState::None;
         self.set_goal(goal, turn);
         self.release(epoch, final_position, promoted, turn);
         turn.effects.push(Effect::StandDown);

@@ -35,15 +35,20 @@ pub struct MembershipChange {
 
 impl Machine {
     /// Accepts a membership command, unless it is out of date or unsafe.
-    pub(super) fn wish(&mut self, now: Timestamp, order: VoterOrder) -> Result<(), String> {
-        let LeaseState::Holding { holder, promoted: Some(_), stopping: None, .. } = &self.tenure
+    pub(super) fn accept_membership_change(
+        &mut self,
+        now: Timestamp,
+        order: VoterOrder,
+    ) -> Result<(), String> {
+        let LeaseState::Holding { holder, promoted: Some(_), stopping: None, .. } =
+            &self.lease_state
         else {
             return Err("only the primary can change the voter set".into());
         };
         if order.cluster != self.setup.cluster {
             return Err(format!("the command is for cluster {}", order.cluster));
         }
-        if self.wish.as_ref().is_some_and(|w| w.order == order) {
+        if self.membership_change.as_ref().is_some_and(|w| w.order == order) {
             return Ok(());
         }
         // A waiting change that has done nothing yet can be superseded: the new command may replace
@@ -68,7 +73,7 @@ impl Machine {
             let nobody = sets.len() > 1 && !sets.iter().any(|set| self.confirmed(now, set));
             holder.next_voters().is_none() && (removal || nobody)
         };
-        if let Some(wish) = self.wish.as_ref().filter(|w| begun(w) && !stuck(w)) {
+        if let Some(wish) = self.membership_change.as_ref().filter(|w| begun(w) && !stuck(w)) {
             return Err(format!("another change is in progress: {}", wish.order.words()));
         }
         if holder.voters().version != order.from_version {
@@ -128,14 +133,18 @@ impl Machine {
                 ));
             }
         }
-        self.wish = Some(MembershipChange { order, resend: now, waits: String::new() });
+        self.membership_change =
+            Some(MembershipChange { order, resend: now, waits: String::new() });
         Ok(())
     }
 
     /// Takes the next step of a requested or unfinished change.
     pub(super) fn advance_membership(&mut self, now: Timestamp, turn: &mut Output) {
-        if !matches!(self.tenure, LeaseState::Holding { promoted: Some(_), stopping: None, .. }) {
-            self.wish = None;
+        if !matches!(
+            self.lease_state,
+            LeaseState::Holding { promoted: Some(_), stopping: None, .. }
+        ) {
+            self.membership_change = None;
             self.received.clear();
             return;
         }
@@ -146,7 +155,7 @@ impl Machine {
         if self.revert_stuck_change(now, turn) {
             return;
         }
-        let LeaseState::Holding { holder, .. } = &self.tenure else { return };
+        let LeaseState::Holding { holder, .. } = &self.lease_state else { return };
         let (voters, sync, stage) =
             (holder.voters().clone(), holder.sync_set(), holder.sync().clone());
         let joint = stage.sets.len() > 1;
@@ -155,11 +164,13 @@ impl Machine {
         // Commits take priority over a waiting change: finish a leftover stage and add standbys
         // that have returned.
         let blocked = || !self.confirmed(now, &sync) && self.confirmed(now, &wanted);
-        if self.wish.is_none() && (joint || wanted != sync) || self.wish.is_some() && blocked() {
+        if self.membership_change.is_none() && (joint || wanted != sync)
+            || self.membership_change.is_some() && blocked()
+        {
             self.drive_sync(now, &wanted, turn);
             return;
         }
-        let Some(wish) = &mut self.wish else { return };
+        let Some(wish) = &mut self.membership_change else { return };
         wish.waits.clear();
         let order = wish.order.clone();
         if let Some(gone) = &order.remove {
@@ -203,7 +214,7 @@ impl Machine {
             voters.version
         )));
         turn.effects.push(Effect::Report);
-        self.wish = None;
+        self.membership_change = None;
     }
 
     /// Reverts a change that cannot come into force because too few of the new set can grant, since
@@ -211,7 +222,7 @@ impl Machine {
     /// with any single-voter change, a claim under the abandoned set reaches a voter that has the
     /// reissued one.
     fn revert_stuck_change(&mut self, now: Timestamp, turn: &mut Output) -> bool {
-        let LeaseState::Holding { holder, .. } = &mut self.tenure else { return false };
+        let LeaseState::Holding { holder, .. } = &mut self.lease_state else { return false };
         let Some((next, since)) = holder.next_voters().zip(holder.changing_since()) else {
             return false;
         };
@@ -230,7 +241,7 @@ impl Machine {
         holder.begin_change(set.clone(), now);
         self.complaint = format!("the voter set change was reverted: {why}");
         turn.effects.push(Effect::Note(self.complaint.clone()));
-        self.wish = None;
+        self.membership_change = None;
         self.send_voter_set(set, turn);
         true
     }
@@ -242,14 +253,14 @@ impl Machine {
         change: impl FnOnce(&mut VoterSet),
         turn: &mut Output,
     ) {
-        let LeaseState::Holding { holder, .. } = &mut self.tenure else { return };
+        let LeaseState::Holding { holder, .. } = &mut self.lease_state else { return };
         if holder.next_voters().is_none() {
             let mut next = holder.voters().clone();
             if holder.is_settled() {
                 change(&mut next);
             }
             if let Some(why) = too_few_grants(&self.met, holder, &next, now) {
-                if let Some(wish) = &mut self.wish {
+                if let Some(wish) = &mut self.membership_change {
                     wish.waits = format!("the change waits: {why}");
                 }
                 return;
@@ -263,11 +274,11 @@ impl Machine {
                 .unwrap_or(holder.voters());
             next.version = newest.next_version(holder.epoch());
             holder.begin_change(next, now);
-        } else if self.wish.as_ref().is_some_and(|w| now < w.resend) {
+        } else if self.membership_change.as_ref().is_some_and(|w| now < w.resend) {
             return;
         }
         let Some(set) = holder.next_voters().cloned() else { return };
-        if let Some(wish) = &mut self.wish {
+        if let Some(wish) = &mut self.membership_change {
             wish.resend = now + RESEND;
         }
         self.send_voter_set(set, turn);
@@ -276,7 +287,7 @@ impl Machine {
     /// Sends the new set to its members. A leaving voter keeps granting the lease until the set is
     /// in force.
     fn send_voter_set(&mut self, set: VoterSet, turn: &mut Output) {
-        let LeaseState::Holding { holder, .. } = &self.tenure else { return };
+        let LeaseState::Holding { holder, .. } = &self.lease_state else { return };
         let to: Vec<NodeId> = set.members.iter().map(|m| m.node.clone()).collect();
         let message = VoterChange { epoch: holder.epoch(), holder: self.setup.me.clone(), set };
         for peer in to.into_iter().filter(|peer| *peer != self.setup.me.node) {
@@ -287,7 +298,7 @@ impl Machine {
     /// Puts a new set into force when it is ready. This node's own voter saves it last, so that an
     /// agent that restarts earlier continues with the set that was in force.
     fn take_force(&mut self, now: Timestamp, turn: &mut Output) {
-        let LeaseState::Holding { holder, .. } = &mut self.tenure else { return };
+        let LeaseState::Holding { holder, .. } = &mut self.lease_state else { return };
         let Some(set) = holder.due(now).filter(|_| self.saves).cloned() else { return };
         let version = set.version;
         let others = set.members != holder.voters().members;
@@ -312,7 +323,7 @@ impl Machine {
     /// Resends the voter set to voters that missed a change. A voter that saved a change which
     /// never came into force gets the current set under a newer version.
     fn update_lagging_voters(&mut self, now: Timestamp, voters: &VoterSet, turn: &mut Output) {
-        if now < self.straggle_at || self.wish.is_some() {
+        if now < self.straggle_at || self.membership_change.is_some() {
             return;
         }
         self.straggle_at = now + Span(RESEND.0 * 5);
@@ -320,7 +331,7 @@ impl Machine {
             voters.contains(&met.member) && met.version > 0 && met.version != voters.version
         };
         let newest = self.met.values().filter(behind).map(|met| met.version).max();
-        let LeaseState::Holding { holder, .. } = &mut self.tenure else { return };
+        let LeaseState::Holding { holder, .. } = &mut self.lease_state else { return };
         // A node that was offline when it was removed learns of that from the primary.
         let left = |met: &&Met| met.version > 0 && met.version < voters.version;
         if holder.is_settled() && holder.next_voters().is_none() {
@@ -345,7 +356,7 @@ impl Machine {
 
     /// Notes that a voter saved the new set, and renews immediately to get its grant.
     pub(super) fn voter_changed(&mut self, now: Timestamp, voter: &Member, version: u64) {
-        if let LeaseState::Holding { holder, renew_at, .. } = &mut self.tenure
+        if let LeaseState::Holding { holder, renew_at, .. } = &mut self.lease_state
             && holder.next_voters().is_some_and(|next| next.version == version)
         {
             holder.changed(voter);

@@ -44,15 +44,15 @@ fn both(machine: &Machine) -> Resource {
 #[test]
 fn the_last_streaming_synchronous_standby_cannot_be_removed() {
     let mut machine = holding();
-    let refused = machine.wish(at(10), order("n2", None)).unwrap_err();
+    let refused = machine.accept_membership_change(at(10), order("n2", None)).unwrap_err();
     assert!(refused.contains("too few of the remaining ones are streaming"), "{refused}");
     let _ = machine.reply(at(11), &"n3".into(), hello(member("n3")));
     assert!(
-        machine.wish(at(12), order("n2", None)).is_err(),
+        machine.accept_membership_change(at(12), order("n2", None)).is_err(),
         "its agent answers, and it is cloned"
     );
     drop(machine.observed(at(12), both(&machine)));
-    assert_eq!(machine.wish(at(12), order("n2", None)), Ok(()));
+    assert_eq!(machine.accept_membership_change(at(12), order("n2", None)), Ok(()));
 }
 
 /// Commits must stay synchronous while the only standby is reinstalled and readmitted.
@@ -73,14 +73,14 @@ fn commits_stay_synchronous_while_the_only_standby_is_replaced() {
 fn a_replacement_comes_first_when_no_synchronous_standby_is_left() {
     let changes = |n3: Member| {
         let mut machine = holding();
-        if let LeaseState::Holding { holder, .. } = &mut machine.tenure {
+        if let LeaseState::Holding { holder, .. } = &mut machine.lease_state {
             // The node is gone, but its grant is still valid.
             holder.granted(&member("n3"), at(9));
         }
         let new = Member::new("n2", "b");
         let _ = machine.reply(at(10), &"n2".into(), hello(new.clone()));
         let _ = machine.reply(at(11), &"n3".into(), hello(n3));
-        machine.wish(at(12), order("n2", Some(new))).unwrap();
+        machine.accept_membership_change(at(12), order("n2", Some(new))).unwrap();
         let turn = machine.observed(at(13), both(&machine));
         let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!("{turn:?}") };
         (holder.next_voters().is_some(), holder.sync().sets.len())
@@ -97,7 +97,7 @@ fn a_waiting_change_is_reported_only_while_it_waits() {
         let _ = machine.reply(at(10), &node.into(), hello(member(node)));
     }
     drop(machine.observed(at(11), both(&machine)));
-    machine.wish(at(12), order("n2", None)).unwrap();
+    machine.accept_membership_change(at(12), order("n2", None)).unwrap();
     // n3 stops streaming, so commits would block without n2.
     drop(machine.observed(at(13), writable(&machine)));
     assert!(machine.complaint().contains("the change is waiting"), "{}", machine.complaint());
@@ -110,13 +110,13 @@ fn a_change_that_no_standby_can_acknowledge_yields_to_the_next() {
     let mut machine = holding();
     let _ = machine.reply(at(11), &"n3".into(), hello(member("n3")));
     drop(machine.observed(at(12), both(&machine)));
-    machine.wish(at(12), order("n2", None)).unwrap();
+    machine.accept_membership_change(at(12), order("n2", None)).unwrap();
     drop(machine.observed(at(13), both(&machine)));
     let other = || order("n3", Some(Member::new("n3", "b")));
-    let busy = machine.wish(at(14), other()).unwrap_err();
+    let busy = machine.accept_membership_change(at(14), other()).unwrap_err();
     assert!(busy.contains("another change is in progress"), "{busy}");
     // n3 is now unreachable.
-    assert_eq!(machine.wish(at(4_000), other()), Ok(()));
+    assert_eq!(machine.accept_membership_change(at(4_000), other()), Ok(()));
 }
 
 /// With n3 offline, three of four voters would have to grant. A change that never comes into force
@@ -126,11 +126,11 @@ fn a_voter_is_not_added_where_the_change_would_never_be_in_force() {
     let mut machine = holding();
     machine.setup.nodes.insert("n4".into());
     let add = || VoterOrder { remove: None, ..order("n3", Some(member("n4"))) };
-    let refused = machine.wish(at(11), add()).unwrap_err();
+    let refused = machine.accept_membership_change(at(11), add()).unwrap_err();
     assert!(refused.contains("3 of the 4 voters"), "{refused}");
     assert!(refused.contains("only 2 are available"), "{refused}");
     let _ = machine.reply(at(12), &"n4".into(), hello(member("n4")));
-    machine.wish(at(13), add()).unwrap();
+    machine.accept_membership_change(at(13), add()).unwrap();
     let turn = machine.observed(at(14), writable(&machine));
     let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!("{turn:?}") };
     assert!(holder.next_voters().is_some() && holder.holds(at(15)));
@@ -141,7 +141,7 @@ fn a_voter_is_not_added_where_the_change_would_never_be_in_force() {
 /// A majority grants a renewal, and so has saved its contents.
 fn renewed(machine: &mut Machine, ms: u64) {
     let round = {
-        let LeaseState::Holding { holder, .. } = &mut machine.tenure else { panic!() };
+        let LeaseState::Holding { holder, .. } = &mut machine.lease_state else { panic!() };
         holder.renew(at(ms), None, None, 7).round
     };
     for voter in ["n1", "n2"] {

@@ -267,7 +267,7 @@ pub struct Found {
 pub struct Machine {
     setup: Setup,
     voter: Voter,
-    tenure: LeaseState,
+    lease_state: LeaseState,
     /// When WAL replay for a promotion last made progress.
     replayed_at: Timestamp,
     attempt: Option<Attempt>,
@@ -285,7 +285,7 @@ pub struct Machine {
     /// Newer shares that peers report having stored.
     kept_elsewhere: BTreeMap<NodeId, Shares>,
     /// The membership change in progress.
-    wish: Option<membership::MembershipChange>,
+    membership_change: Option<membership::MembershipChange>,
     /// When each standby was last seen streaming from this node.
     received: BTreeMap<Member, Timestamp>,
     /// When to next check for voters with another version of the voter set.
@@ -364,7 +364,7 @@ impl Machine {
         let mut machine = Self {
             setup,
             voter,
-            tenure: LeaseState::None,
+            lease_state: LeaseState::None,
             attempt: None,
             unfollowed: None,
             goal: cut.clone(),
@@ -375,7 +375,7 @@ impl Machine {
             found_reclaim: None,
             idle_at: None,
             kept_elsewhere: BTreeMap::new(),
-            wish: None,
+            membership_change: None,
             received: BTreeMap::new(),
             straggle_at: now,
             last_armed: None,
@@ -437,7 +437,7 @@ impl Machine {
     }
     /// Whether and how this node holds the lease.
     pub fn tenure(&self) -> &LeaseState {
-        &self.tenure
+        &self.lease_state
     }
     /// The desired state of the resource.
     pub fn goal(&self) -> &Goal {
@@ -450,7 +450,7 @@ impl Machine {
     /// Why a membership change is waiting, or else why the agent last refused or gave up something;
     /// empty if neither applies.
     pub fn complaint(&self) -> &str {
-        let waits = self.wish.as_ref().map(|wish| wish.waits.as_str());
+        let waits = self.membership_change.as_ref().map(|wish| wish.waits.as_str());
         waits.filter(|why| !why.is_empty()).unwrap_or(&self.complaint)
     }
     /// The progress of the current or last plan that this node was armed with; `None` if there was
@@ -464,7 +464,7 @@ impl Machine {
     /// Whether this node holds the lease under a plan that accepts unknown data loss. The acceptance
     /// ends with that epoch.
     pub(crate) fn accepts_unknown_loss(&self) -> bool {
-        matches!(&self.tenure, LeaseState::Holding { holder, .. }
+        matches!(&self.lease_state, LeaseState::Holding { holder, .. }
             if self.loss_accepted_in == Some(holder.epoch()))
     }
 
@@ -473,13 +473,13 @@ impl Machine {
         if self.beside {
             return "waiting for the local PostgreSQL to be adopted".into();
         }
-        match (&self.tenure, &self.attempt) {
+        match (&self.lease_state, &self.attempt) {
             (LeaseState::Resuming { .. }, _) => "checking whether it still holds the lease".into(),
             (LeaseState::Holding { stopping: Some(_), .. }, _) => "stepping down".into(),
             (LeaseState::Ending { why, .. }, _) => format!("stopping the database: {why}"),
             (_, Some(attempt)) => attempt.words(),
             (LeaseState::Holding { promoted: None, .. }, None) => "promoting".into(),
-            (LeaseState::Holding { .. }, None) if self.wish.is_some() => {
+            (LeaseState::Holding { .. }, None) if self.membership_change.is_some() => {
                 "changing the voters and synchronous standbys".into()
             }
             (LeaseState::Holding { .. } | LeaseState::None, None) => String::new(),
@@ -499,10 +499,10 @@ impl Machine {
         if self.setup.declared_shares.is_some() {
             return None;
         }
-        let founding = (self.setup.founder && self.founding()).then_some(self.found_at);
+        let founding = (self.setup.founder && self.is_bootstrapping()).then_some(self.found_at);
         let reclaim = self.found_reclaim.filter(|_| self.attempt.is_none());
         let attempt = self.attempt.as_ref().and_then(|a| a.next_wakeup(&self.voter));
-        [founding, reclaim, attempt, self.idle_at, self.tenure.next_wakeup()]
+        [founding, reclaim, attempt, self.idle_at, self.lease_state.next_wakeup()]
             .into_iter()
             .flatten()
             .min()
@@ -510,12 +510,12 @@ impl Machine {
 
     /// Handles the passing of time.
     pub fn wakeup(&mut self, now: Timestamp) -> Output {
-        self.turn(now, |_, _| {})
+        self.process(now, |_, _| {})
     }
 
     /// Handles a new observation from the adapter.
     pub fn observed(&mut self, now: Timestamp, resource: Resource) -> Output {
-        self.turn(now, |machine, turn| {
+        self.process(now, |machine, turn| {
             let before = std::mem::replace(&mut machine.resource, resource);
             if before.replays_first != machine.resource.replays_first {
                 machine.replayed_at = now;
@@ -532,7 +532,7 @@ impl Machine {
             }
             if machine.resource.ended
                 && !before.ended
-                && let LeaseState::Holding { renew_at, .. } = &mut machine.tenure
+                && let LeaseState::Holding { renew_at, .. } = &mut machine.lease_state
             {
                 *renew_at = now;
             }
@@ -543,7 +543,7 @@ impl Machine {
     /// Sets whether the voter record can be made durable. While it cannot, this node does not vote,
     /// even for itself, and claims no epoch.
     pub fn saved(&mut self, now: Timestamp, saves: bool) -> Output {
-        self.turn(now, |machine, turn| {
+        self.process(now, |machine, turn| {
             machine.saves = saves;
             turn.effects.push(Effect::Report);
         })
@@ -557,7 +557,7 @@ impl Machine {
         self.unguarded
     }
 
-    fn turn(&mut self, now: Timestamp, input: impl FnOnce(&mut Self, &mut Output)) -> Output {
+    fn process(&mut self, now: Timestamp, input: impl FnOnce(&mut Self, &mut Output)) -> Output {
         self.now = now;
         self.note_mark_written(now);
         let mut turn = Output::default();
@@ -570,7 +570,7 @@ impl Machine {
         self.advance_attempt(now, &mut turn);
         self.advance_reclaim(now, &mut turn);
         self.advance_membership(now, &mut turn);
-        self.mind_guard(now, &mut turn);
+        self.update_guard_deadline(now, &mut turn);
         self.count_write(&mut turn);
         turn
     }
@@ -588,7 +588,7 @@ impl Machine {
     /// Detaches a standby from its upstream. A node that is stopping its database finishes that
     /// first; it cannot receive WAL then either.
     fn cut(&mut self, turn: &mut Output) {
-        if !matches!(self.tenure, LeaseState::None) {
+        if !matches!(self.lease_state, LeaseState::None) {
             return;
         }
         let before = self.goal_id;
@@ -635,7 +635,7 @@ impl Machine {
         Local {
             not_writable: !self.beside
                 && !self.resource.writable
-                && !matches!(self.tenure, LeaseState::Holding { .. }),
+                && !matches!(self.lease_state, LeaseState::Holding { .. }),
             cut,
             unproved_line: self.timeline_is_unproved(),
         }
@@ -661,7 +661,7 @@ impl Machine {
     /// Reports that the unmanaged server has stopped. From now on only this agent starts the
     /// server. `adopted` is true if an operator requested the takeover.
     pub fn alone(&mut self, now: Timestamp, adopted: bool) -> Output {
-        self.turn(now, |machine, turn| {
+        self.process(now, |machine, turn| {
             (machine.beside, machine.contests, machine.adopted) = (false, false, adopted);
             turn.effects.push(Effect::Report);
         })
@@ -693,7 +693,7 @@ impl Machine {
 
     /// The lease that this node holds, for reports; `None` if it holds none.
     pub fn holding_facts(&self, now: Timestamp) -> Option<HoldingFacts> {
-        self.tenure.held(now).map(|holder| HoldingFacts {
+        self.lease_state.held(now).map(|holder| HoldingFacts {
             epoch: holder.epoch(),
             left: holder.held_until().map_or(Span::ZERO, |until| now.until(until)),
             lapses: self.withholds,

@@ -35,7 +35,7 @@ impl Machine {
             self.found_reclaim = None;
             return;
         }
-        if now >= at && self.attempt.is_none() && matches!(self.tenure, LeaseState::None) {
+        if now >= at && self.attempt.is_none() && matches!(self.lease_state, LeaseState::None) {
             let never_held = self.setup.founder && self.never_had_primary();
             if self.is_incumbent() || never_held {
                 self.found_reclaim = None;

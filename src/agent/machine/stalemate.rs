@@ -17,7 +17,7 @@ pub(super) struct Stalemate {
     /// The version of the voter set, and whether operators accepted an unknown data loss with it.
     accepted: (u64, bool),
     /// What each voter reported with its grant.
-    said: BTreeMap<Member, Testimony>,
+    testimonies: BTreeMap<Member, Testimony>,
     count: u32,
     why: String,
 }
@@ -28,16 +28,16 @@ impl Machine {
         let said = account.said().iter().map(|(m, said)| (m.clone(), self.without_own(said)));
         let (accepted, said) = (self.accepted(), said.collect());
         let known = &self.stalemate;
-        let equal = known.accepted == accepted && known.said == said;
+        let equal = known.accepted == accepted && known.testimonies == said;
         let count = if equal { known.count + 1 } else { 1 };
-        self.stalemate = Stalemate { accepted, said, count, why: why.to_owned() };
+        self.stalemate = Stalemate { accepted, testimonies: said, count, why: why.to_owned() };
     }
 
     /// Why this node does not claim although its peers would grant; `None` if it may claim.
     pub(super) fn refused_often(&self, answers: &BTreeMap<Member, Answer>) -> Option<String> {
         let known = &self.stalemate;
         let news = |(voter, answer): (&Member, &Answer)| {
-            known.said.get(voter) != Some(&self.without_own(&answer.said))
+            known.testimonies.get(voter) != Some(&self.without_own(&answer.said))
         };
         let grants = answers.iter().filter(|(_, a)| a.refusal.as_ref().is_none_or(super::fine));
         let same = known.accepted == self.accepted() && !grants.into_iter().any(news);

@@ -79,7 +79,7 @@ impl Machine {
 
     /// Begins a stage in which `target` applies too, as its newest set.
     pub(super) fn add_sync_set(&mut self, now: Timestamp, target: SyncSet, turn: &mut Output) {
-        let LeaseState::Holding { holder, renew_at, .. } = &mut self.tenure else { return };
+        let LeaseState::Holding { holder, renew_at, .. } = &mut self.lease_state else { return };
         let (before, after) = (describe_sync_set(&holder.sync_set()), describe_sync_set(&target));
         turn.effects
             .push(Effect::Note(format!("commits will wait for {after} instead of {before}")));
@@ -93,7 +93,7 @@ impl Machine {
     /// One step towards `target` as the synchronous set.
     pub(super) fn drive_sync(&mut self, now: Timestamp, target: &SyncSet, turn: &mut Output) {
         let settled = self.is_settled() && self.resource.writable;
-        let LeaseState::Holding { holder, .. } = &self.tenure else { return };
+        let LeaseState::Holding { holder, .. } = &self.lease_state else { return };
         let sets = holder.sync().sets.clone();
         let durable = holder.stage_is_durable();
         // If no set in the current stage can acknowledge commits, add the target as another set. A
@@ -102,7 +102,7 @@ impl Machine {
         let lost = || durable && confirmed(target) && !sets.iter().any(confirmed);
         // Wait if commits succeed now but would block with the target set.
         if sets.len() == 1 && !sets.contains(target) && confirmed(&sets[0]) && !confirmed(target) {
-            if let Some(wish) = &mut self.wish {
+            if let Some(wish) = &mut self.membership_change {
                 "the change is waiting: commits would wait for standbys that are not streaming"
                     .clone_into(&mut wish.waits);
             }
@@ -123,7 +123,7 @@ impl Machine {
         let goal = Goal::Primary { epoch, sync: target.clone() };
         if self.goal != goal {
             self.set_goal(goal, turn);
-        } else if let LeaseState::Holding { holder, renew_at, .. } = &mut self.tenure
+        } else if let LeaseState::Holding { holder, renew_at, .. } = &mut self.lease_state
             && settled
             && self.resource.backed
         {

@@ -189,7 +189,7 @@ fn a_hung_database_loses_the_lease() {
     let mut machine = holding();
     // Grants arrive, but no write has reached the disk for a whole lease, so renewals stop.
     assert!(renewals(&machine.wakeup(at(400))) > 0);
-    let LeaseState::Holding { holder, .. } = &mut machine.tenure else { panic!() };
+    let LeaseState::Holding { holder, .. } = &mut machine.lease_state else { panic!() };
     holder.granted(&member("n2"), at(3_000));
     holder.granted(&member("n1"), at(3_000));
     assert_eq!(renewals(&machine.wakeup(at(2_500))), 0);
@@ -203,7 +203,7 @@ fn a_hung_database_loses_the_lease() {
 fn a_hung_database_that_keeps_its_data_in_memory_keeps_the_lease() {
     let mut machine = holding();
     machine.setup.database = crate::model::DatabaseKind::Redis.capabilities();
-    let LeaseState::Holding { holder, .. } = &mut machine.tenure else { panic!() };
+    let LeaseState::Holding { holder, .. } = &mut machine.lease_state else { panic!() };
     holder.granted(&member("n2"), at(3_000));
     holder.granted(&member("n1"), at(3_000));
     assert!(renewals(&machine.wakeup(at(2_500))) > 0);
@@ -222,7 +222,7 @@ fn renewals(turn: &Output) -> usize {
 fn two_voter_changes_in_a_row_lower_the_guards_deadline() {
     let mut machine = holding();
     drop(machine.wakeup(at(337)));
-    let holder = |m: &mut Machine, of: &dyn Fn(&mut Holder)| match &mut m.tenure {
+    let holder = |m: &mut Machine, of: &dyn Fn(&mut Holder)| match &mut m.lease_state {
         LeaseState::Holding { holder, .. } => of(holder),
         other => panic!("{other:?}"),
     };
@@ -630,7 +630,7 @@ fn a_primary_that_learns_of_a_newer_winner_stops_immediately() {
 #[test]
 fn data_that_changed_since_the_win_is_not_promoted() {
     let mut machine = holding();
-    if let LeaseState::Holding { promoted, .. } = &mut machine.tenure {
+    if let LeaseState::Holding { promoted, .. } = &mut machine.lease_state {
         *promoted = None;
     }
     let mark = crate::model::DataMark { system: Some(1), ..machine.voter.record().data.clone() };
@@ -647,7 +647,7 @@ fn data_that_changed_since_the_win_is_not_promoted() {
 fn a_promotion_is_not_abandoned_while_replay_makes_progress() {
     for gets_on in [true, false] {
         let mut machine = holding();
-        if let LeaseState::Holding { promoted, .. } = &mut machine.tenure {
+        if let LeaseState::Holding { promoted, .. } = &mut machine.lease_state {
             *promoted = None;
         }
         for second in 1..200_u64 {

@@ -21,7 +21,7 @@ impl Machine {
     ) -> (Output, PeerReply) {
         let mut reply = PeerReply::Noted;
         let turn =
-            self.turn(now, |machine, turn| reply = machine.answer(now, message, approved, turn));
+            self.process(now, |machine, turn| reply = machine.answer(now, message, approved, turn));
         (turn, reply)
     }
 
@@ -137,7 +137,7 @@ impl Machine {
             self.cut(turn);
         }
         // The winner released its epoch without writing, so the previous primary may resume.
-        let nobody = matches!(self.tenure, LeaseState::None) && self.attempt.is_none();
+        let nobody = matches!(self.lease_state, LeaseState::None) && self.attempt.is_none();
         if nobody && !notice.promoted && notice.holder != self.setup.me && self.is_incumbent() {
             self.plan_reclaim(self.now);
         }
@@ -173,7 +173,7 @@ impl Machine {
     fn follow(&mut self, renew: &Renew, turn: &mut Output) {
         if renew.holder == self.setup.me
             || self.is_witness()
-            || !matches!(self.tenure, LeaseState::None)
+            || !matches!(self.lease_state, LeaseState::None)
         {
             return;
         }
@@ -246,7 +246,7 @@ impl Machine {
 
     /// Handles a peer's reply.
     pub fn reply(&mut self, now: Timestamp, from: &NodeId, reply: PeerReply) -> Output {
-        self.turn(now, |machine, turn| match reply {
+        self.process(now, |machine, turn| match reply {
             PeerReply::Ack(ack) => machine.acked(&ack),
             PeerReply::Answer(answer) => machine.answered(answer),
             PeerReply::Grant(grant) => machine.granted(grant, turn),
@@ -266,7 +266,7 @@ impl Machine {
                 }
                 // The same goes for a newer voter set and for later primaries.
                 let firm = matches!(
-                    machine.tenure,
+                    machine.lease_state,
                     LeaseState::Holding { .. } | LeaseState::Resuming { .. }
                 ) || machine.contests;
                 if let Some(set) = hello.voters.as_ref().filter(|_| !firm) {
@@ -308,7 +308,7 @@ impl Machine {
 
     /// Whether bootstrap is incomplete: there is no voter set here, there was never a primary, or a
     /// peer lacks the set.
-    pub(super) fn founding(&self) -> bool {
+    pub(super) fn is_bootstrapping(&self) -> bool {
         let record = self.voter.record();
         record.voters.is_none() || self.never_had_primary() || self.without_set().next().is_some()
     }
@@ -357,7 +357,7 @@ impl Machine {
     /// Bootstraps the cluster. The bootstrap node creates the first voter set once it has reached
     /// every node in the cluster file and none has a set. It then claims the first epoch.
     pub(super) fn found(&mut self, now: Timestamp, turn: &mut Output) {
-        if !self.setup.founder || !self.founding() || now < self.found_at {
+        if !self.setup.founder || !self.is_bootstrapping() || now < self.found_at {
             return;
         }
         self.found_at = now + BOOTSTRAP_INTERVAL;

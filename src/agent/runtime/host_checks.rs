@@ -65,7 +65,7 @@ impl Rooms {
                 let mut search = copies::Search::default();
                 let others = copies::Neighbour::all(&cluster, &me);
                 loop {
-                    let found = search.look(&data_dir, &others, &ours);
+                    let found = search.inspect(&data_dir, &others, &ours);
                     let Some(shared) = shared.upgrade() else { return };
                     *locked(&shared) = found;
                     drop(shared);
@@ -110,9 +110,9 @@ impl Rooms {
 /// Disk space for the state directory, the data directory, and any WAL or tablespace directory on
 /// another device.
 pub fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
-    let mut found = vec![room("state", state_dir)];
+    let mut found = vec![disk_usage("state", state_dir)];
     let Some(data_dir) = data_dir else { return found };
-    found.push(room("data", data_dir));
+    found.push(disk_usage("data", data_dir));
     let device = |path: &Path| FolderId::of(path).ok().map(|id| id.dev);
     let mut devices = vec![device(data_dir)];
     let mut elsewhere = |what: &'static str, path: PathBuf| {
@@ -120,7 +120,7 @@ pub fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
         let on = device(&path);
         if !devices.contains(&on) {
             devices.push(on);
-            found.push(room(what, &path));
+            found.push(disk_usage(what, &path));
         }
     };
     elsewhere("wal", data_dir.join("pg_wal"));
@@ -129,7 +129,7 @@ pub fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
     found
 }
 
-fn room(what: &str, path: &Path) -> Room {
+fn disk_usage(what: &str, path: &Path) -> Room {
     let (free, total) = os::disk(path);
     Room { what: what.to_owned(), path: path.display().to_string(), free, total }
 }

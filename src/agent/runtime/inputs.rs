@@ -126,7 +126,7 @@ impl Agent {
         self.server_pid = server_pid;
         if resource.settled > 0
             && !resource.writable
-            && let Some(keeper) = &mut self.keeper
+            && let Some(keeper) = &mut self.guard_supervisor
         {
             keeper.nothing_writes();
         }
@@ -139,7 +139,7 @@ impl Agent {
     pub(super) fn answered(&mut self, answered: Answered) {
         self.peers.note(&answered);
         if let PeerReply::Hello(hello) = &answered.reply {
-            self.hear_of_restore(hello.report.as_deref());
+            self.follow_restore(hello.report.as_deref());
         }
         if self.is_isolated() {
             return;
@@ -152,7 +152,7 @@ impl Agent {
             let asked = Timestamp(now.0.saturating_sub(answered.took.0));
             let word = Word::of(&report, asked, &self.setup.me.node);
             self.adapter.words.send_modify(|words| _ = words.insert(answered.from.clone(), word));
-            self.routers.send_modify(|facts| facts.hear(now, &report));
+            self.routers.send_modify(|facts| facts.receive(now, &report));
             self.shown.send_modify(|s| _ = s.peers.insert(answered.from.clone(), (report, now)));
         }
         let turn = self.machine.reply(now, &answered.from, answered.reply);

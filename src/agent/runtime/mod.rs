@@ -93,7 +93,7 @@ struct Agent {
     setup: Setup,
     record: Record,
     /// The guard's supervisor and the self-fence; `None` on a witness, which has nothing to fence.
-    keeper: Option<Keeper>,
+    guard_supervisor: Option<Keeper>,
     fence: Option<Fence>,
     rooms: Rooms,
     credentials: Credentials,
@@ -230,7 +230,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         machine,
         setup,
         record,
-        keeper,
+        guard_supervisor: keeper,
         fence,
         rooms,
         credentials,
@@ -260,7 +260,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
 
     agent.perform(turn);
     agent.sync_store_status();
-    agent.hear_of_restore(None);
+    agent.follow_restore(None);
     serve(&mut agent, &mut requests, &mut answers, &mut timer).await?;
     agent.database.close().await;
     match agent.restoring.backups.stage() {
@@ -309,7 +309,7 @@ async fn serve(
         let (wakeup, beat) = (agent.machine.next_wakeup(), agent.beats.due());
         tokio::select! {
             biased;
-            () = tokio::time::sleep(shutdown::LOOK), if agent.leaving.is_some() => {}
+            () = tokio::time::sleep(shutdown::POLL_INTERVAL), if agent.leaving.is_some() => {}
             _ = end.recv(), if agent.leaving.is_none() && asked.is_none() => {
                 if agent.server_pid.is_none() || agent.beside.is_some() {
                     break;
@@ -317,7 +317,7 @@ async fn serve(
                 // The lease is still renewed during this check.
                 asked = Some(Box::pin(shutdown::host_is_shutting_down()));
             }
-            ends = said(&mut asked) => {
+            ends = shutdown_answer(&mut asked) => {
                 asked = None;
                 if !ends {
                     break;
@@ -329,7 +329,7 @@ async fn serve(
             () = hangup.recv() => agent.hung_up(),
             Ok(()) = agent.reloaded.changed() => agent.adopt_configuration(),
             Some(request) = requests.recv() => agent.request(request),
-            Some(kept) = kept(&mut agent.keeper) => agent.kept(&kept),
+            Some(kept) = kept(&mut agent.guard_supervisor) => agent.kept(&kept),
             seen = agent.adapter.seen.recv() => match seen {
                 Some(seen) => agent.seen(seen),
                 None => return Err(StartError::Other(ADAPTER_STOPPED.into())),
@@ -361,7 +361,7 @@ fn random() -> u8 {
 }
 
 /// Resolves to whether the host is shutting down. Pending until that check has been started.
-async fn said(asked: &mut Option<Pin<Box<dyn Future<Output = bool> + Send>>>) -> bool {
+async fn shutdown_answer(asked: &mut Option<Pin<Box<dyn Future<Output = bool> + Send>>>) -> bool {
     match asked {
         Some(asked) => asked.await,
         None => std::future::pending().await,
@@ -442,13 +442,17 @@ impl Agent {
                 self.hand_over_goal();
             }
             Effect::Guard(until) => {
-                if let Some((fence, keeper)) = self.fence.as_ref().zip(self.keeper.as_mut()) {
+                if let Some((fence, keeper)) =
+                    self.fence.as_ref().zip(self.guard_supervisor.as_mut())
+                {
                     fence.arm(until);
                     keeper.order(Some(until));
                 }
             }
             Effect::StandDown => {
-                if let Some((fence, keeper)) = self.fence.as_ref().zip(self.keeper.as_mut()) {
+                if let Some((fence, keeper)) =
+                    self.fence.as_ref().zip(self.guard_supervisor.as_mut())
+                {
                     fence.stand_down();
                     keeper.order(None);
                 }
@@ -522,7 +526,7 @@ impl Agent {
                     && saved.is_won()
                     && saved.last_won().is_some_and(|won| won.sync.sets.contains(sync));
                 (self.record.is_saved() || would_find)
-                    && self.keeper.as_ref().is_none_or(Keeper::is_guarded)
+                    && self.guard_supervisor.as_ref().is_none_or(Keeper::is_guarded)
             }
             Goal::Standby { upstream: Some(upstream), .. } => {
                 self.record.is_saved()
@@ -569,7 +573,7 @@ impl Agent {
         }
         self.report_due |= self.guard != kept.pid;
         (self.guard, self.unguarded) = (kept.pid, kept.trouble.clone());
-        if let Some(keeper) = &mut self.keeper {
+        if let Some(keeper) = &mut self.guard_supervisor {
             keeper.note(kept);
         }
         self.sync_guard_status();
@@ -578,7 +582,7 @@ impl Agent {
 
     /// Tells the machine since when the newest deadline is unacknowledged.
     fn sync_guard_status(&mut self) {
-        let unconfirmed = self.keeper.as_ref().and_then(Keeper::unconfirmed);
+        let unconfirmed = self.guard_supervisor.as_ref().and_then(Keeper::unconfirmed);
         if unconfirmed != self.machine.unguarded() {
             let turn = self.machine.guarded(os::now(), unconfirmed);
             self.perform(turn);

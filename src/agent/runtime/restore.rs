@@ -140,7 +140,7 @@ impl Agent {
     }
 
     /// Follows a peer that is fenced, and joins the new cluster once all are.
-    pub(super) fn hear_of_restore(&mut self, report: Option<&NodeReport>) {
+    pub(super) fn follow_restore(&mut self, report: Option<&NodeReport>) {
         use RestoreStage::{Checked, Fenced, Joined};
         let is_open = matches!(self.restoring.backups.stage(), Some(Checked | Fenced));
         let Some(marker) = is_open.then(|| self.restoring.backups.marker()).flatten() else {

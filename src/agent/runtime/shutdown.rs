@@ -13,7 +13,7 @@ const SHUTDOWN_MAX: Span = Span::secs(40);
 /// Time for the last messages to be sent.
 const SEND_GRACE: Span = Span::millis(300);
 /// How often progress is checked.
-pub(crate) const LOOK: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether the host or container is shutting down, and not only this process.
 pub(crate) async fn host_is_shutting_down() -> bool {

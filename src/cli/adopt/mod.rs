@@ -95,7 +95,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         return Ok(Outcome::Usage);
     }
     super::runtime()?.block_on(async {
-        let look = look(&config, &postgres).await;
+        let look = inspect(&config, &postgres).await;
         match Format::or_default(arguments.output) {
             Format::Json => output::json(&look),
             Format::Table => table(&config, &look),
@@ -110,8 +110,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     })
 }
 
-async fn look(config: &AgentConfig, postgres: &PostgresConfig) -> Preflight {
-    let findings = doctor::look(config).await;
+async fn inspect(config: &AgentConfig, postgres: &PostgresConfig) -> Preflight {
+    let findings = doctor::inspect(config).await;
     let mut missing = vec![];
     let server = match os::postmaster(&postgres.data_dir) {
         None => "",

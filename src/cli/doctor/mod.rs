@@ -105,7 +105,7 @@ impl Finding {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let config = AgentConfig::read(&arguments.config)?;
-    let findings = super::runtime()?.block_on(look(&config));
+    let findings = super::runtime()?.block_on(inspect(&config));
     let worst = findings.iter().map(|f| f.verdict).max().unwrap_or(Verdict::Right);
     match Format::or_default(arguments.output) {
         Format::Json => output::json(&findings),
@@ -119,7 +119,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// Runs all checks.
-pub(super) async fn look(config: &AgentConfig) -> Vec<Finding> {
+pub(super) async fn inspect(config: &AgentConfig) -> Vec<Finding> {
     let mut findings = vec![];
     if let Some(postgres) = &config.postgres {
         database(config, postgres, &mut findings).await;
@@ -130,7 +130,7 @@ pub(super) async fn look(config: &AgentConfig) -> Vec<Finding> {
         }));
     }
     findings.extend(config.redis.as_ref().map(redis));
-    room(config, &mut findings);
+    disk_usage(config, &mut findings);
     clocks(&mut findings);
     certificates(config, &mut findings);
     findings.push(planes(config));
@@ -585,7 +585,7 @@ fn unreadable(data_dir: &Path, findings: &mut Vec<Finding>) {
     }
 }
 
-fn room(config: &AgentConfig, findings: &mut Vec<Finding>) {
+fn disk_usage(config: &AgentConfig, findings: &mut Vec<Finding>) {
     let data = config.data_dir();
     // The server cannot start unless it can write its socket lock file and its log.
     let besides = config.postgres.iter().flat_map(|p| {

@@ -20,7 +20,7 @@ use crate::wire::{Client, Refused};
 #[derive(Debug)]
 pub(crate) struct CommandExecutor {
     /// The index of the connection in `Model::doors`.
-    door: usize,
+    connection: usize,
     identity: Identity,
     events: mpsc::Sender<Event>,
 }
@@ -28,7 +28,7 @@ pub(crate) struct CommandExecutor {
 impl CommandExecutor {
     /// Creates an executor for an identity.
     pub(crate) fn of(door: usize, identity: &Identity, events: mpsc::Sender<Event>) -> Self {
-        Self { door, identity: identity.clone(), events }
+        Self { connection: door, identity: identity.clone(), events }
     }
 
     /// Sends a change to the plane. Writes are never retried automatically.
@@ -69,7 +69,10 @@ impl CommandExecutor {
         match request {
             Ok(request) => self.ask(move |client| async move { client.call(&request).await }),
             Err(why) => {
-                self.tell(Event::Reply(self.door, Err(CallFailed { why, outcome_unknown: false })));
+                self.tell(Event::Reply(
+                    self.connection,
+                    Err(CallFailed { why, outcome_unknown: false }),
+                ));
             }
         }
     }
@@ -96,7 +99,7 @@ impl CommandExecutor {
 
     fn change_node(&self, change: NodeChange, node: NodeId, reason: String) {
         let client = Client::of(&self.identity);
-        let (door, events, key) = (self.door, self.events.clone(), self.approval_key().ok());
+        let (door, events, key) = (self.connection, self.events.clone(), self.approval_key().ok());
         let name = self.identity.name.clone();
         tokio::spawn(async move {
             let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
@@ -114,7 +117,8 @@ impl CommandExecutor {
     }
 
     fn evacuate(&self, change: EvacuationChange) {
-        let (door, events, identity) = (self.door, self.events.clone(), self.identity.clone());
+        let (door, events, identity) =
+            (self.connection, self.events.clone(), self.identity.clone());
         tokio::spawn(async move {
             let work = async {
                 let client = Client::of(&identity)?;
@@ -152,7 +156,7 @@ impl CommandExecutor {
         R: Future<Output = Result<CallReply, Refused>> + Send,
     {
         let client = Client::of(&self.identity);
-        let (door, events) = (self.door, self.events.clone());
+        let (door, events) = (self.connection, self.events.clone());
         tokio::spawn(async move {
             let reply = match client {
                 Ok(client) => what(client).await,

@@ -75,7 +75,7 @@ const CELL: (u16, u16) = (9, 18);
 
 /// How a cell is painted.
 #[derive(Clone, PartialEq)]
-struct Look {
+struct CellStyle {
     ink: String,
     ground: Option<String>,
     bold: bool,
@@ -87,13 +87,13 @@ fn hex((r, g, b): (u8, u8, u8)) -> String {
     format!("#{r:02x}{g:02x}{b:02x}")
 }
 
-fn look(cell: &Cell, ground: &str, ink: &str) -> Look {
+fn style_of(cell: &Cell, ground: &str, ink: &str) -> CellStyle {
     let (mut fg, mut bg) =
         (rgb(cell.fg).map_or_else(|| ink.to_owned(), hex), rgb(cell.bg).map(hex));
     if cell.modifier.contains(Modifier::REVERSED) {
         (fg, bg) = (bg.unwrap_or_else(|| ground.to_owned()), Some(fg));
     }
-    Look {
+    CellStyle {
         ink: fg,
         ground: bg,
         bold: cell.modifier.contains(Modifier::BOLD),
@@ -117,8 +117,8 @@ pub fn svg(buffer: &Buffer, theme: &Theme) -> String {
          <g font-family=\"DejaVu Sans Mono, Menlo, Consolas, monospace\" font-size=\"15\">\n"
     );
     for y in 0..area.height {
-        let looks: Vec<Look> =
-            (0..area.width).map(|x| look(&buffer[(x, y)], &ground, &ink)).collect();
+        let looks: Vec<CellStyle> =
+            (0..area.width).map(|x| style_of(&buffer[(x, y)], &ground, &ink)).collect();
         grounds(&looks, y, &mut out);
         words(buffer, &looks, y, &mut out);
     }
@@ -127,7 +127,7 @@ pub fn svg(buffer: &Buffer, theme: &Theme) -> String {
 }
 
 /// Writes one rectangle for each run of cells with the same background.
-fn grounds(looks: &[Look], y: u16, out: &mut String) {
+fn grounds(looks: &[CellStyle], y: u16, out: &mut String) {
     let mut from = 0;
     while from < looks.len() {
         let ground = &looks[from].ground;
@@ -148,12 +148,12 @@ fn grounds(looks: &[Look], y: u16, out: &mut String) {
 }
 
 /// Writes one element per word, with the position of each character.
-fn words(buffer: &Buffer, looks: &[Look], y: u16, out: &mut String) {
+fn words(buffer: &Buffer, looks: &[CellStyle], y: u16, out: &mut String) {
     let mut places: Vec<String> = vec![];
     let mut word = String::new();
-    let mut begun: Option<&Look> = None;
+    let mut begun: Option<&CellStyle> = None;
     let mut shapes = String::new();
-    let mut close = |places: &mut Vec<String>, word: &mut String, look: Option<&Look>| {
+    let mut close = |places: &mut Vec<String>, word: &mut String, look: Option<&CellStyle>| {
         if let Some(look) = look.filter(|_| !word.is_empty()) {
             let bold = if look.bold { " font-weight=\"bold\"" } else { "" };
             let dim = if look.dim { " opacity=\"0.6\"" } else { "" };

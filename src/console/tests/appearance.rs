@@ -12,7 +12,7 @@ use crate::wire::message::CallReply;
 
 const SIZES: [(u16, u16); 5] = [(80, 24), (100, 30), (120, 40), (160, 48), (200, 60)];
 
-const LOOKS: [(&str, &str, Depth, Glyphs); 4] = [
+const APPEARANCES: [(&str, &str, Depth, Glyphs); 4] = [
     ("dark", "dark", Depth::True, Glyphs::Full),
     ("light", "light", Depth::True, Glyphs::Full),
     ("mono", "mono", Depth::None, Glyphs::Full),
@@ -89,13 +89,13 @@ const SCENES: [Scene; 37] = [
     ("no_plan", |s| at(s, &[fixtures::pay_ledger()], Screen::Plan)),
     ("gate", |s| {
         let mut m = at(s, &[fixtures::ledger_us()], Screen::Plan);
-        open_gate(&mut m, 0);
+        open_confirmation(&mut m, 0);
         write(&mut m, 400, "pg-iad");
         m
     }),
     ("gate_closed", |s| {
         let mut m = at(s, &[fixtures::ledger_us()], Screen::Plan);
-        open_gate(&mut m, 0);
+        open_confirmation(&mut m, 0);
         let mut view = fixtures::ledger_us();
         view.plan.as_mut().unwrap().to = crate::model::Member::new("pg-pdx-1", "9c41");
         feed(&mut m, 400, Event::View(0, Box::new(view)));
@@ -218,8 +218,8 @@ fn every_scene_at_two_sizes() {
 
 /// Styles are part of the snapshot, recorded as runs of role codes.
 #[test]
-fn every_scene_in_every_look() {
-    for (look, theme, depth, glyphs) in LOOKS {
+fn every_scene_in_every_appearance() {
+    for (look, theme, depth, glyphs) in APPEARANCES {
         let mut all = String::new();
         for (name, make) in SCENES {
             let mut m = make((80, 24));
@@ -245,7 +245,7 @@ fn every_scene_in_every_look_at_every_size() {
     for (name, make) in SCENES {
         for size in SIZES.into_iter().skip(1) {
             let mut row = format!("{name} {}×{}", size.0, size.1);
-            for (look, theme, depth, glyphs) in LOOKS {
+            for (look, theme, depth, glyphs) in APPEARANCES {
                 let mut m = make(size);
                 m.theme = Theme::built_in(theme, depth).unwrap().into();
                 m.glyphs = glyphs;
@@ -387,7 +387,7 @@ fn no_dialog_covers_the_title_bar_or_the_summary() {
         let plain = text(&at(size, &[fixtures::ledger_us()], Screen::Plan)).replace(" [⏎]", "");
         let zone: Vec<&str> = plain.lines().take(4).collect();
         let mut m = at(size, &[fixtures::ledger_us()], Screen::Plan);
-        open_gate(&mut m, 0);
+        open_confirmation(&mut m, 0);
         m.moment = moment(0);
         m.told = None;
         let with = text(&m);
@@ -443,7 +443,7 @@ fn essential_text_is_not_cut_with_names_of_any_length_and_script() {
         // The confirmation dialog shows the full name to type.
         let view: ClusterView = serde_json::from_str(&text_of(&fixtures::ledger_us())).unwrap();
         let mut m = at((80, 24), &[view], Screen::Plan);
-        open_gate(&mut m, 0);
+        open_confirmation(&mut m, 0);
         let wanted = letters(&format!("{name} is demoted"));
         assert!(letters(&text(&m)).contains(&wanted), "{}", text(&m));
     }
@@ -500,7 +500,7 @@ fn every_screen_draws_at_every_size_without_a_panic() {
                     continue;
                 }
                 m.size = (80, 24);
-                open_gate(&mut m, 0);
+                open_confirmation(&mut m, 0);
                 feed(&mut m, 2_000, Event::Resize(width, height));
                 let _ = draw(&m);
             }

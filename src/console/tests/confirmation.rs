@@ -16,10 +16,10 @@ fn at_plan() -> Model {
 #[test]
 fn the_typed_name_and_nothing_else_executes() {
     let mut m = at_plan();
-    open_gate(&mut m, 0);
+    open_confirmation(&mut m, 0);
     assert_eq!(press(&mut m, 300, KeyCode::Enter), [], "Enter alone cancels");
     assert!(m.overlay.is_none());
-    open_gate(&mut m, 300);
+    open_confirmation(&mut m, 300);
     write(&mut m, 1_000, "pg-iad-2");
     assert_eq!(press(&mut m, 2_000, KeyCode::Enter), [], "another name");
     assert!(text(&m).contains("pg-iad-2 is the new primary"), "{}", text(&m));
@@ -36,7 +36,7 @@ fn the_typed_name_and_nothing_else_executes() {
 #[test]
 fn a_dialog_cannot_be_confirmed_in_its_first_second() {
     let mut m = at_plan();
-    open_gate(&mut m, 0);
+    open_confirmation(&mut m, 0);
     write(&mut m, 210, "pg-iad-1");
     assert_eq!(press(&mut m, 400, KeyCode::Enter), []);
     assert!(text(&m).contains("read this dialog first"), "{}", text(&m));
@@ -49,11 +49,11 @@ fn a_dialog_cannot_be_confirmed_in_its_first_second() {
 #[test]
 fn pastes_and_held_keys_are_refused() {
     let mut m = at_plan();
-    open_gate(&mut m, 0);
+    open_confirmation(&mut m, 0);
     feed(&mut m, 300, Event::Paste("pg-iad-1".into()));
     assert!(text(&m).contains("pasting is not accepted"));
     assert_eq!(press(&mut m, 1_310, KeyCode::Enter), [], "nothing was typed");
-    open_gate(&mut m, 1_400);
+    open_confirmation(&mut m, 1_400);
     let held = KeyEvent {
         code: KeyCode::Char('p'),
         modifiers: KeyModifiers::NONE,
@@ -68,7 +68,7 @@ fn pastes_and_held_keys_are_refused() {
 #[test]
 fn an_unbracketed_paste_does_not_confirm() {
     let mut m = at_plan();
-    open_gate(&mut m, 0);
+    open_confirmation(&mut m, 0);
     for c in "pg-iad-1".chars() {
         press(&mut m, 2_000, KeyCode::Char(c));
     }
@@ -77,7 +77,7 @@ fn an_unbracketed_paste_does_not_confirm() {
     // On a slow link, the last character and Enter may share a packet. A second Enter confirms.
     feed(&mut m, 3_000, Event::View(0, Box::new(fixtures::ledger_us())));
     press(&mut m, 3_000, KeyCode::Esc);
-    open_gate(&mut m, 3_010);
+    open_confirmation(&mut m, 3_010);
     write(&mut m, 4_500, "pg-iad-1");
     assert_eq!(press(&mut m, 4_640, KeyCode::Enter), []);
     assert!(text(&m).contains("press Enter again"), "{}", text(&m));
@@ -105,7 +105,7 @@ fn q_quits_from_a_key_sequence_and_from_the_too_small_notice() {
 fn a_change_invalidates_the_dialog_and_is_named_in_it() {
     let closed = |change: fn(&mut ClusterView)| {
         let mut m = at_plan();
-        open_gate(&mut m, 0);
+        open_confirmation(&mut m, 0);
         write(&mut m, 400, "pg-iad-");
         let mut v = fixtures::ledger_us();
         change(&mut v);
@@ -128,7 +128,7 @@ fn a_change_invalidates_the_dialog_and_is_named_in_it() {
     });
     assert!(other.contains("pg-iad-2 → pg-pdx-1"), "{other}");
     let mut m = at_plan();
-    open_gate(&mut m, 0);
+    open_confirmation(&mut m, 0);
     feed(&mut m, 4_000, Event::Tick);
     assert!(text(&m).contains("status is 4 s old"), "{}", text(&m));
 }
@@ -141,7 +141,7 @@ fn unknown_data_loss_must_be_accepted_before_the_name_is_typed() {
     plan.accept_unknown_loss = true;
     let mut m = model((80, 24), &[view]);
     m.screen = Screen::Plan;
-    open_gate(&mut m, 0);
+    open_confirmation(&mut m, 0);
     write(&mut m, 300, "pg-iad-1");
     assert_eq!(press(&mut m, 1_500, KeyCode::Enter), [], "the name alone must not execute");
     write(&mut m, 1_600, "unknown");

@@ -1,6 +1,6 @@
 //! Tests of the console, without a terminal or a network.
 //!
-//! `night` provides the cluster views. The helpers here feed events to `update` and render the
+//! `fixtures` provides the cluster views. The helpers here feed events to `update` and render the
 //! model. `look` holds the snapshots, `gate` tests the confirmation dialog, `places` and `reach`
 //! navigation, `planes` several planes, `summary` the four answers, `menus` and `typing` the input,
 //! `guided` runbooks and approvals, `evidence` drills and
@@ -96,7 +96,7 @@ fn sent(commands: Vec<Command>) -> Change {
 fn assert_shows(model: &Model, words: &str) {
     assert!(text(model).contains(words), "{words:?} is not in\n{}", text(model));
 }
-fn open_gate(model: &mut Model, ms: u64) {
+fn open_confirmation(model: &mut Model, ms: u64) {
     command(model, ms, "execute x");
     assert!(matches!(model.overlay, Some(Overlay::Confirm(_))), "{:?}", model.told);
 }

@@ -43,7 +43,7 @@ fn the_prompt_covers_no_content_and_recalls_commands() {
 #[test]
 fn the_confirmation_has_the_keys_of_a_shell() {
     let mut m = model((80, 24), &[fixtures::ledger_us()]);
-    open_gate(&mut m, 0);
+    open_confirmation(&mut m, 0);
     keys(&mut m, &letters("wrong"));
     feed(&mut m, 1_500, Event::Key(KeyEvent::new(KeyCode::Char('u'), KeyModifiers::CONTROL)));
     let commands =

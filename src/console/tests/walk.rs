@@ -59,7 +59,7 @@ fn starts() -> Vec<Model> {
         }
     }
     let mut gate = model((80, 24), &[fixtures::ledger_us()]);
-    open_gate(&mut gate, 0);
+    open_confirmation(&mut gate, 0);
     all.push(gate.clone());
     // All but the last letter.
     write(&mut gate, 300, "pg-iad-");
@@ -71,7 +71,7 @@ fn starts() -> Vec<Model> {
     let mut risky = fixtures::ledger_us();
     risky.plan.as_mut().unwrap().loss = crate::model::words::Basis::NoVoterHeard.unknown();
     let mut gate = model((80, 24), &[risky]);
-    open_gate(&mut gate, 0);
+    open_confirmation(&mut gate, 0);
     write(&mut gate, 300, "unknow");
     all.push(gate);
     for answer in [
@@ -178,7 +178,7 @@ fn quitting_works_everywhere() {
         }
     }
     let mut m = model((80, 24), &[fixtures::ledger_us()]);
-    open_gate(&mut m, 0);
+    open_confirmation(&mut m, 0);
     assert_eq!(press(&mut m, 300, KeyCode::Char('q')), []);
     let interrupt = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
     assert_eq!(feed(&mut m, 320, Event::Key(interrupt)), [Command::Quit]);

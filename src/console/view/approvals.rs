@@ -12,7 +12,7 @@ use crate::model::view::ClusterView;
 use crate::presentation::headline::Mark;
 use crate::presentation::{Ink, Said, approval, headline, number};
 
-pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let cluster = super::runbook::cluster_line(view);
     let Some((request, plan)) = view.approvals.request.as_ref().zip(view.plan.as_ref()) else {
         let first = match view.approvals.reviews.len() {

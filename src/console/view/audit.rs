@@ -40,7 +40,7 @@ pub fn record_passes(record: &ChainedRecord, word: &str) -> bool {
     }
 }
 
-pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let (shown, all) = (model.records().len(), model.records_here(view));
     let first = match model.chain(view).map(|()| all.len()) {
         Err(why) => headline::Line::badge(Mark::Critical, Ink::Bad, "BROKEN", Said::text(why)),
@@ -118,7 +118,7 @@ fn spread(model: &Model, here: &[&ChainedRecord]) -> String {
 }
 
 pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
-    let (width, side) = super::widths_with_one_beside(model);
+    let (width, side) = super::widths_with_one_side_panel(model);
     let records = model.records();
     let count = records.len();
     let chosen = model.chosen("records").and_then(|k| k.parse::<u64>().ok());

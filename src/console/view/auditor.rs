@@ -15,7 +15,7 @@ use crate::model::view::ClusterView;
 use crate::presentation::headline::{self, Mark};
 use crate::presentation::{Ink, Said, approval, incident, number};
 
-pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let newest = view.witnessed.values().copied().max().unwrap_or(0);
     let agents = view.witnessed.values().filter(|number| **number == newest).count();
     let witnessed = match newest {

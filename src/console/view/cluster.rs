@@ -111,7 +111,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     });
     page.detail = sentences.chain(ways.into_iter().map(|way| way.what)).collect();
     if let Some(side) = side {
-        page.side = beside(model, view, side);
+        page.side = side_panels(model, view, side);
     }
     page
 }
@@ -243,7 +243,7 @@ fn detail<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Panel<'a
         .least(needed)
 }
 
-fn beside<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Vec<Panel<'a>> {
+fn side_panels<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Vec<Panel<'a>> {
     let mut panels =
         Vec::from_iter(view.supervisor.is_none().then(|| topology::panel(model, view)));
     let unreachable = unreachable(model, view, width);

@@ -35,7 +35,7 @@ pub(super) fn foot(progress: &DrillProgress) -> Said {
     said.then(1, " · ").say(Ink::Muted, format!("score {}", progress.report.score))
 }
 
-pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let cluster = super::runbook::cluster_line(view);
     let Some(progress) = &model.drill else {
         let said = match &view.drill {

@@ -105,7 +105,7 @@ pub(in super::super) fn next_trouble(model: &Model, back: bool) -> Option<Cluste
 }
 
 /// The summary of all clusters, regardless of the filter.
-pub(super) fn band(model: &Model) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model) -> Vec<headline::Line> {
     let all = &model.roster;
     let count = |a: Attention| all.with(a).len();
     let first = |a: Attention| all.with(a).first();
@@ -235,7 +235,7 @@ pub(super) fn page(model: &Model) -> Page<'_> {
     page.keys =
         vec![Action::Open, Action::ReadAll, Action::Filter, Action::NextTrouble, Action::Audit];
     if let Some((side, selected)) = side.zip(selected(model, &listed)) {
-        page.side = beside(model, selected, side);
+        page.side = side_panels(model, selected, side);
     }
     page
 }
@@ -301,7 +301,7 @@ fn regions(model: &Model, width: usize) -> Vec<Line<'static>> {
 }
 
 /// Side panels with the details of the selected cluster.
-fn beside<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>> {
+fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>> {
     let Some(seen) = model.clusters.get(&s.cluster) else { return vec![] };
     let view = &seen.view;
     let mut lines = vec![];

@@ -24,7 +24,7 @@ pub(in crate::console) fn selected_incident(model: &Model) -> Option<String> {
     }
 }
 
-pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let cluster = super::runbook::cluster_line(view);
     let Some((incident, _)) = model.incident() else {
         return vec![headline::Line::quiet("incident", Said::text(model.unread())), cluster];

@@ -93,15 +93,15 @@ pub fn view(model: &Model, frame: &mut Frame<'_>) {
 const TRIES_ROWS: u16 = 30;
 
 /// The area between the summary and the key bar.
-fn sheet_below(band: usize, area: Rect) -> Rect {
+fn panel_area_below(band: usize, area: Rect) -> Rect {
     let band = u16::try_from(band).unwrap_or(3);
     Rect { y: area.y + 1 + band, height: area.height.saturating_sub(2 + band), ..area }
 }
 
 /// The area of the panels on the current screen.
-fn sheet_of(model: &Model) -> Rect {
+fn panel_area(model: &Model) -> Rect {
     let area = Rect::new(0, 0, model.size.0, model.size.1);
-    sheet_below(zones::band(model, area).len(), area)
+    panel_area_below(zones::summary_lines(model, area).len(), area)
 }
 
 /// How many lines of the confirmation dialog do not fit in the terminal.
@@ -114,29 +114,29 @@ pub(super) fn confirmation_overflow(
 
 /// Where the confirmation dialog goes: over the panels, and over the summary too if it needs to.
 fn confirmation_area(model: &Model, confirm: &super::input::confirm::Confirm) -> Rect {
-    let panels = sheet_of(model);
+    let panels = panel_area(model);
     match confirmation::missing(model, panels, confirm) {
         0 => panels,
-        _ => sheet_below(0, Rect::new(0, 0, model.size.0, model.size.1)),
+        _ => panel_area_below(0, Rect::new(0, 0, model.size.0, model.size.1)),
     }
 }
 
 fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let page = page(model);
-    let lines = zones::band(model, area);
-    let sheet = sheet_below(lines.len(), area);
+    let lines = zones::summary_lines(model, area);
+    let sheet = panel_area_below(lines.len(), area);
     let band = sheet.y - area.y - 1;
     zones::bar(model, frame, Rect { height: 1, ..area });
     if let Some(view) = model.view().filter(|_| model.place() == Screen::WarRoom) {
-        war_room::draw(model, view, frame, sheet_below(0, area));
+        war_room::draw(model, view, frame, panel_area_below(0, area));
     } else {
-        zones::draw_band(model, frame, lines, Rect { y: area.y + 1, height: band, ..area });
+        zones::draw_summary(model, frame, lines, Rect { y: area.y + 1, height: band, ..area });
         let manner = manner(model);
         let focus = page.focused(model).map(|p| p.id);
         let (foot, none) = (foot(model, &page), Said::new());
         for (i, (panels, area)) in sheets(&page, sheet).into_iter().enumerate() {
             let foot = if i == 0 { &foot } else { &none };
-            page::sheet(model, panels, focus, foot, manner, area, frame.buffer_mut());
+            page::draw_panels(model, panels, focus, foot, manner, area, frame.buffer_mut());
         }
     }
     if model.overlay.is_some() {
@@ -178,14 +178,14 @@ pub(super) fn pointed(model: &Model, x: u16, y: u16) -> Option<(&'static str, Op
     let page = page(model);
     let focus = page.focused(model).map(|p| p.id);
     let cell = Position { x, y };
-    sheets(&page, sheet_of(model))
+    sheets(&page, panel_area(model))
         .into_iter()
         .find_map(|(panels, area)| page::pointed(model, panels, focus, area, cell))
 }
 
 /// The height of a panel, in rows, when it has the focus.
 pub(super) fn rows_of(model: &Model, page: &Page<'_>, id: &str) -> u16 {
-    let sheets = sheets(page, sheet_of(model)).into_iter();
+    let sheets = sheets(page, panel_area(model)).into_iter();
     let mut all = sheets.flat_map(|(panels, area)| page::insides(panels, Some(id), area));
     all.find(|(panel, _)| panel.id == id).map_or(1, |(_, inside)| inside.height.max(1))
 }
@@ -214,7 +214,7 @@ fn widths(model: &Model) -> (usize, Option<usize>) {
 }
 
 /// Like `widths`, for a page with a single side panel.
-fn widths_with_one_beside(model: &Model) -> (usize, Option<usize>) {
+fn widths_with_one_side_panel(model: &Model) -> (usize, Option<usize>) {
     widths_at(model.size.0, 1)
 }
 

@@ -119,7 +119,7 @@ pub(super) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
     said
 }
 
-pub(super) fn band(view: &ClusterView, node: &NodeView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline::Line> {
     let (mark, ink) = match node.verdict {
         Verdict::Healthy => (Mark::Holds, Ink::Good),
         Verdict::Degraded | Verdict::Suspect => (Mark::Degraded, Ink::Warn),
@@ -170,7 +170,7 @@ pub(super) fn band(view: &ClusterView, node: &NodeView) -> Vec<headline::Line> {
 }
 
 pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeView) -> Page<'a> {
-    let (width, side) = super::widths_with_one_beside(model);
+    let (width, side) = super::widths_with_one_side_panel(model);
     let mut panels = vec![
         Panel::lines("layers", "HEALTH CHECKS", layers(model, view, node, width))
             .fact(Ink::Muted, location_and_version(node))
@@ -232,7 +232,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeVi
     page.keys =
         vec![Action::NextPanel, Action::ReadAll, Action::Why, Action::Earlier, Action::Back];
     if let Some(side) = side {
-        page.side = beside(model, node, side);
+        page.side = side_panels(model, node, side);
     }
     page
 }
@@ -459,7 +459,7 @@ fn positions(
     lines
 }
 
-fn beside<'a>(model: &'a Model, node: &'a NodeView, width: usize) -> Vec<Panel<'a>> {
+fn side_panels<'a>(model: &'a Model, node: &'a NodeView, width: usize) -> Vec<Panel<'a>> {
     let mut lines = vec![];
     let mut say = |name: &str, value: String| {
         lines.extend(parts::labelled(model, name, Ink::Muted, &Said::text(value), 14, width));

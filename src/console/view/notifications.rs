@@ -16,7 +16,7 @@ type Row = ratatui::text::Line<'static>;
 const WIDTHS: [usize; 6] = [11, 11, 8, 8, 11, 10];
 const NAME_WIDTH_MAX: usize = 32;
 
-pub(super) fn band(view: &ClusterView) -> Vec<Line> {
+pub(super) fn summary_lines(view: &ClusterView) -> Vec<Line> {
     let down = view.channels.iter().filter(|channel| channel.state.is_down());
     let down: Vec<&str> = down.map(|channel| channel.name.as_str()).collect();
     let quiet = |text: String| Line::quiet("channels", Said::text(text));

@@ -319,7 +319,7 @@ pub(in super::super) fn scroll_max(model: &Model) -> usize {
     match &model.overlay {
         Some(Overlay::Help { filter, .. }) => help_lines(model, width, filter)
             .len()
-            .saturating_sub(usize::from(super::sheet_of(model).height).saturating_sub(2)),
+            .saturating_sub(usize::from(super::panel_area(model).height).saturating_sub(2)),
         Some(Overlay::ReadAll { .. }) => {
             let lines =
                 all_of(model, &super::page(model), usize::from(model.size.0).saturating_sub(2));

@@ -414,7 +414,7 @@ pub(crate) fn pointed(
 }
 
 /// Draws panels inside one border.
-pub(crate) fn sheet(
+pub(crate) fn draw_panels(
     model: &Model,
     panels: &[Panel<'_>],
     focus: Option<&str>,

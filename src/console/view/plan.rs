@@ -12,7 +12,7 @@ use crate::model::view::ClusterView;
 use crate::presentation::headline::Mark;
 use crate::presentation::{Ink, Said, approval, headline, number, outlook, recovery_options};
 
-pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let Some(plan) = &view.plan else {
         return super::zones::of_cluster(model, view);
     };
@@ -189,7 +189,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         .then(1, " · ")
         .say(Ink::Muted, "the digest covers the whole plan");
     if let Some(side) = side {
-        page.side = beside(model, view, plan, side);
+        page.side = side_panels(model, view, plan, side);
     }
     page
 }
@@ -225,7 +225,7 @@ fn none<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Page<'a> {
     page
 }
 
-fn beside<'a>(
+fn side_panels<'a>(
     model: &'a Model,
     view: &'a ClusterView,
     plan: &'a Plan,

@@ -34,7 +34,7 @@ fn healthy_nodes(health: &RegionHealth) -> String {
     format!("{} of {}", health.nodes - health.failed_checks.len(), health.nodes)
 }
 
-pub(super) fn band(model: &Model) -> Vec<Line> {
+pub(super) fn summary_lines(model: &Model) -> Vec<Line> {
     let (views, name) = (model.plane_views(), model.shown_region());
     let Some(health) = regions::assess(&views).into_iter().find(|health| health.region == name)
     else {

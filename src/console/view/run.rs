@@ -15,7 +15,7 @@ use crate::presentation::{Gauge, Ink, Said, headline, number, recovery_options};
 /// Events up to this many milliseconds before a run are shown with it.
 const LEAD_UP_MS: i64 = 30_000;
 
-pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let Some(run) = model.run() else {
         let mut lines = headline::of(view, model.since());
         if let Some(plan) = model.awaited(&view.cluster) {

@@ -72,7 +72,7 @@ fn is_stale(view: &ClusterView) -> bool {
     matches!(view.source, Maker::Agent(_))
 }
 
-pub(super) fn list_band(view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn list_summary(view: &ClusterView) -> Vec<headline::Line> {
     let first = match view.runbooks.suggested().next() {
         Some(runbook) => {
             let said = Said::new().say(Ink::Strong, &runbook.title);
@@ -135,7 +135,11 @@ pub(super) fn list<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     page
 }
 
-pub(super) fn band(model: &Model, view: &ClusterView, run: &RunbookRun) -> Vec<headline::Line> {
+pub(super) fn summary_lines(
+    model: &Model,
+    view: &ClusterView,
+    run: &RunbookRun,
+) -> Vec<headline::Line> {
     let Some((current, step)) = run.at() else {
         let (mark, ink) = match run.state {
             RunState::Completed => (Mark::Holds, Ink::Good),

@@ -41,7 +41,7 @@ fn doc(name: &str) -> &'static str {
     }
 }
 
-pub(super) fn band(_model: &Model) -> Vec<headline::Line> {
+pub(super) fn summary_lines(_model: &Model) -> Vec<headline::Line> {
     let said = Said::text("saved for your user on this machine; no cluster is affected");
     let file = super::super::settings::Settings::path()
         .map_or("none: there is no home directory".to_owned(), |p| at_home(&p));

@@ -8,7 +8,7 @@ use crate::console::input::command::Action;
 use crate::model::view::ClusterView;
 use crate::presentation::{Ink, Said, headline, outlook};
 
-pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let mut lines = headline::of(view, model.since());
     let answer = outlook::answer(&view.outlook.answer);
     if !answer.is_empty() {
@@ -18,7 +18,7 @@ pub(super) fn band(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
 }
 
 pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
-    let (width, side) = super::widths_with_one_beside(model);
+    let (width, side) = super::widths_with_one_side_panel(model);
     let mut panels = vec![];
     let list = &view.outlook.constraints;
     let (mut lines, mut marks) = (vec![], vec![]);

@@ -231,7 +231,7 @@ type Row = (Option<Label>, Vec<(Ink, String)>);
 
 /// The rows of the summary. Their number is the same in every state, so that the panels do not
 /// move, unless long names need more rows for essential text.
-pub(super) fn band(model: &Model, area: Rect) -> Vec<Row> {
+pub(super) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
     let width = usize::from(area.width - LABEL);
     let want = if area.height >= 30 { 5 } else { 4 };
     let lines = about(model);
@@ -308,26 +308,26 @@ fn frozen(model: &Model, seen: &Seen, missed: u32) -> Said {
 
 fn of_place(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     match model.place() {
-        Screen::Fleet => super::fleet::band(model),
+        Screen::Fleet => super::fleet::summary_lines(model),
         Screen::Node => match model.node_view().filter(|_| view.supervisor.is_none()) {
-            Some(node) => super::node::band(view, node),
+            Some(node) => super::node::summary_lines(view, node),
             None => of_cluster(model, view),
         },
-        Screen::Plan => super::plan::band(model, view),
-        Screen::Run => super::run::band(model, view),
-        Screen::Audit => super::audit::band(model, view),
-        Screen::Why => super::why::band(model, view),
-        Screen::Settings => super::settings::band(model),
-        Screen::Approvals => super::approvals::band(model, view),
+        Screen::Plan => super::plan::summary_lines(model, view),
+        Screen::Run => super::run::summary_lines(model, view),
+        Screen::Audit => super::audit::summary_lines(model, view),
+        Screen::Why => super::why::summary_lines(model, view),
+        Screen::Settings => super::settings::summary_lines(model),
+        Screen::Approvals => super::approvals::summary_lines(model, view),
         Screen::Runbook if let Some(run) = model.runbook_run() => {
-            super::runbook::band(model, view, run)
+            super::runbook::summary_lines(model, view, run)
         }
-        Screen::Runbook | Screen::Runbooks => super::runbook::list_band(view),
-        Screen::Region => super::region::band(model),
-        Screen::Notifications => super::notifications::band(view),
-        Screen::Drill => super::drill::band(model, view),
-        Screen::Auditor => super::auditor::band(model, view),
-        Screen::Incident => super::incident::band(model, view),
+        Screen::Runbook | Screen::Runbooks => super::runbook::list_summary(view),
+        Screen::Region => super::region::summary_lines(model),
+        Screen::Notifications => super::notifications::summary_lines(view),
+        Screen::Drill => super::drill::summary_lines(model, view),
+        Screen::Auditor => super::auditor::summary_lines(model, view),
+        Screen::Incident => super::incident::summary_lines(model, view),
         Screen::Cluster | Screen::Log | Screen::WarRoom => of_cluster(model, view),
     }
 }
@@ -466,7 +466,7 @@ pub(super) fn waiting(model: &Model) -> Page<'_> {
 }
 
 /// Draws the summary.
-pub(super) fn draw_band(model: &Model, frame: &mut Frame<'_>, lines: Vec<Row>, area: Rect) {
+pub(super) fn draw_summary(model: &Model, frame: &mut Frame<'_>, lines: Vec<Row>, area: Rect) {
     frame.buffer_mut().set_style(area, model.theme.style(Role::Surface));
     for (i, (label, words)) in lines.into_iter().enumerate() {
         let y = area.y + u16::try_from(i).unwrap_or(0);

@@ -113,7 +113,7 @@ impl<'a> Backups<'a> {
         }
         let primary = self
             .evidence()
-            .said()
+            .fresh_reports()
             .find(|report| report.holding.is_some())
             .map(|report| report.member.node.clone());
         let can_read = |node: &&NodeId| {

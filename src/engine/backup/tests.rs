@@ -13,13 +13,13 @@ use crate::model::view::Outcome;
 
 fn with_backups() -> World {
     let text = "{cluster_id: c, name: C, regions: [r], nodes: [{node_id: n, hostname: h, role: primary, region: r}], backup: {stanza: s}}";
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     world.engine.cluster.backup = crate::config::cluster::parse("c".as_ref(), text).unwrap().backup;
     world
 }
 
 /// Two seconds in which these nodes report these stages. Without n1, the others receive no WAL.
-fn hear(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
+fn receive(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
     let plan = world.engine.view().run.as_ref().map(|run| run.plan.clone());
     let repository =
         Repository { recoverable: Some((WallTime(0), WallTime(0))), ..Default::default() };
@@ -34,7 +34,7 @@ fn hear(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
                 BackupReport { repository: Some(Ok(repository.clone())), restore, task: None };
             let mut report = NodeReport { backup: Some(Box::new(backup)), ..report(node) };
             report.resource.upstream_age.take_if(|_| stages[0].0 != "n1");
-            world.hear(report);
+            world.receive(report);
         }
         world.pass(100);
     }
@@ -42,7 +42,7 @@ fn hear(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
 
 fn restoring() -> World {
     let mut world = with_backups();
-    hear(&mut world, &[("n1", None), ("n2", None), ("n3", None)]);
+    receive(&mut world, &[("n1", None), ("n2", None), ("n3", None)]);
     world.begin(Proposal::restore(
         RestoreRequest { to_time: WallTime(0), to_latest: false, timeline: None },
         None,
@@ -57,13 +57,13 @@ fn a_restore_is_cancelled_on_the_agents_unless_fencing_has_begun() {
     for (stage, outcome) in [(Recovering, Some(Outcome::Aborted)), (Recovered, None)] {
         let (mut world, stages) =
             (restoring(), [("n1", Some(stage)), ("n2", Some(Checked)), ("n3", Some(Checked))]);
-        hear(&mut world, &stages);
+        receive(&mut world, &stages);
         let plan = world.engine.view().run.as_ref().unwrap().plan.clone();
         world.input(Input::Person {
             who: "ann".into(),
             order: PersonOrder::Dismiss { plan, reason: String::new() },
         });
-        hear(&mut world, &stages);
+        receive(&mut world, &stages);
         assert_eq!(world.engine.view().run.as_ref().unwrap().outcome, outcome);
         assert_eq!(world.orders().contains(&"cancel"), outcome.is_some());
         assert_ne!(world.engine.view().outlook.next, Next::Afresh, "the primary never failed");
@@ -74,12 +74,12 @@ fn a_restore_is_cancelled_on_the_agents_unless_fencing_has_begun() {
 fn a_restore_is_aborted_when_the_recovering_node_fails() {
     use RestoreStage::{Checked, Recovering};
     let (mut world, others) = (restoring(), [("n2", Some(Checked)), ("n3", Some(Checked))]);
-    hear(&mut world, &[("n1", Some(Recovering)), others[0], others[1]]);
+    receive(&mut world, &[("n1", Some(Recovering)), others[0], others[1]]);
     let plan = world.engine.view().run.as_ref().unwrap().plan.clone();
     let has_ended = |world: &World| world.engine.snapshot().last_run.is_some();
     for _ in 0..15 {
         if !has_ended(&world) {
-            hear(&mut world, &others);
+            receive(&mut world, &others);
         }
     }
     let ended = world.engine.snapshot().last_run.clone().expect("the restore has ended");
@@ -98,8 +98,8 @@ fn failures_after(
     let repository = Repository { newest: Some(newest), ..Default::default() };
     let hear = |world: &mut World, task| {
         let backup = BackupReport { repository: Some(Ok(repository.clone())), restore: None, task };
-        world.hear(NodeReport { backup: Some(Box::new(backup)), ..report("n1") });
-        ["n2", "n3"].into_iter().for_each(|node| world.hear(report(node)));
+        world.receive(NodeReport { backup: Some(Box::new(backup)), ..report("n1") });
+        ["n2", "n3"].into_iter().for_each(|node| world.receive(report(node)));
         world.pass(500);
     };
     hear(world, None);
@@ -138,7 +138,7 @@ fn a_recovery_ends_with_the_archive_only_where_the_plan_says_so() {
                 BackupReport { repository: Some(Ok(repository.clone())), ..Default::default() };
             let mut heard = NodeReport { backup: Some(Box::new(backup)), ..report(node) };
             heard.holding.take_if(|_| !has_primary);
-            world.hear(heard);
+            world.receive(heard);
         }
         let wanted = RestoreRequest { to_time: WallTime(-1_000), to_latest, timeline: None };
         let request =

@@ -66,7 +66,7 @@ pub(crate) fn check(report: &NodeReport, least: u64) -> Check {
 mod tests {
     use super::*;
 
-    fn room(what: &str, free: u64, total: u64) -> Room {
+    fn disk_usage(what: &str, free: u64, total: u64) -> Room {
         Room { what: what.into(), path: format!("/{what}"), free: free << 20, total: total << 20 }
     }
 
@@ -74,12 +74,28 @@ mod tests {
     fn the_directory_with_the_least_free_space_decides_and_is_named() {
         let least = 64 << 20;
         for (rooms, holds, named) in [
-            (vec![room("state", 900, 1_000), room("data", 70, 1_000)], true, "data in /data"),
-            (vec![room("state", 900, 1_000), room("data", 60, 1_000)], false, "data in /data"),
-            (vec![room("state", 1, 40), room("data", 500, 1_000)], false, "state in /state"),
-            (vec![room("state", 5, 40), room("data", 500, 1_000)], true, "state in /state"),
-            (vec![room("data", 500, 1_000), room("wal", 3, 100)], false, "wal in /wal"),
-            (vec![room("state", 0, 0)], true, "unknown"),
+            (
+                vec![disk_usage("state", 900, 1_000), disk_usage("data", 70, 1_000)],
+                true,
+                "data in /data",
+            ),
+            (
+                vec![disk_usage("state", 900, 1_000), disk_usage("data", 60, 1_000)],
+                false,
+                "data in /data",
+            ),
+            (
+                vec![disk_usage("state", 1, 40), disk_usage("data", 500, 1_000)],
+                false,
+                "state in /state",
+            ),
+            (
+                vec![disk_usage("state", 5, 40), disk_usage("data", 500, 1_000)],
+                true,
+                "state in /state",
+            ),
+            (vec![disk_usage("data", 500, 1_000), disk_usage("wal", 3, 100)], false, "wal in /wal"),
+            (vec![disk_usage("state", 0, 0)], true, "unknown"),
         ] {
             let report = NodeReport { rooms, ..crate::engine::tests::report("n2") };
             assert_eq!(enough(&report, least), holds, "{report:?}");

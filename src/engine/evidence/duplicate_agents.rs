@@ -28,7 +28,7 @@ pub(crate) struct AgentProcesses {
 
 impl AgentProcesses {
     /// Records a report's sender, whether or not the report is accepted.
-    pub(crate) fn hear(&mut self, now: Timestamp, process: u64) {
+    pub(crate) fn receive(&mut self, now: Timestamp, process: u64) {
         if let Some((last, at)) = self.heard.last_mut()
             && *last == process
         {
@@ -75,7 +75,7 @@ mod tests {
     fn after(heard: &[(u64, u64)]) -> (AgentProcesses, Timestamp) {
         let mut voices = AgentProcesses::default();
         for (second, process) in heard {
-            voices.hear(Timestamp(Span::secs(*second).0), *process);
+            voices.receive(Timestamp(Span::secs(*second).0), *process);
         }
         (voices, Timestamp(Span::secs(heard.last().unwrap().0).0))
     }

@@ -74,7 +74,7 @@ fn within(value: u64, limit: u64) -> u64 {
 }
 
 /// The confidence in the heartbeat: 1000 while it is on time, 0 once it counts as failed.
-fn heard(mind: &NodeEvidence, detection: &Detection, now: Timestamp) -> u64 {
+fn heartbeat_confidence(mind: &NodeEvidence, detection: &Detection, now: Timestamp) -> u64 {
     use super::detector::Silence;
     if now < mind.detector.due() {
         return 1_000;
@@ -154,7 +154,7 @@ fn measure(
     check: &CheckTimes,
     now: Timestamp,
 ) -> (u64, Parts) {
-    let heard = heard(mind, &policy.detection, now);
+    let heard = heartbeat_confidence(mind, &policy.detection, now);
     let Some(report) = &mind.report else { return (0, only(0)) };
     let resource = &report.resource;
     match &resource.state {
@@ -265,12 +265,16 @@ mod tests {
         let detection = Detection::default();
         let mut mind = NodeEvidence::new(&detection);
         let at = |ms| Timestamp(Span::millis(ms).0);
-        assert_eq!(heard(&mind, &detection, at(0)), 0, "never heard");
+        assert_eq!(heartbeat_confidence(&mind, &detection, at(0)), 0, "never heard");
         for n in 1..=10 {
             mind.detector.heartbeat(at(200 * n));
-            assert_eq!(heard(&mind, &detection, at(200 * n + 50)), 1_000, "after {n}");
+            assert_eq!(
+                heartbeat_confidence(&mind, &detection, at(200 * n + 50)),
+                1_000,
+                "after {n}"
+            );
         }
-        assert_eq!(heard(&mind, &detection, at(60_000)), 0, "silent for a minute");
+        assert_eq!(heartbeat_confidence(&mind, &detection, at(60_000)), 0, "silent for a minute");
     }
 
     #[test]

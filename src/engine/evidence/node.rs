@@ -87,7 +87,7 @@ impl NodeEvidence {
     /// Stores a report, unless a newer one from the same process is known. Returns whether it may
     /// change a decision; new ages and LSNs alone wait for the next evaluation. `now` is `None` if
     /// the report was queued for an unknown time.
-    pub(crate) fn hear(&mut self, now: Option<Timestamp>, report: NodeReport) -> bool {
+    pub(crate) fn receive(&mut self, now: Option<Timestamp>, report: NodeReport) -> bool {
         if let Some(have) = &self.report
             && have.process == report.process
             && have.member == report.member
@@ -96,7 +96,7 @@ impl NodeEvidence {
             return false;
         }
         if let Some(now) = now {
-            self.voices.hear(now, report.process);
+            self.voices.receive(now, report.process);
             let believes = |have| self.voices.accepts_report(now, have, self.age(now), &report);
             if !self.report.as_ref().is_none_or(believes) {
                 return false;

@@ -182,7 +182,7 @@ impl Assessor<'_> {
         if self.evidence().lease_is_over() {
             return LastLease::Over;
         }
-        let heard: Vec<_> = self.evidence().said().filter(|r| r.vote.votes).collect();
+        let heard: Vec<_> = self.evidence().fresh_reports().filter(|r| r.vote.votes).collect();
         let (all, silent) =
             (self.evidence().voters(), self.evidence().voters().saturating_sub(heard.len()));
         // A voter that granted the lease to another node no longer supports this one.
@@ -335,7 +335,7 @@ impl Assessor<'_> {
             matches!(r.data_fault, Some(DataFault::Stray { .. }))
                 && r.resource.state == ResourceState::Primary
         };
-        let writer = self.evidence().said().find(|r| !r.copies.is_empty() || strays(r))?;
+        let writer = self.evidence().fresh_reports().find(|r| !r.copies.is_empty() || strays(r))?;
         let (node, copy) = (writer.member.node.clone(), writer.copies.first().cloned());
         Some(StateReason::SecondWriter { node, copy })
     }
@@ -464,7 +464,7 @@ impl Assessor<'_> {
                 matches!(state, ResourceState::Starting | ResourceState::Rebuilding)
                     && r.resource.setback.is_none()
             };
-            let coming = self.evidence().said().find(comes);
+            let coming = self.evidence().fresh_reports().find(comes);
             // A warning inherited from the previous epoch does not mean that commits skip the wait.
             let own = doubts.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
             let why = StateReason::CommitsWait {
@@ -554,7 +554,7 @@ impl<'a> Evidence<'a> {
 
     /// Whether a quorum of voters is reporting, and none of them has granted an unexpired lease.
     pub(crate) fn lease_is_over(&self) -> bool {
-        let voters = || self.said().filter(|r| r.vote.votes);
+        let voters = || self.fresh_reports().filter(|r| r.vote.votes);
         voters().count() >= self.quorum() && voters().all(|r| r.vote.lease_left == Span::ZERO)
     }
 
@@ -610,7 +610,7 @@ impl Health<'_> {
 
     /// Voters that were removed from the cluster file but are still in the voter set.
     pub(crate) fn undeclared_voters(&self) -> Option<Amiss> {
-        let holder = self.evidence().said().find(|r| r.holding.is_some())?;
+        let holder = self.evidence().fresh_reports().find(|r| r.holding.is_some())?;
         let strange = |m: &&Member| self.cluster.node(&m.node).is_none();
         let nodes: Vec<NodeId> =
             holder.vote.members.iter().filter(strange).map(|m| m.node.clone()).collect();

@@ -15,8 +15,8 @@ impl Health<'_> {
     /// All current warnings, each as one clause.
     pub(crate) fn warnings(&self, primary: &NodeId) -> Vec<String> {
         let mut all: Vec<String> =
-            self.evidence().said().filter_map(|r| self.clock_skew(r)).collect();
-        all.extend(self.evidence().said().find(|report| !report.resolver.is_empty()).map(
+            self.evidence().fresh_reports().filter_map(|r| self.clock_skew(r)).collect();
+        all.extend(self.evidence().fresh_reports().find(|report| !report.resolver.is_empty()).map(
             |report| {
                 format!(
                     "{}: {} (hint: check the name servers in /etc/resolv.conf)",
@@ -24,7 +24,7 @@ impl Health<'_> {
                 )
             },
         ));
-        all.extend(self.evidence().said().find(|report| !report.resource.supervisor.is_empty()).map(
+        all.extend(self.evidence().fresh_reports().find(|report| !report.resource.supervisor.is_empty()).map(
             |report| {
                 format!(
                     "{} watches the server on {}, so quorate makes no role change: the two would \
@@ -37,9 +37,12 @@ impl Health<'_> {
             node == primary || self.limits().promotion_rule(node) != Promotion::MustNot
         };
         all.extend(
-            self.evidence().said().filter(|report| may_be_primary(&report.member.node)).filter_map(
-                |report| Some(format!("{}: {}", report.member.node, report.unfit().next()?)),
-            ),
+            self.evidence()
+                .fresh_reports()
+                .filter(|report| may_be_primary(&report.member.node))
+                .filter_map(|report| {
+                    Some(format!("{}: {}", report.member.node, report.unfit().next()?))
+                }),
         );
         let voters =
             self.evidence().report(primary).into_iter().flat_map(|report| &report.vote.members);
@@ -50,7 +53,7 @@ format!("{node} has voting: false, but is still a voter (hint: quorate node remo
         all.extend(self.routing().route_warning(primary));
         all.extend(self.slot_against_vacuum(primary));
         let mut servers =
-            self.evidence().said().filter_map(|report| report.resource.serving.as_ref());
+            self.evidence().fresh_reports().filter_map(|report| report.resource.serving.as_ref());
         all.extend(servers.find(|server| !server.missing_database.is_empty()).map(|server| {
             format!(
                 "database {:?} does not exist, so a role change cannot be verified (hint: create it \
@@ -78,7 +81,7 @@ format!("{node} has voting: false, but is still a voter (hint: quorate node remo
         let is_left = |slot: &&Slot| {
             slot.feeds_back && !slot.active && !slots(theirs).any(|other| other.name == slot.name)
         };
-        self.evidence().said().find_map(|report| {
+        self.evidence().fresh_reports().find_map(|report| {
             let (node, name) = (&report.member.node, &slots(report).find(is_left)?.name);
             Some(format!(
                 "the inactive slot {name} on {node} keeps VACUUM on {primary} from removing rows \
@@ -139,11 +142,11 @@ mod tests {
 
     /// The view after `node` has reported with one change.
     fn view_with(node: &str, change: impl Fn(&mut NodeReport)) -> ClusterView {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         let mut changed = report(node);
         changed.resource.serving = Some(Serving::default());
         change(&mut changed);
-        world.hear(changed);
+        world.receive(changed);
         world.input(crate::engine::Input::Wakeup);
         world.engine.view().clone()
     }
@@ -184,10 +187,10 @@ mod tests {
 
     #[test]
     fn a_standby_that_refuses_its_agent_is_not_eligible_for_a_switchover() {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         let mut refuses = report("n2");
         refuses.resource.refuses = "its socket: no pg_hba.conf entry (28000)".into();
-        world.hear(refuses);
+        world.receive(refuses);
         let table = world.engine.ranking().candidates(Some(&"n1".into()));
         let eligible: Vec<_> = table.iter().map(|c| (c.node.as_str(), c.eligible)).collect();
         assert_eq!(eligible, [("n3", true), ("n2", false)]);
@@ -213,11 +216,11 @@ mod tests {
     #[test]
     fn data_without_an_offset_has_an_unknown_lag() {
         let lag = |no_offset| {
-            let mut world = World::calm(Strategy::Automatic);
+            let mut world = World::steady(Strategy::Automatic);
             for _ in 0..10 {
                 let mut changed = report("n2");
                 changed.resource.no_offset = no_offset;
-                [report("n1"), changed].into_iter().for_each(|heard| world.hear(heard));
+                [report("n1"), changed].into_iter().for_each(|heard| world.receive(heard));
                 world.pass(100);
             }
             world.engine.view().nodes[1].lag_bytes

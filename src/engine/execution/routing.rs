@@ -272,7 +272,8 @@ impl<'a> Routing<'a> {
             return;
         };
         let is_paused = |route: &RouteReport| matches!(&route.pause, Some((plan, Pause::Draining | Pause::Paused)) if *plan == ended.plan);
-        for report in self.evidence().said().filter(|report| report.routes.values().any(is_paused))
+        for report in
+            self.evidence().fresh_reports().filter(|report| report.routes.values().any(is_paused))
         {
             let id = format!(
                 "{}/{}/unpause/{}",
@@ -302,16 +303,16 @@ mod tests {
     fn world() -> World {
         let text = "cluster_id: c\nname: C\nregions: [r]\nnodes: [{node_id: n3, hostname: h, role: primary, region: r}]\n\
                     routes: [{name: pool, nodes: [n3], client: {address: 'h:1'}, pgbouncer: {file: f, databases: {a: ''}}}]";
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         world.engine.cluster.routes =
             crate::config::cluster::parse("c".as_ref(), text).unwrap().routes;
         world
     }
 
-    fn hear_route(world: &mut World, route: RouteReport) {
+    fn receive_route(world: &mut World, route: RouteReport) {
         let mut heard = report("n3");
         heard.routes.insert("pool".into(), route);
-        world.hear(heard);
+        world.receive(heard);
         world.input(crate::engine::Input::Wakeup);
     }
 
@@ -320,7 +321,7 @@ mod tests {
         let state = |epoch, timeline| {
             let (mut world, written) =
                 (world(), Written { system: None, timeline: Some(timeline) });
-            hear_route(
+            receive_route(
                 &mut world,
                 RouteReport {
                     epoch: Epoch(epoch),
@@ -346,13 +347,13 @@ mod tests {
             primary.resource.checkpoint =
                 Some(Checkpoint { asked, took: Some(Span::ZERO), failed: String::new() });
             let candidate = armed(report("n2"), &world, ArmedStage::Waiting);
-            [primary.clone(), candidate.clone()].into_iter().for_each(|heard| world.hear(heard));
+            [primary.clone(), candidate.clone()].into_iter().for_each(|heard| world.receive(heard));
             assert_eq!(world.orders(), ["checkpoint", "arm", "pause"]);
             for _ in 0..60 {
                 [primary.clone(), candidate.clone()]
                     .into_iter()
-                    .for_each(|heard| world.hear(heard));
-                hear_route(
+                    .for_each(|heard| world.receive(heard));
+                receive_route(
                     &mut world,
                     RouteReport {
                         pause: Some((run.digest.clone(), pause.clone())),
@@ -380,9 +381,9 @@ mod tests {
             ..Default::default()
         };
         let (mut world, mut failed) = (world(), report("n3"));
-        hear_route(&mut world, route(Ok(Written { system: None, timeline: None })));
+        receive_route(&mut world, route(Ok(Written { system: None, timeline: None })));
         failed.routes.insert("pool".into(), route(Err("connection refused".into())));
-        world.hear(failed);
+        world.receive(failed);
         assert_eq!(world.engine.state, ClusterState::Healthy, "the next evaluation is not due");
         let view = world.engine.view();
         assert_eq!(

@@ -106,7 +106,7 @@ impl Ranking<'_> {
             |list: &[String], word: &str| list.iter().position(|w| w == word).unwrap_or(list.len());
         // While WAL is being written, reports from different moments cannot be compared byte by
         // byte.
-        let grows = self.evidence().said().any(|r| r.holding.is_some());
+        let grows = self.evidence().fresh_reports().any(|r| r.holding.is_some());
         let unit = if grows { NEAR } else { 1 };
         let place_in_log = |at: Position| {
             let behind = furthest.map_or(0, |end| end.lsn.bytes_since(at.lsn));
@@ -346,16 +346,16 @@ pub(crate) fn votes_check(report: &NodeReport) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, gave_back, report};
+    use crate::engine::tests::{World, report, stepped_down};
     use crate::model::Lsn;
     use crate::model::topology::Strategy;
 
     /// The predicted next primary must not change with every report.
     #[test]
     fn a_few_bytes_of_lag_do_not_reorder_candidates_while_wal_grows() {
-        let mut world = World::calm(Strategy::Manual);
+        let mut world = World::steady(Strategy::Manual);
         let at = |node: &str, lsn: u64| {
-            let mut r = if lsn == 0 { gave_back(node) } else { report(node) };
+            let mut r = if lsn == 0 { stepped_down(node) } else { report(node) };
             r.resource.position.lsn = Lsn(lsn.max(100));
             r
         };
@@ -363,13 +363,13 @@ mod tests {
             let table = world.engine.ranking().candidates(Some(&"n1".into()));
             table.first().map(|c| c.node.clone())
         };
-        world.hear(at("n3", 5_000));
+        world.receive(at("n3", 5_000));
         assert_eq!(first(&world), Some("n2".into()));
-        world.hear(at("n3", 5_000 + 2 * NEAR));
+        world.receive(at("n3", 5_000 + 2 * NEAR));
         assert_eq!(first(&world), Some("n3".into()), "it has megabytes more");
         // No more WAL is written, so every byte counts.
-        world.hear(at("n3", 5_000));
-        world.hear(at("n1", 0));
+        world.receive(at("n3", 5_000));
+        world.receive(at("n1", 0));
         assert_eq!(first(&world), Some("n3".into()));
     }
 }

@@ -148,7 +148,7 @@ impl<'a> RedisChecks<'a> {
 
     /// A warning for each Redis that rejects connections, or does not replicate from the primary.
     pub(crate) fn redis_warnings(self, primary: &NodeId) -> impl Iterator<Item = String> {
-        self.evidence().said().filter_map(move |report| {
+        self.evidence().fresh_reports().filter_map(move |report| {
             let redis = report.resource.companion.as_ref()?;
             if !redis.facts.refuses.is_empty() {
                 let (node, why) = (&report.member.node, &redis.facts.refuses);
@@ -178,14 +178,14 @@ mod tests {
     #[test]
     fn the_newest_redis_ranks_first_once_the_primarys_has_stopped() {
         let best = |of_primary: ResourceState| {
-            let mut world = World::calm(Strategy::Manual);
+            let mut world = World::steady(Strategy::Manual);
             for (node, offset) in [("n1", 0), ("n2", 10), ("n3", 20)] {
                 let (mut heard, mut redis) = (report(node), Companion::default());
                 redis.facts.state =
                     if node == "n1" { of_primary.clone() } else { ResourceState::Standby };
                 redis.facts.position = Position { timeline: 2, lsn: Lsn(offset) };
                 heard.resource.companion = Some(Box::new(redis));
-                world.hear(heard);
+                world.receive(heard);
             }
             world.engine.ranking().candidates(Some(&"n1".into()))[0].node.to_string()
         };

@@ -37,7 +37,7 @@ impl Ranking<'_> {
         }
         let source = self.nodes.get(&from.node).and_then(|m| m.report.as_ref());
         let cancelled = source.and_then(|r| r.resource.unsynchronised_sessions);
-        match self.account_of(to, gone, &[]) {
+        match self.assessment_of(to, gone, &[]) {
             Some(account) => account.counting(cancelled).loss(),
             None => Basis::NoVoterHeard.unknown(),
         }
@@ -62,7 +62,7 @@ impl Ranking<'_> {
 
     /// The data loss of a failover to `to` if the hosts of these nodes were lost now.
     pub(crate) fn loss_without_nodes(&self, lost: &[NodeId], to: &Member) -> LossAccount {
-        let account = self.account_of(to, None, lost);
+        let account = self.assessment_of(to, None, lost);
         self.found_unknown()
             .or(account.map(|account| account.loss()))
             .unwrap_or_else(|| Basis::NoVoterHeard.unknown())
@@ -86,7 +86,7 @@ impl Ranking<'_> {
         )
     }
 
-    fn account_of(
+    fn assessment_of(
         &self,
         candidate: &Member,
         gone: Option<&Member>,

@@ -1,6 +1,6 @@
 //! Tests that the forecast of data loss matches what the candidate computes from the grants.
 
-use crate::engine::tests::{World, gave_back, member, won};
+use crate::engine::tests::{World, member, stepped_down, won};
 use crate::engine::*;
 use crate::model::Position;
 use crate::model::epoch_history::{EpochSync, ReleaseNotice};
@@ -13,7 +13,7 @@ use crate::model::topology::Strategy;
 
 /// A report of a server that runs as a standby, detached from its upstream, with a known LSN.
 fn cut_off(node: &str, lsn: u64) -> NodeReport {
-    let mut report = gave_back(node);
+    let mut report = stepped_down(node);
     report.resource.state = ResourceState::Standby;
     report.resource.position = Position { timeline: 2, lsn: crate::model::Lsn(lsn) };
     report.data.system = Some(1);
@@ -24,11 +24,11 @@ fn claimed(epoch: u64, holder: &str) -> EpochSync {
     EpochSync { won: false, promoted: false, ..won(epoch, holder) }
 }
 
-fn account(reports: &[NodeReport], to: &str, kind: PlanKind) -> LossAccount {
-    let mut world = World::calm(Strategy::Manual);
+fn assess(reports: &[NodeReport], to: &str, kind: PlanKind) -> LossAccount {
+    let mut world = World::steady(Strategy::Manual);
     for _ in 0..30 {
         for report in reports {
-            world.hear(report.clone());
+            world.receive(report.clone());
         }
         world.pass(100);
     }
@@ -38,7 +38,7 @@ fn account(reports: &[NodeReport], to: &str, kind: PlanKind) -> LossAccount {
 #[test]
 fn a_former_primary_that_can_vote_proves_its_epoch_with_its_own_wal() {
     // n3, the other standby that may have acknowledged commits, is gone.
-    let account = account(&[cut_off("n1", 120), cut_off("n2", 100)], "n2", PlanKind::Failover);
+    let account = assess(&[cut_off("n1", 120), cut_off("n2", 100)], "n2", PlanKind::Failover);
     let LossAccount::None { proof, .. } = account else { panic!("{account}") };
     assert!(proof.contains("n1 itself can vote"), "{proof}");
 }
@@ -68,7 +68,7 @@ fn every_later_epoch_that_may_be_won_counts_against_a_resume() {
     };
     let resume = |of_n2| {
         let said = [later("n1", false), later("n3", of_n2)];
-        account(&said, "n1", PlanKind::Resume)
+        assess(&said, "n1", PlanKind::Resume)
     };
     assert!(matches!(resume(false), LossAccount::None { .. }), "{}", resume(false));
     let unknown = resume(true);
@@ -78,14 +78,14 @@ fn every_later_epoch_that_may_be_won_counts_against_a_resume() {
 
 #[test]
 fn nothing_is_proved_without_a_majority_that_can_vote() {
-    let account = account(&[cut_off("n1", 120)], "n1", PlanKind::Resume);
+    let account = assess(&[cut_off("n1", 120)], "n1", PlanKind::Resume);
     assert_eq!(account.reason(), "1 of 3 voters can vote, 2 needed");
 }
 
 /// While commits are blocked, the explanation must not be that the primary is healthy.
 #[test]
 fn blocked_commits_are_not_explained_by_a_healthy_primary() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     for _ in 0..20 {
         for node in ["n1", "n2", "n3"] {
             let mut report = crate::engine::tests::report(node);
@@ -95,7 +95,7 @@ fn blocked_commits_are_not_explained_by_a_healthy_primary() {
             } else if node == "n2" {
                 report.resource.state = ResourceState::Starting;
             }
-            world.hear(report);
+            world.receive(report);
         }
         world.pass(100);
     }
@@ -104,10 +104,10 @@ fn blocked_commits_are_not_explained_by_a_healthy_primary() {
         |words: &str| matches!(&answer, Answer::NotWell { why, .. } if why.contains(words));
     assert!(not_well("read_only"), "{answer:?}");
     // The same with a standby missing.
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     for _ in 0..20 {
         for node in ["n1", "n2"] {
-            world.hear(crate::engine::tests::report(node));
+            world.receive(crate::engine::tests::report(node));
         }
         world.pass(100);
     }
@@ -120,14 +120,14 @@ fn blocked_commits_are_not_explained_by_a_healthy_primary() {
 /// status must not say that they all wait.
 #[test]
 fn commits_under_a_durability_warning_are_not_all_reported_as_blocked() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     for _ in 0..20 {
         let mut report = crate::engine::tests::report("n1");
         report.resource.standbys.clear();
         if let Some(holding) = &mut report.holding {
             holding.doubt.why = Some("synchronous_standby_names = ''".into());
         }
-        world.hear(report);
+        world.receive(report);
         world.pass(100);
     }
     let view = world.engine.view();
@@ -139,7 +139,7 @@ fn commits_under_a_durability_warning_are_not_all_reported_as_blocked() {
 /// A plan must not keep claiming zero loss after the node that proved it was reinstalled.
 #[test]
 fn a_plan_whose_proof_is_gone_is_not_executed() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     let silent = || {
         let mut n3 = cut_off("n3", 100);
         n3.resource.state = ResourceState::Starting;
@@ -148,7 +148,7 @@ fn a_plan_whose_proof_is_gone_is_not_executed() {
     let mut play = |first: &NodeReport| {
         for _ in 0..30 {
             for report in [first.clone(), cut_off("n2", 100), silent()] {
-                world.hear(report);
+                world.receive(report);
             }
             world.pass(100);
         }
@@ -171,12 +171,12 @@ fn a_plan_whose_proof_is_gone_is_not_executed() {
 /// A candidate's report from before it won does not show that no server accepts writes.
 #[test]
 fn a_report_from_before_the_win_does_not_prove_that_writes_have_stopped() {
-    let mut world = World::calm(Strategy::Manual);
+    let mut world = World::steady(Strategy::Manual);
     for (node, won) in [("n1", true), ("n3", true), ("n2", false)] {
         let mut report = cut_off(node, 100);
         let vote = &mut report.vote;
         (vote.epoch, vote.holder, vote.won) = (Epoch(3), Some(member("n2")), won);
-        world.hear(report);
+        world.receive(report);
     }
     world.pass(100);
     let why = world.engine.view().why.clone();
@@ -187,17 +187,17 @@ fn a_report_from_before_the_win_does_not_prove_that_writes_have_stopped() {
 #[test]
 fn only_a_last_primary_that_wrote_is_reported_to_have_all_wal() {
     for (won_since, expected) in [(false, Keeps::All), (true, Keeps::Judged)] {
-        let mut world = World::calm(Strategy::Manual);
+        let mut world = World::steady(Strategy::Manual);
         let last = if won_since { "n3" } else { "n1" };
         if won_since {
             let mut winner = cut_off(last, 100);
             winner.vote.epoch = Epoch(3);
             winner.vote.holder = Some(member(last));
             winner.vote.history.push(EpochSync { promoted: false, ..won(3, last) });
-            world.hear(winner);
+            world.receive(winner);
         }
         for _ in 0..100 {
-            world.hear(cut_off("n2", 100));
+            world.receive(cut_off("n2", 100));
             world.pass(100);
         }
         let ways = &world.engine.view().phase.ways_out;

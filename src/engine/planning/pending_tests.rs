@@ -18,7 +18,7 @@ fn order(world: &mut World, order: PersonOrder) {
 #[test]
 fn constraints_are_rechecked_before_a_switchover_affects_clients() {
     for over in [false, true] {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         world.begin_planned();
         if over {
             let mondays = Window { days: vec![0], from: 60, to: 120 };
@@ -32,10 +32,10 @@ fn constraints_are_rechecked_before_a_switchover_affects_clients() {
                 took: Some(Span::secs(90)),
                 failed: String::new(),
             });
-            world.hear(holder);
+            world.receive(holder);
             let target = armed(report("n2"), &world, ArmedStage::Waiting);
-            world.hear(target);
-            world.hear(report("n3"));
+            world.receive(target);
+            world.receive(report("n3"));
             world.pass(100);
         }
         assert_eq!(world.orders().contains(&"demote"), !over, "{:?}", world.orders());
@@ -47,11 +47,11 @@ fn constraints_are_rechecked_before_a_switchover_affects_clients() {
 /// An expired plan must not delay an automatic failover by another `approval_timeout`.
 #[test]
 fn a_plan_that_expired_delays_no_failover() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     order(&mut world, PersonOrder::Propose(Proposal::default()));
     assert!(world.engine.view().plan.is_some());
     while world.engine.view().plan.is_some() {
-        world.everybody();
+        world.all_report();
     }
     fail(&mut world);
     assert_eq!(world.orders(), ["arm"], "{}", world.engine.refusal());
@@ -59,7 +59,7 @@ fn a_plan_that_expired_delays_no_failover() {
 
 #[test]
 fn an_unattended_plan_does_not_block_an_automatic_failover() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let hold = |lasts| PersonOrder::Hold { lasts, reason: "the switch".into() };
     order(&mut world, hold(Some(Span::secs(600))));
     fail(&mut world);
@@ -74,14 +74,14 @@ fn an_unattended_plan_does_not_block_an_automatic_failover() {
 /// removable.
 #[test]
 fn a_voter_missing_from_the_cluster_file_is_shown_and_can_be_removed() {
-    let mut world = World::calm(Strategy::Automatic);
+    let mut world = World::steady(Strategy::Automatic);
     let fourth = member("n4");
     for _ in 0..5 {
         for node in ["n1", "n2", "n3"] {
             let mut r = report(node);
             r.vote.members.push(fourth.clone());
             r.vote.voters = 4;
-            world.hear(r);
+            world.receive(r);
         }
         world.pass(100);
     }

@@ -157,7 +157,7 @@ mod tests {
     /// A connection that failed while a standby was restarting must not block the next switchover.
     #[test]
     fn a_refusal_by_a_stopped_server_does_not_count_against_the_next() {
-        let mut world = World::calm(Strategy::Manual);
+        let mut world = World::steady(Strategy::Manual);
         let said = |pid, age| {
             let mut n2 = report("n2");
             n2.pids.postmaster = Some(pid);
@@ -175,7 +175,7 @@ mod tests {
         let passed =
             |world: &World| world.engine.ranking().followed_check(&"n2".into()).unwrap().passed;
         let mut hear = |pid, age| {
-            said(pid, age).into_iter().for_each(|report| world.hear(report));
+            said(pid, age).into_iter().for_each(|report| world.receive(report));
             passed(&world)
         };
         assert!(!hear(7, 0));
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_slot_of_the_same_name_is_not_taken_for_a_copy() {
-        let mut world = World::calm(Strategy::Manual);
+        let mut world = World::steady(Strategy::Manual);
         let mut said = |carried, lost| {
             let (name, holds) = ("feed".to_owned(), 0);
             let own = Slot {
@@ -212,7 +212,7 @@ mod tests {
             for (node, slot) in [("n1", own.clone()), ("n2", Slot { carried, lost, ..own })] {
                 let mut told = report(node);
                 told.resource.serving = Some(Serving { slots: vec![slot], ..Serving::default() });
-                world.hear(told);
+                world.receive(told);
             }
             world.engine.ranking().slot_warnings(&"n1".into(), &"n2".into()).unwrap_or_default()
         };

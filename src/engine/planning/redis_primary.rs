@@ -52,7 +52,7 @@ mod tests {
 
     /// The view after the primary's Redis has been in this condition for more than a lease.
     fn view(engine: DatabaseKind, opts_in: bool, change: fn(&mut ResourceFacts)) -> ClusterView {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         world.engine.cluster.engine = engine;
         world.engine.policy.redis.accept_unknown_loss = opts_in;
         for _ in 0..5 {
@@ -70,7 +70,7 @@ mod tests {
                         heard.resource.companion = Some(Box::new(redis));
                     }
                 }
-                world.hear(heard);
+                world.receive(heard);
             }
             world.pass(100);
         }

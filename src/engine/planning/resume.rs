@@ -16,7 +16,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// All fresh reports.
-    pub(crate) fn said(self) -> impl Iterator<Item = &'a NodeReport> {
+    pub(crate) fn fresh_reports(self) -> impl Iterator<Item = &'a NodeReport> {
         self.nodes
             .values()
             .filter(move |m| m.age(self.now).is_some_and(|age| age <= FRESH))
@@ -42,7 +42,7 @@ impl Ranking<'_> {
     pub(crate) fn resume_checks(&self, from: &Member) -> Vec<Check> {
         let mind = &self.nodes[&from.node];
         let age = mind.age(self.now);
-        let holder = self.evidence().said().find(|r| r.holding.is_some());
+        let holder = self.evidence().fresh_reports().find(|r| r.holding.is_some());
         let node = holder.map(|r| r.member.node.clone());
         let mut checks =
             vec![Finding::Holder { node }.check(holder.is_none()), freshness_check(age)];

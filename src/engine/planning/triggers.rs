@@ -204,7 +204,7 @@ impl Automation<'_> {
             true => p.plan.demoted().is_some_and(failed),
             false => self
                 .planner()
-                .moved(&p.plan)
+                .plan_changes(&p.plan)
                 .iter()
                 .any(|change| matches!(change, words::Moved::Loss { .. })),
         };
@@ -217,7 +217,7 @@ impl Automation<'_> {
             self.pending_plan.outdated_since = None;
             return;
         };
-        let moved = self.planner().moved(&pending.plan);
+        let moved = self.planner().plan_changes(&pending.plan);
         if moved.is_empty() {
             self.pending_plan.outdated_since = None;
             return;
@@ -494,7 +494,7 @@ impl Recovery<'_> {
     pub(crate) fn comes_back(&self) -> Option<(NodeId, String)> {
         // Without a quorum, a returning node cannot end the outage.
         let too_few = self.evidence().reachable_voters() < self.evidence().quorum();
-        if too_few || self.evidence().said().any(|r| r.holding.is_some()) {
+        if too_few || self.evidence().fresh_reports().any(|r| r.holding.is_some()) {
             return None;
         }
         let failed = self.triggers.failed_at.unwrap_or(self.durable.phase_since);
@@ -511,7 +511,7 @@ impl Recovery<'_> {
                 && r.vote.votes
                 && lately(&r.member.node, STARTUP_WAIT_MAX)
         };
-        if let Some(report) = self.evidence().said().find(starts) {
+        if let Some(report) = self.evidence().fresh_reports().find(starts) {
             let node = &report.member.node;
             return Some((node.clone(), self.nodes[node].why.to_string()));
         }

@@ -13,7 +13,8 @@ impl Engine {
     pub(crate) fn would_commit_alone(&self, order: &AloneOrder) -> Result<(), NotDone> {
         let refused = |why: &str| Err(NotDone::new("synchronous standbys", why));
         self.needs_agents(&order.words())?;
-        let Some(stage) = self.evidence().said().find_map(|report| report.sync_stage()) else {
+        let Some(stage) = self.evidence().fresh_reports().find_map(|report| report.sync_stage())
+        else {
             return refused("no reachable node is the primary");
         };
         if let Some(why) = self.health().outdated_voters() {

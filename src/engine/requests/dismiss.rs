@@ -124,7 +124,7 @@ impl Requests<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, gave_back};
+    use crate::engine::tests::{World, stepped_down};
     use crate::engine::{Input, PersonOrder};
     use crate::model::Span;
     use crate::model::topology::Strategy;
@@ -144,7 +144,7 @@ mod tests {
     /// A switchover can be stopped during its checkpoint, which does not affect clients.
     #[test]
     fn a_switchover_can_be_stopped_while_the_primary_prepares() {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         world.begin_planned();
         drop_run(&mut world).unwrap();
         let ended = world.engine.view().run.clone().unwrap();
@@ -154,9 +154,9 @@ mod tests {
 
     #[test]
     fn a_hold_stops_an_automatic_failover() {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         let fail = |world: &mut World| {
-            ["n1", "n2", "n3"].map(gave_back).into_iter().for_each(|r| world.hear(r));
+            ["n1", "n2", "n3"].map(stepped_down).into_iter().for_each(|r| world.receive(r));
         };
         fail(&mut world);
         let refused = drop_run(&mut world).unwrap_err();

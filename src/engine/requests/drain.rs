@@ -85,7 +85,7 @@ impl Admission<'_> {
         // A drained node that became primary anyway still counts.
         let gone = |n: &NodeId| n == node || self.durable.draining.contains_key(n) && *n != primary;
         let (version, voters) = self.evidence().voter_set();
-        let left = self.evidence().said().filter(|r| {
+        let left = self.evidence().fresh_reports().filter(|r| {
             let votes = r.vote.votes && r.vote.voters_version == version;
             votes && self.evidence().is_reachable(&r.member.node) && !gone(&r.member.node)
         });
@@ -93,7 +93,7 @@ impl Admission<'_> {
         if left < quorum {
             return Err(Refusal::TooFewLeft { left, voters, needed: quorum }.into());
         }
-        let report = self.evidence().said().find(|r| r.member.node == primary);
+        let report = self.evidence().fresh_reports().find(|r| r.member.node == primary);
         let Some((report, holding)) = report.and_then(|r| Some((r, r.holding.as_ref()?))) else {
             return Err(Refusal::HolderUnheard { node: primary.clone() }.into());
         };

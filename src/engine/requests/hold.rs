@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn automatic_role_changes_are_suspended_until_the_hold_ends() {
-        let mut world = World::calm(Strategy::Automatic);
+        let mut world = World::steady(Strategy::Automatic);
         let off = |world: &World, by_itself| {
             let checks =
                 world.engine.limits().constraints(&member("n1"), PlanKind::Failover, by_itself);

@@ -85,7 +85,7 @@ impl Engine {
 }
 
 impl Assessor<'_> {
-    pub(crate) fn hear(&mut self, report: NodeReport) -> bool {
+    pub(crate) fn receive(&mut self, report: NodeReport) -> bool {
         let node = report.member.node.clone();
         let primary_end = self
             .evidence()
@@ -99,7 +99,7 @@ impl Assessor<'_> {
         let Some(mind) = self.nodes.get_mut(&node) else { return false };
         // A report that was queued during a stall does not show that the node is alive now.
         let waited = self.plane.stalled && mind.is_from_backlog(&report, now, self.plane.started);
-        let news = mind.hear((!waited).then_some(now), report);
+        let news = mind.receive((!waited).then_some(now), report);
         let lag = primary_end
             .filter(|_| is_data)
             .and_then(|end| mind.report.as_ref()?.resource.lag_behind(end));
@@ -116,7 +116,7 @@ impl<'a> Admission<'a> {
         let Some(pending) = self.durable.pending.as_ref().filter(|p| p.digest == *plan) else {
             return Err(Refusal::NotWaiting { plan: plan.clone() }.into());
         };
-        let moved = self.planner().moved(&pending.plan);
+        let moved = self.planner().plan_changes(&pending.plan);
         if !moved.is_empty() {
             return Err(Refusal::WorldMoved { moved }.into());
         }
@@ -253,7 +253,7 @@ impl<'a> Admission<'a> {
 
 impl Planner<'_> {
     /// What has changed since the plan was made, as far as it invalidates the plan.
-    pub(crate) fn moved(&self, plan: &Plan) -> Vec<Moved> {
+    pub(crate) fn plan_changes(&self, plan: &Plan) -> Vec<Moved> {
         self.evidence().procedure(plan).changes(self, plan)
     }
 }

@@ -166,7 +166,7 @@ impl Rollouts<'_> {
         self.direct_shares(reason);
     }
 
-    pub(in crate::engine) fn hear_gates(&mut self, gates: Gates) {
+    pub(in crate::engine) fn receive_gates(&mut self, gates: Gates) {
         self.running_rollout().into_iter().for_each(|rollout| rollout.gates = gates.clone());
     }
 

@@ -12,7 +12,7 @@ use crate::model::words::{Part, Proof};
 
 impl<'a> Verifier<'a> {
     /// The agents that have stored these shares.
-    pub(crate) fn keepers(self, shares: &Shares) -> impl Iterator<Item = &'a NodeId> {
+    pub(crate) fn agents_with_shares(self, shares: &Shares) -> impl Iterator<Item = &'a NodeId> {
         let keeps = |r: &NodeReport| r.shares.as_ref() == Some(shares);
         self.nodes.iter().filter(move |(_, m)| m.report.as_ref().is_some_and(keeps)).map(|(n, _)| n)
     }
@@ -58,7 +58,7 @@ impl<'a> Verifier<'a> {
         let serving = || shares.of.iter().filter(|(_, units)| **units > 0).map(|(node, _)| node);
         let (count, of) =
             (serving().filter_map(|n| self.sharing().accepts(n)).count(), serving().count());
-        let (keep, needed) = (self.keepers(shares).count(), self.evidence().quorum());
+        let (keep, needed) = (self.agents_with_shares(shares).count(), self.evidence().quorum());
         let age = serving().filter_map(|n| self.nodes.get(n)?.age(self.now)).max();
         vec![
             Proof::Accepting { count, of }.part(count == of),

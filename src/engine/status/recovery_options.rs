@@ -43,13 +43,13 @@ impl Engine {
                     .planner()
                     .draft(&PlanRequest::of(DRAFT_REQUESTER, what.clone()))
                     .map_err(|refused| refused.why.to_string())?;
-                let moved = self.planner().moved(&plan);
+                let moved = self.planner().plan_changes(&plan);
                 if moved.is_empty() { Ok(()) } else { Err(joined(moved, "; ")) }
             }
             Act::Execute { plan, demoted } => said(self.would_execute(plan, demoted.as_str())),
             Act::Dismiss { plan } => said(self.would_dismiss(plan)),
             Act::Readmit { node } => {
-                let report = self.evidence().said().find(|r| r.member.node == *node);
+                let report = self.evidence().fresh_reports().find(|r| r.member.node == *node);
                 let order = report
                     .and_then(|r| self.recovery().readmission(r))
                     .ok_or("nothing to readmit")?;
@@ -74,7 +74,7 @@ impl Engine {
 
 impl Recovery<'_> {
     /// The recovery options for the current state, best first; empty if nothing needs attention.
-    pub(crate) fn ways_out(&self) -> Vec<WayOut> {
+    pub(crate) fn recovery_options(&self) -> Vec<WayOut> {
         if let Some(run) = &self.durable.run {
             let mut ways = vec![WayOut::new(Act::Wait, Ground::Runs { kind: run.plan.kind })];
             if self.admission().would_dismiss(&run.digest).is_ok() {
@@ -101,7 +101,7 @@ impl Recovery<'_> {
         } else if self.evidence().shares_traffic() {
             ways.extend(self.proposed(Proposal::default()));
             self.degraded_options(&mut ways);
-        } else if self.evidence().said().all(|r| r.holding.is_none()) {
+        } else if self.evidence().fresh_reports().all(|r| r.holding.is_none()) {
             self.no_primary_options(&mut ways);
         } else {
             self.degraded_options(&mut ways);
@@ -111,7 +111,9 @@ impl Recovery<'_> {
         ways.sort_by_key(|w| match &w.act {
             Act::Propose(what) if what.accept_unknown_loss => 1,
             _ if matches!(w.ground, Ground::Alone { .. }) => 1,
-            Act::Dismiss { .. } if self.evidence().said().all(|r| r.holding.is_none()) => 2,
+            Act::Dismiss { .. } if self.evidence().fresh_reports().all(|r| r.holding.is_none()) => {
+                2
+            }
             _ => 0,
         });
         if ways.is_empty() {
@@ -274,11 +276,11 @@ impl Recovery<'_> {
         if !missing.is_empty() {
             ways.push(WayOut::new(Act::Start { nodes: missing }, Ground::NotMet));
         }
-        if self.evidence().said().any(|r| !r.beside.is_empty()) {
+        if self.evidence().fresh_reports().any(|r| !r.beside.is_empty()) {
             ways.push(manual_fix(None, Ground::NotAdopted));
             return;
         }
-        for report in self.evidence().said().filter(|r| !r.complaint.is_empty()) {
+        for report in self.evidence().fresh_reports().filter(|r| !r.complaint.is_empty()) {
             ways.push(manual_fix(Some(&report.member.node), problem_ground(&report.complaint)));
         }
         if ways.is_empty() {
@@ -356,7 +358,7 @@ impl Recovery<'_> {
 
     /// Adds an option for each node whose data two operators could accept as the history.
     fn history_options(&self, ways: &mut Vec<WayOut>) {
-        for report in self.evidence().said().filter(|r| r.data_fault.is_some()) {
+        for report in self.evidence().fresh_reports().filter(|r| r.data_fault.is_some()) {
             let timeline = report.data.line.as_ref().map_or(0, |l| l.timeline);
             let Some(system) = report.data.system else { continue };
             let member = report.member.clone();
@@ -381,9 +383,9 @@ impl Recovery<'_> {
         if self.evidence().reachable_voters() >= self.evidence().quorum() {
             return;
         }
-        let set = self.evidence().said().map(|r| &r.vote).max_by_key(|v| v.voters_version);
+        let set = self.evidence().fresh_reports().map(|r| &r.vote).max_by_key(|v| v.voters_version);
         let Some(vote) = set.filter(|v| !v.members.is_empty()) else { return };
-        let gone = |m: &&Member| !self.evidence().said().any(|r| r.member == **m);
+        let gone = |m: &&Member| !self.evidence().fresh_reports().any(|r| r.member == **m);
         let remove: Vec<Member> = vote.members.iter().filter(gone).cloned().collect();
         let members = vote.members.iter().filter(|m| !remove.contains(m)).cloned().collect();
         let order = OverrideOrder {
@@ -406,14 +408,14 @@ impl Recovery<'_> {
         if self.evidence().reachable_voters() >= self.evidence().quorum() {
             return;
         }
-        for report in self.evidence().said().filter(|r| r.cannot_save()) {
+        for report in self.evidence().fresh_reports().filter(|r| r.cannot_save()) {
             let why = report.complaint.clone();
             ways.push(manual_fix(Some(&report.member.node), Ground::NoVote { why }));
         }
         if ways.is_empty() {
             let strangers: Vec<NodeId> = self
                 .evidence()
-                .said()
+                .fresh_reports()
                 .filter(|r| !r.vote.votes && !self.cluster.is_non_voting(&r.member.node))
                 .map(|r| r.member.node.clone())
                 .collect();
@@ -426,7 +428,7 @@ impl Recovery<'_> {
 
     /// Adds the options that restore redundancy, such as readmitting or undraining a node.
     fn redundancy_options(&self, ways: &mut Vec<WayOut>) {
-        for report in self.evidence().said() {
+        for report in self.evidence().fresh_reports() {
             let node = &report.member.node;
             if let Some(order) = self.readmission(report)
                 && self.admission().would_change_voters(&order).is_ok()
@@ -453,8 +455,9 @@ impl Recovery<'_> {
     /// Adds the options for a cluster that has a primary, or traffic shares, but is not healthy.
     fn degraded_options(&self, ways: &mut Vec<WayOut>) {
         let primary = self.evidence().primary().filter(|_| !self.evidence().shares_traffic());
-        let holds =
-            primary.as_ref().and_then(|p| self.evidence().said().find(|r| r.member.node == *p));
+        let holds = primary
+            .as_ref()
+            .and_then(|p| self.evidence().fresh_reports().find(|r| r.member.node == *p));
         let unwell = |n: &NodeId| self.nodes[n].verdict != Verdict::Healthy;
         let misplaced = primary
             .as_ref()
@@ -488,7 +491,7 @@ impl Recovery<'_> {
             let ground = Ground::Alone { node, standbys: *streaming };
             ways.push(manual_fix(None, ground));
         }
-        for report in self.evidence().said() {
+        for report in self.evidence().fresh_reports() {
             let node = &report.member.node;
             let state = &self.nodes[node].why;
             let said = full == Some(node) && matches!(state, NodeReason::TurnsAway { .. });
@@ -538,7 +541,7 @@ impl Recovery<'_> {
 
     /// The voter change that readmits a reinstalled or removed node.
     fn readmission(&self, report: &NodeReport) -> Option<VoterOrder> {
-        let holder = self.evidence().said().find(|r| r.holding.is_some())?;
+        let holder = self.evidence().fresh_reports().find(|r| r.holding.is_some())?;
         let now = &report.member;
         if report.vote.votes
             || self.cluster.is_non_voting(&now.node)

@@ -27,7 +27,9 @@ impl Engine {
         let is_primary = |report: &&NodeReport| {
             report.holding.is_some() && Some(&report.member) == self.durable.holder.as_ref()
         };
-        let Some(primary) = self.evidence().said().find(is_primary).filter(|_| is_assessed) else {
+        let Some(primary) =
+            self.evidence().fresh_reports().find(is_primary).filter(|_| is_assessed)
+        else {
             return vec![];
         };
         let mut domains: BTreeMap<(Domain, String), Vec<NodeId>> = BTreeMap::new();
@@ -51,7 +53,7 @@ impl Status<'_> {
     fn judge_loss(&self, primary: &NodeReport, row: &mut DomainLoss) {
         let lost = row.nodes.clone();
         let is_left = |node: &NodeId| !lost.contains(node) && self.evidence().is_reachable(node);
-        let left = || self.evidence().said().filter(|report| is_left(&report.member.node));
+        let left = || self.evidence().fresh_reports().filter(|report| is_left(&report.member.node));
         let has_copy = |report: &NodeReport| {
             matches!(report.resource.state, ResourceState::Standby | ResourceState::Primary)
                 && report.data_fault.is_none()

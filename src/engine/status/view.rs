@@ -296,7 +296,7 @@ impl Status<'_> {
                 None,
             ) => (Owner::Plane, Some(crate::engine::JUDGE_INTERVAL), Some(AtDeadline::Ends)),
         };
-        let ways_out = self.recovery().ways_out();
+        let ways_out = self.recovery().recovery_options();
         let at_deadline = then.map_or("", AtDeadline::words).to_owned();
         PhaseView { phase, owner, age, deadline, then, at_deadline, ways_out }
     }
@@ -347,7 +347,7 @@ impl Status<'_> {
         }
         let waits = self.durable.pending.as_ref().map(|pending| &pending.digest);
         Outlook {
-            rehearsed: self.simulated.rehearsed.clone().filter(|r| Some(&r.plan) == waits),
+            rehearsed: self.simulated.plan_simulation.clone().filter(|r| Some(&r.plan) == waits),
             next: self.next_automatic_action(&primary),
             plan_news: self.plan_news(),
             answer: self.answer(failed, &candidates),

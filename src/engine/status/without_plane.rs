@@ -127,7 +127,7 @@ pub fn from_agents(
         reason,
         phase: PhaseView {
             owner: Owner::NoPlane,
-            ways_out: ways_out(primary, heard, cluster, policy.strategy),
+            ways_out: recovery_options(primary, heard, cluster, policy.strategy),
             ..PhaseView::default()
         },
         epoch,
@@ -215,7 +215,7 @@ fn last_holder(heard: &[Heard]) -> Option<NodeId> {
 }
 
 /// The manual recovery options when no plane can accept requests.
-fn ways_out(
+fn recovery_options(
     primary: Option<&NodeReport>,
     heard: &[Heard],
     cluster: &Cluster,

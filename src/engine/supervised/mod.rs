@@ -47,7 +47,7 @@ impl Evidence<'_> {
 }
 
 impl Assessor<'_> {
-    pub(super) fn hear_supervisor(&mut self, event: Event) {
+    pub(super) fn receive_supervisor_event(&mut self, event: Event) {
         let known = &mut self.supervision;
         match event {
             Event::Observed(Ok(observation)) => {

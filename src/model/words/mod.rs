@@ -31,8 +31,8 @@ macro_rules! worded {
 
         #[cfg(test)]
         impl super::sample::Sample for $name {
-            fn sample(turn: &mut super::sample::Turn<'_>) -> Self {
-                let all: &[fn(&mut super::sample::Turn<'_>) -> Self] =
+            fn sample(turn: &mut super::sample::Choices<'_>) -> Self {
+                let all: &[fn(&mut super::sample::Choices<'_>) -> Self] =
                     &[$(|_turn| Self::$variant $({ $($field: _turn.next()),* })?,)*];
                 all[turn.among(all.len())](turn)
             }

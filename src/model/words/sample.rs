@@ -13,15 +13,15 @@ use crate::model::view::{Drained, Verdict};
 use crate::model::{DataFault, Digest, Epoch, Lsn, NodeId, Position, Span, WallTime};
 
 /// Exceeds the number of rows in any table times the number of choices within a row.
-const TURNS: usize = 2_048;
+const COMBINATIONS: usize = 2_048;
 
 /// One combination of choices, encoded as the digits of a mixed-radix number.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Choices<'a> {
     name: &'a str,
     number: usize,
 }
 
-impl Turn<'_> {
+impl Choices<'_> {
     pub(super) fn among(&mut self, choices: usize) -> usize {
         let chosen = self.number % choices;
         self.number /= choices;
@@ -33,14 +33,14 @@ impl Turn<'_> {
 }
 
 pub(crate) trait Sample {
-    fn sample(turn: &mut Turn<'_>) -> Self;
+    fn sample(turn: &mut Choices<'_>) -> Self;
 }
 
 /// Every variant, with and without its optional fields. All nodes are called `name`.
 pub(crate) fn every<T: Sample + PartialEq>(name: &str) -> Vec<T> {
     let mut all = vec![];
-    for number in 0..TURNS {
-        let one = T::sample(&mut Turn { name, number });
+    for number in 0..COMBINATIONS {
+        let one = T::sample(&mut Choices { name, number });
         if !all.contains(&one) {
             all.push(one);
         }
@@ -51,7 +51,7 @@ pub(crate) fn every<T: Sample + PartialEq>(name: &str) -> Vec<T> {
 macro_rules! samples {
     ($t:ident; $($(<$($of:ident),*>)? for $kind:ty => $value:expr,)*) => {$(
         impl $(<$($of: Sample),*>)? Sample for $kind {
-            fn sample($t: &mut Turn<'_>) -> Self {
+            fn sample($t: &mut Choices<'_>) -> Self {
                 let _ = &$t;
                 $value
             }

@@ -31,7 +31,7 @@ impl Plane {
     /// Answers a request that the controller has permitted and left to this loop.
     fn answer(&mut self, who: &str, request: &CallRequest, caller: Caller) {
         let reply = match request {
-            CallRequest::View => CallReply::View(Box::new(self.picture())),
+            CallRequest::View => CallReply::View(Box::new(self.full_view())),
             &CallRequest::Audit { first, limit } => {
                 return self.audit_log.page(first, limit, |page| _ = caller.send(Ok(page)));
             }

@@ -31,13 +31,13 @@ impl Inbox {
             self.channel.recv_many(&mut waiting, CAPACITY).await;
             for request in waiting.into_iter().rev() {
                 match &request {
-                    Request::Said(node, FromAgent::Report(_))
+                    Request::FromAgent(node, FromAgent::Report(_))
                         if !has_newer.insert(node.clone()) =>
                     {
                         continue;
                     }
                     // A reply or a user's request is judged by the reports before it.
-                    Request::Said(node, FromAgent::Reply(_)) => _ = has_newer.remove(node),
+                    Request::FromAgent(node, FromAgent::Reply(_)) => _ = has_newer.remove(node),
                     Request::Call { .. } => has_newer.clear(),
                     _ => {}
                 }
@@ -74,10 +74,10 @@ mod tests {
                     }
                     _ => FromAgent::Report(Box::new(NodeReport { sequence, ..report.clone() })),
                 };
-                sender.try_send(Request::Said(node.into(), message)).unwrap();
+                sender.try_send(Request::FromAgent(node.into(), message)).unwrap();
             }
             drop(sender);
-            while let Some(Request::Said(_, message)) = inbox.recv().await {
+            while let Some(Request::FromAgent(_, message)) = inbox.recv().await {
                 received.push(if let FromAgent::Report(report) = message {
                     report.sequence
                 } else {

@@ -80,7 +80,7 @@ pub(super) enum Request {
     /// The agent that has just connected stores heads of the audit log.
     StoresHeads(NodeId),
     /// A message from an agent.
-    Said(NodeId, FromAgent),
+    FromAgent(NodeId, FromAgent),
     /// An agent sent something that cannot be read, and why.
     Unreadable(NodeId, String),
     /// A request of the authenticated user `who`.
@@ -337,22 +337,22 @@ impl Plane {
                 tracing::info!(%node, "agent connected");
                 self.agents.insert(node, sender);
             }
-            Request::Said(node, FromAgent::Report(report)) => {
+            Request::FromAgent(node, FromAgent::Report(report)) => {
                 if report.member.node == node {
                     self.mismatches.clear(&node);
                     self.input(Input::Report(report));
                 }
             }
-            Request::Said(node, FromAgent::Reply(reply)) => {
+            Request::FromAgent(node, FromAgent::Reply(reply)) => {
                 self.input(Input::Reply { node, reply })
             }
             Request::Subject(node, subject) => _ = self.warnings.subjects.insert(node, subject),
             Request::StoresHeads(node) => self.ask_for_head(node),
-            Request::Said(node, FromAgent::AuditHead(head)) => self.compare_head(&node, head),
-            Request::Said(node, FromAgent::Reloaded(change)) => {
+            Request::FromAgent(node, FromAgent::AuditHead(head)) => self.compare_head(&node, head),
+            Request::FromAgent(node, FromAgent::Reloaded(change)) => {
                 self.record_agent_change(&node, &change)
             }
-            Request::Said(node, FromAgent::Settings(settings)) => {
+            Request::FromAgent(node, FromAgent::Settings(settings)) => {
                 self.warnings.drift.report(node, *settings);
                 self.compare_settings();
             }
@@ -557,7 +557,7 @@ impl Plane {
         }
     }
 
-    fn picture(&self) -> ClusterView {
+    fn full_view(&self) -> ClusterView {
         let records = self.audit_log.recent().cloned().collect();
         self.completed(ClusterView { records, ..self.controller.view() })
     }
@@ -609,7 +609,7 @@ impl Plane {
                 ..self.controller.brief_view()
             })
         } else {
-            self.picture()
+            self.full_view()
         };
         if is_watched {
             self.feed.publish(&view);

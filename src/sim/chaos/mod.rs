@@ -366,7 +366,7 @@ fn play(
         .chance(500)
         .then(|| random.below(cluster.nodes.len() as u64))
         .and_then(|i| usize::try_from(i).ok());
-    world.mend(broken, &mut random);
+    world.repair(broken, &mut random);
     world.oracle.watch(world.now);
     let mended = world.now;
     let k = cluster.synchronous_standbys.min(world.cluster.synchronous_standbys);
@@ -454,7 +454,7 @@ impl World {
     }
 
     /// Repairs all faults, then gives the host `broken` a permanent one.
-    pub(super) fn mend(&mut self, broken: Option<usize>, random: &mut Random) {
+    pub(super) fn repair(&mut self, broken: Option<usize>, random: &mut Random) {
         self.inject(&Fault::Heal);
         for fault in [
             Fault::MendDisk(vec![Whom::All]),
@@ -535,7 +535,7 @@ impl World {
     pub(super) fn is_whole(&self) -> bool {
         let all_have_one =
             self.hosts.iter().all(|h| h.record.voters.is_some() || h.node.non_voting);
-        self.everybody_follows()
+        self.all_standbys_follow()
             && self.non_voters().is_empty()
             && all_have_one
             && !self.is_change_half_way()
@@ -553,7 +553,7 @@ impl World {
         }
     }
 
-    fn everybody_follows(&self) -> bool {
+    fn all_standbys_follow(&self) -> bool {
         let Some(primary) = self.primary() else { return false };
         let timeline = self.hosts[primary].db.history.timeline;
         self.hosts.iter().enumerate().all(|(i, h)| {

@@ -88,7 +88,7 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
         .chance(500)
         .then(|| random.below(cluster.nodes.len() as u64))
         .and_then(|i| usize::try_from(i).ok());
-    world.mend(broken, &mut random);
+    world.repair(broken, &mut random);
     world.oracle.watch(world.now);
     let mended = world.now;
     let mut wrong = "not checked".to_owned();

@@ -30,7 +30,7 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
         world.inject(&Fault::PowerOff(vec![crate::sim::scenario::fault::Whom::All]));
         world.run_watched(begin + STORM + Span::secs(30));
     }
-    world.mend(None, &mut random);
+    world.repair(None, &mut random);
     world.oracle.watch(world.now);
     let mended = world.now;
     // The operator arrives after all nodes are reachable and the leases have expired.

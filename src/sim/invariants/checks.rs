@@ -16,7 +16,7 @@ use crate::sim::world::World;
 
 /// The durability behind an acknowledgement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Said {
+pub(crate) struct Reported {
     /// The client was guaranteed that the commit waited for standbys.
     pub(crate) waited: bool,
     /// The commit is a declared exception to the data-loss assessment.
@@ -24,7 +24,7 @@ pub(crate) struct Said {
 }
 
 /// Name of the invariant that reports and views are accurate.
-const SAID: &str = "what is said is so";
+const TRUTHFUL: &str = "what is said is so";
 /// Interval between checks of the planes' views.
 const SCREENS: Span = Span::millis(500);
 /// A working agent must find and stop a rogue primary within this time.
@@ -78,16 +78,16 @@ pub(crate) fn doubt(
 
 impl World {
     /// Checks an acknowledgement at the moment it is given, and reports it to the oracle.
-    pub(crate) fn acknowledge(&mut self, host: usize, commit: Waiting, said: Said) {
+    pub(crate) fn acknowledge(&mut self, host: usize, commit: Waiting, said: Reported) {
         let name = self.name(host);
         self.note_unfenceable(host);
         self.hosts[host].acked_at = self.now;
         let here = &self.hosts[host];
         let acts = here.agent.is_some() && !here.frozen;
-        if here.db.by_hand {
+        if here.db.is_manual {
             // Writes acknowledged before the rogue primary is found are saved and reported as
             // diverged WAL.
-            let age = self.now.since(here.by_hand_at);
+            let age = self.now.since(here.manual_change_at);
             if acts && age > ROGUE_PRIMARY_MAX {
                 let seen = format!(
                     "{name} has acknowledged writes for {age} on timeline {}, which no epoch \
@@ -133,7 +133,7 @@ impl World {
         let newer = self
             .hosts
             .iter()
-            .filter(|h| !h.stray && !h.db.by_hand && h.db.system == SYSTEM && h.db.has_data)
+            .filter(|h| !h.stray && !h.db.is_manual && h.db.system == SYSTEM && h.db.has_data)
             .map(|h| &h.db)
             .filter(|db| db.history.timeline > timeline);
         newer.max_by_key(|db| db.history.timeline).is_none_or(|db| db.has(commit.end, commit.write))
@@ -157,7 +157,7 @@ impl World {
         let won = self.hosts[host].db.history.timeline;
         let other = (0..self.hosts.len()).find(|i| {
             let (h, earlier) = (&self.hosts[*i], self.hosts[*i].db.history.timeline <= won);
-            *i != host && earlier && h.up && h.db.running && h.db.primary && !h.db.by_hand
+            *i != host && earlier && h.up && h.db.running && h.db.primary && !h.db.is_manual
         });
         if let Some(other) = other {
             let seen = format!(
@@ -166,28 +166,29 @@ impl World {
                 fence.map_or("", FenceRung::words),
                 self.name(other)
             );
-            self.oracle.broken(self.now, SAID, seen);
+            self.oracle.broken(self.now, TRUTHFUL, seen);
         }
     }
 
     /// Checks an agent's claim, in a report or a release, that its database is stopped.
     pub(crate) fn check_stopped(&mut self, host: usize) {
         let here = &self.hosts[host];
-        let unseen = here.db.by_hand && self.now.since(here.by_hand_at) <= ROGUE_PRIMARY_MAX;
+        let unseen =
+            here.db.is_manual && self.now.since(here.manual_change_at) <= ROGUE_PRIMARY_MAX;
         if here.db.running && here.db.primary && !unseen {
             let seen =
                 format!("{} reports its database as stopped, but it is running", self.name(host));
-            self.oracle.broken(self.now, SAID, seen);
+            self.oracle.broken(self.now, TRUTHFUL, seen);
         }
     }
 
     /// Runs until `until`, checking the planes' views periodically.
     pub(crate) fn run_watched(&mut self, until: Timestamp) {
         while self.now < until {
-            let due = (self.looked_at + SCREENS).max(self.now);
+            let due = (self.checked_at + SCREENS).max(self.now);
             self.run_until(due.min(until));
             if self.now >= due {
-                self.looked_at = self.now;
+                self.checked_at = self.now;
                 self.check_screens();
             }
         }
@@ -198,8 +199,8 @@ impl World {
         // A rogue primary that has only just started cannot be told from the agent's server yet.
         let opened = |h: &crate::sim::node::host::Host| {
             h.up && h.db.running
-                && h.db.by_hand
-                && self.now.since(h.by_hand_at) <= ROGUE_PRIMARY_MAX
+                && h.db.is_manual
+                && self.now.since(h.manual_change_at) <= ROGUE_PRIMARY_MAX
         };
         let nobody = !self.hosts.iter().any(|h| h.accepts_writes() || opened(h));
         for plane in 0..self.planes.len() {
@@ -289,7 +290,7 @@ impl World {
         let here = &mut self.planes[plane];
         (here.unbacked_since, here.denied_since) = (unbacked_since, denied_since);
         for seen in wrong {
-            self.oracle.broken(self.now, SAID, seen);
+            self.oracle.broken(self.now, TRUTHFUL, seen);
         }
     }
 
@@ -304,7 +305,7 @@ impl World {
         // only until the last one expires, or it has a durability warning.
         let holding = node.report.as_ref().and_then(|r| r.holding.as_ref())?;
         let doubt = holding.doubt.why != holding.doubt.inherited;
-        let acks = self.now.since(writer.acked_at) <= SCREENS && !writer.db.by_hand;
+        let acks = self.now.since(writer.acked_at) <= SCREENS && !writer.db.is_manual;
         (heard && acks && !doubt && view.state == ClusterState::Critical).then_some(&node.node)
     }
 
@@ -334,7 +335,7 @@ impl World {
         let off = matches!(agent.goal.1, Goal::Standby { upstream: None, .. });
         // An agent's initial goal is not the result of a vote.
         let ordered = off && agent.generation > 0 && agent.task == Task::Settled;
-        if !ordered || !here.db.running || here.db.by_hand {
+        if !ordered || !here.db.running || here.db.is_manual {
             agent.cut = None;
             return;
         }

@@ -12,7 +12,7 @@ use crate::presentation::recovery_reasons::{sentence, words};
 use crate::sim::world::{OPERATOR, World};
 
 /// Name of the invariant.
-const LAW: &str = "there is a way out";
+const INVARIANT: &str = "there is a way out";
 /// A condition that clears automatically must clear within this time.
 const PASSES: Span = Span::secs(60);
 
@@ -77,7 +77,7 @@ impl World {
         }
         self.planes[plane].waits_since = waits_since;
         for seen in wrong {
-            self.oracle.broken(self.now, LAW, seen);
+            self.oracle.broken(self.now, INVARIANT, seen);
         }
     }
 
@@ -98,18 +98,21 @@ impl World {
         let named = words(&way).to_string();
         match way.act {
             Act::Propose(what) => {
-                self.person_proposes(what);
+                self.operator_proposes(what);
                 let pending = self.planes[plane].engine()?.snapshot().pending.as_ref()?;
                 let digest = pending.digest.clone();
-                self.person_approves(plane, &digest);
+                self.operator_approves(plane, &digest);
             }
-            Act::Execute { ref plan, .. } => self.person_approves(plane, plan),
+            Act::Execute { ref plan, .. } => self.operator_approves(plane, plan),
             Act::Acknowledge => {
-                self.person_orders(PersonOrder::Acknowledge { reason: "simulated".into() });
+                self.operator_requests(PersonOrder::Acknowledge { reason: "simulated".into() });
             }
             Act::Readmit { ref node } => {
                 let host = self.index(node)?;
-                self.person_changes_voters(crate::sim::scenario::fault::Membership::Readmit, host);
+                self.operator_changes_voters(
+                    crate::sim::scenario::fault::Membership::Readmit,
+                    host,
+                );
             }
             Act::Dismiss { .. }
             | Act::Undrain { .. }

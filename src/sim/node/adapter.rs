@@ -211,7 +211,7 @@ impl World {
         }
         if self.hosts[host].db.running && self.hosts[host].db.primary {
             // Neither a role left from earlier nor a manually opened timeline is trusted.
-            self.hosts[host].stray |= self.hosts[host].db.by_hand;
+            self.hosts[host].stray |= self.hosts[host].db.is_manual;
             self.kill_by_identity(host);
             self.note_stopped(host, "ran as primary without a lease", 1, None);
             self.fail(host, "the server ran as primary without a lease and was stopped");
@@ -362,7 +362,7 @@ impl World {
         let db = &mut self.hosts[host].db;
         // A rogue primary is cloned, because its timeline number may collide with a real one.
         let shares = db.has_data && !stray && known;
-        let fork = db.fork_from(&from.history).filter(|_| shares).unwrap_or(Lsn(0));
+        let fork = db.divergence_from(&from.history).filter(|_| shares).unwrap_or(Lsn(0));
         db.cut_log(fork);
         let keep = from.log.partition_point(|e| e.end <= db.end);
         // WAL before the divergence point is identical; a clone copies everything.
@@ -528,15 +528,15 @@ impl World {
             return;
         }
         let allowed = match &agent.goal.1 {
-            Goal::Primary { .. } => !db.by_hand,
-            Goal::Stopped(Manner::Graceful) | Goal::HandOver { .. } => db.stopping || !db.by_hand,
+            Goal::Primary { .. } => !db.is_manual,
+            Goal::Stopped(Manner::Graceful) | Goal::HandOver { .. } => db.stopping || !db.is_manual,
             // The kill is already in progress.
             Goal::Stopped(Manner::Kill) => agent.task != Task::Settled,
             Goal::Sharing { .. } => true,
             Goal::Standby { .. } => false,
         };
         // A manually started standby is not adopted, because it lacks the agent's settings.
-        let strange = db.by_hand && !db.primary && agent.task == Task::Settled;
+        let strange = db.is_manual && !db.primary && agent.task == Task::Settled;
         if !db.running || !(db.primary && !allowed || strange) || planted(Bug::LeavesStrays) {
             return;
         }

@@ -42,7 +42,7 @@ pub(crate) struct Sender {
     /// LSN that the standby has acknowledged as flushed.
     pub(crate) flushed: Lsn,
     /// When the standby was last seen.
-    pub(crate) heard: Timestamp,
+    pub(crate) last_seen: Timestamp,
     /// Connection id. Messages from earlier connections are ignored.
     pub(crate) connection: u64,
     /// The last timeline sent to the standby.
@@ -58,7 +58,7 @@ pub(crate) struct Receiver {
     /// one.
     pub(crate) tries: u64,
     pub(crate) streaming: bool,
-    pub(crate) heard: Timestamp,
+    pub(crate) last_seen: Timestamp,
 }
 
 /// The server and its data directory.
@@ -105,7 +105,7 @@ pub(crate) struct Database {
     /// It is marked to start as a standby.
     pub(crate) is_standby: bool,
     /// The server was started or promoted manually, not by the agent.
-    pub(crate) by_hand: bool,
+    pub(crate) is_manual: bool,
     /// The data directory was moved while the server ran, so its processes cannot be found by path.
     pub(crate) unlinked: bool,
     pub(crate) wrong: Wrong,
@@ -166,7 +166,7 @@ impl Database {
             system: SYSTEM,
             rebuilt: 0,
             is_standby: true,
-            by_hand: false,
+            is_manual: false,
             unlinked: false,
             wrong: Wrong::default(),
         }
@@ -193,7 +193,7 @@ impl Database {
         self.ahead.clear();
         self.end_sessions();
         self.cancelled = 0;
-        self.by_hand = false;
+        self.is_manual = false;
     }
 
     /// Simulates a power loss: WAL that is not on disk is lost.
@@ -304,7 +304,7 @@ impl Database {
     }
 
     /// The LSN at which this WAL diverges from `other`; `None` if they share no timeline.
-    pub(crate) fn fork_from(&self, other: &TimelineHistory) -> Option<Lsn> {
+    pub(crate) fn divergence_from(&self, other: &TimelineHistory) -> Option<Lsn> {
         let mine = std::iter::once((self.history.timeline, self.end))
             .chain(self.history.left.iter().rev().copied());
         for (timeline, end) in mine {

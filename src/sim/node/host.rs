@@ -40,7 +40,7 @@ pub(crate) struct Agent {
     pub(crate) proof: Option<WriteProof>,
     pub(crate) checkpoint: Option<Checkpoint>,
     pub(crate) following: Option<NodeId>,
-    pub(crate) looks: u64,
+    pub(crate) health_checks: u64,
     /// Goal generation, server start count and end of WAL when the standby was detached.
     pub(crate) cut: Option<(u64, u64, Lsn)>,
     /// Deadline of the self-fencing thread, by the host's clock.
@@ -133,7 +133,7 @@ pub(crate) struct Host {
     pub(crate) loose: bool,
     /// When the database was last started or promoted manually, or when an agent that could stop it
     /// last returned.
-    pub(crate) by_hand_at: Timestamp,
+    pub(crate) manual_change_at: Timestamp,
     /// The cause of the durability warning, and the LSN that standbys must acknowledge to clear it.
     pub(crate) doubt: Option<(Suspicion, Option<Lsn>)>,
     /// The synchronous set in use, the server's start count, and the end of WAL when the set took
@@ -193,7 +193,7 @@ impl Host {
             lease_end: Timestamp(0),
             resumed_at: Timestamp(0),
             loose: false,
-            by_hand_at: Timestamp(0),
+            manual_change_at: Timestamp(0),
             doubt: None,
             backing: None,
             confirming: None,
@@ -236,7 +236,7 @@ impl Host {
     /// Whether a primary that the agent opened accepts writes, with or without a lease.
     pub(crate) fn accepts_writes(&self) -> bool {
         let db = &self.db;
-        self.up && self.paused.is_none() && db.running && db.primary && !db.hung && !db.by_hand
+        self.up && self.paused.is_none() && db.running && db.primary && !db.hung && !db.is_manual
     }
 
     /// The host's clock at simulated time `now`. It keeps running during a pause, unless it was

@@ -64,10 +64,10 @@ impl World {
         self.oracle.remembers(self.now, &record.me, record.epoch);
         let armed = here.guard.and_then(|g| g.until).filter(|until| now < *until);
         // The agent takes over only a server that an agent started.
-        let taken_up = armed.filter(|_| here.db.running && !here.db.by_hand);
+        let taken_up = armed.filter(|_| here.db.running && !here.db.is_manual);
         let guarded = taken_up.is_some();
-        here.by_hand_at =
-            here.by_hand_at.max(if here.db.by_hand { self.now } else { Timestamp(0) });
+        here.manual_change_at =
+            here.manual_change_at.max(if here.db.is_manual { self.now } else { Timestamp(0) });
         let (machine, turn) = Machine::start(
             now,
             setup,
@@ -99,7 +99,7 @@ impl World {
             proof: None,
             checkpoint: None,
             following: None,
-            looks: 0,
+            health_checks: 0,
             cut: None,
             fence: None,
             withheld: None,
@@ -705,7 +705,7 @@ impl World {
             flushed: db.flushed,
             replayed: db.flushed,
             receiving_from: fresh.map(|r| names[r.from].clone()),
-            upstream_age: fresh.map(|r| world_now.since(r.heard)),
+            upstream_age: fresh.map(|r| world_now.since(r.last_seen)),
             standbys: several
                 .as_ref()
                 .map_or_else(|| standbys.collect(), |(copies, _)| copies.clone()),

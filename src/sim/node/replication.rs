@@ -2,7 +2,7 @@
 
 use super::database::{Chunk, Receiver, Sender, Waiting};
 use crate::model::{Lsn, Position, Span};
-use crate::sim::invariants::checks::Said;
+use crate::sim::invariants::checks::Reported;
 use crate::sim::net::Carries;
 use crate::sim::world::{Event, World};
 
@@ -31,7 +31,7 @@ impl World {
         db.waiting.push_back(Waiting { end, write });
         let (timeline, name) = (db.history.timeline, self.name(to));
         // A timeline opened by a manual promotion belongs to no epoch, whatever its number.
-        if !self.hosts[to].db.by_hand {
+        if !self.hosts[to].db.is_manual {
             self.oracle.wrote(self.now, name.as_str(), timeline);
         }
         self.flush(to);
@@ -121,7 +121,7 @@ impl World {
         else {
             return;
         };
-        receiver.heard = now;
+        receiver.last_seen = now;
         let first = !receiver.streaming;
         receiver.streaming = true;
         let from = receiver.from;
@@ -147,7 +147,7 @@ impl World {
             return;
         };
         sender.flushed = sender.flushed.max(flushed);
-        sender.heard = now;
+        sender.last_seen = now;
         self.confirm(to);
     }
 
@@ -166,11 +166,11 @@ impl World {
     }
 
     /// The durability that a client can expect from an acknowledgement by this host.
-    fn ack_durability(&self, host: usize) -> Said {
+    fn ack_durability(&self, host: usize) -> Reported {
         let db = &self.hosts[host].db;
         let ordered = db.sync.1 > 0 || db.wrong.names.is_some();
         let waited = ordered && !db.asynchronous;
-        Said {
+        Reported {
             waited,
             named: ordered && db.asynchronous || waited && self.is_durability_warning_pending(host),
         }
@@ -205,7 +205,7 @@ impl World {
             return;
         }
         let receiver =
-            Receiver { from, connection, tries: connection, streaming: false, heard: self.now };
+            Receiver { from, connection, tries: connection, streaming: false, last_seen: self.now };
         db.receiver = Some(receiver);
         let starts = db.starts;
         self.after(Span::millis(2), Event::Connect { host, starts, tries: connection });
@@ -275,7 +275,7 @@ impl World {
             self.confirm(to);
             return;
         }
-        let sender = Sender { sent: at.lsn, flushed: Lsn(0), heard: now, connection, told: 0 };
+        let sender = Sender { sent: at.lsn, flushed: Lsn(0), last_seen: now, connection, told: 0 };
         db.senders.insert(from, sender);
         if let Some(agent) = &mut self.hosts[to].agent {
             agent.report_due = true;
@@ -287,14 +287,14 @@ impl World {
     pub(crate) fn keep_alive(&mut self, host: usize) {
         let now = self.now;
         let Some(agent) = &mut self.hosts[host].agent else { return };
-        agent.looks += 1;
-        let says = agent.looks.is_multiple_of(CHECKS_PER_KEEPALIVE);
+        agent.health_checks += 1;
+        let says = agent.health_checks.is_multiple_of(CHECKS_PER_KEEPALIVE);
         let db = &mut self.hosts[host].db;
         if !db.running || db.hung {
             return;
         }
-        db.senders.retain(|_, s| now.since(s.heard) < STREAM_SILENCE_MAX);
-        let silent = |r: &Receiver| r.streaming && now.since(r.heard) >= STREAM_SILENCE_MAX;
+        db.senders.retain(|_, s| now.since(s.last_seen) < STREAM_SILENCE_MAX);
+        let silent = |r: &Receiver| r.streaming && now.since(r.last_seen) >= STREAM_SILENCE_MAX;
         if db.receiver.as_ref().is_some_and(silent) {
             self.stream_ended(host, Span::millis(5));
         }

@@ -8,7 +8,7 @@ use crate::lease::VoterRecord;
 use crate::model::plan::Proposal;
 use crate::model::topology::{Cluster, Role};
 use crate::model::{Incarnation, Member, NodeId, Span};
-use crate::sim::invariants::checks::Said;
+use crate::sim::invariants::checks::Reported;
 use crate::sim::world::{Event, PLANES, World};
 
 /// A wrong setting is found within this.
@@ -315,7 +315,7 @@ impl World {
     /// The current primary, or else the most recent one.
     pub(crate) fn primary(&self) -> Option<usize> {
         let writable = (0..self.hosts.len())
-            .filter(|i| self.hosts[*i].db.primary && !self.hosts[*i].db.by_hand)
+            .filter(|i| self.hosts[*i].db.primary && !self.hosts[*i].db.is_manual)
             .max_by_key(|i| self.hosts[*i].db.history.timeline);
         writable.or_else(|| {
             let last =
@@ -399,8 +399,8 @@ impl World {
             }
             Fault::MendGuard(whom) => self.on_hosts(whom, |w, h| w.hosts[h].can_guard = true),
             Fault::RestartAgent(whom) => self.on_hosts(whom, Self::restart_agent),
-            Fault::PromoteByHand(whom) => self.on_hosts(whom, Self::promote_by_hand),
-            Fault::StartByHand(whom) => self.on_hosts(whom, Self::start_by_hand),
+            Fault::PromoteByHand(whom) => self.on_hosts(whom, Self::promote_manually),
+            Fault::StartByHand(whom) => self.on_hosts(whom, Self::start_manually),
             Fault::ReplaceData(whom, with) => self.on_hosts(whom, |w, h| w.replace_data(h, *with)),
             Fault::MoveData(whom) => self.on_hosts(whom, Self::move_data_away),
             Fault::MoveVolume(whom) => self.on_hosts(whom, Self::move_volume),
@@ -428,7 +428,7 @@ impl World {
             Fault::CancelWaits => self.cancel_waits(),
             Fault::Switchover(to, accept) => {
                 let to = to.as_ref().and_then(|w| self.places(w).first().map(|i| self.name(*i)));
-                self.person_proposes(Proposal {
+                self.operator_proposes(Proposal {
                     to,
                     accept_unknown_loss: *accept,
                     ..Proposal::default()
@@ -437,48 +437,50 @@ impl World {
             Fault::Rest(whom, rests) => {
                 for host in self.hosts_of(whom) {
                     let reason = rests.then(|| "simulated".into());
-                    self.person_orders(PersonOrder::Drain { node: self.name(host), reason });
+                    self.operator_requests(PersonOrder::Drain { node: self.name(host), reason });
                 }
             }
             Fault::RestartServer(whom) => {
                 for host in self.hosts_of(whom) {
                     let (node, reason) = (self.name(host), "simulated".into());
-                    self.person_orders(PersonOrder::Restart { node, reason });
+                    self.operator_requests(PersonOrder::Restart { node, reason });
                 }
             }
             Fault::Drain(whom) => {
                 let away = self.hosts_of(whom).into_iter().map(|h| self.name(h)).collect();
-                self.person_proposes(Proposal { away, ..Proposal::default() });
+                self.operator_proposes(Proposal { away, ..Proposal::default() });
             }
-            Fault::Resume => self.person_proposes(Proposal { resume: true, ..Proposal::default() }),
+            Fault::Resume => {
+                self.operator_proposes(Proposal { resume: true, ..Proposal::default() })
+            }
             Fault::WayOut => {
                 let _ = self.operator_takes_recovery_option(0);
             }
             Fault::Failback => {
-                self.person_proposes(Proposal { failback: true, ..Proposal::default() })
+                self.operator_proposes(Proposal { failback: true, ..Proposal::default() })
             }
             Fault::Node(what, whom) => {
-                self.on_hosts(whom, |w, h| w.person_changes_voters(*what, h))
+                self.on_hosts(whom, |w, h| w.operator_changes_voters(*what, h))
             }
-            Fault::Dismiss => self.person_dismisses(),
+            Fault::Dismiss => self.operator_dismisses(),
             Fault::Hold(lasts) => {
                 let (lasts, reason) = (*lasts, "simulated".into());
-                self.person_orders(PersonOrder::Hold { lasts, reason });
+                self.operator_requests(PersonOrder::Hold { lasts, reason });
             }
             Fault::Acknowledge => {
-                self.person_orders(PersonOrder::Acknowledge { reason: "simulated".into() })
+                self.operator_requests(PersonOrder::Acknowledge { reason: "simulated".into() })
             }
             Fault::Verify => {
                 self.verify_asked_at = Some(self.now);
-                self.person_orders(PersonOrder::Verify { reason: "simulated".into() });
+                self.operator_requests(PersonOrder::Verify { reason: "simulated".into() });
             }
             Fault::Override(whom) => {
                 let gone = self.hosts_of(whom);
-                self.persons_override(&gone);
+                self.operators_override(&gone);
             }
             Fault::History(whom) => {
                 for host in self.hosts_of(whom) {
-                    self.persons_sign_history(host);
+                    self.operators_sign_history(host);
                 }
             }
             Fault::FleetSuspects(why) => {
@@ -516,8 +518,8 @@ impl World {
 
     fn thaw_agent(&mut self, host: usize) {
         self.hosts[host].frozen = false;
-        if self.hosts[host].db.by_hand {
-            self.hosts[host].by_hand_at = self.now;
+        if self.hosts[host].db.is_manual {
+            self.hosts[host].manual_change_at = self.now;
         }
         let inbox = std::mem::take(&mut self.hosts[host].inbox);
         self.wake_up(inbox);
@@ -543,8 +545,8 @@ impl World {
             here.db.wrong.stood_still(since, self.now);
         }
         here.catch_up(self.now);
-        if here.db.by_hand {
-            here.by_hand_at = self.now;
+        if here.db.is_manual {
+            here.manual_change_at = self.now;
         }
         let backlog = std::mem::take(&mut here.backlog);
         self.wake_up(backlog);
@@ -678,7 +680,7 @@ impl World {
                 db.waiting.iter().copied().filter(|w| w.end <= db.flushed && db.primary).collect();
             db.waiting.retain(|w| w.end > db.flushed);
             db.cancelled += u32::try_from(waiting.len()).unwrap_or(u32::MAX);
-            let said = Said { waited: false, named: true };
+            let said = Reported { waited: false, named: true };
             for commit in waiting {
                 self.acknowledge(host, commit, said);
                 self.tell_client(host, commit.write, true);

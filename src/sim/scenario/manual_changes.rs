@@ -57,7 +57,7 @@ impl World {
     }
 
     /// `pg_promote()`, `pg_ctl promote`: the standby takes the next timeline.
-    pub(crate) fn promote_by_hand(&mut self, host: usize) {
+    pub(crate) fn promote_manually(&mut self, host: usize) {
         let db = &self.hosts[host].db;
         if !db.running || db.hung || db.primary || !self.allows_manual_action(host) {
             return;
@@ -65,11 +65,11 @@ impl World {
         self.disconnect(host);
         let (others, k) = self.configured_sync(host);
         let here = &mut self.hosts[host];
-        here.by_hand_at = self.now;
+        here.manual_change_at = self.now;
         here.db.sync = (others, k);
         let next = here.db.history.timeline + 1;
         here.db.promote(next);
-        here.db.by_hand = true;
+        here.db.is_manual = true;
         here.keep_flushed();
         let text = format!("promoted manually: writable on timeline {next}");
         let name = self.name(host);
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// `pg_ctl start`, a unit that was left enabled: a former primary comes up writable.
-    pub(crate) fn start_by_hand(&mut self, host: usize) {
+    pub(crate) fn start_manually(&mut self, host: usize) {
         let db = &self.hosts[host].db;
         if db.running || !db.has_data || !self.allows_manual_action(host) {
             return;
@@ -85,10 +85,10 @@ impl World {
         let (others, k) = self.configured_sync(host);
         let here = &mut self.hosts[host];
         let writable = !here.db.is_standby;
-        here.by_hand_at = self.now;
+        here.manual_change_at = self.now;
         here.db.start();
         here.db.primary = writable;
-        here.db.by_hand = true;
+        here.db.is_manual = true;
         if writable {
             here.db.is_standby = false;
             here.db.sync = (others, k);
@@ -260,7 +260,7 @@ impl World {
                 self.set_wrong(host, setting, false);
             }
             let db = &self.hosts[host].db;
-            if db.has_data && db.system != SYSTEM && (!db.primary || db.by_hand) {
+            if db.has_data && db.system != SYSTEM && (!db.primary || db.is_manual) {
                 self.kill_database(host);
                 self.forget_data(host);
                 self.adapter_begins(host);

@@ -244,7 +244,7 @@ impl Driver {
             if matches!(goal, Goal::Standby { .. } | Goal::Primary { .. })
                 && self.server.exit.is_some()
             {
-                self.look().await;
+                self.inspect().await;
             }
             self.tell().await;
             self.poll_quickly();
@@ -327,7 +327,7 @@ impl Driver {
                             self.tell().await;
                             if matches!(goal, Goal::Standby { .. }) { break; }
                         }
-                        self.look().await;
+                        self.inspect().await;
                         let again = self.enforce_goal(goal).await
                             || self.restart_if_settings_too_low(goal).await
                             || self.restart_if_broken(goal).await;
@@ -355,7 +355,7 @@ impl Driver {
 
     /// Keeps polling and reporting while the goal cannot be reached.
     async fn poll_while_failing(&mut self, goal: &Goal) {
-        self.look().await;
+        self.inspect().await;
         self.fill_again();
         if matches!(goal, Goal::Standby { .. }) && self.resource.writable {
             // A writable server streams from no upstream, so it need not delay a vote even if it

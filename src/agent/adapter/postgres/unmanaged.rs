@@ -32,8 +32,8 @@ pub const BEGUN: &str = "begun";
 pub(crate) struct UnmanagedServer {
     state_dir: PathBuf,
     data_dir: PathBuf,
-    folders: Folders,
-    founder: bool,
+    directories: Folders,
+    is_bootstrap_node: bool,
     /// The server was signalled to stop.
     told: bool,
     /// The postmaster's PID. `service` is the cgroup directory of its service.
@@ -85,8 +85,8 @@ impl UnmanagedServer {
         Self {
             state_dir: state_dir.to_owned(),
             data_dir: data_dir.to_owned(),
-            folders: FolderId::of(data_dir).ok().into_iter().collect(),
-            founder: role == Role::Primary,
+            directories: FolderId::of(data_dir).ok().into_iter().collect(),
+            is_bootstrap_node: role == Role::Primary,
             told: false,
             server: None,
             service: None,
@@ -117,7 +117,7 @@ impl UnmanagedServer {
     /// Whether this server blocks the bootstrap: it is writable, and this is not the bootstrap
     /// node.
     pub(crate) fn blocks_bootstrap(&self) -> bool {
-        !self.founder && self.takes_writes()
+        !self.is_bootstrap_node && self.takes_writes()
     }
 
     /// Whether an operator has started the adoption on this node.
@@ -134,7 +134,7 @@ impl UnmanagedServer {
             self.server = server;
             self.service = server.and_then(os::processes::service_of);
         }
-        let begun = if self.founder {
+        let begun = if self.is_bootstrap_node {
             // If the cluster exists without its bootstrap node and a guard killed the server here,
             // the server was managed and the state directory was lost.
             let ended = crate::agent::fencing::guard::evidence(&self.state_dir).exists();
@@ -142,12 +142,12 @@ impl UnmanagedServer {
         } else {
             is_founded
         };
-        if !begun || !self.founder && self.takes_writes() {
+        if !begun || !self.is_bootstrap_node && self.takes_writes() {
             // If an operator stopped the server meanwhile, the agent does not restart it.
             return false;
         }
         if let Some(process) = server.and_then(Process::of)
-            && !self.founder
+            && !self.is_bootstrap_node
             && !std::mem::replace(&mut self.told, true)
         {
             tracing::info!(
@@ -156,7 +156,7 @@ impl UnmanagedServer {
             );
             os::signal(process.pid, Signal::INT);
         }
-        if server.is_some() || !os::processes_in(&self.folders).is_empty() {
+        if server.is_some() || !os::processes_in(&self.directories).is_empty() {
             self.ended = None;
             return false;
         }

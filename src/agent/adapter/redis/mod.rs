@@ -73,7 +73,7 @@ pub struct Setup {
     marker: String,
     lease: Span,
     state_dir: PathBuf,
-    ours: ManagedServer,
+    managed: ManagedServer,
 }
 
 /// The credentials for the local server and for its peers.
@@ -118,7 +118,7 @@ impl Setup {
             marker: format!("quorate:{}", agent.cluster.cluster_id),
             lease: agent.cluster.lease,
             state_dir: agent.state_dir.clone(),
-            ours,
+            managed: ours,
         })
     }
 
@@ -220,7 +220,7 @@ pub async fn run(setup: Setup, mut port: Port) {
     let saved = os::read_text(lineage_file(&setup.config)).ok();
     let lineage: Lineage =
         saved.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
-    let recorded = setup.ours.server().map(|server| server.process).filter(|p| p.still_runs());
+    let recorded = setup.managed.server().map(|server| server.process).filter(|p| p.still_runs());
     // Until it answers, a server that the last agent promoted counts as writable.
     let writable = recorded.is_some() && lineage.is_in_term();
     let resource = Resource { writable, ..Resource::default() };
@@ -345,7 +345,7 @@ impl Driver {
         if self.process.is_some() {
             return Ok(());
         }
-        if let Some(volume) = self.setup.ours.missing_volume() {
+        if let Some(volume) = self.setup.managed.missing_volume() {
             return Err(format!("{} is not mounted, so Redis is not started", volume.display()));
         }
         // A child that was saving a snapshot outlives a killed server.
@@ -355,7 +355,7 @@ impl Driver {
         let pid = server::spawn(&self.setup).map_err(|e| format!("cannot start Redis: {e}"))?;
         self.process = os::watch_exit(pid).map(|exited| (pid, exited));
         // `serve` saves the record again, and fails if it cannot.
-        let _ = self.setup.ours.note(pid);
+        let _ = self.setup.managed.note(pid);
         (self.resource.stopped, self.resource.ended) = (None, false);
         self.set_state(ResourceState::Starting);
         let until = os::now() + Span::secs(5);
@@ -380,12 +380,12 @@ impl Driver {
     fn kill(&mut self, how: &str) -> Done {
         if self.process.take().is_none()
             && self.resource.stopped.is_some()
-            && self.setup.ours.is_gone().is_some()
+            && self.setup.managed.is_gone().is_some()
         {
             return Ok(Progress::Reached);
         }
         (self.connections, self.following, self.paused) = (Connections::default(), None, false);
-        let stopped = self.setup.ours.kill(os::now() + KILL_MAX)?;
+        let stopped = self.setup.managed.kill(os::now() + KILL_MAX)?;
         let newest = self.lineage.newest_timeline();
         let evidence = StopEvidence {
             at: os::wall(),

@@ -53,7 +53,7 @@ impl Driver {
             let placed = self.lineage.place(&info).filter(|_| !info.is_primary());
             let placed = placed.ok_or("Redis has none of the cluster's data")?;
             let timeline = u32::try_from(epoch.0).map_err(|e| e.to_string())?;
-            self.setup.ours.save().map_err(|e| format!("cannot record the server: {e}"))?;
+            self.setup.managed.save().map_err(|e| format!("cannot record the server: {e}"))?;
             self.update_lineage(|lineage| lineage.open(&info, &placed, timeline))?;
             self.following = None;
             // From here it may accept writes, even if the reply is lost.

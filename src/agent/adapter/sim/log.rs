@@ -50,7 +50,7 @@ pub struct Piece {
 /// A WAL that is open for writing.
 #[derive(Debug)]
 pub struct Log {
-    folder: PathBuf,
+    directory: PathBuf,
     origin: Origin,
     writes: Vec<(Lsn, Write)>,
     file: File,
@@ -92,7 +92,7 @@ impl Log {
         };
         let (origin, writes) = read(folder).unwrap_or_else(new);
         let file = OpenOptions::new().create(true).append(true).open(folder.join(LOG))?;
-        let mut log = Self { folder: folder.to_owned(), origin, writes, file };
+        let mut log = Self { directory: folder.to_owned(), origin, writes, file };
         log.save_origin()?;
         log.rewrite()?;
         Ok(log)
@@ -108,12 +108,12 @@ impl Log {
     }
 
     fn save_origin(&self) -> std::io::Result<()> {
-        os::write_durably(&self.folder.join(STATE), &serde_json::to_string(&self.origin)?)
+        os::write_durably(&self.directory.join(STATE), &serde_json::to_string(&self.origin)?)
     }
     fn rewrite(&mut self) -> std::io::Result<()> {
         let text: String = self.writes.iter().map(line).collect();
-        os::write_durably(&self.folder.join(LOG), &text)?;
-        self.file = OpenOptions::new().append(true).open(self.folder.join(LOG))?;
+        os::write_durably(&self.directory.join(LOG), &text)?;
+        self.file = OpenOptions::new().append(true).open(self.directory.join(LOG))?;
         Ok(())
     }
 

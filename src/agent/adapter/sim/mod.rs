@@ -32,7 +32,7 @@ use crate::os;
 use database::{Answer, Request, Status};
 use log::Write;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for a command or a health check.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// How long a graceful stop waits for the standbys to catch up.
@@ -97,7 +97,7 @@ pub async fn run(
     }
 }
 
-async fn say(port: u16, request: &Request, limit: Duration) -> Result<Answer, String> {
+async fn exchange(port: u16, request: &Request, limit: Duration) -> Result<Answer, String> {
     let text = serde_json::to_string(request).map_err(|e| e.to_string())? + "\n";
     let talk = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -117,7 +117,7 @@ async fn say(port: u16, request: &Request, limit: Duration) -> Result<Answer, St
 /// Makes a real write, which waits for the standbys like any other, and returns its duration.
 async fn prove_on(port: u16) -> Result<Span, String> {
     let began = os::now();
-    match say(port, &Request::Write(PROOF), ANSWER_MAX * 5).await? {
+    match exchange(port, &Request::Write(PROOF), ANSWER_MAX * 5).await? {
         Answer::Wrote(_) => Ok(os::now().since(began)),
         other => Err(format!("the simulated database answered {other:?}")),
     }
@@ -143,12 +143,12 @@ impl Driver {
                     }
                 }
             }
-            self.look().await;
+            self.inspect().await;
             tokio::select! {
                 biased;
                 () = gone(self.exit.as_ref()) => {
                     self.stop("found dead");
-                    self.look().await;
+                    self.inspect().await;
                     if matches!(goal, Goal::Primary { .. } | Goal::Stopped(_)) {
                         std::future::pending::<()>().await;
                     }
@@ -169,7 +169,7 @@ impl Driver {
                 said = Proving::end(&mut proving) => if let Some(proof) = proving.take() {
                     proof.note(&mut self.facts, said);
                 },
-                () = tokio::time::sleep(LOOK_INTERVAL) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
@@ -339,7 +339,7 @@ impl Driver {
     }
 
     async fn order(&self, request: &Request) -> Result<Status, String> {
-        match say(self.config.port, request, ANSWER_MAX).await? {
+        match exchange(self.config.port, request, ANSWER_MAX).await? {
             Answer::Status(status) => Ok(status),
             Answer::Failed(why) => Err(format!("the simulated database: {why}")),
             other => Err(format!("the simulated database answered {other:?}")),
@@ -353,7 +353,7 @@ impl Driver {
         self.facts.state = state;
     }
 
-    async fn look(&mut self) {
+    async fn inspect(&mut self) {
         self.resource.has_data = log::has_data(&self.config.data_dir);
         (self.facts.disk_free, self.facts.disk_total) = os::disk(&self.config.data_dir);
         self.facts.check = CheckTimes::default();

@@ -18,7 +18,7 @@ const CHECKPOINT_START_MAX: Span = Span::secs(10);
 /// Rechecks the plan after the checkpoint, which may take minutes: the maintenance window may
 /// have closed, or the target may be gone. Up to here clients are unaffected.
 pub(super) fn recheck_plan(planner: &Planner<'_>, run: &mut Run, done: StepStatus) -> StepStatus {
-    let mut against = planner.moved(&run.plan);
+    let mut against = planner.plan_changes(&run.plan);
     if let Some(from) = &run.plan.from {
         let checks = planner.limits().constraints(from, run.plan.kind, run.approvals.is_empty());
         let failed = checks.into_iter().filter(|c| !c.passed);

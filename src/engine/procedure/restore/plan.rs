@@ -52,7 +52,7 @@ pub(super) fn draft_restore(
     let (is_within, is_beyond) = repository.recoverable.map_or((false, false), |(from, until)| {
         ((from..=until).contains(&wanted.to_time), wanted.to_time > until)
     });
-    let has_primary = planner.evidence().said().any(|report| report.holding.is_some());
+    let has_primary = planner.evidence().fresh_reports().any(|report| report.holding.is_some());
     let may_end_early = wanted.to_latest || is_beyond && !has_primary && !repository.has_gap;
     let accepts_end = may_end_early || is_within && wanted.timeline.is_none();
     let early = match repository.fault.as_ref().filter(|_| repository.has_gap) {
@@ -85,7 +85,7 @@ pub(super) fn draft_restore(
     {
         return Err(check.to_string());
     }
-    let valid = planner.evidence().said().filter(|report| report.data_fault.is_none());
+    let valid = planner.evidence().fresh_reports().filter(|report| report.data_fault.is_none());
     let current = valid
         .map(|report| report.resource.position.timeline)
         .max()
@@ -97,7 +97,7 @@ pub(super) fn draft_restore(
         .ok_or("the timeline is unknown; pass --timeline")?;
     let epochs = planner
         .evidence()
-        .said()
+        .fresh_reports()
         .map(|report| report.vote.epoch.max(report.vote.taken))
         .fold(planner.durable.epoch, Ord::max);
     let highest = u32::try_from(epochs.0).unwrap_or(u32::MAX).max(repository.timeline.unwrap_or(0));

@@ -173,5 +173,5 @@ impl Procedure for TrafficShift {
 
 /// Whether any agent has stored this run's shares, after which it cannot be cancelled.
 fn has_begun(planner: &Planner<'_>, run: &Run) -> bool {
-    planner.verifier().keepers(&run.plan.sets()).next().is_some()
+    planner.verifier().agents_with_shares(&run.plan.sets()).next().is_some()
 }

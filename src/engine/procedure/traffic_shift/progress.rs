@@ -34,7 +34,7 @@ pub(super) fn share_step_status(planner: &Planner<'_>, run: &Run, kind: StepKind
     }
     match kind {
         StepKind::Shift => {
-            let keepers: Vec<&NodeId> = planner.verifier().keepers(&sets).collect();
+            let keepers: Vec<&NodeId> = planner.verifier().agents_with_shares(&sets).collect();
             let (have, of) = (keepers.len(), planner.nodes.len());
             let reachable = |n: &NodeId| {
                 planner.evidence().is_reachable(n)
@@ -194,7 +194,7 @@ fn service_drained(planner: &Planner<'_>, run: &Run, leaving: &[&ShareChange]) -
         return waiting;
     }
     let sessions = |node: &NodeId| -> u32 {
-        let routes = planner.evidence().said().flat_map(|report| report.routes.values());
+        let routes = planner.evidence().fresh_reports().flat_map(|report| report.routes.values());
         routes.filter_map(|route| route.sessions.get(node)).sum()
     };
     match leaving.iter().find(|share| sessions(&share.node) > 0) {
@@ -215,7 +215,7 @@ pub(super) fn send_share_commands(
 ) {
     let sets = run.plan.sets();
     let (plan, approvals) = (&run.plan, &run.approvals);
-    let keepers: Vec<&NodeId> = runner.verifier().keepers(&sets).collect();
+    let keepers: Vec<&NodeId> = runner.verifier().agents_with_shares(&sets).collect();
     let to: Vec<(NodeId, Order)> = match kind {
         StepKind::Verify => plan
             .shares

@@ -35,14 +35,14 @@ impl Archiver {
 impl Driver {
     /// Updates the archiver status for the report, and records an event when a failure starts or
     /// ends.
-    pub(crate) async fn look_at_archiver(&mut self) {
+    pub(crate) async fn poll_archiver(&mut self) {
         let Ok(client) = self.client().await else { return };
         let Ok(archiver) = sql::archiver(client).await else { return };
         let (now, archives) = (os::now(), archiver.is_some());
         if archives {
             self.archiving
                 .timeline_gaps
-                .look(ServerEnvironment::of(&self.setup.config), &self.setup.state_dir);
+                .inspect(ServerEnvironment::of(&self.setup.config), &self.setup.state_dir);
         }
         // Time that WAL waited before the promotion does not count against this archiver.
         let mut fails = archiver.and_then(|found| {

@@ -29,7 +29,7 @@ use crate::os;
 
 /// The directory for the backlog, next to the diverged WAL. It contains a `pg_wal` with the usual
 /// layout, for archivers that look ahead.
-const FOLDER: &str = "unarchived";
+const DIRECTORY: &str = "unarchived";
 /// A link from the data directory to the backlog while the command runs, because commands expect a
 /// relative `%p` that needs no quoting. Backups and rewinds skip the contents of `pg_stat_tmp`.
 const LINK: &str = "pg_stat_tmp/quorate.unarchived";
@@ -53,7 +53,7 @@ pub(crate) struct Backlog {
     round: JoinSet<Option<String>>,
     /// The command that was last tried, and the earliest time to retry it.
     tried: (String, Timestamp),
-    said: String,
+    message: String,
 }
 
 impl Backlog {
@@ -115,8 +115,8 @@ fn set_aside(data_dir: &Path, aside: &Path, name: &str, needed: bool) -> io::Res
 /// The directory and name of each file that is set aside and not archived yet, oldest first.
 fn owed(state_dir: &Path, data_dir: &Path) -> Vec<(PathBuf, String)> {
     let mut owed = vec![];
-    for forks in diverged_wal::folders(state_dir, data_dir) {
-        let aside = forks.join(FOLDER);
+    for forks in diverged_wal::directories(state_dir, data_dir) {
+        let aside = forks.join(DIRECTORY);
         // An operator may have archived and removed a file manually.
         let names = files::unarchived(&aside).into_iter().filter(|n| log(&aside, n).exists());
         owed.extend(names.map(|name| (aside.clone(), name)));
@@ -171,7 +171,8 @@ impl Driver {
                 names[0]
             ));
         }
-        let (began, places) = (os::now(), diverged_wal::folders(&self.setup.state_dir, &data_dir));
+        let (began, places) =
+            (os::now(), diverged_wal::directories(&self.setup.state_dir, &data_dir));
         for name in &names {
             if os::now().since(began) > ASIDE_MAX {
                 return failed(format!(
@@ -182,11 +183,11 @@ impl Driver {
             // archived.
             let old = files::begins(name, size).is_some_and(|at| at + size + KEPT_ANYWAY <= redo.0);
             let moved =
-                |forks: &PathBuf| set_aside(&data_dir, &forks.join(FOLDER), name, false).is_ok();
+                |forks: &PathBuf| set_aside(&data_dir, &forks.join(DIRECTORY), name, false).is_ok();
             if !(old && places.iter().any(moved)) {
                 set_aside(
                     &data_dir,
-                    &self.fork_folder(size + DIVERGED_WAL_RESERVE)?.join(FOLDER),
+                    &self.diverged_wal_directory(size + DIVERGED_WAL_RESERVE)?.join(DIRECTORY),
                     name,
                     true,
                 )?;
@@ -207,15 +208,15 @@ impl Driver {
 
     /// Updates the backlog status and starts a round if one is due. Called periodically while the
     /// server runs.
-    pub(crate) async fn mind_backlog(&mut self) {
+    pub(crate) async fn update_backlog(&mut self) {
         if let Some(ended) = self.archiving.backlog.round.try_join_next() {
-            self.archiving.backlog.said = ended.ok().flatten().unwrap_or_default();
+            self.archiving.backlog.message = ended.ok().flatten().unwrap_or_default();
         }
         let owed = owed(&self.setup.state_dir, &self.setup.config.data_dir);
         self.archiving.backlog.owed = owed.first().map(|(aside, name)| Owed {
             files: owed.len(),
             first: log(aside, name).display().to_string(),
-            said: self.archiving.backlog.said.clone(),
+            said: self.archiving.backlog.message.clone(),
         });
         if owed.is_empty() {
             return;
@@ -235,7 +236,7 @@ impl Driver {
         // A command that finds the file by name alone might report success without archiving
         // anything.
         if !command.contains("%p") {
-            backlog.said = "no archive_command with %p is in effect on this node".into();
+            backlog.message = "no archive_command with %p is in effect on this node".into();
         } else if backlog.round.is_empty() && now >= backlog.tried.1 {
             backlog.tried = (command.clone(), now + PAUSE);
             backlog.round.spawn(round(self.setup.clone(), command, owed));
@@ -304,7 +305,7 @@ mod tests {
     #[test]
     fn wal_that_the_server_needs_is_kept_and_not_queued_twice() {
         let top = tempfile::tempdir().unwrap();
-        let (data, aside) = (top.path().join("data"), top.path().join("forks").join(FOLDER));
+        let (data, aside) = (top.path().join("data"), top.path().join("forks").join(DIRECTORY));
         std::fs::create_dir_all(log(&data, "archive_status")).unwrap();
         for (name, needed) in [("1", false), ("2", true)] {
             std::fs::write(log(&data, name), name).unwrap();

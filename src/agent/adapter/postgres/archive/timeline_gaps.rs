@@ -35,7 +35,7 @@ pub(crate) struct TimelineGaps {
 impl TimelineGaps {
     /// Called on a primary that archives. Checks the skipped timelines in a separate thread, and
     /// submits the first missing history file for archiving.
-    pub(crate) fn look(&mut self, server: ServerEnvironment, state_dir: &Path) {
+    pub(crate) fn inspect(&mut self, server: ServerEnvironment, state_dir: &Path) {
         let data_dir = &server.data_dir;
         if self.asks.as_ref().is_some_and(|asks| !asks.is_finished()) {
             return;
@@ -115,7 +115,7 @@ mod tests {
         std::fs::write(status.join("00000004.history.done"), "").unwrap();
         let offered = |numbers: &mut TimelineGaps| {
             numbers.again = None;
-            numbers.look(server.clone(), &state);
+            numbers.inspect(server.clone(), &state);
             numbers.asks.take().unwrap().join().unwrap();
             let entries = std::fs::read_dir(&status).unwrap().flatten();
             let mut names: Vec<String> =
@@ -133,16 +133,16 @@ mod tests {
         std::fs::write(store.join("00000004.history"), "").unwrap();
         let both = ["00000002.history.ready", "00000004.history.ready"];
         assert_eq!(offered(&mut numbers), both);
-        numbers.look(server.clone(), &state);
+        numbers.inspect(server.clone(), &state);
         assert!(numbers.asks.is_none(), "it was asked a moment ago");
         std::fs::write(store.join("00000002.history"), "").unwrap();
         assert_eq!(offered(&mut numbers), both);
         numbers.again = None;
-        numbers.look(server.clone(), &state);
+        numbers.inspect(server.clone(), &state);
         assert!(numbers.asks.is_none() && !numbers.mute, "all are there");
         archive::Archive::default().save(&state).unwrap();
         numbers.known.lock().unwrap().clear();
-        numbers.look(server.clone(), &state);
+        numbers.inspect(server.clone(), &state);
         assert!(numbers.asks.is_none() && numbers.mute, "the archive cannot be queried");
     }
 }

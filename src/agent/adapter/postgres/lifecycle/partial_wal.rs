@@ -73,7 +73,7 @@ mod tests {
 
     /// A data directory whose timeline 2 ends where timeline 3 would begin. Its control file points
     /// at the first record of segment 2.
-    fn folder() -> (tempfile::TempDir, Vec<u8>, Lsn) {
+    fn directory() -> (tempfile::TempDir, Vec<u8>, Lsn) {
         let dir = tempfile::tempdir().unwrap();
         let (bytes, ends) = log(&[100, 9_000, 300, 20_000]);
         let left = Lsn(*ends.last().unwrap());
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn a_timeline_with_a_partial_first_segment_hides_no_wal() {
-        let (dir, bytes, left) = folder();
+        let (dir, bytes, left) = directory();
         opened(dir.path(), left);
         let into = usize::try_from(left.0).unwrap() - 2 * SIZE;
         let mut some = bytes.clone();
@@ -121,7 +121,7 @@ mod tests {
     /// PostgreSQL creates the segment before it writes the history file (`StartupXLOG`).
     #[test]
     fn a_timeline_that_was_never_opened_is_ignored() {
-        let (dir, bytes, left) = folder();
+        let (dir, bytes, left) = directory();
         std::fs::write(dir.path().join(FIRST), &bytes).unwrap();
         let placeholder = "# quorate: nothing was ever written in epoch 3\n";
         std::fs::write(dir.path().join("pg_wal/00000003.history"), placeholder).unwrap();

@@ -23,7 +23,7 @@ const SUPPORTED: std::ops::RangeInclusive<u32> = 13..=18;
 /// PostgreSQL's programs, all of one installation.
 #[derive(Clone, Debug)]
 pub struct Programs {
-    folder: PathBuf,
+    directory: PathBuf,
     mark: Option<PathBuf>,
     /// The environment of the server that the programs work on.
     surroundings: Option<ServerEnvironment>,
@@ -111,7 +111,7 @@ impl Programs {
                         tracing::warn!(
                             "{passed}; using {} in {}",
                             found.version,
-                            found.folder.display()
+                            found.directory.display()
                         );
                     }
                     return Ok(found);
@@ -155,7 +155,7 @@ impl Programs {
         let version = version_in(&said)?.to_owned();
         let major = version.split('.').next()?.parse().ok()?;
         Some(if SUPPORTED.contains(&major) {
-            Ok(Self { folder, mark: None, surroundings: None, major, version })
+            Ok(Self { directory: folder, mark: None, surroundings: None, major, version })
         } else {
             Err(ProgramError::Unsupported { found: said, folder: folder.display().to_string() })
         })
@@ -172,7 +172,7 @@ impl Programs {
 
     /// The path of one program.
     pub fn path(&self, program: &str) -> PathBuf {
-        self.folder.join(program)
+        self.directory.join(program)
     }
 
     /// Tags started programs with the agent's state directory, so they can be found even after the
@@ -342,7 +342,7 @@ mod tests {
 
     fn of(state: &str) -> Programs {
         let programs = Programs {
-            folder: "/bin".into(),
+            directory: "/bin".into(),
             mark: None,
             surroundings: None,
             major: 15,

@@ -46,7 +46,7 @@ impl Driver {
         let expected = settings::sync_setting(sync);
         let mut waited_for = None;
         let found = self.sync_in_force().await?;
-        self.mind_taken_up(&found).await;
+        self.check_commits_wait(&found).await;
         if !recovery {
             // An earlier reload may have failed, leaving the old set in effect.
             self.downstream.unproved_set |= found != expected;
@@ -158,7 +158,7 @@ impl Driver {
         }
         self.note_primary(&look);
         if recovery {
-            self.mind_promoted(&look);
+            self.check_after_promotion(&look);
         }
         self.resource.history = Some(history);
         self.checks.liveness.expect_writes(true);
@@ -199,7 +199,7 @@ impl Driver {
         let mut since = None;
         let began = os::now();
         loop {
-            self.look().await;
+            self.inspect().await;
             self.tell().await;
             if !self.adopt() {
                 return failed("the server exited while the synchronous set was being changed");

@@ -370,7 +370,7 @@ impl Driver {
                     self.archive_is_quiet();
                     if self.server.recovering.is_none() {
                         // This node may claim an epoch before the first poll.
-                        self.mind_sessions(&look).await;
+                        self.track_sessions(&look).await;
                     }
                     return Ok(());
                 }

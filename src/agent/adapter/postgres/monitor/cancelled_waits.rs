@@ -24,17 +24,17 @@ pub struct Confirmed {
 /// before the first and after the second, no standby released it.
 #[derive(Debug, Default)]
 pub struct Sampled {
-    looks: VecDeque<(Confirmed, Vec<i32>)>,
+    samples: VecDeque<(Confirmed, Vec<i32>)>,
 }
 
 impl Sampled {
     /// Adds one sample and returns the number of waits that it proves were cancelled.
     pub fn see(&mut self, confirmed: Confirmed, waiters: Vec<i32>) -> u32 {
-        self.looks.push_back((confirmed, waiters));
-        if self.looks.len() > 3 {
-            self.looks.pop_front();
+        self.samples.push_back((confirmed, waiters));
+        if self.samples.len() > 3 {
+            self.samples.pop_front();
         }
-        let [first, second, third] = self.looks.make_contiguous() else { return 0 };
+        let [first, second, third] = self.samples.make_contiguous() else { return 0 };
         if first.0 != third.0 || first.0 != second.0 {
             return 0;
         }

@@ -103,10 +103,10 @@ impl Events {
 #[derive(Debug, Default)]
 pub(crate) struct PollSchedule {
     seen: FileState,
-    looked: Option<tokio::time::Instant>,
+    polled_at: Option<tokio::time::Instant>,
     at: Lsn,
     new_until: Timestamp,
-    calm: bool,
+    steady: bool,
     /// Recent WAL bytes that write checks do not account for, and when that was computed.
     stir: (u64, Timestamp),
     /// When the WAL position last changed.
@@ -119,14 +119,14 @@ pub(crate) struct PollSchedule {
     /// The postmaster was running or in disk wait at the previous poll.
     busy_before: bool,
     /// The postmaster was waiting for connections.
-    at_its_door: bool,
+    was_accepting: bool,
     events: Option<Events>,
 }
 
 impl PollSchedule {
     /// Switches to fast polling after a change.
     fn start_fast_polling(&mut self, now: Timestamp) {
-        (self.new_until, self.calm) = (now + FAST_POLL_DURATION, false);
+        (self.new_until, self.steady) = (now + FAST_POLL_DURATION, false);
     }
 
     /// Whether the files changed since the last call.
@@ -168,10 +168,10 @@ impl PollSchedule {
     }
 
     /// Records a poll. `quiet`: nothing about the server calls for another poll soon.
-    fn looked(&mut self, now: Timestamp, at: Lsn, quiet: bool) {
+    fn record_poll(&mut self, now: Timestamp, at: Lsn, quiet: bool) {
         let moved = at.0.abs_diff(self.at.0);
         self.at = at;
-        self.calm = quiet && moved < WORK_BYTES && now >= self.new_until;
+        self.steady = quiet && moved < WORK_BYTES && now >= self.new_until;
     }
 
     /// Whether the postmaster's process state calls for a connection check. It normally sleeps, so
@@ -202,9 +202,9 @@ fn files(setup: &Setup) -> [PathBuf; 3] {
 impl Driver {
     /// Waits until the next poll is due.
     pub(crate) async fn until_due(&self) {
-        let events = self.checks.schedule.events.as_ref().filter(|_| self.checks.schedule.calm);
+        let events = self.checks.schedule.events.as_ref().filter(|_| self.checks.schedule.steady);
         if let Some((events, looked)) =
-            events.zip(self.checks.schedule.looked).filter(|_| self.rest.is_on())
+            events.zip(self.checks.schedule.polled_at).filter(|_| self.rest.is_on())
         {
             let missed =
                 looked + self.checks.schedule.idle_interval_max(self.setup.write_checks).std();
@@ -220,7 +220,7 @@ impl Driver {
         let calm = self.setup.write_checks.usual.min(STEADY_INTERVAL_MAX).std();
         let pause = if events.is_some() { calm } else { POLL_INTERVAL };
         let due =
-            self.checks.schedule.looked.map_or_else(tokio::time::Instant::now, |at| at + pause);
+            self.checks.schedule.polled_at.map_or_else(tokio::time::Instant::now, |at| at + pause);
         let news = async {
             let Some(events) = events else { return std::future::pending().await };
             while self.file_state() == self.checks.schedule.seen {
@@ -249,11 +249,12 @@ impl Driver {
         let glance = self.file_state();
         self.checks.schedule.files_changed(os::now(), glance);
         let pid = self.server.exit.as_ref().map(|(pid, _)| *pid);
-        self.checks.schedule.at_its_door = pid.is_some_and(processes::waits_for_callers);
-        let state = pid.filter(|_| !self.checks.schedule.at_its_door).and_then(processes::state_of);
+        self.checks.schedule.was_accepting = pid.is_some_and(processes::waits_for_callers);
+        let state =
+            pid.filter(|_| !self.checks.schedule.was_accepting).and_then(processes::state_of);
         let odd = self.checks.schedule.needs_connection_check(state);
-        self.checks.liveness.calm(self.checks.schedule.calm && !odd);
-        self.checks.schedule.looked = Some(tokio::time::Instant::now());
+        self.checks.liveness.set_steady(self.checks.schedule.steady && !odd);
+        self.checks.schedule.polled_at = Some(tokio::time::Instant::now());
     }
 
     /// Starts watching the server's files.
@@ -264,7 +265,7 @@ impl Driver {
     /// Switches to fast polling after a goal was reached or failed.
     pub(crate) fn poll_quickly(&mut self) {
         self.checks.schedule.start_fast_polling(os::now());
-        self.checks.liveness.calm(false);
+        self.checks.liveness.set_steady(false);
     }
 
     /// Chooses the polling pace after a poll, once the goal has been reached.
@@ -286,10 +287,10 @@ impl Driver {
             && self.is_unhindered();
         let (now, at) = (os::now(), self.facts.position.lsn);
         let idle = self.checks.schedule.has_checks_only(now, at, self.setup.write_checks);
-        self.checks.schedule.looked(now, at, quiet);
+        self.checks.schedule.record_poll(now, at, quiet);
         let rests = idle
-            && self.checks.schedule.calm
-            && self.checks.schedule.at_its_door
+            && self.checks.schedule.steady
+            && self.checks.schedule.was_accepting
             && self.has_no_open_problems();
         let (events, data_dir) =
             (self.checks.schedule.events.as_mut(), &self.setup.config.data_dir);
@@ -308,17 +309,17 @@ mod tests {
     #[test]
     fn a_server_is_steady_after_a_period_without_changes() {
         let mut pace = PollSchedule::default();
-        pace.looked(at(0), Lsn(7_000), true);
-        assert!(!pace.calm, "it came from nowhere: as good as at work");
-        pace.looked(at(100), Lsn(7_100), true);
-        assert!(pace.calm);
+        pace.record_poll(at(0), Lsn(7_000), true);
+        assert!(!pace.steady, "it came from nowhere: as good as at work");
+        pace.record_poll(at(100), Lsn(7_100), true);
+        assert!(pace.steady);
         let promoted = FileState { production: true, ..FileState::default() };
-        assert!(!pace.files_changed(at(200), FileState::default()) && pace.calm);
-        assert!(pace.files_changed(at(200), promoted.clone()) && !pace.calm);
+        assert!(!pace.files_changed(at(200), FileState::default()) && pace.steady);
+        assert!(pace.files_changed(at(200), promoted.clone()) && !pace.steady);
         for (ms, calm) in [(300, false), (2_000, false), (3_100, false), (3_200, true)] {
             assert!(!pace.files_changed(at(ms), promoted.clone()));
-            pace.looked(at(ms), Lsn(7_100), true);
-            assert_eq!(pace.calm, calm, "what follows comes later: {ms}");
+            pace.record_poll(at(ms), Lsn(7_100), true);
+            assert_eq!(pace.steady, calm, "what follows comes later: {ms}");
         }
     }
 
@@ -326,9 +327,9 @@ mod tests {
     fn a_busy_or_unhealthy_server_is_polled_every_time() {
         for (moved, quiet, calm) in [(200, true, true), (5_000, true, false), (0, false, false)] {
             let mut pace = PollSchedule::default();
-            pace.looked(at(0), Lsn(9_000), true);
-            pace.looked(at(100), Lsn(9_000 + moved), quiet);
-            assert_eq!(pace.calm, calm, "{moved} bytes, quiet {quiet}");
+            pace.record_poll(at(0), Lsn(9_000), true);
+            pace.record_poll(at(100), Lsn(9_000 + moved), quiet);
+            assert_eq!(pace.steady, calm, "{moved} bytes, quiet {quiet}");
         }
     }
 
@@ -340,7 +341,7 @@ mod tests {
                 now += pause;
                 let end = Lsn(pace.at.0 + bytes);
                 rests = pace.has_checks_only(at(now), end, WriteChecks::for_lease(Span::secs(5)));
-                pace.looked(at(now), end, true);
+                pace.record_poll(at(now), end, true);
             }
             rests
         };
@@ -360,14 +361,14 @@ mod tests {
             [(2_000, 100, 2_500), (2_200, 200, 1_000), (2_400, 200, 1_000), (3_420, 200, 2_500)];
         for (ms, end, next) in looks {
             pace.has_checks_only(at(ms), Lsn(end), checks);
-            pace.looked(at(ms), Lsn(end), true);
+            pace.record_poll(at(ms), Lsn(end), true);
             assert_eq!(pace.idle_interval_max(checks), Span::millis(next), "at {ms}");
         }
         let checked = (4_080..12_000).step_by(2_040).zip((300..).step_by(100));
         let mut looked = 0;
         for (ms, end) in checked {
             pace.has_checks_only(at(ms), Lsn(end), checks);
-            pace.looked(at(ms), Lsn(end), true);
+            pace.record_poll(at(ms), Lsn(end), true);
             let again = ms + pace.idle_interval_max(checks).as_millis() + 20;
             if again < ms + 2_040 {
                 pace.has_checks_only(at(again), Lsn(end), checks);

@@ -37,7 +37,7 @@ pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Re
     tokio::spawn(async move {
         while !out.is_closed() {
             let began = tokio::time::Instant::now();
-            match look(&config).await {
+            match inspect(&config).await {
                 Ok(found) => {
                     let most = if found.missing.is_empty() { IDLE_FACTOR } else { 1 };
                     out.send_replace(found);
@@ -50,7 +50,7 @@ pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Re
     found
 }
 
-async fn look(config: &PostgresConfig) -> Result<Libraries, LookError> {
+async fn inspect(config: &PostgresConfig) -> Result<Libraries, LookError> {
     let session = Session::connect(config).await?;
     let asked = "SELECT (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'), \
         current_setting('dynamic_library_path'), current_setting('shared_preload_libraries')";

@@ -179,7 +179,7 @@ pub(crate) struct LivenessMonitor {
     since: Option<Timestamp>,
     /// When the driver's last successful connection attempt began.
     let_in: Option<Timestamp>,
-    calm: Arc<SteadyFlag>,
+    steady: Arc<SteadyFlag>,
 }
 
 /// Whether the server is steady, with a notification when that ends.
@@ -207,8 +207,8 @@ impl LivenessMonitor {
         let writes = Arc::new(AtomicBool::new(false));
         self.writes = Arc::clone(&writes);
         self.signs = Some(signs);
-        self.calm = Arc::default();
-        let (config, calm) = (config.clone(), Arc::clone(&self.calm));
+        self.steady = Arc::default();
+        let (config, calm) = (config.clone(), Arc::clone(&self.steady));
         self.task = Some(tokio::spawn(async move {
             let mut doors = Probes {
                 session: None,
@@ -244,9 +244,9 @@ impl LivenessMonitor {
     }
 
     /// Sets whether the server is steady. A server that stops being steady is probed immediately.
-    pub(crate) fn calm(&self, calm: bool) {
-        if self.calm.is.swap(calm, Ordering::Relaxed) && !calm {
-            self.calm.over.notify_one();
+    pub(crate) fn set_steady(&self, calm: bool) {
+        if self.steady.is.swap(calm, Ordering::Relaxed) && !calm {
+            self.steady.over.notify_one();
         }
     }
 

@@ -117,12 +117,12 @@ impl Driver {
         }
     }
 
-    pub(crate) async fn look(&mut self) {
+    pub(crate) async fn inspect(&mut self) {
         if self.server.exit.is_none() {
             return;
         }
         let started = os::now();
-        let look = self.look_now().await;
+        let look = self.poll_now().await;
         let took = os::now().since(started);
         self.facts.check =
             CheckTimes { live: look.is_ok().then_some(took), ..CheckTimes::default() };
@@ -139,14 +139,14 @@ impl Driver {
                 self.note_standby(&look, look.exhausted || received);
                 self.resource.writable = false;
                 self.server.recovering = self.server.exit.as_ref().map(|(pid, _)| *pid);
-                self.mind_standby(&look).await;
+                self.check_standby(&look).await;
             }
             Ok(Look::Primary(look)) => {
                 self.checks.schedule.note_loaded(started, look.loaded);
                 self.note_primary(&look);
                 self.facts.check.ready = Some(took);
                 self.facts.check.deep = self.write_latency();
-                self.mind_primary(&look).await;
+                self.check_primary(&look).await;
             }
             // The server responds, so it is not hung. Keep the last state until it accepts
             // connections again.
@@ -184,12 +184,12 @@ impl Driver {
         }
         if failed {
             self.detect_writable_from_control_file(admits);
-            self.mind_unseen();
+            self.warn_if_unmonitored();
         }
         self.apply_liveness();
     }
 
-    async fn look_now(&mut self) -> Result<Look, LookError> {
+    async fn poll_now(&mut self) -> Result<Look, LookError> {
         sql::look(self.client().await?).await
     }
 

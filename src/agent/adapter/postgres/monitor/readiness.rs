@@ -288,7 +288,7 @@ impl Driver {
         }
         let (config, peers) = (self.setup.config.clone(), self.setup.default_sync.len());
         if let Ok(client) = self.client().await
-            && let Ok(awaiting) = pending::look(client, &config, major, peers).await
+            && let Ok(awaiting) = pending::inspect(client, &config, major, peers).await
         {
             self.settings.pending = awaiting;
         }
@@ -309,8 +309,8 @@ impl Driver {
             self.settings.missing_database =
                 if rows.is_empty() { config.database } else { String::new() };
         }
-        self.mind_backlog().await;
-        self.data.diverged_bytes = self.prune_forks();
+        self.update_backlog().await;
+        self.data.diverged_bytes = self.prune_diverged_wal();
         self.report_overridden_settings().await;
         // The recorded collation version is replicated, so maintenance on the primary changes the
         // result here.
@@ -327,7 +327,7 @@ impl Driver {
         {
             self.settings.monitor.read_only = databases;
         }
-        self.look_at_archiver().await;
+        self.poll_archiver().await;
     }
 
     /// PostgreSQL's server and replication certificates. Connections that verify them fail once

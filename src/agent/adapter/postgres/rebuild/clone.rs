@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::sync::watch;
 
-use super::destinations::{Destinations, INSIDE, SPACES, has_room, spaces};
+use super::destinations::{Destinations, INSIDE, SPACES, has_space, spaces};
 use super::unfinished::{self, Exchange, Unfinished};
 use super::{configuration, destinations};
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::control_file;
@@ -79,10 +79,10 @@ impl Driver {
         let theirs =
             spaces(&said).ok_or_else(|| Failed(format!("{} answered {said:?}", upstream.node)))?;
         let mut places = destinations::places(&data_dir, &theirs)?;
-        let folders = places.folders(&data_dir);
+        let folders = places.directories(&data_dir);
         nothing_mounted(&folders)?;
         sweep(&folders)?;
-        has_room(&data_dir, &places, &theirs)?;
+        has_space(&data_dir, &places, &theirs)?;
         let disks = Disks::of(&folders)?;
         let Some(source) = self.conninfo(&upstream.node, rebuild::TOOL) else {
             return failed("no route to the upstream is configured");
@@ -124,7 +124,7 @@ impl Driver {
         }
         let stays = places.wal.iter().map(|_| "pg_wal".to_owned()).collect();
         let copy = control_file(&data_dir.join(NEXT));
-        let folders = places.folders(&data_dir);
+        let folders = places.directories(&data_dir);
         let exchange = Exchange { out: true, copy, folders, stays };
         unfinished::write(&self.setup, &Unfinished::Exchange(exchange.clone()))?;
         self.exchange(exchange)?;
@@ -223,7 +223,7 @@ impl Driver {
             return;
         }
         let shown = (self.facts.state.clone(), self.facts.since);
-        self.look().await;
+        self.inspect().await;
         if self.resource.writable {
             self.stop_rogue_primary(
                 "the server accepted writes without a lease (promoted manually during a rebuild)",

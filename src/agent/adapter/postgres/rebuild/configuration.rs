@@ -23,7 +23,7 @@ const FILES: [&str; 6] = [
 /// The directives that include other files.
 const INCLUDES: [&str; 3] = ["include", "include_if_exists", "include_dir"];
 
-fn folder(state_dir: &Path) -> PathBuf {
+fn directory(state_dir: &Path) -> PathBuf {
     state_dir.join("configuration")
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn keep(
     state_dir: &Path,
     cut_short: bool,
 ) -> io::Result<()> {
-    let folder = folder(state_dir);
+    let folder = directory(state_dir);
     if folder.exists() {
         if cut_short {
             return Ok(());
@@ -187,7 +187,7 @@ pub(crate) fn keep(
 /// # Errors
 /// On an I/O error.
 pub(crate) fn put_back(data_dir: &Path, state_dir: &Path) -> io::Result<()> {
-    let folder = folder(state_dir);
+    let folder = directory(state_dir);
     if !folder.exists() {
         return Ok(());
     }
@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(fs::read_link(data.join("pg_hba.conf")).unwrap(), Path::new("/etc/hba"));
         // The node had no pg_ident.conf of its own.
         assert_eq!(fs::read_to_string(data.join("pg_ident.conf")).unwrap(), "the upstream's\n");
-        assert!(!folder(&state).exists());
+        assert!(!directory(&state).exists());
     }
 
     #[test]

@@ -88,7 +88,7 @@ impl Home {
 
 impl Destinations {
     /// The directories that each stage their own part of the clone, the data directory first.
-    pub(crate) fn folders(&self, data_dir: &Path) -> Vec<PathBuf> {
+    pub(crate) fn directories(&self, data_dir: &Path) -> Vec<PathBuf> {
         let spaces = self.spaces.values().filter(|home| home.inside.is_none());
         let spaces = spaces.map(|home| home.own.clone());
         std::iter::once(data_dir.to_owned()).chain(self.wal.clone()).chain(spaces).collect()
@@ -207,7 +207,7 @@ fn of_another_server(data_dir: &Path, folder: &Path) -> bool {
 
 /// Checks, before anything is copied, that each disk has space for the clone in addition to the old
 /// data.
-pub(crate) fn has_room(data_dir: &Path, places: &Destinations, theirs: &[Space]) -> Done {
+pub(crate) fn has_space(data_dir: &Path, places: &Destinations, theirs: &[Space]) -> Done {
     let mut needed: BTreeMap<u64, (u64, PathBuf)> = BTreeMap::new();
     for space in theirs {
         let home = places.spaces.get(&space.oid).filter(|home| home.inside.is_none());
@@ -271,7 +271,7 @@ pub(crate) mod tests {
             assert!(data.join(NEXT).join("fast/space/PG_15").exists());
             std::fs::remove_dir_all(data.join(NEXT)).unwrap();
             let places = Destinations { wal: None, spaces: [("1".to_owned(), home)].into() };
-            assert_eq!(places.folders(&data), [data.as_path()]);
+            assert_eq!(places.directories(&data), [data.as_path()]);
         }
     }
 

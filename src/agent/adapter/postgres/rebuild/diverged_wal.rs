@@ -13,7 +13,7 @@ use crate::model::{Lsn, Position, Span, TimelineHistory, WallTime};
 use crate::os;
 
 /// The bytes that must remain free after saving diverged WAL.
-const FORK_RESERVE: u64 = 64 << 20;
+const FREE_SPACE_RESERVE: u64 = 64 << 20;
 
 /// Diverged WAL is kept at least this long, so that an operator can inspect it.
 const KEPT_MIN: Span = Span::secs(7 * 86_400);
@@ -43,9 +43,9 @@ pub struct Fork {
 /// If a directory exists but cannot be read.
 pub fn all(state_dir: &Path, data_dir: &Path) -> std::io::Result<Vec<Fork>> {
     let mut forks = vec![];
-    for place in folders(state_dir, data_dir).into_iter().chain(older(data_dir)) {
+    for place in directories(state_dir, data_dir).into_iter().chain(older(data_dir)) {
         match std::fs::read_dir(&place) {
-            Ok(entries) => forks.extend(entries.flatten().filter_map(|e| look(&e.path()))),
+            Ok(entries) => forks.extend(entries.flatten().filter_map(|e| inspect(&e.path()))),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             Err(e) => {
                 return Err(std::io::Error::new(e.kind(), format!("{}: {e}", place.display())));
@@ -57,7 +57,7 @@ pub fn all(state_dir: &Path, data_dir: &Path) -> std::io::Result<Vec<Fork>> {
 }
 
 /// The directories for diverged WAL. The first is used if it has enough free space.
-pub(crate) fn folders(state_dir: &Path, data_dir: &Path) -> [PathBuf; 2] {
+pub(crate) fn directories(state_dir: &Path, data_dir: &Path) -> [PathBuf; 2] {
     [state_dir.join("forks"), data_dir.with_added_extension("forks")]
 }
 
@@ -67,7 +67,7 @@ fn older(data_dir: &Path) -> Option<PathBuf> {
     (older != data_dir.with_added_extension("forks")).then_some(older)
 }
 
-fn look(folder: &Path) -> Option<Fork> {
+fn inspect(folder: &Path) -> Option<Fork> {
     let name = folder.file_name()?.to_str()?;
     let (timeline, from) = begins(name)?;
     let files = std::fs::read_dir(folder).ok()?.flatten().filter_map(|e| e.metadata().ok());
@@ -111,7 +111,7 @@ fn surplus(forks: &[Fork], limit: u64, now: WallTime) -> &[Fork] {
 impl Driver {
     /// Returns the total size of the saved WAL, in bytes. If it exceeds the limit, removes at most
     /// one copy in each call.
-    pub(crate) fn prune_forks(&mut self) -> u64 {
+    pub(crate) fn prune_diverged_wal(&mut self) -> u64 {
         let config = &self.setup.config;
         let forks = all(&self.setup.state_dir, &config.data_dir).unwrap_or_default();
         let limit = config.forks_max_mb.saturating_mul(1 << 20);
@@ -137,14 +137,18 @@ impl Driver {
 
     /// Saves the WAL of each local timeline from the point where it diverges from `history`. A
     /// timeline that is not in `history` is saved whole.
-    pub(crate) fn keep_fork(&mut self, history: &TimelineHistory, control: &Control) -> Done {
+    pub(crate) fn save_diverged_wal(
+        &mut self,
+        history: &TimelineHistory,
+        control: &Control,
+    ) -> Done {
         let data_dir = &self.setup.config.data_dir.clone();
         for timeline in files::timelines(data_dir).into_iter().filter(|t| *t != history.timeline) {
             let began = || self.resource.data.line.as_ref().and_then(|own| own.began_at(timeline));
             let from = history.left_at(timeline).or_else(began).unwrap_or(Lsn(0));
             let segment_bytes = control.segment_bytes;
             let bytes = bytes_of(data_dir, timeline, from, segment_bytes);
-            let into = self.fork_folder(bytes)?;
+            let into = self.diverged_wal_directory(bytes)?;
             let (folder, count) = keep(data_dir, &into, timeline, from, segment_bytes)?;
             tracing::warn!(
                 "saved {count} WAL segments of timeline {timeline}, starting at {from}, in {}",
@@ -193,21 +197,21 @@ impl Driver {
 
     /// Chooses the directory for `log` bytes of diverged WAL: in the state directory if that leaves
     /// space for the voter's state, and otherwise next to the data directory.
-    pub(crate) fn fork_folder(&self, log: u64) -> Result<PathBuf, Failed> {
+    pub(crate) fn diverged_wal_directory(&self, log: u64) -> Result<PathBuf, Failed> {
         let data_dir = &self.setup.config.data_dir;
-        let [own, beside] = folders(&self.setup.state_dir, data_dir);
-        let has_room = |folder: &Path| os::disk(folder).0 > log + FORK_RESERVE;
+        let [own, beside] = directories(&self.setup.state_dir, data_dir);
+        let has_space = |folder: &Path| os::disk(folder).0 > log + FREE_SPACE_RESERVE;
         let (state, parent) = (&self.setup.state_dir, beside.parent().unwrap_or(data_dir));
-        if has_room(state) {
+        if has_space(state) {
             return Ok(own);
         }
-        if has_room(parent) {
+        if has_space(parent) {
             return Ok(beside);
         }
         failed(format!(
             "local WAL must be saved before this node can follow: {} MiB are needed in {} or {}: \
              free disk space there",
-            (log + FORK_RESERVE) >> 20,
+            (log + FREE_SPACE_RESERVE) >> 20,
             state.display(),
             parent.display()
         ))
@@ -215,11 +219,12 @@ impl Driver {
 
     /// Saves the WAL of a rogue primary's timeline, which a rebuild would erase although its number
     /// also appears in the cluster's history.
-    pub(crate) fn keep_stray(&mut self, control: &Control) -> Done {
+    pub(crate) fn save_rogue_wal(&mut self, control: &Control) -> Done {
         let Some(line) = self.resource.data.line.clone() else { return Ok(()) };
         let from = line.left.last().map_or(Lsn(0), |(_, at)| *at);
         let (dir, segment_bytes) = (&self.setup.config.data_dir, control.segment_bytes);
-        let forks = self.fork_folder(bytes_of(dir, line.timeline, from, segment_bytes))?;
+        let forks =
+            self.diverged_wal_directory(bytes_of(dir, line.timeline, from, segment_bytes))?;
         let (folder, count) = keep(dir, &forks, line.timeline, from, segment_bytes)?;
         tracing::warn!("saved {count} WAL segments of a rogue timeline in {}", folder.display());
         let end = self.resource.position.filter(|p| p.timeline == line.timeline).map(|p| p.lsn);

@@ -72,7 +72,7 @@ impl Driver {
                     "the local data needs WAL that is not in its newest timeline \
                                 history: cloning"
                 );
-                self.keep_fork(history, &control)?;
+                self.save_diverged_wal(history, &control)?;
                 return self.reclone(upstream).await;
             }
             if clean || control.was_standby() || control.checkpoint.timeline == history.timeline {
@@ -158,9 +158,9 @@ impl Driver {
         self.resource.stopped = None;
         self.tell().await;
         self.find_data();
-        self.keep_fork(history, control)?;
+        self.save_diverged_wal(history, control)?;
         if self.must_be_cloned(history, control) {
-            self.keep_stray(control)?;
+            self.save_rogue_wal(control)?;
             return self.reclone(upstream).await;
         }
         // pg_rewind needs a consistent state, so a crashed server must complete crash recovery

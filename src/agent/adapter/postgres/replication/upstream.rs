@@ -277,7 +277,7 @@ impl Driver {
 
     async fn recover_missing_wal(&mut self, upstream: &Upstream) -> bool {
         let replayed = self.facts.replayed;
-        self.look_for_archive().await;
+        self.reread_restore_command().await;
         let fetching = Fetching::look(&self.setup.state_dir);
         if self.archiving.archive.exists()
             && let Some(history) = &upstream.history

@@ -224,7 +224,7 @@ impl Setting {
             Want::SocketDir => {
                 // Keep the user's other directories after ours: postmaster.pid names the first.
                 let (ours, others): (Vec<&str>, Vec<&str>) =
-                    folders(user).partition(|folder| config.is_socket_dir(folder));
+                    directories(user).partition(|folder| config.is_socket_dir(folder));
                 let others = others.into_iter().filter(|f| !ours.is_empty() && can_hold_sockets(f));
                 let all = std::iter::once(config.socket_dir.display().to_string());
                 all.chain(others.map(ToOwned::to_owned)).collect::<Vec<_>>().join(", ")
@@ -240,7 +240,7 @@ impl Setting {
             Want::Is(value) => value == found || base_unit(value).as_deref() == Some(found),
             Want::OneOf(allowed) => allowed.contains(&found),
             Want::AtLeast(least) => amount(found).is_some_and(|have| have >= least),
-            Want::SocketDir => folders(found).any(|folder| config.is_socket_dir(folder)),
+            Want::SocketDir => directories(found).any(|folder| config.is_socket_dir(folder)),
             Want::Port | Want::DataDir => {
                 self.value(config, found).is_some_and(|wanted| wanted == found)
             }
@@ -306,7 +306,7 @@ fn can_hold_sockets(folder: &str) -> bool {
 }
 
 /// Splits a comma-separated list of directories.
-fn folders(list: &str) -> impl Iterator<Item = &str> {
+fn directories(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(|folder| folder.trim().trim_matches('"')).filter(|f| !f.is_empty())
 }
 

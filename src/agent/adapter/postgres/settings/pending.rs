@@ -28,7 +28,7 @@ pub(crate) struct PendingChanges {
 ///
 /// # Errors
 /// [`LookError`].
-pub(crate) async fn look(
+pub(crate) async fn inspect(
     client: &Session,
     config: &PostgresConfig,
     major: u32,

@@ -27,7 +27,7 @@ use crate::model::observation::{Blocked, StandbyFacts};
 use crate::model::{Epoch, Lsn, Span, Timestamp};
 use crate::os;
 
-const DOUBT: &str = "doubt.json";
+const WARNING_FILE: &str = "doubt.json";
 /// State file: unsafe values that a standby's sessions may have started with.
 const STANDING: &str = "standing.json";
 /// State file: whether commits might not wait although a synchronous set is configured.
@@ -115,7 +115,7 @@ impl Driver {
         self.archiving.archive = Archive::load(&self.setup.state_dir);
         self.archiving.archive.tail &= self.archiving.archive.exists();
         let mut lost = vec![];
-        self.settings.monitor.doubt = self.kept(DOUBT, &mut lost);
+        self.settings.monitor.doubt = self.kept(WARNING_FILE, &mut lost);
         self.settings.monitor.standing = self.kept(STANDING, &mut lost);
         self.settings.monitor.outside = self.kept(OUTSIDE, &mut lost);
         let open = self.kept(OPEN, &mut lost);
@@ -126,7 +126,7 @@ impl Driver {
             // A standby clears `doubt` once it streams, but `standing` lasts as long as its
             // sessions.
             self.settings.monitor.standing.see(&sight);
-            self.keep(DOUBT, &self.settings.monitor.doubt);
+            self.keep(WARNING_FILE, &self.settings.monitor.doubt);
             self.keep(STANDING, &self.settings.monitor.standing);
             self.keep(OUTSIDE, &self.settings.monitor.outside);
             self.keep(OPEN, &true);
@@ -142,7 +142,7 @@ impl Driver {
 
     /// Checks whether commits really wait for the configured set, and forces a checkpoint if they
     /// might not.
-    pub(crate) async fn mind_taken_up(&mut self, sync: &str) {
+    pub(crate) async fn check_commits_wait(&mut self, sync: &str) {
         let before = self.settings.monitor.taken_up.is_open();
         let config = self.setup.config.clone();
         let checkpoint =
@@ -214,7 +214,7 @@ impl Driver {
 
     /// Checks the overrides right after a promotion, whose final replay may have added one. The
     /// first lease renewal as primary closes the previous epoch and must carry the warning.
-    pub(crate) fn mind_promoted(&mut self, look: &PrimaryLook) {
+    pub(crate) fn check_after_promotion(&mut self, look: &PrimaryLook) {
         let (wrong, _) =
             own_settings(&look.guarded.own, self.downstream.sync.k, &self.unsynchronised());
         if !wrong.is_empty()
@@ -230,7 +230,7 @@ impl Driver {
         let standing = std::mem::take(&mut self.settings.monitor.standing);
         self.settings.monitor.doubt.inherit(&standing);
         self.publish_durability_warning(excluded);
-        // The warning now lives in `DOUBT` and with the voters.
+        // The warning now lives in `WARNING_FILE` and with the voters.
         if standing.why().is_some() {
             self.keep(STANDING, &Doubt::default());
         }
@@ -238,7 +238,7 @@ impl Driver {
 
     /// Tracks whether this standby's sessions may have started with an unsafe role or database
     /// override.
-    pub(crate) async fn mind_sessions(&mut self, look: &StandbyLook) {
+    pub(crate) async fn track_sessions(&mut self, look: &StandbyLook) {
         // The saved state applies even if the query fails.
         self.publish_standby_warning();
         let Ok(client) = self.client().await else { return };
@@ -332,7 +332,7 @@ impl Driver {
         let kept =
             if found.is_some() { self.settings.monitor.doubt.clone() } else { Doubt::default() };
         let text = serde_json::to_string(&kept).unwrap_or_default();
-        let path = self.setup.state_dir.join(DOUBT);
+        let path = self.setup.state_dir.join(WARNING_FILE);
         let before = std::fs::read_to_string(&path).unwrap_or_default();
         if before != text
             && (found.is_some() || !before.is_empty())
@@ -345,9 +345,9 @@ impl Driver {
         self.resource.excluded = excluded;
     }
 
-    pub(crate) async fn mind_standby(&mut self, look: &StandbyLook) {
+    pub(crate) async fn check_standby(&mut self, look: &StandbyLook) {
         self.revert_managed_settings(&look.moving).await;
-        self.mind_taken_up(&look.moving.sync).await;
+        self.check_commits_wait(&look.moving.sync).await;
         self.check_receiver_rename(look.receiver, look.streaming).await;
         let of_a_primary = self.upstream.following.as_ref().is_some_and(|u| u.history.is_some());
         if look.streaming && of_a_primary && self.settings.monitor.doubt.why().is_some() {
@@ -358,7 +358,7 @@ impl Driver {
         }
         let read_only = look.read_only.clone();
         self.settings.monitor.blocked = read_only.map(|source| Blocked::ReadOnly { source });
-        self.mind_sessions(look).await;
+        self.track_sessions(look).await;
         self.update_replay_block(look).await;
         self.run_periodic_checks().await;
         if !look.syncs {
@@ -373,7 +373,7 @@ impl Driver {
 
     /// Raises a durability warning if the primary serves clients while the agent's polls fail,
     /// because its settings cannot be verified. An unresponsive primary loses its lease instead.
-    pub(crate) fn mind_unseen(&mut self) {
+    pub(crate) fn warn_if_unmonitored(&mut self) {
         let Some(ok) = self.checks.liveness.write_ok() else { return };
         let since = *self.settings.monitor.unseen.get_or_insert_with(os::now);
         if ok.since(since) < UNSEEN_MAX {
@@ -395,7 +395,7 @@ impl Driver {
         }
     }
 
-    pub(crate) async fn mind_primary(&mut self, look: &PrimaryLook) {
+    pub(crate) async fn check_primary(&mut self, look: &PrimaryLook) {
         self.settings.monitor.unseen = None;
         let ordered = self.settings.monitor.ordered.as_ref().map(|o| o.sync.clone());
         let (mut wrong, listed) = guarded(
@@ -418,7 +418,7 @@ impl Driver {
             });
         }
         self.revert_managed_settings(&look.moving).await;
-        self.mind_taken_up(&look.moving.sync).await;
+        self.check_commits_wait(&look.moving.sync).await;
         let open = self.is_open();
         if let Some(first) = wrong.first() {
             self.note(first.what.clone());
@@ -598,7 +598,7 @@ impl Driver {
 
     /// Rereads `restore_command` from the user's files. They may have changed since the start, and
     /// the agent's own line hides their value.
-    pub(crate) async fn look_for_archive(&mut self) {
+    pub(crate) async fn reread_restore_command(&mut self) {
         let Ok(client) = self.client().await else { return };
         let Ok(file) = sql::restore_command_of_files(client).await else { return };
         if !archive::is_wrapper(&file) && self.archiving.archive.file != file {

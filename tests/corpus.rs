@@ -6,18 +6,18 @@
     reason = "a failed expectation is a failed test"
 )]
 
-fn each(target: &str, door: impl Fn(&[u8]) -> bool) -> (usize, usize) {
-    let folder = std::path::Path::new("tests/fuzz/corpus").join(target);
+fn each(target: &str, parser: impl Fn(&[u8]) -> bool) -> (usize, usize) {
+    let directory = std::path::Path::new("tests/fuzz/corpus").join(target);
     let mut files: Vec<_> =
-        std::fs::read_dir(&folder).unwrap().map(|f| f.unwrap().path()).collect();
+        std::fs::read_dir(&directory).unwrap().map(|f| f.unwrap().path()).collect();
     files.sort();
-    assert!(!files.is_empty(), "{} is empty", folder.display());
-    let understood = files.iter().filter(|f| door(&std::fs::read(f).unwrap())).count();
+    assert!(!files.is_empty(), "{} is empty", directory.display());
+    let understood = files.iter().filter(|f| parser(&std::fs::read(f).unwrap())).count();
     (understood, files.len())
 }
 
-fn text(door: impl Fn(&str) -> bool) -> impl Fn(&[u8]) -> bool {
-    move |data| std::str::from_utf8(data).is_ok_and(&door)
+fn text(parser: impl Fn(&str) -> bool) -> impl Fn(&[u8]) -> bool {
+    move |data| std::str::from_utf8(data).is_ok_and(&parser)
 }
 
 #[test]

@@ -171,14 +171,14 @@ impl World {
                     process: 0,
                     doubt: quorate::model::loss::Doubt::default(),
                 };
-                let promised = |node: &String, world: &mut Self| {
+                let granted = |node: &String, world: &mut Self| {
                     let voter = &mut world.voters.get_mut(node).unwrap().0;
                     match voter.renew(now, &renew).reply {
                         Ok(_) => format!("{node} grants a lease until {}", voter.lease_until().0),
                         Err(why) => format!("{node} refuses: {}", ticks(&why)),
                     }
                 };
-                words.to().iter().map(|node| promised(node, self)).collect()
+                words.to().iter().map(|node| granted(node, self)).collect()
             }
             "ask" => {
                 let request = self.request(&words.node(), &words);
@@ -205,18 +205,18 @@ impl World {
                     .claims
                     .remove(&key)
                     .unwrap_or_else(|| Claim::new(request.clone(), set(), now, incumbent));
-                let mut said = vec![];
+                let mut message = vec![];
                 for to in words.to() {
                     let (voter, local) = self.voters.get_mut(&to).unwrap();
                     match voter.claim(now, &request, *local).reply {
                         Ok(grant) => {
-                            said.push(format!("{to} grants epoch {} to {node}", request.epoch));
+                            message.push(format!("{to} grants epoch {} to {node}", request.epoch));
                             claim.grant(grant);
                         }
-                        Err(why) => said.push(format!("{to} refuses: {}", ticks(&why))),
+                        Err(why) => message.push(format!("{to} refuses: {}", ticks(&why))),
                     }
                 }
-                said.push(match claim.standing(&[], false) {
+                message.push(match claim.standing(&[], false) {
                     Standing::Waiting { why } => format!("not won: {why}"),
                     Standing::Unfenced { why } => format!("not won: {why}"),
                     Standing::Won(win) => {
@@ -231,7 +231,7 @@ impl World {
                     }
                 });
                 self.claims.insert(key, claim);
-                said
+                message
             }
             "release" => {
                 let node = words.node();
@@ -297,8 +297,8 @@ fn every_scenario_matches_its_recorded_output() {
             recorded.push_str(line);
             recorded.push('\n');
             if !line.is_empty() && !line.starts_with('#') {
-                for said in world.run(line) {
-                    recorded.push_str(&format!("  {said}\n"));
+                for message in world.run(line) {
+                    recorded.push_str(&format!("  {message}\n"));
                 }
             }
         }

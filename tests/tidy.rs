@@ -40,8 +40,8 @@ const LAYERS: &[&str] = &[
 /// Arrows that run up the list, each with its reason.
 const EXCEPTIONS: &[(&str, &str)] = &[];
 
-fn files(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap().flatten() {
+fn files(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(directory).unwrap().flatten() {
         let path = entry.path();
         if path.is_dir() {
             files(&path, found);
@@ -127,7 +127,7 @@ fn every_file_says_what_it_is_for() {
 
 #[test]
 fn pure_modules_deny_clocks_and_hash_maps() {
-    for door in [
+    for module in [
         "src/lease/mod.rs",
         "src/engine/mod.rs",
         "src/runbook/mod.rs",
@@ -136,10 +136,10 @@ fn pure_modules_deny_clocks_and_hash_maps() {
         "src/agent/machine/mod.rs",
         "src/sim/mod.rs",
     ] {
-        let text = std::fs::read_to_string(door).unwrap();
+        let text = std::fs::read_to_string(module).unwrap();
         assert!(
             text.contains("#![deny(clippy::disallowed_methods, clippy::disallowed_types)]"),
-            "{door}"
+            "{module}"
         );
     }
 }

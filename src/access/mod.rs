@@ -288,18 +288,18 @@ pub fn check_order(
     }
 }
 
-/// Whether `persons` different users who may sign an override have signed the digest.
+/// Whether `operators` different users who may sign an override have signed the digest.
 ///
 /// # Errors
 /// A message that explains the refusal.
 pub fn check_signed(
     digest: &Digest,
     approvals: &[Approval],
-    persons: usize,
+    operators: usize,
     allowlist: &Allowlist,
     now: WallTime,
 ) -> Result<(), String> {
-    check_signers(digest, approvals, (persons, Privilege::EmergencyOverride), allowlist, now)
+    check_signers(digest, approvals, (operators, Privilege::EmergencyOverride), allowlist, now)
 }
 
 /// Whether this many users with this permission, each with another key, signed the digest.
@@ -309,7 +309,7 @@ pub fn check_signed(
 pub fn check_signers(
     digest: &Digest,
     approvals: &[Approval],
-    (persons, privilege): (usize, Privilege),
+    (operators, privilege): (usize, Privilege),
     allowlist: &Allowlist,
     now: WallTime,
 ) -> Result<(), String> {
@@ -324,9 +324,9 @@ pub fn check_signers(
         check_signature(approval, digest, allowlist, now)?;
         by.insert(allowlist.approval_key(&approval.by));
     }
-    if by.len() < persons {
+    if by.len() < operators {
         return Err(format!(
-            "too few signatures: {persons} required from different users with their own keys, {} given",
+            "too few signatures: {operators} required from different users with their own keys, {} given",
             by.len()
         ));
     }
@@ -363,8 +363,8 @@ mod tests {
     use crate::model::{Epoch, Member};
 
     fn allowlist(key: &ApprovalKey) -> Allowlist {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("allowlist.yaml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("allowlist.yaml");
         let text = format!(
             "identities:\n  - {{name: alice, roles: [approver], approval_key: \"{}\"}}\n  - \
                 {{name: bob, roles: [viewer]}}\n",
@@ -394,8 +394,8 @@ mod tests {
                 ..Plan::sample(Epoch(1), Member::new("a", "1"), Member::new("b", "2"))
             };
             let order = Order::Arm { plan: Box::new(plan), approvals: vec![] };
-            let said = check_order(&order, (strategy, 100), &list, WallTime(1));
-            assert_eq!(said.is_ok(), good, "{limit} {strategy:?}: {said:?}");
+            let message = check_order(&order, (strategy, 100), &list, WallTime(1));
+            assert_eq!(message.is_ok(), good, "{limit} {strategy:?}: {message:?}");
         }
     }
 

@@ -50,8 +50,8 @@ mod tests {
 
     #[test]
     fn a_key_is_made_once_and_for_its_owner_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("approval.key");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("approval.key");
         let made = of(&path).unwrap().public_hex();
         assert_eq!(of(&path).unwrap().public_hex(), made);
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);

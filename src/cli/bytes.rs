@@ -64,7 +64,7 @@ pub fn wire(data: &[u8]) -> bool {
         | wire::open::<PeerReply>("peer", &envelope).is_ok();
     let plane = wire::open::<FromAgent>("agent", &envelope).is_ok()
         | wire::open::<ToAgent>("agent", &envelope).is_ok();
-    let person = wire::open::<CallRequest>("call", &envelope).is_ok()
+    let operator = wire::open::<CallRequest>("call", &envelope).is_ok()
         | wire::open::<CallReply>("call", &envelope).is_ok();
-    peer | plane | person
+    peer | plane | operator
 }

@@ -116,13 +116,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     options.war_room = arguments.war_room;
     options.read_only |= arguments.war_room;
     // The console shows every cluster, and begins with the named one.
-    let (person, first) = arguments.person.without_cluster();
+    let (operator, first) = arguments.person.without_cluster();
     let given = if arguments.all {
         let (identities, trouble) = IdentityArguments::of_every_context()?;
         options.trouble = trouble;
         identities
     } else {
-        vec![person.identity()?]
+        vec![operator.identity()?]
     };
     let usual =
         given.first().and_then(|identity| identity.cluster.as_ref()).filter(|_| !arguments.all);
@@ -164,28 +164,29 @@ pub(super) fn alone(arguments: &DemoArguments) -> Result<Outcome> {
     need_terminal()?;
     let simulated = super::lab::must_simulate()?;
     super::log_to_file("lab");
-    let folder = tempfile::Builder::new().prefix("quorate-").tempdir()?.keep();
+    let directory = tempfile::Builder::new().prefix("quorate-").tempdir()?.keep();
     let program = std::env::current_exe()?;
     let strategy = if arguments.manual { Strategy::Manual } else { Strategy::Automatic };
     let lab_options = crate::lab::Options { strategy, simulated, ..crate::lab::Options::default() };
     let (steps, inbox) = mpsc::channel(32);
-    let making = {
-        let folder = folder.clone();
-        std::thread::spawn(move || super::demo::run(&folder, lab_options, &program, &steps))
+    let decision = {
+        let directory = directory.clone();
+        std::thread::spawn(move || super::demo::run(&directory, lab_options, &program, &steps))
     };
     let left =
         runtime()?.block_on(console::run(Source::Starting(inbox), options)).map_err(|e| eyre!(e));
     // If the user quits early, wait for the lab's startup so that it can be shut down.
-    let lab =
-        making.join().map_err(|_| eyre!("could not create the lab in {}", folder.display()))?;
+    let lab = decision
+        .join()
+        .map_err(|_| eyre!("could not create the lab in {}", directory.display()))?;
     match lab {
         Some(lab) => lab.down(arguments.keep)?,
-        None if !arguments.keep => std::fs::remove_dir_all(&folder)?,
+        None if !arguments.keep => std::fs::remove_dir_all(&directory)?,
         None => {}
     }
     left?;
     if arguments.keep {
-        eprintln!("lab directory: {}", folder.display());
+        eprintln!("lab directory: {}", directory.display());
     }
     Ok(Outcome::Done)
 }

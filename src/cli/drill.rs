@@ -175,7 +175,7 @@ fn play(
     runbooks: Option<PathBuf>,
     format: Format,
 ) -> Result<Outcome> {
-    let RunArguments { auto, location: Location { dir, keep, person }, .. } = arguments;
+    let RunArguments { auto, location: Location { dir, keep, person: operator }, .. } = arguments;
     let in_lab = matches!(drill.place, Place::Lab(_));
     if arguments.solo && !in_lab {
         return Err(eyre!("--solo needs a lab; on a cluster, its own approvers approve"));
@@ -198,7 +198,7 @@ fn play(
         auto: *auto,
         keep: *keep,
         runbooks,
-        identity: (!in_lab).then(|| person.identity()).transpose()?,
+        identity: (!in_lab).then(|| operator.identity()).transpose()?,
     };
     let elsewhere = if in_lab { elsewhere(&setup) } else { vec![] };
     let mut runner = Runner::claim(setup, &drill)?;
@@ -301,8 +301,8 @@ fn guided(
     })
 }
 
-fn end(Location { dir, keep, person }: &Location) -> Result<Outcome> {
-    let identity = || person.identity().map_err(|e| e.to_string());
+fn end(Location { dir, keep, person: operator }: &Location) -> Result<Outcome> {
+    let identity = || operator.identity().map_err(|e| e.to_string());
     let left = super::runtime()?.block_on(drill::end(dir, *keep, identity))?;
     left.iter().for_each(|what| say!("left: {}", output::text(what)));
     match (left.is_empty(), dir.exists()) {

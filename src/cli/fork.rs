@@ -71,20 +71,20 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             }
             Ok(Outcome::Done)
         }
-        What::Show { fork, place } => show(&place.fork(fork)?, place),
+        What::Show { fork: diverged, place } => show(&place.fork(diverged)?, place),
         What::Prune { forks, older_than_days, place } => {
             let gone = match older_than_days {
                 None => forks.iter().map(|name| place.fork(name)).collect::<Result<Vec<_>>>()?,
-                Some(days) => {
-                    let age = days.saturating_mul(86_400_000).try_into().unwrap_or(i64::MAX);
+                Some(runs) => {
+                    let age = runs.saturating_mul(86_400_000).try_into().unwrap_or(i64::MAX);
                     let until = os::wall().0.saturating_sub(age);
-                    place.forks()?.into_iter().filter(|fork| fork.kept.0 < until).collect()
+                    place.forks()?.into_iter().filter(|diverged| diverged.kept.0 < until).collect()
                 }
             };
-            for fork in &gone {
-                std::fs::remove_dir_all(&fork.folder)
-                    .map_err(|e| eyre!("{}: {e}", fork.folder.display()))?;
-                say!("removed {} ({})", fork.folder.display(), number::bytes(fork.bytes));
+            for diverged in &gone {
+                std::fs::remove_dir_all(&diverged.folder)
+                    .map_err(|e| eyre!("{}: {e}", diverged.folder.display()))?;
+                say!("removed {} ({})", diverged.folder.display(), number::bytes(diverged.bytes));
             }
             if gone.is_empty() {
                 say!("nothing to remove");
@@ -106,7 +106,7 @@ impl Where {
     }
 
     fn fork(&self, name: &str) -> Result<Fork> {
-        let found = self.forks()?.into_iter().find(|fork| fork.name == name);
+        let found = self.forks()?.into_iter().find(|diverged| diverged.name == name);
         found
             .ok_or_else(|| eyre!("there is no fork {name:?} on this host; see `quorate fork list`"))
     }
@@ -118,13 +118,13 @@ fn table(forks: &[Fork]) {
         return;
     }
     say!("{:<44} {:>8} {:>10}  SAVED", "FORK", "SEGMENTS", "SIZE");
-    for fork in forks {
+    for diverged in forks {
         say!(
             "{:<44} {:>8} {:>10}  {}",
-            fork.name,
-            fork.segments,
-            number::bytes(fork.bytes),
-            fork.kept.rfc3339()
+            diverged.name,
+            diverged.segments,
+            number::bytes(diverged.bytes),
+            diverged.kept.rfc3339()
         );
     }
 }
@@ -153,7 +153,7 @@ struct Commit {
 /// The most transactions that the table lists; the rest are only counted.
 const SHOWN: usize = 20;
 
-fn show(fork: &Fork, place: &Where) -> Result<Outcome> {
+fn show(diverged: &Fork, place: &Where) -> Result<Outcome> {
     let config = place.config()?;
     let programs = match &config.postgres {
         Some(postgres) => Programs::of(postgres)?,
@@ -162,7 +162,7 @@ fn show(fork: &Fork, place: &Where) -> Result<Outcome> {
     // The last segment of an abandoned timeline ends in `.partial`, which pg_waldump rejects.
     let whole = tempfile::tempdir()?;
     let (mut segments, mut partial) = (vec![], false);
-    for entry in std::fs::read_dir(&fork.folder)?.flatten() {
+    for entry in std::fs::read_dir(&diverged.folder)?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let segment = name.strip_suffix(".partial").unwrap_or(&name);
         let link = whole.path().join(segment);
@@ -173,45 +173,52 @@ fn show(fork: &Fork, place: &Where) -> Result<Outcome> {
         }
     }
     segments.sort_unstable();
-    let folder = if partial { whole.path() } else { fork.folder.as_path() };
-    if fork.segments == 0 {
-        say!("{} is empty: no WAL was written after {}", fork.name, fork.from);
+    let directory = if partial { whole.path() } else { diverged.folder.as_path() };
+    if diverged.segments == 0 {
+        say!("{} is empty: no WAL was written after {}", diverged.name, diverged.from);
         return Ok(Outcome::Done);
     }
     // Records before the divergence point are shared with the cluster, so skip them.
-    let first = segments.first().ok_or_else(|| eyre!("{} contains no WAL segment", fork.name))?;
-    let segment_bytes = std::fs::metadata(folder.join(first))?.len();
+    let first =
+        segments.first().ok_or_else(|| eyre!("{} contains no WAL segment", diverged.name))?;
+    let segment_bytes = std::fs::metadata(directory.join(first))?.len();
     let mut dump = std::process::Command::new(programs.path("pg_waldump"));
-    dump.env("LC_ALL", "C").arg("--path").arg(folder);
-    if fork.from > Lsn(0) && begins(first, segment_bytes).is_some_and(|at| at <= fork.from.0) {
-        let timeline = fork.timeline.to_string();
-        dump.args(["--timeline", &timeline, "--start", &fork.from.to_string()]);
+    dump.env("LC_ALL", "C").arg("--path").arg(directory);
+    if diverged.from > Lsn(0)
+        && begins(first, segment_bytes).is_some_and(|at| at <= diverged.from.0)
+    {
+        let timeline = diverged.timeline.to_string();
+        dump.args(["--timeline", &timeline, "--start", &diverged.from.to_string()]);
     } else {
         dump.arg(first);
         dump.args(segments.last());
     }
-    let said =
+    let message =
         dump.output().map_err(|e| eyre!("{}: {e}", programs.path("pg_waldump").display()))?;
-    let held = read(&String::from_utf8_lossy(&said.stdout), &String::from_utf8_lossy(&said.stderr));
+    let held =
+        read(&String::from_utf8_lossy(&message.stdout), &String::from_utf8_lossy(&message.stderr));
     if held.records == 0 && held.end.contains("could not find a valid record") {
         eprintln!(
             "quorate: unknown: no WAL record on timeline {} is readable after {}: none was \
              written, the WAL is damaged, or its version does not match {} ({})",
-            fork.timeline,
-            fork.from,
+            diverged.timeline,
+            diverged.from,
             programs.path("pg_waldump").display(),
             held.end
         );
         return Ok(Outcome::Unknown);
     }
     if held.records == 0 {
-        eprintln!("quorate: unknown: cannot read any WAL record in {}: {}", fork.name, held.end);
+        eprintln!(
+            "quorate: unknown: cannot read any WAL record in {}: {}",
+            diverged.name, held.end
+        );
         return Ok(Outcome::Unknown);
     }
     match Format::or_default(place.output) {
         Format::Json => output::json(&held),
         Format::Table => {
-            say!("{}  timeline {} from {}", fork.name, fork.timeline, fork.from);
+            say!("{}  timeline {} from {}", diverged.name, diverged.timeline, diverged.from);
             say!(
                 "  committed transactions missing from the cluster's history: {}",
                 held.commits.len()

@@ -97,13 +97,13 @@ impl IdentityArguments {
             configured.filter(|p| p.exists()),
             Some(PathBuf::from(LAB)).filter(|p| p.exists()),
         ];
-        let folder = candidates.into_iter().flatten().next().ok_or_else(|| {
+        let directory = candidates.into_iter().flatten().next().ok_or_else(|| {
             eyre!(
                 "no identity found; pass an identity directory with --identity or \
                    QUORATE_IDENTITY, or start a lab with `quorate lab up`"
             )
         })?;
-        let mut identity = Identity::read(&folder)?;
+        let mut identity = Identity::read(&directory)?;
         if let Some(name) = self.context.as_ref().filter(|_| identity.context.word.is_empty()) {
             identity.context.word.clone_from(name);
         }
@@ -179,14 +179,14 @@ fn known(all: &Path) -> Vec<String> {
 
 /// The directory of a context, or an error that lists the existing contexts.
 fn context(all: &Path, name: &str) -> Result<PathBuf> {
-    let folder = all.join(name);
+    let directory = all.join(name);
     // The name must be one path component, so that it cannot escape the directory.
     let is_name = matches!(
         Path::new(name).components().collect::<Vec<_>>()[..],
         [std::path::Component::Normal(_)]
     );
-    if is_name && folder.join("identity.yaml").exists() {
-        return Ok(folder);
+    if is_name && directory.join("identity.yaml").exists() {
+        return Ok(directory);
     }
     let known = known(all);
     let known = if known.is_empty() { "none yet".into() } else { known.join(", ") };

@@ -243,9 +243,9 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                     "That is the cluster lab. The others: quorate lab status --cluster lab-2, and so on"
                 );
             }
-            let person = lab.dir().join("operator");
-            if person != std::path::Path::new(super::identity::LAB) {
-                say!("Open the console with: quorate console --identity {}", person.display());
+            let operator = lab.dir().join("operator");
+            if operator != std::path::Path::new(super::identity::LAB) {
+                say!("Open the console with: quorate console --identity {}", operator.display());
             }
             if approvals > 0 {
                 say!(
@@ -295,14 +295,14 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         }
         Command::Measure { event, runs, floor, output } => {
             let mut lab = open()?;
-            let said = |i: usize, r: &load::Report| {
+            let message = |i: usize, r: &load::Report| {
                 eprintln!(
                     "  run {i}: outage {:.1} ms, lost {}, overlaps {}",
                     r.longest_outage_ms, r.lost, r.overlaps
                 )
             };
             let figures =
-                super::runtime()?.block_on(measure::run(&mut lab, event, runs, floor, said))?;
+                super::runtime()?.block_on(measure::run(&mut lab, event, runs, floor, message))?;
             if output == "json" {
                 super::output::json(&figures);
             } else {

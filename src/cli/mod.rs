@@ -469,14 +469,14 @@ fn log_to(writer: impl for<'a> tracing_subscriber::fmt::MakeWriter<'a> + Send + 
 
 /// Logs to a file, so that log lines do not corrupt the console's screen.
 fn log_to_file(name: &str) {
-    let folder = directories::ProjectDirs::from("", "", "quorate")
+    let directory = directories::ProjectDirs::from("", "", "quorate")
         .and_then(|d| d.state_dir().map(ToOwned::to_owned));
-    let Some(folder) = folder else { return };
-    let file = std::fs::create_dir_all(&folder).and_then(|()| {
+    let Some(directory) = directory else { return };
+    let file = std::fs::create_dir_all(&directory).and_then(|()| {
         std::fs::OpenOptions::new()
             .create(true)
             .append(true)
-            .open(folder.join(format!("{name}.log")))
+            .open(directory.join(format!("{name}.log")))
     });
     // Without a log the console still works.
     if let Ok(file) = file {

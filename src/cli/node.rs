@@ -273,12 +273,12 @@ fn override_voters(o: &Override) -> Result<Outcome> {
                 super::runtime()?.block_on(async { IdentityArguments::view(&client()?).await })?;
             // Without a lease holder, use the newest voter set that a reachable voter reports. Each
             // voter checks the version again.
-            let heard = now
+            let reported = now
                 .nodes
                 .iter()
                 .filter(|n| n.heartbeat_age.is_some_and(|a| a < crate::model::Span::secs(5)));
             let best =
-                heard.filter_map(|n| n.report.as_ref()).max_by_key(|r| r.vote.voters_version);
+                reported.filter_map(|n| n.report.as_ref()).max_by_key(|r| r.vote.voters_version);
             let vote = &best.ok_or_else(|| eyre!("no agent is reachable"))?.vote;
             let find = |name: &String| {
                 vote.members

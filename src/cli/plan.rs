@@ -197,8 +197,8 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
         output::PLAN.may_overwrite(path)?;
     }
     let wanted = arguments.wanted.proposal();
-    if let Some(stand) = arguments.files.with(&arguments.person)?.warm_cluster_for(&wanted)? {
-        return Ok(match stand.propose(PersonOrder::Propose(wanted.clone())) {
+    if let Some(warm) = arguments.files.with(&arguments.person)?.warm_cluster_for(&wanted)? {
+        return Ok(match warm.propose(PersonOrder::Propose(wanted.clone())) {
             Ok(plan) => {
                 let drawn = PlanSource { files: arguments.files.with(&arguments.person)?, wanted };
                 let written = PlanFile { digest: plan.digest(), plan, drawn: Some(drawn) };
@@ -318,10 +318,10 @@ fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Out
         );
         return Ok(Outcome::Usage);
     }
-    let Some(stand) = drawn.files.warm_cluster_for(&drawn.wanted)? else {
+    let Some(warm) = drawn.files.warm_cluster_for(&drawn.wanted)? else {
         return Ok(Outcome::Usage);
     };
-    let (plan, outcome) = match stand.carry_out(PersonOrder::Propose(drawn.wanted.clone())) {
+    let (plan, outcome) = match warm.carry_out(PersonOrder::Propose(drawn.wanted.clone())) {
         Ok(done) => done,
         Err(why) => {
             eprintln!("quorate: the plan would be refused (plan): {why}");

@@ -136,11 +136,11 @@ async fn inspect(
     let me = &config.node.node_id;
     let members = &own.vote.members;
     let mut released = vec![];
-    for said in &arguments.released {
-        let named = |m: &&Member| *said == format!("{}={}", m.node, word(m));
+    for message in &arguments.released {
+        let named = |m: &&Member| *message == format!("{}={}", m.node, word(m));
         match members.iter().find(named) {
             Some(member) => released.push(member.node.clone()),
-            None => missing.push(format!("{said} is not the release token of any voter")),
+            None => missing.push(format!("{message} is not the release token of any voter")),
         }
     }
     let (quorum, holds) = (members.len() / 2 + 1, own.holding.is_some());
@@ -150,10 +150,10 @@ async fn inspect(
     let mut answering = 0;
     for node in config.cluster.nodes.iter().filter(|n| n.node_id != *me) {
         let way = config.routes.get(&node.node_id).map(|route| route.agent.as_str());
-        let heard = hello(config, &node.node_id, way.unwrap_or_default()).await;
-        let votes = heard.as_ref().is_ok_and(|r| r.vote.votes);
+        let reported = hello(config, &node.node_id, way.unwrap_or_default()).await;
+        let votes = reported.as_ref().is_ok_and(|r| r.vote.votes);
         answering += usize::from(votes);
-        if heard.is_ok() && released.contains(&node.node_id) {
+        if reported.is_ok() && released.contains(&node.node_id) {
             missing.push(format!("{} is not released: its agent is still running", node.node_id));
         }
     }

@@ -172,9 +172,9 @@ pub(super) fn backtest(arguments: &BacktestArguments) -> Result<Outcome> {
         .filter_map(|d| [d.recorded, d.other].into_iter().flatten().min())
         .min();
     let begin = recorded.records.iter().chain(&other.records).map(|r| r.at).min();
-    let calm =
+    let steady =
         begin.zip(first).and_then(|(begin, first)| journal::calm_before(&entries, begin + first));
-    if let Some(engine) = &calm {
+    if let Some(engine) = &steady {
         say!("");
         say!(
             "simulated from the last steady state before the policies diverge, {} runs each:",
@@ -212,9 +212,9 @@ pub(super) fn simulated(
 ) -> String {
     let told = |scenario: &sim::Scenario| {
         let samples = dealt(0..runs, |seeds, played| {
-            let stand = whatif::stand(cluster, policy, view);
+            let warm = whatif::stand(cluster, policy, view);
             let played = |seed| {
-                let sample = Sample::from(&stand.play(scenario, seed));
+                let sample = Sample::from(&warm.play(scenario, seed));
                 played();
                 sample
             };

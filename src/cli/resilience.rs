@@ -80,8 +80,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let losses = match (&arguments.config, arguments.files.with(&arguments.person)?.warm_cluster()?)
     {
         (Some(path), _) => from_files(&PlaneConfig::read(path)?),
-        (None, Some(stand)) => {
-            stand.domain_losses(&Places { planes: vec![None], ..Places::default() })
+        (None, Some(warm)) => {
+            warm.domain_losses(&Places { planes: vec![None], ..Places::default() })
         }
         (None, None) => {
             let identity = arguments.person.identity()?;

@@ -296,7 +296,7 @@ impl Walk<'_> {
     /// report may still show the connection from before the restart.
     async fn wait_until_healthy(&self) -> std::result::Result<(), Outcome> {
         let end = Instant::now() + HEALTHY_WITHIN;
-        let said = |view: &ClusterView| {
+        let message = |view: &ClusterView| {
             let primary = view.primary.as_ref()?;
             report(view, primary).map(|r| (primary.clone(), r.process, r.sequence))
         };
@@ -305,7 +305,7 @@ impl Walk<'_> {
         while Instant::now() < end {
             match fetch_view(&self.client).await {
                 Ok(view) => {
-                    let now = said(&view);
+                    let now = message(&view);
                     let newer = first.as_ref().is_some_and(|f| *f != now);
                     match check_healthy(&view) {
                         Ok(()) if newer => return Ok(()),

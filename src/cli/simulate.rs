@@ -128,8 +128,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             if file(arguments).is_none() {
                 print_outcome(&scenario, &outcome);
             }
-            let well = outcome.violations.is_empty() && outcome.unmet.is_empty();
-            Ok(ended(arguments, well, || {
+            let healthy = outcome.violations.is_empty() && outcome.unmet.is_empty();
+            Ok(ended(arguments, healthy, || {
                 failure_lines(&outcome)
                     .for_each(|line| eprintln!("quorate: {}: {line}", scenario.name));
             }))
@@ -138,8 +138,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// The outcome of the command. With `--output`, the reason for a failure is still printed.
-fn ended(arguments: &Arguments, well: bool, why: impl FnOnce()) -> Outcome {
-    if well {
+fn ended(arguments: &Arguments, healthy: bool, why: impl FnOnce()) -> Outcome {
+    if healthy {
         return Outcome::Done;
     }
     if file(arguments).is_some() {
@@ -339,8 +339,8 @@ pub(super) fn print_course(outcome: &sim::Outcome) {
         );
     }
     say!("longest write outage: {}", outcome.outage);
-    if let Some(account) = &outcome.account {
-        say!("data-loss assessment: {account}");
+    if let Some(assessment) = &outcome.account {
+        say!("data-loss assessment: {assessment}");
     }
     say!("{} writes acknowledged, {} of them lost", outcome.acknowledged, outcome.lost.len());
     let walked = &outcome.walked;
@@ -401,8 +401,8 @@ fn run_seeds(range: &str, live: fn(u64, bool) -> chaos::Day) -> Result<Outcome> 
         )
     })?;
     if to == from + 1 {
-        let day = live(from, true);
-        for fact in &day.facts {
+        let run = live(from, true);
+        for fact in &run.facts {
             say!(
                 "{:>10.3} s  {:<8} {:>3}  {}",
                 std::time::Duration::from_nanos(fact.at.0).as_secs_f64(),
@@ -411,28 +411,28 @@ fn run_seeds(range: &str, live: fn(u64, bool) -> chaos::Day) -> Result<Outcome> 
                 fact.text
             );
         }
-        say!("{}: {} acknowledged, epoch {}", day.shape, day.acknowledged, day.epochs);
+        say!("{}: {} acknowledged, epoch {}", run.shape, run.acknowledged, run.epochs);
     }
     let workers = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
     let next = AtomicU64::new(from);
     let started = std::time::Instant::now();
     let sums: Vec<Sum> = std::thread::scope(|scope| {
         let worker = || {
-            let (mut days, mut writes, mut events, mut broken) = (0, 0, 0, vec![]);
+            let (mut runs, mut writes, mut events, mut broken) = (0, 0, 0, vec![]);
             let mut walked = Walked::default();
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 if seed >= to {
-                    return (days, writes, events, broken, walked);
+                    return (runs, writes, events, broken, walked);
                 }
-                let day = live(seed, false);
-                (days, writes, events) =
-                    (days + 1, writes + day.acknowledged as u64, events + day.events);
-                walked += day.walked;
-                if let Some(first) = day.violations.first() {
+                let run = live(seed, false);
+                (runs, writes, events) =
+                    (runs + 1, writes + run.acknowledged as u64, events + run.events);
+                walked += run.walked;
+                if let Some(first) = run.violations.first() {
                     broken.push(format!(
                         "seed {seed} ({}), after {}: {}: {}",
-                        day.shape,
+                        run.shape,
                         Span(first.at.0),
                         first.law,
                         first.seen

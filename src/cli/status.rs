@@ -45,9 +45,9 @@ struct Status<'a> {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let stand = arguments.files.with(&arguments.person)?.warm_cluster()?;
-    let (view, own) = match &stand {
-        Some(stand) => (stand.view(), None),
+    let warm = arguments.files.with(&arguments.person)?.warm_cluster()?;
+    let (view, own) = match &warm {
+        Some(warm) => (warm.view(), None),
         None => match fetch_view(&arguments.person) {
             Err(error) if clusters::are_several(&error) => {
                 return clusters::status(
@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         None if arguments.check => say!("{}", line(&view)),
         asked => match Format::or_default(asked) {
             Format::Json => output::json(&Status { view: &view, writes: view.writes() }),
-            Format::Table => table(&view, stand.is_none()),
+            Format::Table => table(&view, warm.is_none()),
         },
     }
     Ok(match view.state {
@@ -107,15 +107,15 @@ fn earliest_expiry(view: &ClusterView) -> Option<String> {
 }
 
 /// A warning if the caller's own certificate expires soon, which would lock the caller out.
-fn own(person: &IdentityArguments) -> Result<Option<String>> {
-    let identity = person.identity()?;
+fn own(operator: &IdentityArguments) -> Result<Option<String>> {
+    let identity = operator.identity()?;
     let held = Credentials::read(&identity.tls)?.certificates(os::wall());
     let ending = held.into_iter().filter(certificates::is_ending).min_by_key(|c| c.until);
     Ok(ending.map(|c| c.ends(&identity.name)))
 }
 
-fn fetch_view(person: &IdentityArguments) -> Result<ClusterView> {
-    let identity = person.identity()?;
+fn fetch_view(operator: &IdentityArguments) -> Result<ClusterView> {
+    let identity = operator.identity()?;
     super::runtime()?.block_on(async {
         let plane = IdentityArguments::client(&identity)?;
         match IdentityArguments::call(&plane, CallRequest::View).await {
@@ -189,8 +189,8 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
     // The console's headline, without the state, which is printed above.
     for line in headline::of(view, Span::ZERO) {
         if line.label.word() != view.state.word() {
-            let said = line.said.without_offer_of(":run").without_offer_of(":execute");
-            say!("{:<11} {}", line.label.word(), output::text(&said.to_string()));
+            let message = line.said.without_offer_of(":run").without_offer_of(":execute");
+            say!("{:<11} {}", line.label.word(), output::text(&message.to_string()));
         }
     }
     if from_plane && view.source == crate::model::view::Maker::Plane {

@@ -50,8 +50,8 @@ pub(super) struct Submission {
 
 /// Makes and prints a plan, and executes it if it is confirmed and approved.
 pub(super) fn submit(arguments: &Submission, proposal: Proposal) -> Result<Outcome> {
-    let Submission { person, confirm, reason, output } = arguments;
-    let identity = person.identity()?;
+    let Submission { person: operator, confirm, reason, output } = arguments;
+    let identity = operator.identity()?;
     super::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let (plan, digest) =

@@ -57,7 +57,7 @@ pub(super) struct AcknowledgeArguments {
 
 pub(super) fn why(arguments: &WhyArguments) -> Result<Outcome> {
     let explanation = match arguments.files.with(&arguments.person)?.warm_cluster()? {
-        Some(stand) => stand.explain(),
+        Some(warm) => warm.explain(),
         None => {
             let identity = arguments.person.identity()?;
             let within = Span(u64::try_from(arguments.within.as_nanos()).unwrap_or(u64::MAX));
@@ -191,8 +191,8 @@ pub(super) fn print_recovery_options(phase: &PhaseView) {
 }
 
 pub(super) fn verify(arguments: &VerifyArguments) -> Result<Outcome> {
-    if let Some(stand) = arguments.files.with(&arguments.person)?.warm_cluster()? {
-        let (parts, confidence) = stand.verify_by_a_write();
+    if let Some(warm) = arguments.files.with(&arguments.person)?.warm_cluster()? {
+        let (parts, confidence) = warm.verify_by_a_write();
         return Ok(verified(&parts, confidence, arguments.output));
     }
     let identity = arguments.person.identity()?;

@@ -240,11 +240,11 @@ pub struct AgentConfig {
 }
 
 impl PostgresConfig {
-    /// Whether `folder` is the socket directory, after resolving links such as `/var/run` to
+    /// Whether `directory` is the socket directory, after resolving links such as `/var/run` to
     /// `/run`.
-    pub fn is_socket_dir(&self, folder: &str) -> bool {
+    pub fn is_socket_dir(&self, directory: &str) -> bool {
         let whole = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        whole(Path::new(folder)) == whole(&self.socket_dir)
+        whole(Path::new(directory)) == whole(&self.socket_dir)
     }
 }
 
@@ -381,7 +381,7 @@ impl AgentConfig {
             return Err(Problem::at(path, &file.resource, what));
         }
         let postgres = file.postgres.map(|p| PostgresConfig {
-            bin_dir: p.bin_dir.map(|folder| relative_to(path, &folder)),
+            bin_dir: p.bin_dir.map(|directory| relative_to(path, &directory)),
             data_dir: relative_to(path, &p.data_dir),
             config_file: p.config_file.map(|f| relative_to(path, &f)),
             log_file: p.log_file.map(|f| relative_to(path, &f)),

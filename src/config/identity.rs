@@ -77,8 +77,8 @@ impl Identity {
     ///
     /// # Errors
     /// A [`Problem`] with file, line and column.
-    pub fn read(folder: &Path) -> Result<Self, Problem> {
-        let path = folder.join("identity.yaml");
+    pub fn read(directory: &Path) -> Result<Self, Problem> {
+        let path = directory.join("identity.yaml");
         let file: File = super::read(&path)?;
         let colour = file.colour.as_ref().map(|colour| {
             rgb(&colour.value).ok_or_else(|| {
@@ -87,7 +87,7 @@ impl Identity {
             })
         });
         let context = Context { word: file.word.unwrap_or_default(), colour: colour.transpose()? };
-        let key = folder.join("approval.key");
+        let key = directory.join("approval.key");
         let agents = |agents: BTreeMap<String, String>| {
             agents.into_iter().map(|(node, address)| (NodeId::new(node), address)).collect()
         };
@@ -102,9 +102,9 @@ impl Identity {
             plane: file.plane.0,
             agents: agents(file.agents),
             tls: TlsFiles {
-                ca: folder.join("ca.pem"),
-                cert: folder.join("cert.pem"),
-                key: folder.join("key.pem"),
+                ca: directory.join("ca.pem"),
+                cert: directory.join("cert.pem"),
+                key: directory.join("key.pem"),
             },
             context,
             approval_key: key.exists().then_some(key),

@@ -150,7 +150,7 @@ pub fn real(path: &Path) -> PathBuf {
 /// A path in a file is relative to that file.
 fn relative_to(file: &Path, path: &Path) -> PathBuf {
     let path = match file.parent() {
-        Some(folder) if path.is_relative() => folder.join(path),
+        Some(directory) if path.is_relative() => directory.join(path),
         _ => path.to_owned(),
     };
     // PostgreSQL reports its directories as absolute paths.

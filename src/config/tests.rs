@@ -305,11 +305,11 @@ fn clusters_and_files_have_size_limits() {
 /// The packaged examples must be valid, because new clusters are configured from them.
 #[test]
 fn the_packaged_examples_load() {
-    let folder = Path::new("packaging/examples");
-    let agent = super::AgentConfig::read(&folder.join("agent.yaml")).unwrap();
-    let plane = super::PlaneConfig::read(&folder.join("plane.yaml")).unwrap();
+    let directory = Path::new("packaging/examples");
+    let agent = super::AgentConfig::read(&directory.join("agent.yaml")).unwrap();
+    let plane = super::PlaneConfig::read(&directory.join("plane.yaml")).unwrap();
     assert_eq!(agent.plane.as_deref(), Some("10.0.0.9:7430"));
-    let identity = super::Identity::read(folder).unwrap();
+    let identity = super::Identity::read(directory).unwrap();
     assert_eq!(Some(&identity.plane), agent.plane.as_ref());
     let all: Vec<_> = plane.cluster.nodes.iter().map(|n| &n.node_id).collect();
     assert_eq!(all, identity.agents.keys().collect::<Vec<_>>());

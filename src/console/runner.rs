@@ -329,8 +329,8 @@ fn restore_views(model: &mut Model, source: &Source, cluster: Option<String>, re
     if let Source::Identities(identities) = source {
         model.doors = identities.iter().map(|of| Door::of(of, read_only)).collect();
         // Show the saved views, with their real age, until the planes respond.
-        for (door, identity) in identities.iter().enumerate() {
-            if let Some(seen) = saved::last_view(&saved::key(identity), model.moment, door) {
+        for (endpoint, identity) in identities.iter().enumerate() {
+            if let Some(seen) = saved::last_view(&saved::key(identity), model.moment, endpoint) {
                 model.see(seen);
             }
         }
@@ -411,13 +411,13 @@ impl Runner {
     }
 
     fn add(&mut self, identity: Identity) {
-        let door = self.model.doors.len();
+        let endpoint = self.model.doors.len();
         self.model.doors.push(Door::of(&identity, self.read_only));
-        let hands =
-            (!self.read_only).then(|| CommandExecutor::of(door, &identity, self.events.clone()));
+        let executor = (!self.read_only)
+            .then(|| CommandExecutor::of(endpoint, &identity, self.events.clone()));
         let (identity, now) = (Arc::new(identity), Arc::new(Notify::new()));
-        tokio::spawn(link::run(door, identity.clone(), self.events.clone(), now.clone()));
-        self.connections.push(PlaneConnection { identity, executor: hands, now });
+        tokio::spawn(link::run(endpoint, identity.clone(), self.events.clone(), now.clone()));
+        self.connections.push(PlaneConnection { identity, executor, now });
     }
 
     /// Connects to those of a plane's clusters that have no connection yet.
@@ -503,7 +503,7 @@ impl Runner {
             Command::Quit => self.quit = true,
             Command::Suspend => self.suspend(),
             Command::Change(change) => match self.way(None).and_then(|way| way.executor.as_ref()) {
-                Some(hands) => hands.carry_out(change),
+                Some(executor) => executor.carry_out(change),
                 None => self.model.tell("this console is read-only", true),
             },
             Command::Records { cluster, first, limit } => {

@@ -31,8 +31,8 @@ pub(super) fn save_settings(settings: &Settings) -> std::io::Result<()> {
 }
 
 fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)?;
     }
     std::fs::write(path, bytes)
 }
@@ -44,19 +44,19 @@ pub(super) fn key(identity: &crate::config::Identity) -> String {
 }
 
 fn saved_view_path(plane: &str) -> Option<PathBuf> {
-    let folders = directories::ProjectDirs::from("", "", "quorate")?;
+    let directories = directories::ProjectDirs::from("", "", "quorate")?;
     let name: String =
         plane.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
-    let folder = folders.state_dir().unwrap_or_else(|| folders.data_local_dir());
-    Some(folder.join(format!("last-{name}.json")))
+    let directory = directories.state_dir().unwrap_or_else(|| directories.data_local_dir());
+    Some(directory.join(format!("last-{name}.json")))
 }
 
-/// Loads the saved view of `plane`, with its real age. `door` is the connection's index.
-pub(super) fn last_view(plane: &str, moment: Moment, door: usize) -> Option<Seen> {
+/// Loads the saved view of `plane`, with its real age. `endpoint` is the connection's index.
+pub(super) fn last_view(plane: &str, moment: Moment, endpoint: usize) -> Option<Seen> {
     let bytes = std::fs::read(saved_view_path(plane)?).ok()?;
     let view: ClusterView = crate::wire::from_json(&bytes).ok()?;
     let old = Span::millis(u64::try_from(moment.wall.0 - view.made.0).unwrap_or(0));
-    Some(Seen { view: view.into(), at: moment.now, older: old, door })
+    Some(Seen { view: view.into(), at: moment.now, older: old, door: endpoint })
 }
 
 /// Saves a view for the next start. Errors are ignored.

@@ -35,8 +35,8 @@ pub struct Settings {
 impl Settings {
     /// The path of the settings file; `None` without a home directory.
     pub fn path() -> Option<std::path::PathBuf> {
-        let folders = directories::ProjectDirs::from("", "", "quorate")?;
-        Some(folders.config_dir().join("console.toml"))
+        let directories = directories::ProjectDirs::from("", "", "quorate")?;
+        Some(directories.config_dir().join("console.toml"))
     }
     /// Parses a settings file.
     ///

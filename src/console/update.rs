@@ -61,34 +61,36 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
             }
             vec![]
         }
-        Event::Link(door, link) => {
-            planes::on_link(model, door, link);
+        Event::Link(endpoint, link) => {
+            planes::on_link(model, endpoint, link);
             vec![]
         }
-        Event::May(door, granted) => {
-            let door = &mut model.doors[door];
-            door.access = door.own_access.min(granted);
+        Event::May(endpoint, granted) => {
+            let endpoint = &mut model.doors[endpoint];
+            endpoint.access = endpoint.own_access.min(granted);
             vec![]
         }
-        Event::Permissions(door, words) => {
-            model.doors[door].permissions = crate::access::permissions::Permissions::parse(&words);
+        Event::Permissions(endpoint, words) => {
+            model.doors[endpoint].permissions =
+                crate::access::permissions::Permissions::parse(&words);
             vec![]
         }
-        Event::View(door, view) => {
-            on_view(model, Seen { view: view.into(), at: moment.now, older: Span::ZERO, door })
-        }
-        Event::Late(door, view, by) => {
+        Event::View(endpoint, view) => on_view(
+            model,
+            Seen { view: view.into(), at: moment.now, older: Span::ZERO, door: endpoint },
+        ),
+        Event::Late(endpoint, view, by) => {
             let at = crate::model::Timestamp(moment.now.0.saturating_sub(by.0));
-            on_view(model, Seen { view: view.into(), at, older: Span::ZERO, door })
+            on_view(model, Seen { view: view.into(), at, older: Span::ZERO, door: endpoint })
         }
-        Event::Reply(door, reply) => {
-            on_reply(model, reply, door == model.door_number());
-            planes::prefix_plane_name(model, door);
+        Event::Reply(endpoint, reply) => {
+            on_reply(model, reply, endpoint == model.door_number());
+            planes::prefix_plane_name(model, endpoint);
             vec![]
         }
-        Event::Changed(door, ended) => {
-            on_changed(model, ended, door == model.door_number());
-            planes::prefix_plane_name(model, door);
+        Event::Changed(endpoint, ended) => {
+            on_changed(model, ended, endpoint == model.door_number());
+            planes::prefix_plane_name(model, endpoint);
             vec![]
         }
         Event::Records(cluster, Ok(records)) => {

@@ -147,11 +147,11 @@ impl Controller {
             PersonOrder::CommitAlone { order, .. } => order.digest(),
             _ => Digest::new(""),
         };
-        let person = |order| Input::Person { who: who.to_owned(), order };
+        let operator = |order| Input::Person { who: who.to_owned(), order };
         match order {
             PersonOrder::Propose(_) => {
                 let before = self.engine.snapshot().plans;
-                self.feed(transaction, person(order));
+                self.feed(transaction, operator(order));
                 let snapshot = self.engine.snapshot();
                 let made = snapshot.pending.as_ref().filter(|_| snapshot.plans > before);
                 let made = made.ok_or_else(|| NotDone::new("plan", self.engine.refusal()))?;
@@ -164,19 +164,19 @@ impl Controller {
             PersonOrder::Dismiss { plan, reason } => self.withdraw(transaction, who, plan, reason),
             PersonOrder::Backup { task, ref node } => {
                 let node = self.engine.backup_node(task, node.as_ref())?;
-                self.feed(transaction, person(order));
+                self.feed(transaction, operator(order));
                 let id =
                     self.engine.snapshot().backup_tasks.get(&node).cloned().unwrap_or_default();
                 return Ok(CallReply::BackupStarted { node, id });
             }
             PersonOrder::Hold { lasts: Some(_), .. } => {
-                self.feed(transaction, person(order));
+                self.feed(transaction, operator(order));
                 // An automatic failover that had already begun continues; the reply names it.
                 if let Some(plan) = self.engine.run_by_policy() {
                     return Ok(CallReply::Accepted { plan: plan.clone() });
                 }
             }
-            order => self.feed(transaction, person(order)),
+            order => self.feed(transaction, operator(order)),
         }
         Ok(CallReply::Accepted { plan: subject })
     }

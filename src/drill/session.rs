@@ -191,9 +191,9 @@ impl Session {
     }
 
     fn see(&mut self, view: ClusterView) {
-        let ours =
+        let is_own =
             |run: &&RunbookRun| run.run > self.before.1 && run.runbook == self.drill.runbook.id;
-        self.run = view.runbooks.runs.iter().rev().find(ours).cloned().or(self.run.take());
+        self.run = view.runbooks.runs.iter().rev().find(is_own).cloned().or(self.run.take());
         let clock = self.clock();
         let steps = self.run.iter().flat_map(|run| &run.steps);
         for (step, (ended, completed)) in steps.zip(self.ended.iter_mut().zip(&mut self.completed))

@@ -203,16 +203,16 @@ fn consider(view: &ClusterView, terms: &Terms) -> Considered {
         let demand: u64 = view.nodes.iter().filter_map(|n| n.share).sum();
         let serves =
             |n: &&NodeView| n.share.unwrap_or(0) > 0 || eligible().any(|c| c.node == n.node);
-        let room: u64 = view
+        let space: u64 = view
             .nodes
             .iter()
             .filter(|n| !from.contains(&n.node))
             .filter(serves)
             .filter_map(|n| n.capacity)
             .sum();
-        if room < demand {
+        if space < demand {
             return Considered::Cannot(format!(
-                "the remaining nodes can carry {room} of {demand} units: the rest would be refused"
+                "the remaining nodes can carry {space} of {demand} units: the rest would be refused"
             ));
         }
         let names: Vec<&str> = from.iter().map(NodeId::as_str).collect();

@@ -321,20 +321,20 @@ impl Engine {
         }
         durable.at = now;
         let mut engine = Self::with(cluster, policy, durable, now, wall);
-        let mut making = DecisionBuilder::new(now, wall, "restart");
+        let mut builder = DecisionBuilder::new(now, wall, "restart");
         let what = engine.durable.run.as_ref().map_or_else(
             || "control plane restarted; no plan was running".to_owned(),
             |run| format!("control plane restarted and continues plan {}", run.digest.short()),
         );
         engine.evidence().note(
-            &mut making,
+            &mut builder,
             rules::RESTORED,
             "plane",
             "restart",
             what,
             serde_json::Value::Null,
         );
-        let decision = engine.finish(making);
+        let decision = engine.finish(builder);
         (engine, decision)
     }
 
@@ -381,12 +381,12 @@ impl Engine {
         if now.since(self.now) > STALL {
             // This plane was stalled, so the silence is no evidence against the nodes.
             (self.plane.started, self.plane.stalled) = (now, true);
-            self.nodes.values_mut().for_each(|mind| mind.detector.forgive(now));
+            self.nodes.values_mut().for_each(|evidence| evidence.detector.forgive(now));
         }
         self.now = now;
         self.wall = wall;
         self.view.take();
-        let mut making = DecisionBuilder::new(now, wall, input.cause());
+        let mut decision = DecisionBuilder::new(now, wall, input.cause());
         // A heartbeat with nothing new waits for the next evaluation, unless a role change is in
         // progress.
         let mut judge = now >= self.judge_at
@@ -397,17 +397,17 @@ impl Engine {
             Input::Reply { node, reply } => {
                 if let Err(why) = &reply.outcome {
                     judge = true;
-                    self.runner().command_refused(&mut making, &node, &reply.id, why);
+                    self.runner().command_refused(&mut decision, &node, &reply.id, why);
                 }
             }
             Input::Person { who, order } => {
                 judge = true;
-                self.requests().handle_request(&mut making, &who, order);
+                self.requests().handle_request(&mut decision, &who, order);
             }
             Input::Authorized { plan, demoted, requested_by, signatures } => {
                 judge = true;
                 self.requests().execute(
-                    &mut making,
+                    &mut decision,
                     &plan,
                     &demoted,
                     Some(requested_by),
@@ -428,7 +428,7 @@ impl Engine {
                         format!("automatic role changes paused: {why}")
                     };
                     self.evidence().note(
-                        &mut making,
+                        &mut decision,
                         rules::FLEET_PAUSED,
                         "plane",
                         "fleet",
@@ -438,7 +438,7 @@ impl Engine {
                 }
                 self.plane.fleet_pause = Some(why);
             }
-            Input::Refused(refused) => self.requests().request_refused(&mut making, refused),
+            Input::Refused(refused) => self.requests().request_refused(&mut decision, refused),
             Input::Certificates(found) => {
                 judge = true;
                 self.plane.certificates = found;
@@ -458,20 +458,20 @@ impl Engine {
             Input::Wakeup => judge = true,
         }
         if judge {
-            self.judge(&mut making);
+            self.judge(&mut decision);
             self.judge_at = self.next_evaluation_at();
         }
-        self.finish(making)
+        self.finish(decision)
     }
 
     /// When to evaluate next. In a steady cluster, that is when the first heartbeat becomes
     /// overdue.
     fn next_evaluation_at(&self) -> Timestamp {
         let soon = self.now + JUDGE_INTERVAL;
-        let calm = self.durable.phase == Phase::Steady
+        let steady = self.durable.phase == Phase::Steady
             && self.durable.run.is_none()
             && self.durable.pending.is_none();
-        if !calm || self.now.since(self.plane.started) < Span::secs(5) {
+        if !steady || self.now.since(self.plane.started) < Span::secs(5) {
             return soon;
         }
         if self.supervisor().is_some() {
@@ -483,8 +483,8 @@ impl Engine {
 
     /// Replaces the policy.
     pub fn adopt(&mut self, policy: Policy) {
-        for mind in self.nodes.values_mut() {
-            mind.detector.adopt(policy.detection.clone());
+        for evidence in self.nodes.values_mut() {
+            evidence.detector.adopt(policy.detection.clone());
         }
         self.policy = policy;
         self.view.take();
@@ -543,9 +543,9 @@ impl Engine {
         &self.durable
     }
 
-    fn finish(&mut self, making: DecisionBuilder) -> Decision {
+    fn finish(&mut self, decision: DecisionBuilder) -> Decision {
         self.durable.at = self.now;
-        making.done()
+        decision.done()
     }
 }
 
@@ -557,14 +557,22 @@ impl Evidence<'_> {
 
     fn note(
         &self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         rule: RuleId,
         actor: &str,
         kind: &str,
         text: String,
         data: serde_json::Value,
     ) {
-        making.record(&self.cluster.cluster_id, self.durable.epoch, rule, actor, kind, text, data);
+        decision.record(
+            &self.cluster.cluster_id,
+            self.durable.epoch,
+            rule,
+            actor,
+            kind,
+            text,
+            data,
+        );
     }
 
     fn is_data(&self, node: &NodeId) -> bool {
@@ -573,12 +581,12 @@ impl Evidence<'_> {
 }
 
 impl Phases<'_> {
-    fn enter(&mut self, making: &mut DecisionBuilder, rule: RuleId, phase: Phase, why: String) {
+    fn enter(&mut self, decision: &mut DecisionBuilder, rule: RuleId, phase: Phase, why: String) {
         let text = match self.durable.phase {
             before if before == phase => format!("still {}: {why}", phase.word()),
             before => format!("{} → {}: {why}", before.word(), phase.word()),
         };
-        self.evidence().note(making, rule, "plane", "phase", text, serde_json::Value::Null);
+        self.evidence().note(decision, rule, "plane", "phase", text, serde_json::Value::Null);
         self.set_phase(phase);
     }
 

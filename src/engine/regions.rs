@@ -74,7 +74,7 @@ pub(crate) fn after_regional_failover(view: &ClusterView) -> Option<(String, Opt
     let offer = back.map_or(format!("{left} has no standby to return to"), |back| {
         format!("to return, run quorate plan --to {}", back.node)
     });
-    let way = back.map(|back| {
+    let option = back.map(|back| {
         let ground = Ground::Moves {
             kind: PlanKind::Switchover,
             to: back.node.clone(),
@@ -86,7 +86,7 @@ pub(crate) fn after_regional_failover(view: &ClusterView) -> Option<(String, Opt
             ground,
         )
     });
-    Some((format!("{failing} fails after the failover to {here}; {offer}"), way))
+    Some((format!("{failing} fails after the failover to {here}; {offer}"), option))
 }
 
 fn risk(view: &ClusterView) -> LossRisk {

@@ -89,9 +89,9 @@ impl World {
             reason: String::new(),
             break_glass: false,
         };
-        let mut making = decision::DecisionBuilder::new(self.now, WallTime(0), "test");
-        self.engine.runner().begin(&mut making, plan, Some((authority, vec![approval])), None);
-        let decision = self.engine.finish(making);
+        let mut builder = decision::DecisionBuilder::new(self.now, WallTime(0), "test");
+        self.engine.runner().begin(&mut builder, plan, Some((authority, vec![approval])), None);
+        let decision = self.engine.finish(builder);
         self.take(decision);
     }
     pub(super) fn all_report(&mut self) {
@@ -620,9 +620,9 @@ fn a_node_that_rejoins_automatically_is_waited_for() {
             world.receive(back);
             world.pass(100);
         }
-        let ways = &world.engine.view().phase.ways_out;
-        assert!(ways.iter().any(|w| w.act == act), "{state:?}: {ways:?}");
-        assert_eq!(ways.len(), 1, "{state:?}: {ways:?}");
+        let options = &world.engine.view().phase.ways_out;
+        assert!(options.iter().any(|w| w.act == act), "{state:?}: {options:?}");
+        assert_eq!(options.len(), 1, "{state:?}: {options:?}");
     }
 }
 
@@ -697,11 +697,11 @@ fn a_reachable_host_is_not_reported_as_down() {
         }
         let view = world.engine.view();
         let n3 = |nodes: &[NodeId]| nodes == [NodeId::new("n3")];
-        let said = |w: &WayOut| match &w.ground {
+        let message = |w: &WayOut| match &w.ground {
             Ground::Silent { closed: answers, dark, .. } => n3(if closed { answers } else { dark }),
             _ => false,
         };
-        assert!(view.phase.ways_out.iter().any(said), "{:?}", view.phase.ways_out);
+        assert!(view.phase.ways_out.iter().any(message), "{:?}", view.phase.ways_out);
         let node = view.nodes.iter().find(|n| n.node.as_str() == "n3").unwrap();
         assert_eq!(!node.closed.is_empty(), closed);
     }
@@ -771,10 +771,11 @@ fn a_promotion_is_waited_for_while_replay_makes_progress() {
 #[test]
 fn a_won_epoch_is_learned_even_behind_a_later_failed_claim() {
     let mut world = World::steady(Strategy::Automatic);
-    let mut heard = stepped_down("n3");
-    (heard.vote.epoch, heard.vote.holder, heard.vote.won) = (Epoch(4), Some(member("n3")), false);
-    heard.vote.history = vec![won(3, "n2")];
-    world.receive(heard);
+    let mut reported = stepped_down("n3");
+    (reported.vote.epoch, reported.vote.holder, reported.vote.won) =
+        (Epoch(4), Some(member("n3")), false);
+    reported.vote.history = vec![won(3, "n2")];
+    world.receive(reported);
     world.pass(50);
     let view = world.engine.view();
     assert_eq!((view.epoch, view.last_primary.clone()), (Epoch(3), Some("n2".into())));
@@ -834,9 +835,12 @@ fn a_primary_that_is_shutting_down_is_not_reported_as_starting() {
     }
     let view = world.engine.view();
     assert!(view.why.contains("rejects all connections"), "{}", view.why);
-    let ways = &view.phase.ways_out;
-    assert!(!ways.iter().any(|w| matches!(w.ground, Ground::ComesBack { .. })), "{ways:#?}");
-    assert!(ways.iter().any(|w| matches!(w.ground, Ground::LetsNobodyIn { .. })), "{ways:#?}");
+    let options = &view.phase.ways_out;
+    assert!(!options.iter().any(|w| matches!(w.ground, Ground::ComesBack { .. })), "{options:#?}");
+    assert!(
+        options.iter().any(|w| matches!(w.ground, Ground::LetsNobodyIn { .. })),
+        "{options:#?}"
+    );
 }
 
 /// The notice about an earlier plan is not shown as the reason why a later one ended.
@@ -885,9 +889,9 @@ fn a_switchover_begins_after_the_primarys_checkpoint() {
     let asked = PersonOrder::Propose(what);
     world.input(Input::Person { who: "alice".into(), order: asked });
     let plan = world.engine.view().plan.clone().expect("it waits");
-    let mut making = DecisionBuilder::new(world.now, WallTime(0), "test");
-    world.engine.runner().begin(&mut making, plan, None, None);
-    let decision = world.engine.finish(making);
+    let mut builder = DecisionBuilder::new(world.now, WallTime(0), "test");
+    world.engine.runner().begin(&mut builder, plan, None, None);
+    let decision = world.engine.finish(builder);
     world.take(decision);
     let asked = step_id(world.engine.durable.run.as_ref().unwrap(), StepKind::Checkpoint);
     let mut holder = report("n1");
@@ -952,8 +956,8 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
         reason: "it has to go on".into(),
         ..Default::default()
     };
-    let wish = plans::PlanRequest::of("alice", what);
-    assert!(world.engine.runner().make_plan(&wish).is_ok());
+    let request = plans::PlanRequest::of("alice", what);
+    assert!(world.engine.runner().make_plan(&request).is_ok());
     // New evidence allows another attempt.
     world.engine.nodes.get_mut(&"n3".into()).unwrap().report.as_mut().unwrap().member.incarnation =
         "b".into();
@@ -1049,9 +1053,9 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     }
     let plan = world.engine.snapshot().pending.clone().unwrap().plan;
     let begun = world.now;
-    let mut making = DecisionBuilder::new(world.now, WallTime(0), "test");
-    world.engine.runner().begin(&mut making, plan.clone(), None, None);
-    drop(world.engine.finish(making));
+    let mut decision = DecisionBuilder::new(world.now, WallTime(0), "test");
+    world.engine.runner().begin(&mut decision, plan.clone(), None, None);
+    drop(world.engine.finish(decision));
     world.pass(600);
     let run = world.engine.durable.run.take().unwrap();
     let times = world.engine.planner().times(&run);
@@ -1060,10 +1064,10 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     let mut report = report("n2");
     report.holding =
         super::tests::report("n1").holding.map(|h| HoldingFacts { epoch: Epoch(3), ..h });
-    let mut making = DecisionBuilder::new(world.now, WallTime(0), "test");
+    let mut decision = DecisionBuilder::new(world.now, WallTime(0), "test");
     let decided = world.engine.nodes.get_mut(&"n2".into()).unwrap();
     decided.report = Some(report);
-    world.engine.runner().conclude(&mut making, run);
+    world.engine.runner().conclude(&mut decision, run);
     let last = world.engine.snapshot().last_run.clone().unwrap();
     let policy = last.verification.iter().find(|(name, ..)| name.word() == "policy").unwrap();
     assert!(policy.1, "{policy:?}");
@@ -1114,15 +1118,15 @@ fn the_last_report_of_a_lost_node_blocks_nothing() {
         world.receive(stepped_down("n2"));
         world.pass(100);
     }
-    let wish = |accept_unknown_loss| {
+    let request = |accept_unknown_loss| {
         let reason = "n3 is lost for good".into();
         plans::PlanRequest::of(
             "alice",
             Proposal { accept_unknown_loss, reason, ..Proposal::default() },
         )
     };
-    assert!(world.engine.runner().make_plan(&wish(false)).is_err());
-    let plan = world.engine.runner().make_plan(&wish(true)).map_err(|no| no.why).unwrap();
+    assert!(world.engine.runner().make_plan(&request(false)).is_err());
+    let plan = world.engine.runner().make_plan(&request(true)).map_err(|no| no.why).unwrap();
     assert_eq!(plan.to.node.as_str(), "n2");
 
     // The primary is lost, and the standbys' data is below their high-water marks.

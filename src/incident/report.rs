@@ -219,7 +219,7 @@ fn checklist(
         (promoted.clone().count(), promoted.filter(|p| p.fence.is_some()).count());
     let drills = &history.drills.items;
     let passed = drills.iter().filter(|drill| drill.passed).count();
-    let heard =
+    let reported =
         view.nodes.iter().filter(|n| n.heartbeat_age.is_some_and(|a| a < Span::secs(5))).count();
     let eligible = view.outlook.candidates.iter().filter(|candidate| candidate.eligible).count();
     let resolved = history.incidents.items.iter().filter(|incident| incident.resolved.is_some());
@@ -246,8 +246,8 @@ fn checklist(
         ),
         item(
             "detection",
-            all(heard, nodes),
-            format!("now {heard} of {nodes} nodes send heartbeats"),
+            all(reported, nodes),
+            format!("now {reported} of {nodes} nodes send heartbeats"),
         ),
         item(
             "split-brain prevention",

@@ -113,7 +113,7 @@ pub struct Lab {
 
 impl Lab {
     /// Creates a lab in `dir` and starts its processes, without waiting until it accepts writes.
-    /// `said` receives progress messages.
+    /// `progress` receives progress messages.
     ///
     /// # Errors
     /// [`LabError`], with nothing left running.
@@ -121,7 +121,7 @@ impl Lab {
         dir: &Path,
         options: Options,
         program: &Path,
-        mut said: impl FnMut(&str),
+        mut progress: impl FnMut(&str),
     ) -> Result<Self, LabError> {
         crate::os::require_linux("a lab").map_err(LabError)?;
         if dir.join("lab.json").exists() {
@@ -197,7 +197,7 @@ impl Lab {
             blocks.push(block);
             ports.push(own);
         }
-        said("writing certificates and configuration");
+        progress("writing certificates and configuration");
         layout::write(&dir, &options, &nodes, &ports).map_err(other("writing the lab's files"))?;
         // The unprivileged user may not have access to the directory of this executable.
         let own = dir.join("quorate");
@@ -227,12 +227,12 @@ impl Lab {
         for (index, (ports, block)) in ports.into_iter().zip(blocks).enumerate() {
             let dir = dir.join(layout::home(index)).components().collect();
             let mut lab = Self { dir, state: State { ports, index, ..state.clone() } };
-            lab.start_nodes(block, &mut said)?;
+            lab.start_nodes(block, &mut progress)?;
             first.get_or_insert(lab);
         }
         let mut lab = first.ok_or_else(|| LabError("a lab needs a cluster".into()))?;
         if lab.state.options.plane {
-            said(if lab.state.options.planes > 1 {
+            progress(if lab.state.options.planes > 1 {
                 "starting etcd and the planes"
             } else {
                 "starting the plane"
@@ -243,12 +243,16 @@ impl Lab {
         Ok(lab)
     }
 
-    fn start_nodes(&mut self, block: Block, said: &mut impl FnMut(&str)) -> Result<(), LabError> {
+    fn start_nodes(
+        &mut self,
+        block: Block,
+        progress: &mut impl FnMut(&str),
+    ) -> Result<(), LabError> {
         let links =
             serde_json::to_string(&self.state.ports.links).map_err(|e| LabError(e.to_string()))?;
         std::fs::write(self.dir.join("links.json"), links).map_err(io("links.json"))?;
         let of = self.cluster().map(|id| format!(" in {id}")).unwrap_or_default();
-        said(&format!("starting the network{of}"));
+        progress(&format!("starting the network{of}"));
         let dir = self.dir.display().to_string();
         // The proxy runs as long as the lab, so it holds the port block.
         self.state.net =
@@ -266,7 +270,7 @@ impl Lab {
             nodes.iter().try_for_each(|node| self.start_supervised_redis(node))?;
         }
         for node in nodes {
-            said(&format!(
+            progress(&format!(
                 "starting the {} of {node}{of}",
                 tool.map_or("agent", |tool| tool.name())
             ));
@@ -313,9 +317,9 @@ impl Lab {
     pub fn nodes(&self) -> impl Iterator<Item = &String> {
         self.state.ports.agent.keys()
     }
-    /// The identity directory of the user `person`.
-    pub fn identity(&self, person: &str) -> PathBuf {
-        self.dir.parent().filter(|_| self.state.index > 0).unwrap_or(&self.dir).join(person)
+    /// The identity directory of the user `operator`.
+    pub fn identity(&self, operator: &str) -> PathBuf {
+        self.dir.parent().filter(|_| self.state.index > 0).unwrap_or(&self.dir).join(operator)
     }
     /// The databases that a client can write to.
     pub fn target(&self) -> Target {
@@ -650,9 +654,9 @@ impl Lab {
             let _ = std::fs::remove_file(guard::socket(&self.dir.join(node).join("state")));
         }
         // Servers whose data directory was renamed or removed. All under this path are the lab's.
-        let strays = os::processes::working_below(&self.dir, "postgres");
-        strays.iter().for_each(|pid| os::signal(*pid, Signal::KILL));
-        pids.extend(strays);
+        let is_rogue = os::processes::working_below(&self.dir, "postgres");
+        is_rogue.iter().for_each(|pid| os::signal(*pid, Signal::KILL));
+        pids.extend(is_rogue);
         wait_gone(&pids, KILLED)?;
         others.into_iter().collect::<Result<(), _>>()?;
         if keep {

@@ -249,9 +249,12 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
             writeln!(addresses, "{}{node}: 127.0.0.1:{port}", if several { "    " } else { "  " })?;
         }
     }
-    for person in signers.into_iter().chain(["auditor"]) {
-        issue(&mut files, person, person)?;
-        files.add(Path::new(person).join("identity.yaml"), format!("name: {person}\n{addresses}"));
+    for operator in signers.into_iter().chain(["auditor"]) {
+        issue(&mut files, operator, operator)?;
+        files.add(
+            Path::new(operator).join("identity.yaml"),
+            format!("name: {operator}\n{addresses}"),
+        );
     }
     // The directory may be that of an earlier lab.
     files.remove_existing(dir);

@@ -175,8 +175,9 @@ pub async fn once(
     identity: &Identity,
     event: Event,
 ) -> Result<Report, LabError> {
-    let calm = until(client, Duration::from_secs(90), "a healthy, steady cluster", is_calm).await?;
-    let primary = calm.primary.clone().ok_or_else(|| LabError("no primary".into()))?;
+    let steady =
+        until(client, Duration::from_secs(90), "a healthy, steady cluster", is_calm).await?;
+    let primary = steady.primary.clone().ok_or_else(|| LabError("no primary".into()))?;
     let target = lab.target();
     target.prepare(Duration::from_secs(20)).await.map_err(LabError)?;
     let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
@@ -187,7 +188,7 @@ pub async fn once(
     reach(&count, 200).await?;
     let node = primary.as_str();
     let home = lab.state.options.region_of(node);
-    let elsewhere = calm.nodes.iter().find(|other| {
+    let elsewhere = steady.nodes.iter().find(|other| {
         other.region() != home && other.declared != crate::model::topology::Role::Witness
     });
     let region = match (event, elsewhere) {
@@ -212,10 +213,10 @@ pub async fn once(
     }
     // Patroni and Sentinel need no plan after a crash. Until the plane has seen the crash, the next
     // run would take the former primary for the current one.
-    let is_unplanned = calm.supervisor.is_some() && event != Event::Switchover;
+    let is_unplanned = steady.supervisor.is_some() && event != Event::Switchover;
     let moved = |v: &ClusterView| {
         event == Event::StandbyRegion
-            || is_unplanned && (v.primary != calm.primary || v.epoch != calm.epoch)
+            || is_unplanned && (v.primary != steady.primary || v.epoch != steady.epoch)
             || v.primary.as_ref().is_some_and(|p| *p != primary)
                 && v.run.as_ref().is_some_and(|r| r.outcome.is_some())
     };
@@ -308,7 +309,7 @@ pub async fn run(
     event: Event,
     runs: usize,
     floor: bool,
-    mut said: impl FnMut(usize, &Report),
+    mut progress: impl FnMut(usize, &Report),
 ) -> Result<Figures, LabError> {
     if floor && lab.state.options.engine != super::Engine::Postgres {
         return Err(LabError("the baseline is for --engine postgres".into()));
@@ -331,7 +332,7 @@ pub async fn run(
             lab.target().begin_segment().await;
         }
         let report = once(lab, &client, &identity, event).await?;
-        said(i + 1, &report);
+        progress(i + 1, &report);
         reports.push(report);
         if floor {
             // A node that is still rejoining would slow the baseline run down.

@@ -54,19 +54,19 @@ pub(super) fn start(
     Ok(pid)
 }
 
-/// Whether `pid` is still the process that was started with `folder` in its command line: a pid can
+/// Whether `pid` is still the process that was started with `directory` in its command line: a pid can
 /// be reused.
-pub(super) fn is_own_process(pid: u32, folder: &Path) -> bool {
-    let folder = folder.display().to_string();
+pub(super) fn is_own_process(pid: u32, directory: &Path) -> bool {
+    let directory = directory.display().to_string();
     let commandline = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    os::runs(pid) && String::from_utf8_lossy(&commandline).contains(&folder)
+    os::runs(pid) && String::from_utf8_lossy(&commandline).contains(&directory)
 }
 
 /// Changes the owner of a directory and its contents to `user`.
-pub(super) fn give(folder: &Path, user: &User) -> std::io::Result<()> {
-    std::os::unix::fs::lchown(folder, Some(user.uid), Some(user.gid))?;
-    if folder.is_dir() {
-        for entry in std::fs::read_dir(folder)? {
+pub(super) fn give(directory: &Path, user: &User) -> std::io::Result<()> {
+    std::os::unix::fs::lchown(directory, Some(user.uid), Some(user.gid))?;
+    if directory.is_dir() {
+        for entry in std::fs::read_dir(directory)? {
             give(&entry?.path(), user)?;
         }
     }

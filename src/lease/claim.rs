@@ -78,8 +78,8 @@ impl Claim {
     /// database.
     pub fn new(request: ClaimRequest, voters: VoterSet, sent: Timestamp, has_data: bool) -> Self {
         let released = request.released.clone();
-        let account = Account::new(voters, request.candidate.clone(), has_data, released);
-        Self { request, sent, assessment: account }
+        let assessment = Account::new(voters, request.candidate.clone(), has_data, released);
+        Self { request, sent, assessment }
     }
 
     /// A claim for a database with these capabilities, instead of PostgreSQL's.
@@ -107,8 +107,8 @@ impl Claim {
 
     /// A grant arrived. Counts only for this epoch and candidate, from a voter of this set.
     pub fn grant(&mut self, grant: Grant) {
-        let ours = grant.epoch == self.request.epoch && grant.candidate == self.request.candidate;
-        if ours {
+        let is_own = grant.epoch == self.request.epoch && grant.candidate == self.request.candidate;
+        if is_own {
             self.assessment.hear(grant.voter, grant.said);
         }
     }

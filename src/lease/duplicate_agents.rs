@@ -125,8 +125,8 @@ mod tests {
         for now in (0..1_000).step_by(20).map(Timestamp) {
             for (process, holder) in &mut holders {
                 let renew = holder.renew(now, None, None, *process);
-                let said = voters.each_mut().map(|voter| voter.renew(now, &renew).reply);
-                said.into_iter().flatten().for_each(|ack| holder.ack(&ack));
+                let reply = voters.each_mut().map(|voter| voter.renew(now, &renew).reply);
+                reply.into_iter().flatten().for_each(|ack| holder.ack(&ack));
             }
         }
         let hold = holders.iter().filter(|(_, holder)| holder.holds(Timestamp(1_000))).count();

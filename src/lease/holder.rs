@@ -136,9 +136,9 @@ impl Holder {
     /// Continues the same epoch from the state on disk after an agent restart. Voters may have seen
     /// newer state, so numbering continues from a `number` that no earlier process used.
     #[must_use]
-    pub fn resumed(mut self, doubt: Doubt, number: u64) -> Self {
+    pub fn resumed(mut self, warning: Doubt, number: u64) -> Self {
         self.sync.number = number.max(self.sync.number + 1);
-        (self.doubt, self.unsaid) = (doubt, Some(number));
+        (self.doubt, self.unsaid) = (warning, Some(number));
         self
     }
     /// Carries the durability warning over an epoch bump. Voters forget the old epoch's warning, so
@@ -151,8 +151,8 @@ impl Holder {
         }
     }
     /// Restores this holder's earlier warning, from this epoch or the one that it resumes from.
-    pub fn keep_doubt(&mut self, doubt: Doubt) {
-        self.doubt = doubt;
+    pub fn keep_doubt(&mut self, warning: Doubt) {
+        self.doubt = warning;
     }
     /// Merges in the warning that was sent with the claim. It stands until a health check clears
     /// it.
@@ -160,12 +160,12 @@ impl Holder {
         if claimed.number == 0 {
             return;
         }
-        let doubt = &mut self.doubt;
-        doubt.number = doubt.number.max(claimed.number) + 1;
-        doubt.excluded.clone_from(&claimed.excluded);
+        let warning = &mut self.doubt;
+        warning.number = warning.number.max(claimed.number) + 1;
+        warning.excluded.clone_from(&claimed.excluded);
         if claimed.why.is_some() {
-            doubt.own_log = claimed.own_log || doubt.why.is_some() && doubt.own_log;
-            doubt.why.clone_from(&claimed.why);
+            warning.own_log = claimed.own_log || warning.why.is_some() && warning.own_log;
+            warning.why.clone_from(&claimed.why);
         }
     }
     /// The current durability warning.
@@ -335,8 +335,8 @@ impl Holder {
 }
 
 /// The latest time until which a majority of `set` has granted the lease.
-fn granted_until(promised: &BTreeMap<Member, Timestamp>, set: &VoterSet) -> Option<Timestamp> {
-    let of_set = promised.iter().filter(|(m, _)| set.contains(m));
+fn granted_until(granted: &BTreeMap<Member, Timestamp>, set: &VoterSet) -> Option<Timestamp> {
+    let of_set = granted.iter().filter(|(m, _)| set.contains(m));
     let mut ends: Vec<Timestamp> = of_set.map(|(_, until)| *until).collect();
     ends.sort_unstable_by(|a, b| b.cmp(a));
     ends.get(set.majority() - 1).copied()

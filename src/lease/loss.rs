@@ -43,13 +43,13 @@ impl Account {
         has_data: bool,
         released: Vec<ReleaseNotice>,
     ) -> Self {
-        let (said, known, unsynchronised) = (BTreeMap::new(), vec![], Excluded::Unsynchronised);
+        let (reply, known, unsynchronised) = (BTreeMap::new(), vec![], Excluded::Unsynchronised);
         let database = Capabilities::default();
         Self {
             voters,
             candidate,
             has_data,
-            testimonies: said,
+            testimonies: reply,
             known,
             released,
             forecast: false,
@@ -82,9 +82,9 @@ impl Account {
     }
 
     /// Adds a voter's evidence. Non-members are ignored.
-    pub fn hear(&mut self, voter: Member, said: Testimony) {
+    pub fn hear(&mut self, voter: Member, reply: Testimony) {
         if self.voters.contains(&voter) {
-            self.testimonies.insert(voter, said);
+            self.testimonies.insert(voter, reply);
         }
     }
 
@@ -99,7 +99,7 @@ impl Account {
     }
 
     fn entries(&self) -> impl Iterator<Item = &EpochSync> {
-        self.testimonies.values().flat_map(|said| &said.history).chain(&self.known)
+        self.testimonies.values().flat_map(|reply| &reply.history).chain(&self.known)
     }
 
     /// Epochs that may have been won and that no later promotion has closed: those from the last
@@ -154,15 +154,15 @@ impl Account {
                 seen.entry((entry.epoch, entry.holder.clone())).or_insert_with(|| entry.clone());
             slot.merge(entry);
         }
-        let unheard = self.voters.members.len() - self.testimonies.len();
+        let unreported = self.voters.members.len() - self.testimonies.len();
         seen.into_values()
             .filter(|e| {
-                let voted = |said: &&Testimony| {
-                    said.history.iter().any(|h| h.epoch == e.epoch && h.holder == e.holder)
+                let voted = |reply: &&Testimony| {
+                    reply.history.iter().any(|h| h.epoch == e.epoch && h.holder == e.holder)
                 };
                 e.won
                     || self.has_wal_on_timeline(e.epoch)
-                    || self.testimonies.values().filter(voted).count() + unheard
+                    || self.testimonies.values().filter(voted).count() + unreported
                         >= self.voters.majority()
             })
             .collect()
@@ -178,8 +178,8 @@ impl Account {
     }
 
     pub(super) fn released(&self, entry: &EpochSync) -> Option<&ReleaseNotice> {
-        let heard = self.testimonies.values().flat_map(|said| &said.released);
-        let all = || heard.clone().chain(&self.released);
+        let reported = self.testimonies.values().flat_map(|reply| &reply.released);
+        let all = || reported.clone().chain(&self.released);
         // A later release covers this epoch only if no voter has seen writes in it.
         let written = entry.promoted || self.has_wal_on_timeline(entry.epoch);
         let covering = || all().find(|r| !written && r.covers(entry.epoch, &entry.holder));
@@ -204,7 +204,7 @@ impl Account {
     fn sync_grants<'a>(&'a self, set: &'a SyncSet) -> impl Iterator<Item = &'a Member> {
         self.testimonies
             .iter()
-            .filter(|(voter, said)| set.members.contains(voter) && said.position.is_some())
+            .filter(|(voter, reply)| set.members.contains(voter) && reply.position.is_some())
             .map(|(voter, _)| voter)
     }
 
@@ -250,9 +250,9 @@ impl Account {
     fn sources(&self) -> impl Iterator<Item = (&NodeId, Position)> {
         let own = self.own_position();
         let open = self.written_epochs();
-        self.testimonies.iter().filter_map(move |(voter, said)| {
+        self.testimonies.iter().filter_map(move |(voter, reply)| {
             let usable = self.database.fetches || *voter == self.candidate;
-            let position = said.position.filter(|_| usable)?;
+            let position = reply.position.filter(|_| usable)?;
             let alone = open.iter().any(|e| {
                 let shown = e.doubt.why.is_none() && self.is_sync_fenced(e);
                 e.holder == *voter && e.holder != self.candidate && shown
@@ -265,10 +265,10 @@ impl Account {
     /// The data-loss assessment from the voters' evidence alone: the worst over all epochs that may
     /// have had writes.
     pub fn loss(&self) -> LossAccount {
-        let (said, needed) = (self.testimonies.len(), self.voters.majority());
-        if said < needed {
+        let (reply, needed) = (self.testimonies.len(), self.voters.majority());
+        if reply < needed {
             let (voters, forecast) = (self.voters.members.len(), self.forecast);
-            return Basis::TooFew { said, voters, needed, forecast }.unknown();
+            return Basis::TooFew { said: reply, voters, needed, forecast }.unknown();
         }
         if self.is_incomplete() {
             return Basis::Overridden.unknown();
@@ -277,9 +277,9 @@ impl Account {
             return Basis::HistorySigned.unknown();
         }
         let reached = self.best().map(|(_, p)| p.timeline);
-        let unproved = |(_, said): &(&Member, &Testimony)| {
-            said.unproved_line
-                && said.position.is_some_and(|p| Some(p.timeline) == reached)
+        let unproved = |(_, reply): &(&Member, &Testimony)| {
+            reply.unproved_line
+                && reply.position.is_some_and(|p| Some(p.timeline) == reached)
                 && !planted(Bug::UnprovedLine)
         };
         if let Some((voter, _)) = self.testimonies.iter().find(unproved) {
@@ -292,7 +292,7 @@ impl Account {
     /// The assessment from the granters' evidence, ignoring voters that an override removed.
     pub fn known_loss(&self) -> LossAccount {
         let accounts = self.open_epochs().into_iter().filter_map(|entry| self.loss_of(&entry));
-        let weight = |account: &LossAccount| match account {
+        let weight = |assessment: &LossAccount| match assessment {
             LossAccount::None { .. } => (0, 0),
             LossAccount::AtMost { bytes, .. } => (1, *bytes),
             LossAccount::Unknown { .. } => (2, 0),
@@ -329,7 +329,7 @@ impl Account {
             let after = |p: Position| {
                 p.timeline == end.timeline && p.lsn.bytes_since(end.lsn) > CHECKPOINT_RECORD_MAX
             };
-            self.testimonies.values().filter_map(|said| said.position).any(after)
+            self.testimonies.values().filter_map(|reply| reply.position).any(after)
         };
         let end = release.and_then(|r| r.final_position).filter(|end| !beyond(end));
         if let Some((end, reached)) = end.zip(reached) {
@@ -369,7 +369,7 @@ impl Account {
             return Some(Basis::Asynchronous { holder }.unknown());
         };
         let lacks =
-            |m: &&Member| self.testimonies.get(m).is_none_or(|said| said.position.is_none());
+            |m: &&Member| self.testimonies.get(m).is_none_or(|reply| reply.position.is_none());
         let members = self.first_unfenced_set(entry).into_iter().flat_map(|set| set.members.iter());
         let missing = members.filter(lacks).map(|m| m.node.clone()).collect();
         Some(Basis::StandbysMissing { holder, missing, count, needs, forecast }.unknown())
@@ -402,13 +402,13 @@ impl Account {
             return None;
         }
         let is_covered = |replica: &&Member| {
-            let said = self.testimonies.get(*replica).filter(|said| !said.restarted);
-            said.and_then(|said| said.position).is_some_and(|position| position <= own)
+            let reply = self.testimonies.get(*replica).filter(|reply| !reply.restarted);
+            reply.and_then(|reply| reply.position).is_some_and(|position| position <= own)
         };
         // The voters include replicas that were added during the epoch.
         let listed = entry.sync.sets.iter().flat_map(|set| set.members.iter());
         let with_data = |voter: &&Member| {
-            self.testimonies.get(*voter).is_none_or(|said| said.position.is_some())
+            self.testimonies.get(*voter).is_none_or(|reply| reply.position.is_some())
         };
         let others =
             self.voters.members.iter().filter(with_data).filter(|voter| **voter != entry.holder);
@@ -454,8 +454,11 @@ fn excluded(entry: &EpochSync, besides: Option<Excluded>) -> Vec<Excluded> {
 
 /// An unknown loss if the holder sent a durability warning for this epoch.
 fn unknown_if_warned(entry: &EpochSync) -> Option<LossAccount> {
-    let said = entry.doubt.why.clone()?;
-    Some(Basis::Doubted { holder: entry.holder.node.clone(), epoch: entry.epoch, said }.unknown())
+    let reply = entry.doubt.why.clone()?;
+    Some(
+        Basis::Doubted { holder: entry.holder.node.clone(), epoch: entry.epoch, said: reply }
+            .unknown(),
+    )
 }
 
 /// As `doubted`, but only for a warning that covers the holder's own WAL.

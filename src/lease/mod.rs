@@ -67,8 +67,8 @@ impl Terms {
     /// G for a lease whose duration differs from this voter's configuration. The holder counts with
     /// the granted duration, so a longer lease needs a longer G; a shorter one keeps the configured
     /// G.
-    pub fn grace_for(self, promised: Span) -> Span {
-        if promised <= self.duration { self.grace } else { Self::for_duration(promised).grace }
+    pub fn grace_for(self, granted: Span) -> Span {
+        if granted <= self.duration { self.grace } else { Self::for_duration(granted).grace }
     }
 
     /// The renewal interval: a sixth of the lease, between 50 ms and 2 s. From a 5 s lease on it is

@@ -126,8 +126,8 @@ fn a_release_is_final() {
         since: None,
         process: 0,
     };
-    let said = v.release(Timestamp(0), &notice);
-    assert!(said.persist.is_some() && said.reply);
+    let reply = v.release(Timestamp(0), &notice);
+    assert!(reply.persist.is_some() && reply.reply);
     assert_eq!(
         v.renew(Timestamp(1), &renew(1, 1)).reply.unwrap_err(),
         Refusal::Released { epoch: Epoch(1) }
@@ -200,8 +200,8 @@ fn a_lease_is_counted_from_when_it_was_requested() {
         Some(Timestamp(120)),
         "a round of an earlier process does not count"
     );
-    let stranger = Ack { voter: Member::new("n2", "b"), ..ack(2, second.round, 100) };
-    h.ack(&stranger);
+    let non_member = Ack { voter: Member::new("n2", "b"), ..ack(2, second.round, 100) };
+    h.ack(&non_member);
     assert!(!h.holds(Timestamp(120)));
 }
 
@@ -350,16 +350,16 @@ fn grants_do_not_prove_zero_loss_under_a_durability_warning() {
         history
     };
     // The newest durability warning counts, whichever voter has it.
-    let account = |on_2, on_3| {
+    let assessment = |on_2, on_3| {
         let mut c = Claim::new(claim(2, 2, sync(&[1, 3], 1)), set(), Timestamp(0), false);
         c.grant(grant(2, 50, on_2));
         c.grant(grant(3, 60, on_3));
         c.account().loss()
     };
-    let unknown = account(doubted(3, Some("fsync = off")), won_history());
+    let unknown = assessment(doubted(3, Some("fsync = off")), won_history());
     assert!(unknown.reason().contains("fsync = off"), "{unknown}");
     assert!(matches!(unknown, LossAccount::Unknown { .. }));
-    let over = account(doubted(3, Some("fsync = off")), doubted(4, None));
+    let over = assessment(doubted(3, Some("fsync = off")), doubted(4, None));
     let LossAccount::None { excluded, .. } = over else { panic!("{over}") };
     assert_eq!(excluded[0], "etl");
     // Grants do not fence asynchronous commits either.
@@ -390,8 +390,8 @@ fn grants_do_not_prove_zero_loss_under_a_durability_warning() {
 fn wal_that_a_primary_started_with_is_part_of_its_timeline() {
     let lost = |until| {
         let why = Some("not on 1 of its standbys yet".to_owned());
-        let doubt = Doubt { number: 1, inherited: why.clone(), why, until, ..Doubt::default() };
-        vec![EpochSync { epoch: Epoch(2), doubt, ..won_history().remove(0) }]
+        let warning = Doubt { number: 1, inherited: why.clone(), why, until, ..Doubt::default() };
+        vec![EpochSync { epoch: Epoch(2), doubt: warning, ..won_history().remove(0) }]
     };
     let win = |timeline, until| {
         let mut c = Claim::new(claim(3, 2, sync(&[1, 3], 1)), set(), Timestamp(0), false);
@@ -417,14 +417,14 @@ fn wal_that_a_primary_started_with_is_part_of_its_timeline() {
 fn a_voter_persists_the_newest_durability_warning() {
     let mut v = voter(2);
     let _ = v.renew(Timestamp(0), &renew(1, 1));
-    let doubt = Doubt { number: 1, why: Some("x".into()), ..Doubt::default() };
-    let said = v.renew(Timestamp(1), &Renew { doubt: doubt.clone(), ..renew(1, 1) });
-    assert_eq!(said.persist.unwrap().history[0].doubt, doubt);
-    let again = v.renew(Timestamp(2), &Renew { doubt: doubt.clone(), ..renew(1, 1) });
+    let warning = Doubt { number: 1, why: Some("x".into()), ..Doubt::default() };
+    let reply = v.renew(Timestamp(1), &Renew { doubt: warning.clone(), ..renew(1, 1) });
+    assert_eq!(reply.persist.unwrap().history[0].doubt, warning);
+    let again = v.renew(Timestamp(2), &Renew { doubt: warning.clone(), ..renew(1, 1) });
     assert!(again.persist.is_none(), "nothing new");
     // A delayed renewal does not clear the warning.
     let _ = v.renew(Timestamp(3), &renew(1, 1));
-    assert_eq!(v.record().history[0].doubt, doubt);
+    assert_eq!(v.record().history[0].doubt, warning);
 }
 
 #[test]
@@ -658,7 +658,7 @@ fn a_timeline_that_counts_without_proof_is_detected() {
 /// part must not be mistaken for all of the holder's WAL.
 #[test]
 fn under_a_durability_warning_the_primarys_wal_counts_to_its_end() {
-    let doubt = Doubt {
+    let warning = Doubt {
         number: 1,
         why: Some("synchronous_standby_names was ''".into()),
         own_log: false,
@@ -675,8 +675,8 @@ fn under_a_durability_warning_the_primarys_wal_counts_to_its_end() {
         since: None,
         process: 0,
     };
-    let of = |doubt: Doubt, others: &[(u8, u64)]| {
-        let held = EpochSync { epoch: Epoch(2), doubt, ..won_history().remove(0) };
+    let of = |warning: Doubt, others: &[(u8, u64)]| {
+        let held = EpochSync { epoch: Epoch(2), doubt: warning, ..won_history().remove(0) };
         let mut request = claim(4, 2, sync(&[1, 3], 1));
         request.released = vec![given_back.clone()];
         let mut c = Claim::new(request, set(), Timestamp(0), false);
@@ -690,10 +690,10 @@ fn under_a_durability_warning_the_primarys_wal_counts_to_its_end() {
         }
         (c.account().loss(), c.fetch())
     };
-    let (loss, fetch) = of(doubt.clone(), &[(1, 100), (3, 60)]);
+    let (loss, fetch) = of(warning.clone(), &[(1, 100), (3, 60)]);
     assert!(matches!(loss, LossAccount::None { .. }), "{loss}");
     assert_eq!(fetch.map(|(_, p)| p.lsn), Some(Lsn(100)), "from the holder itself");
-    let (loss, _) = of(doubt, &[(3, 60)]);
+    let (loss, _) = of(warning, &[(3, 60)]);
     assert!(matches!(loss, LossAccount::Unknown { .. }), "{loss}");
     // Without a durability warning, WAL that only the holder has was never acknowledged.
     let (loss, fetch) = of(Doubt::default(), &[(1, 100), (3, 60)]);
@@ -811,8 +811,9 @@ fn a_release_covers_no_epoch_that_may_have_had_writes() {
 /// the earlier asynchronous commits must not prove zero loss.
 #[test]
 fn a_later_epoch_does_not_prove_earlier_asynchronous_commits() {
-    let of = |k, doubt: Doubt| {
-        let before = EpochSync { sync: sync(&[2, 3], k).into(), doubt, ..won_history().remove(0) };
+    let of = |k, warning: Doubt| {
+        let before =
+            EpochSync { sync: sync(&[2, 3], k).into(), doubt: warning, ..won_history().remove(0) };
         let mut c = Claim::new(claim(2, 1, sync(&[2, 3], 1)), set(), Timestamp(0), true);
         [1, 2].into_iter().for_each(|n| {
             c.grant(Grant { candidate: member(1), ..grant(n, 50, vec![before.clone()]) });
@@ -881,9 +882,9 @@ fn observed_writes_are_not_undone_by_a_later_report() {
     let of = |promoted| {
         let before = EpochSync { promoted, ..won_history().remove(0) };
         let mut c = Claim::new(claim(2, 2, sync(&[1, 3], 1)), set(), Timestamp(0), true);
-        let mut said = blind(1, vec![]);
-        said.said.released = vec![given_back(1, 1, false)];
-        c.grant(said);
+        let mut reply = blind(1, vec![]);
+        reply.said.released = vec![given_back(1, 1, false)];
+        c.grant(reply);
         c.grant(blind(2, vec![before.clone()]));
         c.account().is_unwritten(&before)
     };

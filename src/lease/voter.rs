@@ -148,8 +148,8 @@ impl VoterRecord {
     }
     /// Whether the winner released this epoch without writing in it.
     fn is_unwritten(&self, entry: &EpochSync) -> bool {
-        let said = self.released_by(entry.epoch, &entry.holder).is_some_and(|r| !r.promoted);
-        said && !entry.promoted
+        let reply = self.released_by(entry.epoch, &entry.holder).is_some_and(|r| !r.promoted);
+        reply && !entry.promoted
     }
     /// The highest epoch that this node has released. Epoch numbers are never reused.
     pub fn given_back(&self) -> Epoch {
@@ -173,10 +173,10 @@ impl VoterRecord {
     }
     /// The timeline that a winner is known to have created, because it reported so or is this node.
     pub fn won_line(&self) -> Option<&TimelineHistory> {
-        let said = |epoch| self.history.iter().any(|h| h.promoted && h.epoch == epoch);
+        let reply = |epoch| self.history.iter().any(|h| h.promoted && h.epoch == epoch);
         let opened = |line: &&TimelineHistory| {
             let epoch = Epoch(line.timeline.into());
-            said(epoch) || self.is_opened_by(&self.me, epoch)
+            reply(epoch) || self.is_opened_by(&self.me, epoch)
         };
         self.data.line.as_ref().filter(opened)
     }
@@ -395,31 +395,33 @@ impl Voter {
         gone: &[Member],
         unknown_accepted: bool,
     ) -> DurableReply<Result<(), Refusal>> {
-        let stranger = |why: String| refuse(Refusal::Stranger { why });
+        let non_member = |why: String| refuse(Refusal::Stranger { why });
         let Some(have) = &self.record.voters else {
-            return stranger("this node has no voter set".into());
+            return non_member("this node has no voter set".into());
         };
         // A peer may have sent the same set before the command arrived, but only the command
         // carries the attestation.
         if have != left && have.version >= left.version {
-            return stranger(format!(
+            return non_member(format!(
                 "the override creates voter set version {}, but this node already has version {}",
                 left.version, have.version
             ));
         }
         if !left.contains(&self.record.me) {
-            return stranger("this node is not in the voter set that the override creates".into());
+            return non_member(
+                "this node is not in the voter set that the override creates".into(),
+            );
         }
         if let Some(dropped) = have.members.iter().find(|m| !left.contains(m) && !gone.contains(m))
         {
-            return stranger(format!(
+            return non_member(format!(
                 "{} would stop voting, but is not attested to be powered off",
                 dropped.node
             ));
         }
         let me = self.record.me.clone();
-        if let Err(promised) = self.check_no_other_grant(now, &me) {
-            return refuse(promised);
+        if let Err(granted) = self.check_no_other_grant(now, &me) {
+            return refuse(granted);
         }
         let before = self.record.clone();
         self.record.set_voters(left);
@@ -817,11 +819,11 @@ impl Voter {
     /// nodes. A new set that a majority of the old one has cannot be bypassed, because every
     /// majority of the old set includes a voter that refuses.
     fn check_claim_voter_set(&self, set: &VoterSet, candidate: &Member) -> Result<(), Refusal> {
-        let stranger = |why: String| Err(Refusal::Stranger { why });
+        let non_member = |why: String| Err(Refusal::Stranger { why });
         match &self.record.voters {
-            None => return stranger(format!("{} has no voter set yet", self.record.me.node)),
+            None => return non_member(format!("{} has no voter set yet", self.record.me.node)),
             Some(mine) if mine.version > set.version => {
-                return stranger(format!(
+                return non_member(format!(
                     "the claimant has voter set version {}, this node has {}",
                     set.version, mine.version
                 ));
@@ -829,7 +831,7 @@ impl Voter {
             Some(_) => {}
         }
         match [&self.record.me, candidate].into_iter().find(|m| !set.contains(m)) {
-            Some(missing) => stranger(format!("{missing:?} is not in the voter set")),
+            Some(missing) => non_member(format!("{missing:?} is not in the voter set")),
             None => Ok(()),
         }
     }
@@ -856,21 +858,21 @@ impl Voter {
     }
 
     fn knows(&self, version: u64, other: &Member) -> Result<(), Refusal> {
-        let stranger = |why: String| Err(Refusal::Stranger { why });
+        let non_member = |why: String| Err(Refusal::Stranger { why });
         let Some(set) = &self.record.voters else {
-            return stranger(format!("{} has no voter set yet", self.record.me.node));
+            return non_member(format!("{} has no voter set yet", self.record.me.node));
         };
         if set.version != version {
-            return stranger(format!(
+            return non_member(format!(
                 "the sender has voter set version {version}, this node has {}",
                 set.version
             ));
         }
         if !set.contains(&self.record.me) {
-            return stranger(format!("{:?} is not in the voter set", self.record.me));
+            return non_member(format!("{:?} is not in the voter set", self.record.me));
         }
         if !set.contains(other) {
-            return stranger(format!("{other:?} is not in the voter set"));
+            return non_member(format!("{other:?} is not in the voter set"));
         }
         Ok(())
     }

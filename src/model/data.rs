@@ -242,8 +242,8 @@ mod tests {
                 Some(DataFault::ForeignLine { found: timeline, accepted: 4 })
             );
         }
-        let stray = DataFound { stray: true, ..found(line(4, &[(1, 100), (2, 200)])) };
-        assert_eq!(mark().fault(&stray, None, never), Some(DataFault::Stray { timeline: 4 }));
+        let rogue = DataFound { stray: true, ..found(line(4, &[(1, 100), (2, 200)])) };
+        assert_eq!(mark().fault(&rogue, None, never), Some(DataFault::Stray { timeline: 4 }));
     }
 
     #[test]

@@ -556,7 +556,7 @@ impl std::fmt::Display for Blocked {
         match self {
             Blocked::ReadOnly { source } => {
                 let auto = source.contains("postgresql.auto.conf");
-                let mend = match &**source {
+                let hint = match &**source {
                     Self::FOR_ALL_ROLES => "ALTER ROLE ALL RESET default_transaction_read_only",
                     _ if auto => {
                         "ALTER SYSTEM RESET default_transaction_read_only; SELECT pg_reload_conf()"
@@ -570,7 +570,7 @@ impl std::fmt::Display for Blocked {
                 write!(
                     f,
                     "default_transaction_read_only = on ({source}): clients' writes are refused; \
-                     hint: {mend}"
+                     hint: {hint}"
                 )
             }
             Blocked::Database { database } => write!(

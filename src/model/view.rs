@@ -691,10 +691,10 @@ impl ClusterView {
         let fresh = |n: &&NodeView| n.heartbeat_age.is_some_and(|age| age < Span::secs(2));
         let votes = || self.nodes.iter().filter(fresh).filter_map(|n| n.report.as_ref());
         let set = votes().map(|r| &r.vote).max_by_key(|v| v.voters_version)?;
-        let heard = votes().filter(|r| set.members.contains(&r.member)).count();
+        let reported = votes().filter(|r| set.members.contains(&r.member)).count();
         let known =
             |r: &NodeReport| r.vote.history.iter().map(|h| h.epoch).max().max(Some(r.vote.epoch));
-        (heard > set.members.len() / 2).then(|| votes().filter_map(known).max())?
+        (reported > set.members.len() / 2).then(|| votes().filter_map(known).max())?
     }
 }
 

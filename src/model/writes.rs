@@ -63,8 +63,7 @@ impl ClusterView {
         let is_in_doubt = primary.is_some_and(|node| {
             node.share.is_none() && matches!(node.verdict, Verdict::Suspect | Verdict::Failed)
         });
-        let sheds =
-            |amiss: &Amiss| matches!(amiss, Amiss::Load { carried, wanted } if carried < wanted);
+        let sheds = |problem: &Amiss| matches!(problem, Amiss::Load { carried, wanted } if carried < wanted);
         match (self.state, &self.reason) {
             // An agent's view has no verdicts, only the primary's own recent report.
             (_, StateReason::NoPlane { holder: Some(_), takes_writes: true }) => Writes::Yes,

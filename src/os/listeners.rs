@@ -165,8 +165,8 @@ mod tests {
 
     #[test]
     fn only_the_listening_process_is_found() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join(".s.PGSQL.1");
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join(".s.PGSQL.1");
         let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = tcp.local_addr().unwrap().port();
         let here = Some(std::process::id());

@@ -148,8 +148,8 @@ pub fn write_durably(path: &Path, contents: impl AsRef<[u8]>) -> std::io::Result
     file.write_all(contents.as_ref())?;
     file.sync_all()?;
     std::fs::rename(&next, path)?;
-    let folder = path.parent().filter(|f| !f.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(folder)?.sync_all()?;
+    let directory = path.parent().filter(|f| !f.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::File::open(directory)?.sync_all()?;
     Ok(())
 }
 

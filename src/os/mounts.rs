@@ -46,11 +46,11 @@ fn plain(name: &str) -> PathBuf {
     OsString::from_vec(bytes).into()
 }
 
-/// The mount points below `folder`, as paths relative to it.
-pub fn below(folder: &Path) -> Vec<PathBuf> {
-    let Ok(folder) = folder.canonicalize() else { return vec![] };
+/// The mount points below `directory`, as paths relative to it.
+pub fn below(directory: &Path) -> Vec<PathBuf> {
+    let Ok(directory) = directory.canonicalize() else { return vec![] };
     let points = all().into_iter().map(|mount| mount.point);
-    let below = points.filter_map(|point| point.strip_prefix(&folder).ok().map(Path::to_owned));
+    let below = points.filter_map(|point| point.strip_prefix(&directory).ok().map(Path::to_owned));
     below.filter(|way| way.iter().next().is_some()).collect()
 }
 

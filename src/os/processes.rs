@@ -190,10 +190,10 @@ pub(crate) fn all() -> impl Iterator<Item = u32> {
         .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
 }
 
-/// Every process whose working directory is one of `folders`. For a data directory these are the
+/// Every process whose working directory is one of `directories`. For a data directory these are the
 /// server's processes, including orphans.
-pub fn processes_in(folders: &Folders) -> Vec<u32> {
-    if folders.is_empty() {
+pub fn processes_in(directories: &Folders) -> Vec<u32> {
+    if directories.is_empty() {
         return vec![];
     }
     let mounts = mounts::all();
@@ -202,9 +202,9 @@ pub fn processes_in(folders: &Folders) -> Vec<u32> {
         mounts.iter().any(|m| m.distant)
             && !has_servers_name(*pid)
             && std::fs::read_link(folder(*pid))
-                .is_ok_and(|cwd| is_on_network_mount(&mounts, folders, &cwd))
+                .is_ok_and(|cwd| is_on_network_mount(&mounts, directories, &cwd))
     };
-    all().filter(|pid| !away(pid) && works_in(*pid, folders) && runs(*pid)).collect()
+    all().filter(|pid| !away(pid) && works_in(*pid, directories) && runs(*pid)).collect()
 }
 
 /// The given processes and all their descendants.
@@ -230,12 +230,12 @@ pub(crate) fn is_named(raw: u32, names: &[&str]) -> bool {
     name.is_ok_and(|name| names.contains(&name.trim()))
 }
 
-/// Whether `folder` is on a network file system that holds none of `folders`. The deepest mount
+/// Whether `directory` is on a network file system that holds none of `directories`. The deepest mount
 /// counts: the root may be remote and the data directory local.
-fn is_on_network_mount(mounts: &[Mount], folders: &Folders, folder: &Path) -> bool {
-    let above = mounts.iter().filter(|m| folder.starts_with(&m.point));
+fn is_on_network_mount(mounts: &[Mount], directories: &Folders, directory: &Path) -> bool {
+    let above = mounts.iter().filter(|m| directory.starts_with(&m.point));
     let deepest = above.max_by_key(|m| m.point.as_os_str().len());
-    deepest.is_some_and(|m| m.distant && !folders.iter().any(|f| f.dev == m.dev))
+    deepest.is_some_and(|m| m.distant && !directories.iter().any(|f| f.dev == m.dev))
 }
 
 /// A path to the process's working directory that stays valid if the directory is renamed or
@@ -244,9 +244,9 @@ pub fn folder(raw: u32) -> PathBuf {
     PathBuf::from(format!("/proc/{raw}/cwd"))
 }
 
-/// Whether the process's working directory is one of `folders`.
-pub fn works_in(raw: u32, folders: &Folders) -> bool {
-    FolderId::of(&folder(raw)).is_ok_and(|id| folders.contains(&id))
+/// Whether the process's working directory is one of `directories`.
+pub fn works_in(raw: u32, directories: &Folders) -> bool {
+    FolderId::of(&folder(raw)).is_ok_and(|id| directories.contains(&id))
 }
 
 /// The current parent's PID; `None` if the process does not exist.
@@ -254,11 +254,12 @@ pub fn parent(raw: u32) -> Option<u32> {
     stat(raw).map(|s| s.parent)
 }
 
-/// Every process named `program` whose working directory's path is at or below `folder`, even if
+/// Every process named `program` whose working directory's path is at or below `directory`, even if
 /// that directory was removed.
-pub fn working_below(folder: &Path, program: &str) -> Vec<u32> {
-    let below =
-        |pid: &u32| std::fs::read_link(self::folder(*pid)).is_ok_and(|cwd| cwd.starts_with(folder));
+pub fn working_below(directory: &Path, program: &str) -> Vec<u32> {
+    let below = |pid: &u32| {
+        std::fs::read_link(self::folder(*pid)).is_ok_and(|cwd| cwd.starts_with(directory))
+    };
     let named = |pid: &u32| {
         super::read_text(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == program)
     };
@@ -288,12 +289,12 @@ pub fn service_of(raw: u32) -> Option<PathBuf> {
     if its == own {
         return None;
     }
-    service_directories(&its).into_iter().find(|folder| folder.exists())
+    service_directories(&its).into_iter().find(|directory| directory.exists())
 }
 
 /// The possible cgroup directories of a service, given `/proc/PID/cgroup` (cgroups(7)).
 fn service_directories(groups: &str) -> Vec<PathBuf> {
-    let mut folders = vec![];
+    let mut directories = vec![];
     for line in groups.lines() {
         let roots: &[&str] = match line.split(':').nth(1) {
             Some("") => &["", "/unified"],
@@ -302,10 +303,11 @@ fn service_directories(groups: &str) -> Vec<PathBuf> {
         };
         let path = line.splitn(3, ':').nth(2).unwrap_or_default();
         if path.ends_with(".service") {
-            folders.extend(roots.iter().map(|root| format!("/sys/fs/cgroup{root}{path}").into()));
+            directories
+                .extend(roots.iter().map(|root| format!("/sys/fs/cgroup{root}{path}").into()));
         }
     }
-    folders
+    directories
 }
 
 /// The process's children.
@@ -357,13 +359,13 @@ pub fn descends(raw: u32, server: Process) -> bool {
     false
 }
 
-/// Kills the server and every process whose working directory is in `folders`, parents first, until
+/// Kills the server and every process whose working directory is in `directories`, parents first, until
 /// none remains or `until` is reached. Returns the number killed and the PIDs that remain.
 ///
 /// The server and its children are found in the process table alone, so a hung disk cannot delay
 /// killing them.
 pub fn kill_all_in(
-    folders: &Folders,
+    directories: &Folders,
     server: Option<Process>,
     until: Timestamp,
 ) -> (u32, Vec<u32>) {
@@ -379,14 +381,14 @@ pub fn kill_all_in(
     };
     let runs = server.filter(Process::still_runs);
     with_children(runs.map(|server| server.pid).into_iter().collect());
-    let found = processes_in(folders);
+    let found = processes_in(directories);
     if found.is_empty() && runs.is_none() {
         return (0, found);
     }
     // A backend may have left the directory. While its parent lives, it is found as a child.
     with_children(found.into_iter().filter(|pid| is_postgres(*pid)).collect());
     loop {
-        let mut left = processes_in(folders);
+        let mut left = processes_in(directories);
         left.extend(server.filter(Process::still_runs).map(|s| s.pid));
         left.sort_unstable();
         left.dedup();
@@ -421,8 +423,8 @@ pub fn watch_exit(raw: u32) -> Option<tokio::sync::watch::Receiver<bool>> {
 pub fn postmaster(data_dir: &Path) -> Option<u32> {
     let text = super::read_text(data_dir.join("postmaster.pid")).ok()?;
     let pid: u32 = text.lines().next()?.trim().parse().ok()?;
-    let folder = Folders::from([FolderId::of(data_dir).ok()?]);
-    (works_in(pid, &folder) && runs(pid)).then_some(pid)
+    let directory = Folders::from([FolderId::of(data_dir).ok()?]);
+    (works_in(pid, &directory) && runs(pid)).then_some(pid)
 }
 
 #[cfg(test)]
@@ -454,8 +456,9 @@ mod tests {
         );
         let on = |dev| Folders::from([FolderId { dev, ino: 1, born: 0 }]);
         let local = on(rustix::fs::makedev(8, 1));
-        let away =
-            |folders: &Folders, path: &str| is_on_network_mount(&mounts, folders, Path::new(path));
+        let away = |directories: &Folders, path: &str| {
+            is_on_network_mount(&mounts, directories, Path::new(path))
+        };
         assert!(away(&local, "/mnt/old backup/2024 (deleted)") && away(&local, "/root"));
         assert!(!away(&local, "/var/lib/postgresql/15/main"), "below a distant root");
         assert!(!away(&on(rustix::fs::makedev(0, 45)), "/mnt/old backup/data"));
@@ -464,9 +467,9 @@ mod tests {
     /// A killed process still holds its ports after its main thread exits, until the others do.
     #[test]
     fn a_process_runs_until_its_last_thread_has_ended() {
-        let folder = tempfile::tempdir().unwrap();
-        let source = folder.path().join("lingers.c");
-        let program = folder.path().join("lingers");
+        let directory = tempfile::tempdir().unwrap();
+        let source = directory.path().join("lingers.c");
+        let program = directory.path().join("lingers");
         let text = "#include <pthread.h>\n#include <unistd.h>\n\
             static void *wait_for_end(void *unused) { char c; while (read(0, &c, 1) > 0); \
             _exit(0); }\n\
@@ -498,8 +501,8 @@ mod tests {
         assert!(!runs(child.id()));
     }
 
-    fn sleeper(folder: &Path) -> std::process::Child {
-        Command::new("sleep").arg("60").current_dir(folder).spawn().unwrap()
+    fn sleeper(directory: &Path) -> std::process::Child {
+        Command::new("sleep").arg("60").current_dir(directory).spawn().unwrap()
     }
 
     /// A primary whose data directory is renamed or removed keeps acknowledging commits, so its
@@ -508,18 +511,18 @@ mod tests {
     fn a_process_is_found_by_its_directory_even_after_a_rename() {
         let top = tempfile::tempdir().unwrap();
         for how in ["renamed", "removed", "replaced"] {
-            let folder = top.path().join("data");
-            std::fs::create_dir(&folder).unwrap();
-            let id = FolderId::of(&folder).unwrap();
-            let mut child = sleeper(&folder);
+            let directory = top.path().join("data");
+            std::fs::create_dir(&directory).unwrap();
+            let id = FolderId::of(&directory).unwrap();
+            let mut child = sleeper(&directory);
             match how {
-                "removed" => std::fs::remove_dir(&folder).unwrap(),
-                _ => std::fs::rename(&folder, top.path().join(how)).unwrap(),
+                "removed" => std::fs::remove_dir(&directory).unwrap(),
+                _ => std::fs::rename(&directory, top.path().join(how)).unwrap(),
             }
             if how == "replaced" {
-                std::fs::create_dir(&folder).unwrap();
-                assert_ne!(FolderId::of(&folder).unwrap(), id);
-                assert!(processes_in(&[FolderId::of(&folder).unwrap()].into()).is_empty());
+                std::fs::create_dir(&directory).unwrap();
+                assert_ne!(FolderId::of(&directory).unwrap(), id);
+                assert!(processes_in(&[FolderId::of(&directory).unwrap()].into()).is_empty());
             }
             assert_eq!(processes_in(&[id].into()), [child.id()], "{how}");
             let end = crate::os::now() + crate::model::Span::secs(10);

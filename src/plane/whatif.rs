@@ -217,8 +217,8 @@ impl Simulations {
             };
             let _turn = tokio::select! {
                 biased;
-                turn = awaited => turn,
-                turn = BACKGROUND.lock() => turn,
+                permit = awaited => permit,
+                permit = BACKGROUND.lock() => permit,
             };
             let Some(basis) = self.basis().filter(Basis::has_primary) else { continue };
             let forecast = last.filter(|last| last.continues(&basis)).unwrap_or_else(|| Forecast {

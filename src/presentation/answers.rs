@@ -49,23 +49,23 @@ pub(crate) fn appearance(writes: Writes) -> (Mark, Ink) {
 /// Whether applications can write, and where to or since when not.
 pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
     let answer = view.writes();
-    let said = Said::new().say(Ink::Strong, answer.sentence());
+    let sentence = Said::new().say(Ink::Strong, answer.sentence());
     let outage = view.incidents.open().and_then(|open| open.outages_of_applications().last());
     let lasts =
         outage.filter(|outage| outage.until.is_none()).map(|outage| outage.length(view.made));
     match (answer, &view.primary, lasts.or(view.nobody_for)) {
         (Writes::No, _, Some(age)) => {
-            said.say(Ink::Text, format!(", for {}", number::lasting(age + since)))
+            sentence.say(Ink::Text, format!(", for {}", number::lasting(age + since)))
         }
         (Writes::Yes, Some(primary), _) if view.nodes.iter().all(|node| node.share.is_none()) => {
-            said.say(Ink::Text, format!(" to {primary}"))
+            sentence.say(Ink::Text, format!(" to {primary}"))
         }
         (Writes::Unknown, Some(primary), _) if view.is_primary_full() => {
             Said::new().say(Ink::Strong, format!("Writes may fail: the disk of {primary} is full"))
         }
         (Writes::Unknown, Some(primary), _) if view.database_writes() == Writes::Yes => Said::new()
             .say(Ink::Strong, format!("{primary} accepts writes, but the routes are not tested")),
-        _ => said,
+        _ => sentence,
     }
 }
 
@@ -86,8 +86,8 @@ fn brief(view: &ClusterView, text: &str) -> Said {
     Said::text(sentence(view, first)).then(SPARE, "").say(Ink::Muted, rest)
 }
 
-fn with_detail(said: Said, detail: &str) -> Said {
-    if detail.is_empty() { said } else { said.then(SPARE, ": ").say(Ink::Muted, detail) }
+fn with_detail(sentence: Said, detail: &str) -> Said {
+    if detail.is_empty() { sentence } else { sentence.then(SPARE, ": ").say(Ink::Muted, detail) }
 }
 
 fn named(nodes: &[&NodeView]) -> String {
@@ -146,13 +146,13 @@ pub(crate) fn cause(view: &ClusterView) -> Said {
         (NodeReason::Silent { .. }, Verdict::Failed) if node.closed.is_empty() => "down",
         _ => "unhealthy",
     };
-    let others = |said: Said| match &unhealthy[1..] {
+    let others = |phrase: Said| match &unhealthy[1..] {
         [] if view.automation_off.is_some() && view.primary.is_none() => {
-            said.say(Ink::Text, "; failover is on hold")
+            phrase.say(Ink::Text, "; failover is on hold")
         }
-        [] => said,
-        [one] => said.say(Ink::Text, format!("; {} is {}", one.node, also(one))),
-        rest => said.say(Ink::Text, format!("; {} are unhealthy", named(rest))),
+        [] => phrase,
+        [one] => phrase.say(Ink::Text, format!("; {} is {}", one.node, also(one))),
+        rest => phrase.say(Ink::Text, format!("; {} are unhealthy", named(rest))),
     };
     let is_of_nodes = view.reason.is_of_nodes()
         || view.confined_to.is_some()
@@ -162,11 +162,11 @@ pub(crate) fn cause(view: &ClusterView) -> Said {
         unhealthy.iter().copied().filter(|node| is_partitioned(view, &node.node)).collect();
     match (&view.reason, unhealthy.first()) {
         (StateReason::NoPlane { .. }, _) => {
-            let said = Said::text("No control plane is reachable, so there is no failover");
+            let phrase = Said::text("No control plane is reachable, so there is no failover");
             if view.primary.is_some() {
-                said
+                phrase
             } else {
-                said.say(Ink::Text, ", and no primary is known")
+                phrase.say(Ink::Text, ", and no primary is known")
             }
         }
         (StateReason::Failed { node, lease }, Some(first)) if first.node == *node => {
@@ -228,7 +228,9 @@ fn fault(view: &ClusterView, node: &NodeView) -> String {
         NodeReason::GaveBack { .. } => "has stepped down".into(),
         NodeReason::Stopped { .. } => "has a stopped server".into(),
         NodeReason::Hangs { .. } => "has a server that does not respond".into(),
-        NodeReason::FollowsNobody { said } if said.is_empty() || said == "not streaming" => {
+        NodeReason::FollowsNobody { said: sentence }
+            if sentence.is_empty() || sentence == "not streaming" =>
+        {
             "is not streaming, perhaps a stuck WAL receiver".into()
         }
         NodeReason::Drained { .. } => "is drained".into(),
@@ -346,7 +348,7 @@ fn risk(view: &ClusterView) -> (Ink, String) {
         return (Ink::Unknown, "Not assessed yet".into());
     };
     let (node, failed) = (&death.node, death.failed || view.primary.is_none());
-    let kept = || match view.phase.ways_out.iter().find_map(|way| way.keeps) {
+    let kept = || match view.phase.ways_out.iter().find_map(|option| option.keeps) {
         Some(Keeps::All) => (Ink::Warn, format!("Safe only if the disk of {node} is intact")),
         Some(Keeps::Heard) => {
             (Ink::Text, format!("No loss expected: {node} is reachable and has the data"))

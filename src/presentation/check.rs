@@ -12,7 +12,7 @@ const OLD: Span = Span::secs(1);
 /// The check's result, without its name.
 pub fn found(check: &Check) -> Said {
     let ink = if check.passed { Ink::Text } else { Ink::Bad };
-    let mut said = Said::new().say(ink, check.value.as_ref());
+    let mut sentence = Said::new().say(ink, check.value.as_ref());
     // A passing check shows its requirement only beside a number that it can be compared with.
     let comparable = |limit: &str| {
         [limit, &check.value].iter().all(|text| text.contains(char::is_numeric))
@@ -21,16 +21,16 @@ pub fn found(check: &Check) -> Said {
     };
     let needed = |limit: &&str| !check.passed || comparable(limit);
     if let Some(limit) = check.telling_limit().filter(needed) {
-        said = said.then(2, " · ").say(Ink::Muted, format!("needs {limit}"));
+        sentence = sentence.then(2, " · ").say(Ink::Muted, format!("needs {limit}"));
     }
     if let Some(age) = check.age.filter(|age| *age >= OLD) {
-        said = said.then(3, " · ").say(Ink::Muted, format!("{} old", number::age(age)));
+        sentence = sentence.then(3, " · ").say(Ink::Muted, format!("{} old", number::age(age)));
     }
     if !check.passed && !check.would_change.is_empty() {
-        said = said.then(1, " · ").say(Ink::Muted, "until ");
-        said = said.say(Ink::Warn, check.would_change.as_ref());
+        sentence = sentence.then(1, " · ").say(Ink::Muted, "until ");
+        sentence = sentence.say(Ink::Warn, check.would_change.as_ref());
     }
-    said
+    sentence
 }
 
 /// The check's name and result.
@@ -43,11 +43,11 @@ pub fn named(check: &Check) -> Said {
 pub fn candidate(candidate: &Candidate) -> Said {
     let (passed, all) =
         (candidate.checks.iter().filter(|c| c.passed).count(), candidate.checks.len());
-    let said = if candidate.eligible {
-        let said = Said::new().say(Ink::Good, format!("rank {}", candidate.rank));
-        said.then(4, " · ").say(Ink::Muted, format!("{passed} of {all} checks pass"))
+    let sentence = if candidate.eligible {
+        let sentence = Said::new().say(Ink::Good, format!("rank {}", candidate.rank));
+        sentence.then(4, " · ").say(Ink::Muted, format!("{passed} of {all} checks pass"))
     } else {
         Said::new().say(Ink::Muted, format!("{passed} of {all} pass"))
     };
-    candidate.failing().fold(said, |said, check| said.and(0, "; ", named(check)))
+    candidate.failing().fold(sentence, |sentence, check| sentence.and(0, "; ", named(check)))
 }

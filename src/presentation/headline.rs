@@ -64,12 +64,12 @@ pub struct Line {
 
 impl Line {
     /// A line with a muted label.
-    pub fn quiet(label: &str, said: Said) -> Self {
-        Self { label: Label::Word(Mark::None, Ink::Muted, label.to_owned()), said }
+    pub fn quiet(label: &str, sentence: Said) -> Self {
+        Self { label: Label::Word(Mark::None, Ink::Muted, label.to_owned()), said: sentence }
     }
     /// A line with a badge.
-    pub fn badge(mark: Mark, ink: Ink, word: &str, said: Said) -> Self {
-        Self { label: Label::Badge(mark, ink, word.to_owned()), said }
+    pub fn badge(mark: Mark, ink: Ink, word: &str, sentence: Said) -> Self {
+        Self { label: Label::Badge(mark, ink, word.to_owned()), said: sentence }
     }
     /// The line for a read-only user, who cannot be asked to act.
     #[must_use]
@@ -136,15 +136,15 @@ pub fn of(view: &ClusterView, since: Span) -> Vec<Line> {
         last.unwrap_or_else(|| Line::quiet("next", next(view, since)))
     });
     lines.push(cost(view, since));
-    if let Some(way) = view.phase.ways_out.first().filter(|_| running(view).is_some()) {
+    if let Some(option) = view.phase.ways_out.first().filter(|_| running(view).is_some()) {
         // Show how to stop the plan for as long as it can be stopped.
         let stops = |w: &&WayOut| matches!(w.act, Act::Dismiss { .. });
         let stop = view.phase.ways_out.iter().skip(1).find(stops).map(recovery_reasons::words);
         lines.push(Line::quiet(
             "your action",
             match stop {
-                Some(stop) => stop.and(1, "; ", recovery_reasons::words(way)),
-                None => recovery_reasons::words(way),
+                Some(stop) => stop.and(1, "; ", recovery_reasons::words(option)),
+                None => recovery_reasons::words(option),
             },
         ));
     }
@@ -160,11 +160,11 @@ fn changed_without_plan(view: &ClusterView, since: Span) -> Option<Line> {
     let record = &view.records.iter().rev().find(|r| r.record.kind == "role")?.record;
     let age = Span::millis(u64::try_from(view.made.0 - record.wall.0).unwrap_or(0)) + since;
     let newest = view.run.as_ref().and_then(|run| run.ended) < Some(record.wall);
-    let calm = view.phase.phase == Phase::Steady && view.state != ClusterState::Critical;
-    (newest && calm && age <= RECENT_CHANGE && record.epoch == view.epoch).then(|| {
+    let steady = view.phase.phase == Phase::Steady && view.state != ClusterState::Critical;
+    (newest && steady && age <= RECENT_CHANGE && record.epoch == view.epoch).then(|| {
         let when = format!("noticed {} ago", number::lasting(age));
-        let said = Said::text(record.text.clone()).then(0, " · ").say(Ink::Text, when);
-        Line::quiet("last change", said)
+        let sentence = Said::text(record.text.clone()).then(0, " · ").say(Ink::Text, when);
+        Line::quiet("last change", sentence)
     })
 }
 
@@ -196,15 +196,15 @@ pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
     let ended = run.ended?;
     let age = Span::millis(u64::try_from(view.made.0 - ended.0).unwrap_or(0)) + since;
     // While writes are stopped, what happens next matters more.
-    let calm = view.phase.phase == Phase::Steady && view.state != ClusterState::Critical;
-    if age > RECENT_CHANGE || !calm {
+    let steady = view.phase.phase == Phase::Steady && view.state != ClusterState::Critical;
+    if age > RECENT_CHANGE || !steady {
         return None;
     }
-    let mut said = Said::new()
+    let mut sentence = Said::new()
         .say(Ink::Strong, change(&run.body))
         .say(Ink::Text, format!(" {} ago {}", number::lasting(age), by_whom(run)));
     if let Some(authority) = run.authority.as_ref().filter(|_| run.body.is_by_policy()) {
-        said = said.then(1, " ").say(Ink::Text, format!("(“{}”)", authority.reason));
+        sentence = sentence.then(1, " ").say(Ink::Text, format!("(“{}”)", authority.reason));
     } else if !run.body.reason.is_empty() {
         // The reason for an automatic failover describes the failed node.
         let seen = run.body.kind == PlanKind::Failover && run.body.is_by_policy();
@@ -215,17 +215,17 @@ pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
             None if !run.body.is_by_policy() => format!("“{why}”"),
             None => why.to_owned(),
         };
-        said = said.then(1, " ").say(Ink::Text, format!("({why})"));
+        sentence = sentence.then(1, " ").say(Ink::Text, format!("({why})"));
     }
     if let Some(loss) = &run.rpo {
-        said = said.then(0, " · loss ").and(0, "", recovery_options::loss(loss));
+        sentence = sentence.then(0, " · loss ").and(0, "", recovery_options::loss(loss));
     }
     if run.outcome == Some(Outcome::Unproved) {
-        said = said.then(0, " · ").say(Ink::Warn, "not verified");
+        sentence = sentence.then(0, " · ").say(Ink::Warn, "not verified");
     }
-    said = said.and(0, " · ", fenced(run));
-    said = said.then(SPARE, " · ").say(Ink::Key, ":run").say(Ink::Text, " for details");
-    Some(Line::quiet("last change", said))
+    sentence = sentence.and(0, " · ", fenced(run));
+    sentence = sentence.then(SPARE, " · ").say(Ink::Key, ":run").say(Ink::Text, " for details");
+    Some(Line::quiet("last change", sentence))
 }
 
 /// Who is behind a role change: the policy, one operator, or everyone who took part.
@@ -264,14 +264,15 @@ pub fn verdict(view: &ClusterView) -> Said {
             )
         }
         ClusterState::Critical | ClusterState::Unknown => {
-            let said = Said::from_words(&view.why, Ink::Text);
+            let sentence = Said::from_words(&view.why, Ink::Text);
             let waits = matches!(view.reason, StateReason::CommitsWait { .. });
             let whose = view.nodes.iter().filter(|n| waits && n.verdict != Verdict::Healthy);
             // Name the standbys that commits may be waiting for, and their problems.
-            return (1..).zip(whose.take(3)).fold(said, |said, (rank, node)| {
+            return (1..).zip(whose.take(3)).fold(sentence, |sentence, (rank, node)| {
                 let why = Said::from_words(&node.why, Ink::Text);
-                let said = said.then(rank, "; ").say(Ink::Strong, format!("{}: ", node.node));
-                said.and(rank, "", why)
+                let sentence =
+                    sentence.then(rank, "; ").say(Ink::Strong, format!("{}: ", node.node));
+                sentence.and(rank, "", why)
             });
         }
     };
@@ -309,9 +310,9 @@ pub fn verdict(view: &ClusterView) -> Said {
             let mut chores: Vec<_> = view.nodes.iter().filter(|n| has_warnings(n)).collect();
             // The primary comes first, because a full disk matters most there.
             chores.sort_by_key(|n| view.primary.as_ref() != Some(&n.node));
-            let writes = chores.into_iter().take(2).fold(writes, |said, node| {
+            let writes = chores.into_iter().take(2).fold(writes, |sentence, node| {
                 let why = Said::from_words(&node.why, Ink::Warn);
-                said.then(0, "; ").say(Ink::Strong, format!("{}: ", node.node)).and(0, "", why)
+                sentence.then(0, "; ").say(Ink::Strong, format!("{}: ", node.node)).and(0, "", why)
             });
             writes
                 .then(rank, "; ")
@@ -360,47 +361,49 @@ fn unhealthy_nodes(view: &ClusterView, writes: Said) -> Said {
         // Keep this as one clause, so that the absence of a plane is never dropped.
         let silent = |n: &&NodeView| n.heartbeat_age.is_none_or(|age| age >= SILENT);
         let silent: Vec<&str> = view.nodes.iter().filter(silent).map(|n| n.node.as_str()).collect();
-        let said = Said::text(view.why.clone());
+        let sentence = Said::text(view.why.clone());
         return match silent.as_slice() {
-            [] => said,
+            [] => sentence,
             names => {
                 let words = format!("{} also unreachable", names.join(", "));
-                said.then(0, "; ").say(Ink::Bad, words)
+                sentence.then(0, "; ").say(Ink::Bad, words)
             }
         };
     }
     if nodes.is_empty() {
         return writes.and(0, "; ", Said::from_words(&view.why, Ink::Text));
     }
-    let mut said = writes;
+    let mut sentence = writes;
     for (i, node) in nodes.iter().take(3).enumerate() {
         let rank = u8::try_from(i).unwrap_or(u8::MAX);
         let is = if node.verdict == Verdict::Failed { " has " } else { " is " };
-        said = said.then(rank, "; ").say(Ink::Strong, node.node.as_str()).say(Ink::Text, is);
-        said = said.say(Ink::Text, node.verdict.word());
+        sentence =
+            sentence.then(rank, "; ").say(Ink::Strong, node.node.as_str()).say(Ink::Text, is);
+        sentence = sentence.say(Ink::Text, node.verdict.word());
         if !node.why.is_empty() && !is_bare(&node.why) {
             // The first node's reason is never dropped.
             let rank = if i == 0 { 0 } else { rank + 1 };
-            said = said.then(rank, ": ").and(rank, "", Said::from_words(&node.why, Ink::Text));
+            sentence =
+                sentence.then(rank, ": ").and(rank, "", Said::from_words(&node.why, Ink::Text));
         }
     }
     if nodes.len() > 3 {
-        said = said.then(1, "; ").say(Ink::Text, format!("and {} more", nodes.len() - 3));
+        sentence = sentence.then(1, "; ").say(Ink::Text, format!("and {} more", nodes.len() - 3));
     }
-    said.and(1, "; ", besides(view, &nodes))
+    sentence.and(1, "; ", besides(view, &nodes))
 }
 
 /// What the cluster's reason adds to the reasons of its unhealthy nodes.
 fn besides(view: &ClusterView, nodes: &[&NodeView]) -> Said {
     let is_said = |node: &NodeId| {
-        let said = |n: &&&NodeView| matches!(n.reason, NodeReason::CannotSave { .. });
-        nodes.iter().filter(said).any(|n| n.node == *node)
+        let sentence = |n: &&&NodeView| matches!(n.reason, NodeReason::CannotSave { .. });
+        nodes.iter().filter(sentence).any(|n| n.node == *node)
     };
     match &view.reason {
         StateReason::Unwell { list } => {
             let others = list.iter().filter(|a| !matches!(a, Amiss::Node { .. }));
-            others.fold(Said::new(), |said, amiss| {
-                said.and(0, "; ", Said::from_words(&amiss.to_string(), Ink::Text))
+            others.fold(Said::new(), |sentence, problem| {
+                sentence.and(0, "; ", Said::from_words(&problem.to_string(), Ink::Text))
             })
         }
         StateReason::Suspect { .. } => Said::text("unknown whether it accepts writes"),
@@ -425,8 +428,8 @@ fn is_bare(why: &str) -> bool {
 
 /// Shows the policy's RTO once the outage has exceeded it.
 fn over(age: Span, objective: Span) -> Said {
-    let said = || Said::text(format!("(target {})", number::span(objective)));
-    (objective > Span::ZERO && age > objective).then(said).unwrap_or_default()
+    let sentence = || Said::text(format!("(target {})", number::span(objective)));
+    (objective > Span::ZERO && age > objective).then(sentence).unwrap_or_default()
 }
 
 /// The summary when there is no primary: the engine's reason, then details of the failed nodes.
@@ -438,7 +441,7 @@ fn stopped(view: &ClusterView) -> Said {
     let named_above = matches!(view.outlook.answer, Answer::Refused { .. })
         && matches!(view.reason, StateReason::Failed { lease: LastLease::Over, .. })
         && attention(view) == Attention::Yours;
-    let mut said = match view.nobody_for.filter(|_| critical && !somebody) {
+    let mut sentence = match view.nobody_for.filter(|_| critical && !somebody) {
         Some(age) => Said::new()
             .say(Ink::Strong, "no writable primary seen")
             .say(Ink::Text, format!(" for {}", number::lasting(age)))
@@ -447,9 +450,9 @@ fn stopped(view: &ClusterView) -> Said {
         None => why,
     };
     for node in view.nodes.iter().filter(|n| n.verdict == Verdict::Failed && !n.why.is_empty()) {
-        said = said.and(2, " · ", Said::text(format!("{}: {}", node.node, node.why)));
+        sentence = sentence.and(2, " · ", Said::text(format!("{}: {}", node.node, node.why)));
     }
-    said
+    sentence
 }
 
 /// What needs an operator, or why there is no automatic action.
@@ -466,52 +469,57 @@ pub fn yours(view: &ClusterView) -> Said {
             Some(0) => " is approved and ready for :execute".to_owned(),
             Some(missing) => format!(" needs {}", counted(missing, "approval")),
         };
-        let said = match is_titled(plan) {
+        let sentence = match is_titled(plan) {
             true => Said::new().say(Ink::Strong, plan.title()),
             false => Said::text(format!("{} {from} → ", plan.kind.word()))
                 .say(Ink::Strong, plan.to.node.as_str()),
         };
-        let said = said.say(Ink::Text, waits).then(0, " · loss ").and(
+        let sentence = sentence.say(Ink::Text, waits).then(0, " · loss ").and(
             0,
             "",
             recovery_options::loss(&plan.overall_loss()),
         );
         let frees = plan.frees_replay().then(|| Said::text("unblocks WAL replay"));
-        let said = said.and(0, " · ", frees.unwrap_or_default());
+        let sentence = sentence.and(0, " · ", frees.unwrap_or_default());
         // A hold does not block a manual plan, but the operator should know about it.
-        let said = match &view.automation_off {
+        let sentence = match &view.automation_off {
             Some(off) => {
                 let why =
                     format!("automatic role changes on hold by {}: {}", off.owner, off.reason);
-                said.then(1, " · ").say(Ink::Warn, why).say(Ink::Text, "; manual ones are allowed")
+                sentence
+                    .then(1, " · ")
+                    .say(Ink::Warn, why)
+                    .say(Ink::Text, "; manual ones are allowed")
             }
-            None => said,
+            None => sentence,
         };
-        return said.then(2, " · ").say(Ink::Muted, format!("proposed by {}", plan.requested_by));
+        return sentence
+            .then(2, " · ")
+            .say(Ink::Muted, format!("proposed by {}", plan.requested_by));
     }
     if let Some(why) = &view.failover_unavailable {
         return Said::text(format!("failover is unavailable: {why}"));
     }
     if view.phase.owner == Owner::NoPlane {
         let (in_reach, _) = votes(view, Span::ZERO);
-        let said = if view.primary.is_none() && in_reach < view.quorum {
+        let sentence = if view.primary.is_none() && in_reach < view.quorum {
             let (voters, needed) = (view.voters, view.quorum);
             let both = format!("{in_reach} of {voters} nodes reachable, {needed} needed");
             Said::text("start a plane, and bring another node back: ").say(Ink::Text, both)
         } else {
             Said::text("no plane is reachable: start one")
         };
-        let said = said.then(0, "; ");
+        let sentence = sentence.then(0, "; ");
         return match (&view.primary, &view.last_primary) {
             (None, Some(last)) if recovery_options::takes_back(view) => {
-                said.say(Ink::Text, format!("until then {last} resumes as primary when it can"))
+                sentence.say(Ink::Text, format!("until then {last} resumes as primary when it can"))
             }
-            _ => said.say(Ink::Text, "until then there is no failover"),
+            _ => sentence.say(Ink::Text, "until then there is no failover"),
         };
     }
     match outlook::answer(&view.outlook.answer) {
-        said if said.is_empty() => Said::text("an operator must decide"),
-        said => said,
+        sentence if sentence.is_empty() => Said::text("an operator must decide"),
+        sentence => sentence,
     }
 }
 
@@ -542,7 +550,7 @@ pub fn next(view: &ClusterView, since: Span) -> Said {
             .then(1, "; ")
             .say(Ink::Text, "no action needed");
     }
-    let mut said = match phase.phase {
+    let mut sentence = match phase.phase {
         Phase::AwaitingApproval => {
             Said::text("the plan expires in ").and(0, "", drain(phase, left))
         }
@@ -551,26 +559,26 @@ pub fn next(view: &ClusterView, since: Span) -> Said {
             let run = view.run.as_ref().filter(|r| r.rto.is_some());
             let moved = run.map_or_else(Said::new, |r| {
                 let by = format!(" {}", by_whom(r));
-                let said = Said::new().say(Ink::Strong, change(&r.body)).say(Ink::Text, by);
+                let sentence = Said::new().say(Ink::Strong, change(&r.body)).say(Ink::Text, by);
                 let lost = r.rpo.as_ref().map(recovery_options::loss);
-                let said =
-                    lost.map_or(said.clone(), |lost| said.then(1, ", loss ").and(1, "", lost));
-                let said = said.and(0, ", ", fenced(r));
+                let sentence = lost
+                    .map_or(sentence.clone(), |lost| sentence.then(1, ", loss ").and(1, "", lost));
+                let sentence = sentence.and(0, ", ", fenced(r));
                 match r.body.is_by_policy() || r.body.reason.is_empty() {
-                    true => said,
-                    false => said.then(2, " ").say(Ink::Text, format!("(“{}”)", r.body.reason)),
+                    true => sentence,
+                    false => sentence.then(2, " ").say(Ink::Text, format!("(“{}”)", r.body.reason)),
                 }
             });
-            let said = moved.then(0, "; ").say(Ink::Text, "stabilising, ");
-            let said = said.and(0, "", drain(phase, left)).say(Ink::Text, " left");
+            let sentence = moved.then(0, "; ").say(Ink::Text, "stabilising, ");
+            let sentence = sentence.and(0, "", drain(phase, left)).say(Ink::Text, " left");
             let held = view.automation_off.as_ref().map(|off| held(off, view.made));
-            return said.and(1, "; ", held.unwrap_or_default());
+            return sentence.and(1, "; ", held.unwrap_or_default());
         }
         // Automatic recovery takes precedence over the retry countdown.
-        Phase::Deciding if let Some(way) = recovery_options::comes_back(view) => {
+        Phase::Deciding if let Some(option) = recovery_options::comes_back(view) => {
             let begins = |left| Said::text(format!("its agent starts in {}", number::since(left)));
             let begins = recovery_options::takes_back_in(view).map(begins);
-            return recovery_reasons::words(way).and(0, "; ", begins.unwrap_or_default());
+            return recovery_reasons::words(option).and(0, "; ", begins.unwrap_or_default());
         }
         Phase::Deciding if left.is_some() => {
             Said::text("retrying target selection in ").and(0, "", drain(phase, left))
@@ -589,7 +597,7 @@ pub fn next(view: &ClusterView, since: Span) -> Said {
         }
     };
     if phase.phase == Phase::AwaitingApproval {
-        said = said
+        sentence = sentence
             .say(Ink::Text, "; nothing runs until confirmed")
             .then(SPARE, ", ")
             .say(Ink::Text, "and a new one may follow")
@@ -597,7 +605,7 @@ pub fn next(view: &ClusterView, since: Span) -> Said {
             .say(Ink::Key, ":execute")
             .say(Ink::Text, " runs it");
     }
-    said
+    sentence
 }
 
 /// Warns that a hold disables automatic failover, even though the cluster looks healthy.
@@ -649,22 +657,23 @@ fn step(run: &RunView, at: usize, left: Option<Span>, at_deadline: Option<AtDead
     let now = &run.steps[at];
     let left =
         left.unwrap_or_else(|| Span(now.budget.0.saturating_sub(now.took.unwrap_or_default().0)));
-    let mut said = Said::new()
+    let mut sentence = Said::new()
         .say(Ink::Strong, now.node.as_str())
         .say(Ink::Text, format!(" {} ", verb(now.kind, run)));
-    said = if left == Span::ZERO {
-        said.say(Ink::Warn, "(overdue)")
+    sentence = if left == Span::ZERO {
+        sentence.say(Ink::Warn, "(overdue)")
     } else {
-        said.gauge(Ink::Warn, Gauge::of(left.0, now.budget.0, 8))
+        sentence
+            .gauge(Ink::Warn, Gauge::of(left.0, now.budget.0, 8))
             .say(Ink::Text, format!(" {}", number::countdown(left)))
     };
     if let Some(then) = run.steps.get(at + 1) {
-        said = said.then(0, ", ").say(Ink::Text, format!("then {}", after(then.kind, run)));
+        sentence = sentence.then(0, ", ").say(Ink::Text, format!("then {}", after(then.kind, run)));
     }
     if let Some(then) = at_deadline.map(recovery_reasons::at_deadline) {
-        said = said.then(2, "; ").say(Ink::Text, format!("on timeout, {then}"));
+        sentence = sentence.then(2, "; ").say(Ink::Text, format!("on timeout, {then}"));
     }
-    said
+    sentence
 }
 
 fn verb(kind: StepKind, run: &RunView) -> String {
@@ -729,36 +738,34 @@ pub fn cost(view: &ClusterView, since: Span) -> Line {
         let clock = Said::text(words).say(Ink::Warn, number::countdown(time));
         let target =
             run.body.restore.is_none().then(|| format!(", target {}", number::span(view.rto)));
-        let said = clock.say(Ink::Text, target.unwrap_or_default()).then(0, " · ");
-        let said = match (&run.rpo, &run.body.overall_loss()) {
-            (Some(account), _) => {
-                said.say(Ink::Text, "loss ").and(0, "", recovery_options::loss(account))
+        let sentence = clock.say(Ink::Text, target.unwrap_or_default()).then(0, " · ");
+        let sentence = match (&run.rpo, &run.body.overall_loss()) {
+            (Some(assessment), _) => {
+                sentence.say(Ink::Text, "loss ").and(0, "", recovery_options::loss(assessment))
             }
             // Zero loss is not proved until the plan has finished.
-            (None, LossAccount::None { .. }) => said.say(Ink::Text, "no loss expected"),
-            (None, account) => {
-                said.say(Ink::Text, "expected loss ").and(0, "", recovery_options::loss(account))
-            }
+            (None, LossAccount::None { .. }) => sentence.say(Ink::Text, "no loss expected"),
+            (None, assessment) => sentence.say(Ink::Text, "expected loss ").and(
+                0,
+                "",
+                recovery_options::loss(assessment),
+            ),
         };
-        return Line::quiet("so far", said);
+        return Line::quiet("so far", sentence);
     }
     // A switchover shows its cost with the plan, so this line keeps the failure forecast.
     let failover = |plan: &&Plan| view.primary.is_none() || !plan.kind.is_planned();
     if let Some(plan) = view.plan.as_ref().filter(failover) {
-        let mut said = recovery_options::loss(&plan.overall_loss());
+        let mut sentence = recovery_options::loss(&plan.overall_loss());
         // The forecast is for a primary failure, and would overstate a switchover.
-        let death = view
-            .outlook
-            .forecast
-            .as_ref()
-            .filter(|_| plan.kind.follows_failure());
+        let death = view.outlook.forecast.as_ref().filter(|_| plan.kind.follows_failure());
         if let Some(f) = death.filter(|f| f.read_only == 0) {
-            said = said.then(0, " · ").and(0, "", outlook::rto(f, view.rto));
+            sentence = sentence.then(0, " · ").and(0, "", outlook::rto(f, view.rto));
         }
         for (rank, words) in (1..).zip(&plan.blast_radius) {
-            said = said.then(rank, " · ").say(Ink::Text, words.clone());
+            sentence = sentence.then(rank, " · ").say(Ink::Text, words.clone());
         }
-        return Line::quiet("data loss", said);
+        return Line::quiet("data loss", sentence);
     }
     let outlook = &view.outlook;
     Line::quiet(outlook::label(outlook), outlook::in_short(outlook, view.rto))

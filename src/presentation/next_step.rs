@@ -56,8 +56,8 @@ impl NextStep {
             false => (Mark::None, Ink::Muted, Ink::Text),
         };
         let (step, detail) = self.text.split_at(self.text.find("; ").unwrap_or(self.text.len()));
-        let said = Said::new().say(text, step).then(SPARE, "").say(text, detail);
-        Line { label: Label::Word(mark, ink, "NEXT".into()), said }
+        let sentence = Said::new().say(text, step).then(SPARE, "").say(text, detail);
+        Line { label: Label::Word(mark, ink, "NEXT".into()), said: sentence }
     }
 }
 
@@ -106,14 +106,14 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
         return NextStep::task(operates, &format!("{verb} {what} ({})", route.name), suggested);
     }
     // A change of the configuration is seldom the first thing to try.
-    let ways = view.phase.ways_out.iter();
-    let way = ways
+    let options = view.phase.ways_out.iter();
+    let option = options
         .clone()
-        .find(|way| way.act != Act::Mend { node: None })
+        .find(|option| option.act != Act::Mend { node: None })
         .or(view.phase.ways_out.first());
-    match way {
-        Some(way) if way.act != Act::Wait => of_option(view, way, user, suggested),
-        _ if let Some(runbook) = view.runbooks.suggested().next().filter(|_| way.is_none()) => {
+    match option {
+        Some(option) if option.act != Act::Wait => of_option(view, option, user, suggested),
+        _ if let Some(runbook) = view.runbooks.suggested().next().filter(|_| option.is_none()) => {
             NextStep::task(operates, &format!("follow the runbook “{}”", runbook.title), suggested)
         }
         _ if view.state == ClusterState::Healthy
@@ -240,12 +240,12 @@ pub(crate) fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> Ne
 /// The next step for the best recovery option. Manual work leads to the suggested runbook.
 fn of_option(
     view: &ClusterView,
-    way: &WayOut,
+    recovery_option: &WayOut,
     user: User<'_>,
     suggested: Option<String>,
 ) -> NextStep {
     let may = user.may;
-    let allowed = match &way.act {
+    let allowed = match &recovery_option.act {
         Act::Propose(what) => {
             may.has(Permission::Plan)
                 && (!what.accept_unknown_loss || may.has(Permission::AcceptLoss))
@@ -256,11 +256,11 @@ fn of_option(
         act if recovery_options::stuck_standby(view, act).is_some() => may.has(Permission::Operate),
         _ => may.runs_runbooks(),
     };
-    let at = view.phase.ways_out.iter().position(|other| other == way).unwrap_or(0);
+    let at = view.phase.ways_out.iter().position(|other| other == recovery_option).unwrap_or(0);
     let option = recovery_options::ways(view, "").swap_remove(at);
     let command = option.command.as_deref().and_then(|command| command.strip_prefix(':'));
     let command = command.map(|command| command.trim_end_matches(" WORDS").to_owned());
-    let task = match way.act {
+    let task = match recovery_option.act {
         Act::Mend { node: None } => "fix the cause; see the recovery options",
         _ => &option.short,
     };

@@ -22,21 +22,24 @@ pub fn next(next: &Next, answer: &Answer) -> Said {
                 .then(1, ": ")
                 .say(Ink::Text, format!("{}, to declare {primary} failed", in_reach(*count)));
         }
-        Next::Suspected { by_itself } => {
-            let what =
-                if *by_itself { "a failover starts" } else { "a plan is proposed to an operator" };
+        Next::Suspected { by_itself: is_automatic } => {
+            let what = if *is_automatic {
+                "a failover starts"
+            } else {
+                "a plan is proposed to an operator"
+            };
             format!("{what} if a quorum of observers declares the primary failed")
         }
         Next::Decided => "a plan is made for the best candidate".into(),
         Next::Waits { left: None, .. } => "no automatic action".into(),
-        Next::Waits { by_itself, left: Some(left) } => {
-            let said = Said::text("waiting for an operator to execute or dismiss the plan");
-            let said = if *by_itself {
-                said.then(1, " ").say(Ink::Text, "(if the primary fails, a failover starts)")
+        Next::Waits { by_itself: is_automatic, left: Some(left) } => {
+            let sentence = Said::text("waiting for an operator to execute or dismiss the plan");
+            let sentence = if *is_automatic {
+                sentence.then(1, " ").say(Ink::Text, "(if the primary fails, a failover starts)")
             } else {
-                said
+                sentence
             };
-            return said.then(1, "; ").say(Ink::Text, format!("expires in {left}"));
+            return sentence.then(1, "; ").say(Ink::Text, format!("expires in {left}"));
         }
         Next::Pending { left } => {
             return Said::text("waiting for an operator to execute or dismiss the plan")
@@ -60,7 +63,7 @@ pub fn next(next: &Next, answer: &Answer) -> Said {
             .say(Ink::Text, "until then the agent stops any server that is started manually");
         }
         Next::Sought { every, left, why } => {
-            let said = Said::text(match left {
+            let sentence = Said::text(match left {
                 // A countdown of 2 s or less is too short to read.
                 Some(left) if *every > Span::secs(2) => {
                     format!("failover stays blocked; rechecking in {}", number::span(*left))
@@ -72,9 +75,9 @@ pub fn next(next: &Next, answer: &Answer) -> Said {
                 Answer::Refused { why: told, .. } | Answer::Passes { why: told, .. }
                     if told == why =>
                 {
-                    said
+                    sentence
                 }
-                _ => said.then(1, ": ").and(1, "", Said::from_words(why, Ink::Text)),
+                _ => sentence.then(1, ": ").and(1, "", Said::from_words(why, Ink::Text)),
             };
         }
         Next::Stabilises => "back to steady".into(),
@@ -113,8 +116,8 @@ pub fn answer(answer: &Answer) -> Said {
                 .say(Ink::Text, format!("the last primary was {last}"));
         }
         Answer::Refused { primary, why } => {
-            let said = Said::text(format!("{primary} failed, automatic failover is blocked: "));
-            return said.and(0, "", Said::from_words(why, Ink::Text));
+            let sentence = Said::text(format!("{primary} failed, automatic failover is blocked: "));
+            return sentence.and(0, "", Said::from_words(why, Ink::Text));
         }
         Answer::Failed { primary, why } => format!("{primary} failed ({why}): selecting a target"),
         Answer::Suspect { primary, why } => {
@@ -144,8 +147,8 @@ pub fn answer(answer: &Answer) -> Said {
             format!("{}: no action needed", phase.word())
         }
         Answer::Passes { phase, why } => {
-            let said = Said::text(format!("{}: ", phase.word()));
-            return said.and(0, "", Said::from_words(why, Ink::Text));
+            let sentence = Said::text(format!("{}: ", phase.word()));
+            return sentence.and(0, "", Said::from_words(why, Ink::Text));
         }
         Answer::Words(words) => return Said::from_words(words, Ink::Text),
     })
@@ -266,47 +269,50 @@ fn because(loss: &LossAccount) -> Said {
     let LossAccount::Unknown { why } = loss else { return Said::new() };
     let ends = [": ", "; ", " ("].iter().filter_map(|end| why.find(end)).min();
     let (what, how) = why.split_at(ends.unwrap_or(why.len()));
-    let said = Said::text(what);
-    if how.is_empty() { said } else { said.then(2, "").say(Ink::Text, how) }
+    let sentence = Said::text(what);
+    if how.is_empty() { sentence } else { sentence.then(2, "").say(Ink::Text, how) }
 }
 
 fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
-    let said = match &death.then {
+    let sentence = match &death.then {
         Then::NoPlane { takes_back } => {
-            let said = Said::text("no plane: no failover; writes stop, no data is lost");
+            let sentence = Said::text("no plane: no failover; writes stop, no data is lost");
             if *takes_back {
-                said.then(1, "; ")
+                sentence
+                    .then(1, "; ")
                     .say(Ink::Text, "the primary resumes when it can, with all of its WAL")
             } else {
-                said
+                sentence
             }
         }
         Then::Shared { gains, shed } => {
-            let mut said = Said::new();
+            let mut sentence = Said::new();
             for (i, gain) in gains.iter().enumerate() {
                 let promoted = if gain.promoted { " (promoted)" } else { "" };
                 let words = format!("{} {} → {}{promoted}", gain.node, gain.before, gain.after);
-                said = said.then(u8::from(i > 0), ", ").say(Ink::Text, words);
+                sentence = sentence.then(u8::from(i > 0), ", ").say(Ink::Text, words);
             }
             if gains.is_empty() {
-                said = said.say(Ink::Bad, "no node has spare capacity");
+                sentence = sentence.say(Ink::Bad, "no node has spare capacity");
             }
             if *shed > 0 {
-                said = said.then(0, " · ").say(Ink::Bad, format!("{shed} load units rejected"));
+                sentence =
+                    sentence.then(0, " · ").say(Ink::Bad, format!("{shed} load units rejected"));
             }
-            said.then(1, " · ").say(Ink::Text, "anything stored only there is unavailable")
+            sentence.then(1, " · ").say(Ink::Text, "anything stored only there is unavailable")
         }
         Then::NoQuorum { count } => {
             Said::text(format!("no quorum for a failover: {}", in_reach(*count)))
         }
         Then::NobodyEligible { failing } => {
-            let mut said = Said::text(format!("no standby could take over from {}", death.node));
+            let mut sentence =
+                Said::text(format!("no standby could take over from {}", death.node));
             for (i, (node, names)) in failing.iter().enumerate() {
                 let join = if i == 0 { ": " } else { "; " };
                 let words = format!("{node} ({})", fails(node, names, table));
-                said = said.then(u8::from(i > 0), join).say(Ink::Text, words);
+                sentence = sentence.then(u8::from(i > 0), join).say(Ink::Text, words);
             }
-            said
+            sentence
         }
         Then::HeldBack { check } => {
             // A hold has a line of its own.
@@ -328,40 +334,42 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
             .say(Ink::Text, "an operator can accept the loss"),
         Then::Promotes { to, asks, held_up, despite, loss, slots, .. } => {
             let who = if *asks { " after approval" } else { "" };
-            let mut said = Said::text(format!("{to} promoted{who}"));
+            let mut sentence = Said::text(format!("{to} promoted{who}"));
             if !held_up.is_empty() {
                 let lifted = "once its replay is unblocked";
-                said = said.then(0, ", ").say(Ink::Warn, lifted);
-                said = said.then(2, " ").say(Ink::Warn, format!("({held_up})"));
+                sentence = sentence.then(0, ", ").say(Ink::Warn, lifted);
+                sentence = sentence.then(2, " ").say(Ink::Warn, format!("({held_up})"));
             }
             if !despite.is_empty() {
-                said = said.then(1, ", ").say(Ink::Warn, format!("although {despite}"));
+                sentence = sentence.then(1, ", ").say(Ink::Warn, format!("although {despite}"));
             }
             // Beside the loss of the last failover, a bare "loss unknown" would contradict it.
             let proved = matches!(loss, LossAccount::None { .. });
-            said = said
+            sentence = sentence
                 .then(0, if proved { " · loss " } else { " · loss would be " })
                 .and(0, "", recovery_options::loss(loss))
                 .and(1, " · ", time);
             if slots.is_empty() {
-                said
+                sentence
             } else {
                 let lost = format!("slots that will not survive a failover: {}", slots.join(", "));
-                said.then(2, " · ").say(Ink::Warn, lost)
+                sentence.then(2, " · ").say(Ink::Warn, lost)
             }
         }
     };
     match death.fatal_host {
         // Always warn that a host failure cannot be survived, unless automatic failover is blocked
         // anyway.
-        Some(count) => said.then(u8::from(matches!(death.then, Then::TooMuch { .. })), " · ").say(
-            Ink::Warn,
-            format!(
-                "if the whole host fails, no failover: {} of {} voters left, {} needed",
-                count.reachable, count.voters, count.needed
-            ),
-        ),
-        None => said,
+        Some(count) => {
+            sentence.then(u8::from(matches!(death.then, Then::TooMuch { .. })), " · ").say(
+                Ink::Warn,
+                format!(
+                    "if the whole host fails, no failover: {} of {} voters left, {} needed",
+                    count.reachable, count.voters, count.needed
+                ),
+            )
+        }
+        None => sentence,
     }
 }
 
@@ -386,17 +394,17 @@ fn estimate(about: Span, limit: Span) -> Said {
 
 /// The simulated downtime of a plan, counted from its confirmation.
 pub fn rehearsed(r: &Rehearsed) -> Said {
-    let mut said = Said::new();
+    let mut sentence = Said::new();
     if r.read_only > 0 {
         let words =
             format!("{} of {} simulated runs end with no writable primary", r.read_only, r.runs);
-        said = said.say(Ink::Bad, words);
+        sentence = sentence.say(Ink::Bad, words);
         if r.read_only == r.runs {
-            return said;
+            return sentence;
         }
-        said = said.then(0, "; in the others, ");
+        sentence = sentence.then(0, "; in the others, ");
     }
-    said = said.say(
+    sentence = sentence.say(
         Ink::Text,
         format!(
             "downtime ≈\u{a0}{} (longest {})",
@@ -406,9 +414,9 @@ pub fn rehearsed(r: &Rehearsed) -> Said {
     );
     if r.stayed > 0 {
         let words = format!("the primary does not change in {}", r.stayed);
-        said = said.then(0, ", ").say(Ink::Warn, words);
+        sentence = sentence.then(0, ", ").say(Ink::Warn, words);
     }
-    said.say(Ink::Muted, format!(" · {} simulated runs", r.runs))
+    sentence.say(Ink::Muted, format!(" · {} simulated runs", r.runs))
 }
 
 fn simulated(f: &ForecastView, measured: Option<Span>, now: WallTime) -> Said {

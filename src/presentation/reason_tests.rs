@@ -28,7 +28,7 @@ fn stopped() -> StopEvidence {
 }
 
 fn of_nodes(name: &str) -> Vec<NodeReason> {
-    let (said, lasts, age) = (|| MESSAGE.to_owned(), Span::secs(12), Span::millis(9_800));
+    let (sentence, lasts, age) = (|| MESSAGE.to_owned(), Span::secs(12), Span::millis(9_800));
     let silent = |age, seeing, observers| NodeReason::Silent { age, seeing, observers };
     let archive = |times| {
         Chore::Archive(ArchiveFails {
@@ -36,7 +36,7 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
             age,
             times,
             ends: false,
-            said: said(),
+            said: sentence(),
         })
     };
     let slot = Slot {
@@ -71,20 +71,20 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
         NodeReason::Empty,
         NodeReason::Stopped { evidence: stopped() },
         NodeReason::Hangs { said: String::new() },
-        NodeReason::Hangs { said: said() },
+        NodeReason::Hangs { said: sentence() },
         NodeReason::NotLookedAt,
         NodeReason::Comes { now: "starting".into(), before: String::new() },
-        NodeReason::Comes { now: "starting".into(), before: said() },
-        NodeReason::Copies { found: vec![said(), said()] },
-        NodeReason::Unreadable { line: said() },
+        NodeReason::Comes { now: "starting".into(), before: sentence() },
+        NodeReason::Copies { found: vec![sentence(), sentence()] },
+        NodeReason::Unreadable { line: sentence() },
         NodeReason::HeldUp { held },
         NodeReason::WouldRefuse { blocked: blocked() },
-        NodeReason::Unguarded { said: said() },
+        NodeReason::Unguarded { said: sentence() },
         NodeReason::FollowsNobody { said: String::new() },
         NodeReason::NoLease,
-        NodeReason::Lapses { said: said() },
-        NodeReason::CannotSave { said: said() },
-        NodeReason::TurnsAway { said: said() },
+        NodeReason::Lapses { said: sentence() },
+        NodeReason::CannotSave { said: sentence() },
+        NodeReason::TurnsAway { said: sentence() },
         NodeReason::Chores {
             list: vec![
                 archive(0),
@@ -103,9 +103,9 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
                 Chore::Owes(crate::model::readiness::Owed {
                     files: 3,
                     first: "/pg_wal/1".into(),
-                    said: said(),
+                    said: sentence(),
                 }),
-                Chore::NoRebuild { from: name.into(), said: said() },
+                Chore::NoRebuild { from: name.into(), said: sentence() },
                 Chore::Libraries { missing: "postgis-3".into() },
                 Chore::Preloads { less: "timescaledb".into(), node: name.into() },
                 Chore::Forks { bytes: 900 << 20 },
@@ -175,8 +175,8 @@ fn all_problems(name: &str) -> Vec<Amiss> {
         Amiss::SharesApart,
         Amiss::NotAsDeclared { epoch: Epoch(7) },
     ];
-    for amiss in &all {
-        match amiss {
+    for problem in &all {
+        match problem {
             Amiss::Node { .. }
             | Amiss::Certificate { .. }
             | Amiss::Undeclared { .. }
@@ -192,7 +192,7 @@ fn all_problems(name: &str) -> Vec<Amiss> {
 }
 
 fn of_states(name: &str) -> Vec<StateReason> {
-    let (node, said) = (|| NodeId::new(name), || MESSAGE.to_owned());
+    let (node, sentence) = (|| NodeId::new(name), || MESSAGE.to_owned());
     let unaccounted = || Unaccounted { node: node(), why: "synchronous_commit=off".into() };
     let waits = |coming: Option<&str>, unaccounted| StateReason::CommitsWait {
         streaming: 0,
@@ -210,37 +210,40 @@ fn of_states(name: &str) -> Vec<StateReason> {
         StateReason::NotOwned { node: node() },
         StateReason::NoHolder,
         StateReason::SecondWriter { node: node(), copy: None },
-        StateReason::SecondWriter { node: node(), copy: Some(said()) },
+        StateReason::SecondWriter { node: node(), copy: Some(sentence()) },
         StateReason::Unseen { node: node(), age: Span::millis(9_800) },
         StateReason::Suspect { node: node(), because: None },
-        StateReason::Suspect { node: node(), because: Some(NodeReason::Hangs { said: said() }) },
+        StateReason::Suspect {
+            node: node(),
+            because: Some(NodeReason::Hangs { said: sentence() }),
+        },
         failed(LastLease::Over),
         failed(LastLease::RunsOut),
         failed(LastLease::MayBeRenewed { silent: 2, voters: 3 }),
-        StateReason::LetsNobodyIn { node: node(), said: said() },
+        StateReason::LetsNobodyIn { node: node(), said: sentence() },
         StateReason::NotPromoted { node: node() },
         waits(None, None),
         waits(Some("starting"), None),
         waits(None, Some(unaccounted())),
         StateReason::FewerConfirm { needed: 1, wanted: 2, node: node() },
         StateReason::Blocked { node: node(), blocked: blocked() },
-        StateReason::Blocked { node: node(), blocked: Blocked::ReadOnly { source: said() } },
+        StateReason::Blocked { node: node(), blocked: Blocked::ReadOnly { source: sentence() } },
         StateReason::Misplaced { node: node(), found: "eu in us".into(), allowed: "eu".into() },
-        StateReason::CannotSave { node: node(), said: said() },
-        StateReason::ShortOfRoom { node: node(), found: said(), wanted: "64 MiB free".into() },
+        StateReason::CannotSave { node: node(), said: sentence() },
+        StateReason::ShortOfRoom { node: node(), found: sentence(), wanted: "64 MiB free".into() },
         StateReason::Unaccounted(unaccounted()),
         StateReason::NoPlane { holder: None, takes_writes: false },
         StateReason::NoPlane { holder: Some(node()), takes_writes: true },
         StateReason::NobodyCarries,
-        StateReason::Plane { trouble: said() },
+        StateReason::Plane { trouble: sentence() },
         StateReason::Words("everything is fine".into()),
     ];
     all.extend(
-        all_problems(name).into_iter().map(|amiss| StateReason::Unwell { list: vec![amiss] }),
+        all_problems(name).into_iter().map(|problem| StateReason::Unwell { list: vec![problem] }),
     );
     use LastWrites::{Over, Standby, Starting, Stopped, Until};
     for writes in [Standby, Starting, Stopped, Over, Until] {
-        all.push(StateReason::NoLease { node: node(), writes, said: said() });
+        all.push(StateReason::NoLease { node: node(), writes, said: sentence() });
     }
     for reason in &all {
         match reason {
@@ -293,10 +296,10 @@ fn every_reason_is_a_sentence_that_fits_whatever_the_name() {
             assert!(!words.is_empty());
             let wrong = ["  ", "; ;", ": ;", " ,", ".;"].iter().find(|w| words.contains(**w));
             assert_eq!(wrong, None, "{words}");
-            let said = Said::from_words(&words, Ink::Text);
-            let lines: Vec<String> = said.fit(67, rows).iter().map(|l| line_of(l)).collect();
+            let sentence = Said::from_words(&words, Ink::Text);
+            let lines: Vec<String> = sentence.fit(67, rows).iter().map(|l| line_of(l)).collect();
             assert!(lines.len() <= rows, "{cells} cells: {lines:#?}");
-            let whole: String = said.whole(67).iter().map(|l| line_of(l)).collect();
+            let whole: String = sentence.whole(67).iter().map(|l| line_of(l)).collect();
             let letters = |t: &str| t.replace([' ', '\u{a0}'], "");
             assert_eq!(letters(&whole), letters(&words), "text was cut");
         }

@@ -31,9 +31,9 @@ pub struct Way {
 }
 
 /// A data-loss assessment in short form, coloured by severity.
-pub fn loss(account: &LossAccount) -> Said {
-    match account {
-        LossAccount::None { .. } => Said::new().say(Ink::Good, account.short()),
+pub fn loss(assessment: &LossAccount) -> Said {
+    match assessment {
+        LossAccount::None { .. } => Said::new().say(Ink::Good, assessment.short()),
         LossAccount::AtMost { bytes, span, .. } => {
             let mut words = format!("at most {}", number::bytes(*bytes));
             if let Some(span) = span {
@@ -132,66 +132,69 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
     view.phase
         .ways_out
         .iter()
-        .map(|way| {
-            let needs =
-                way.takes.as_ref().map(|needs| format!("needs {}", recovery_reasons::needs(needs)));
+        .map(|option| {
+            let needs = option
+                .takes
+                .as_ref()
+                .map(|needs| format!("needs {}", recovery_reasons::needs(needs)));
             let needs = needs.map_or_else(Said::new, |needs| Said::new().say(Ink::Warn, needs));
-            let mut what = recovery_reasons::words(way).and(0, "; ", needs.clone());
-            if matches!(way.act, Act::Propose(_)) && view.automation_off.is_some() {
+            let mut what = recovery_reasons::words(option).and(0, "; ", needs.clone());
+            if matches!(option.act, Act::Propose(_)) && view.automation_off.is_some() {
                 what = what.then(0, "; ").say(Ink::Text, "allowed manually during a hold");
             }
-            if way.act == Act::StartPlane && !plane.is_empty() {
+            if option.act == Act::StartPlane && !plane.is_empty() {
                 what = what.then(0, "; ").say(Ink::Strong, format!("expected at {plane}"));
             }
             // The forecast is for a primary failure, and would overstate a switchover.
-            let moves =
-                matches!(way.act, Act::Propose(_) | Act::Execute { .. }) && view.primary.is_none();
-            let stuck = stuck_standby(view, &way.act);
+            let moves = matches!(option.act, Act::Propose(_) | Act::Execute { .. })
+                && view.primary.is_none();
+            let stuck = stuck_standby(view, &option.act);
             let command =
-                stuck.map(|node| format!(":restart {node}")).or_else(|| command(&way.act));
-            let name =
-                || crate::model::record::shape(&recovery_reasons::words(way).to_string()).join(" ");
+                stuck.map(|node| format!(":restart {node}")).or_else(|| command(&option.act));
+            let name = || {
+                crate::model::record::shape(&recovery_reasons::words(option).to_string()).join(" ")
+            };
             Way {
                 name: command.clone().unwrap_or_else(name),
-                short: match &way.ground {
+                short: match &option.ground {
                     _ if let Some(node) = stuck => format!("restart the server of {node}"),
-                    _ if let Act::Mend { node: Some(node) } = &way.act
+                    _ if let Act::Mend { node: Some(node) } = &option.act
                         && is_partitioned(view, node) =>
                     {
                         format!("repair the network from {node} to the primary")
                     }
                     Ground::TakesBack { node, .. } => {
-                        let loses = matches!(&way.act, Act::Propose(p) if p.accept_unknown_loss);
+                        let loses = matches!(&option.act, Act::Propose(p) if p.accept_unknown_loss);
                         let loss = if loses { ", accept loss" } else { "" };
                         format!("make {node} primary again{loss}")
                     }
                     // Name the problem if it is short enough.
                     Ground::Amiss { what } => {
                         let first = what.split([':', ';', '(']).next().unwrap_or_default().trim();
-                        match &way.act {
+                        match &option.act {
                             Act::Mend { node: Some(node) } if first.len() <= 34 => {
                                 format!("fix {node}: {first}")
                             }
                             act => short(act),
                         }
                     }
-                    _ => short(&way.act),
+                    _ => short(&option.act),
                 },
                 what,
                 needs,
-                loss: match (&way.loss, way.keeps) {
-                    (Some(account), _) => loss(account),
+                loss: match (&option.loss, option.keeps) {
+                    (Some(assessment), _) => loss(assessment),
                     (None, Some(Keeps::All)) => Said::text("none (has WAL)"),
                     (None, Some(Keeps::Heard)) => Said::text("none expected"),
                     (None, Some(Keeps::Judged)) => Said::text("not known yet"),
                     (None, None) => Said::new(),
                 },
-                back: match back(&way.act) {
+                back: match back(&option.act) {
                     Some(back) if moves => Said::text(format!("≈ {}", number::span(back))),
-                    _ if matches!(way.act, Act::Start { .. }) && view.primary.is_none() => {
+                    _ if matches!(option.act, Act::Start { .. }) && view.primary.is_none() => {
                         Said::text("until back")
                     }
-                    _ if way.act == Act::Wait
+                    _ if option.act == Act::Wait
                         && let Some(left) = takes_back_in(view) =>
                     {
                         Said::text(format!("after {}", number::since(left)))
@@ -212,7 +215,7 @@ pub fn comes_back(view: &ClusterView) -> Option<&WayOut> {
 /// The time until the former primary's agent starts to resume; `None` if it has started or will
 /// not.
 pub(super) fn takes_back_in(view: &ClusterView) -> Option<Span> {
-    let after = view.phase.ways_out.iter().find_map(|way| match way.ground {
+    let after = view.phase.ways_out.iter().find_map(|option| match option.ground {
         Ground::TakesBack { every, .. } => every,
         _ => None,
     })?;
@@ -233,9 +236,9 @@ pub fn instead(view: &ClusterView, plan: &Plan) -> Option<Said> {
     let safe = |w: &&WayOut| {
         matches!(w.act, Act::Propose(_)) && matches!(w.loss, Some(LossAccount::None { .. }))
     };
-    let way = view.phase.ways_out.iter().find(safe)?;
-    let loss = way.loss.as_ref().map_or_else(Said::new, loss);
-    Some(recovery_reasons::words(way).then(0, " · loss ").and(0, "", loss))
+    let option = view.phase.ways_out.iter().find(safe)?;
+    let loss = option.loss.as_ref().map_or_else(Said::new, loss);
+    Some(recovery_reasons::words(option).then(0, " · loss ").and(0, "", loss))
 }
 
 /// Whether there is any recovery option other than waiting.

@@ -19,11 +19,11 @@ pub fn at_deadline(what: AtDeadline) -> &'static str {
 }
 
 /// The action and the reason for it.
-pub fn words(way: &WayOut) -> Said {
+pub fn words(option: &WayOut) -> Said {
     let because = |what: String, join: &'static str, why: &str| {
         Said::text(what).then(1, join).say(Ink::Text, why)
     };
-    match (&way.ground, &way.act) {
+    match (&option.ground, &option.act) {
         (Ground::Runs { kind }, _) => because(
             "wait, the plan continues automatically".into(),
             "; ",
@@ -66,20 +66,20 @@ pub fn words(way: &WayOut) -> Said {
         (Ground::Words(words), _) => Said::from_words(words, Ink::Text),
         (Ground::Confirmed { what }, _) => because("this clears automatically".into(), ": ", what),
         (Ground::Moves { kind, to, from, loses }, _) => {
-            let said = Said::text(format!("{} to {to}", kind.word()));
+            let sentence = Said::text(format!("{} to {to}", kind.word()));
             let from = from.as_ref().map_or("the last primary", NodeId::as_str);
             if *loses {
                 let what = format!("commits that exist only on {from} are lost permanently");
-                return said.then(0, "; ").say(Ink::Text, what);
+                return sentence.then(0, "; ").say(Ink::Text, what);
             }
-            said
+            sentence
         }
         (Ground::Shares { what }, _) => Said::text(what),
         (Ground::TakesBack { node, every }, _) => {
-            let said = Said::text(format!("{node} resumes as primary"));
-            every.map_or(said.clone(), |every| {
+            let sentence = Said::text(format!("{node} resumes as primary"));
+            every.map_or(sentence.clone(), |every| {
                 let tries = format!("its agent retries automatically every {every}");
-                said.then(1, "; ").say(Ink::Text, tries)
+                sentence.then(1, "; ").say(Ink::Text, tries)
             })
         }
         (Ground::FailuresKnown { node }, _) => because(
@@ -155,10 +155,10 @@ pub fn words(way: &WayOut) -> Said {
             "a node cannot vote without it",
         ),
         (Ground::Checks { failing }, act) => {
-            let said = Said::text(format!("fix {}: ", affected_nodes(act)));
-            failing.iter().enumerate().fold(said, |said, (i, check)| {
-                let said = if i == 0 { said } else { said.then(1, "; ") };
-                said.say(Ink::Text, limit(check))
+            let sentence = Said::text(format!("fix {}: ", affected_nodes(act)));
+            failing.iter().enumerate().fold(sentence, |sentence, (i, check)| {
+                let sentence = if i == 0 { sentence } else { sentence.then(1, "; ") };
+                sentence.say(Ink::Text, limit(check))
             })
         }
         (Ground::Amiss { what }, act) => Said::text(format!("fix {}: ", affected_nodes(act))).and(
@@ -224,10 +224,10 @@ fn limit(check: &Check) -> String {
 /// hosts do not answer.
 fn silent(closed: &[NodeId], dark: &[NodeId], brings: &[Brings]) -> Said {
     let between = if brings.contains(&Brings::Rejoins) { ", " } else { " or " };
-    let mut said = Said::new();
+    let mut sentence = Said::new();
     if !closed.is_empty() {
         let names = any(closed, between);
-        said = said.say(
+        sentence = sentence.say(
             Ink::Text,
             format!(
                 "start the agent on {names} ({AGENT}; the host is up but nothing is listening)"
@@ -237,17 +237,18 @@ fn silent(closed: &[NodeId], dark: &[NodeId], brings: &[Brings]) -> Said {
     if !dark.is_empty() {
         let names = any(dark, between);
         let join = if brings.contains(&Brings::Rejoins) { "; " } else { "; or " };
-        said = said.then(0, join).say(
+        sentence = sentence.then(0, join).say(
             Ink::Text,
             format!("fix the network to {names}; if the host or agent is down, start it ({AGENT})"),
         );
     }
     for (i, what) in brings.iter().enumerate() {
         let join = if i == 0 { ": " } else { "; " };
-        said =
-            said.then(u8::try_from(i + 1).unwrap_or(u8::MAX), join).say(Ink::Text, benefit(what));
+        sentence = sentence
+            .then(u8::try_from(i + 1).unwrap_or(u8::MAX), join)
+            .say(Ink::Text, benefit(what));
     }
-    said
+    sentence
 }
 
 fn benefit(what: &Brings) -> String {
@@ -287,30 +288,30 @@ pub fn needs(needs: &Needs) -> String {
 }
 
 /// The action, the reason, the data loss and the preconditions.
-pub fn whole(way: &WayOut) -> Said {
-    let mut said = words(way);
-    if let Some(loss) = &way.loss {
-        said = said.then(0, "; ").say(Ink::Text, format!("loss {loss}"));
+pub fn whole(option: &WayOut) -> Said {
+    let mut sentence = words(option);
+    if let Some(loss) = &option.loss {
+        sentence = sentence.then(0, "; ").say(Ink::Text, format!("loss {loss}"));
     }
-    let kept = match way.keeps {
+    let kept = match option.keeps {
         Some(Keeps::All) => "no data loss if its disk is intact",
         Some(Keeps::Heard) => "no data loss expected",
         Some(Keeps::Judged) => "data loss not known yet",
         None => "",
     };
     if !kept.is_empty() {
-        said = said.then(0, "; ").say(Ink::Text, kept);
+        sentence = sentence.then(0, "; ").say(Ink::Text, kept);
     }
-    match &way.takes {
-        Some(what) => said.then(0, "; ").say(Ink::Text, format!("needs {}", needs(what))),
-        None => said,
+    match &option.takes {
+        Some(what) => sentence.then(0, "; ").say(Ink::Text, format!("needs {}", needs(what))),
+        None => sentence,
     }
 }
 
 /// Like `whole`, followed by the command to run.
-pub fn sentence(way: &WayOut) -> Said {
-    match way.act.command() {
-        Some(command) => whole(way).then(0, ": ").say(Ink::Key, command),
-        None => whole(way),
+pub fn sentence(option: &WayOut) -> Said {
+    match option.act.command() {
+        Some(command) => whole(option).then(0, ": ").say(Ink::Key, command),
+        None => whole(option),
     }
 }

@@ -57,7 +57,7 @@ pub fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
 /// Everything about the current step, as paragraphs with optional labels.
 pub fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Said)> {
     let Some((current, _)) = run.at() else { return vec![] };
-    let plain = |said: Said| (String::new(), said);
+    let plain = |sentence: Said| (String::new(), sentence);
     let mut rows = vec![];
     match &current.paused {
         Some(why) => rows.push(plain(Said::new().say(Ink::Bad, why))),

@@ -10,25 +10,25 @@ use crate::model::share::Pattern;
 use crate::model::view::{AtDeadline, Phase, PhaseView, Verdict};
 use crate::model::{Digest, Member, NodeId, Span, WallTime};
 
-fn lines(said: &Said, width: usize, rows: usize) -> Vec<String> {
-    said.fit(width, rows).iter().map(|l| line_of(l)).collect()
+fn lines(sentence: &Said, width: usize, rows: usize) -> Vec<String> {
+    sentence.fit(width, rows).iter().map(|l| line_of(l)).collect()
 }
 
 #[test]
 fn whole_clauses_are_dropped_and_counted() {
-    let said = Said::text("node-1 takes writes")
+    let sentence = Said::text("node-1 takes writes")
         .then(2, "; ")
         .say(Ink::Text, "every node is well")
         .then(1, "; ")
         .say(Ink::Text, "commits are confirmed");
     assert_eq!(
-        lines(&said, 80, 1),
+        lines(&sentence, 80, 1),
         ["node-1 takes writes; every node is well; commits are confirmed"]
     );
-    assert_eq!(lines(&said, 50, 1), ["node-1 takes writes; commits are confirmed +1 more"]);
-    assert_eq!(lines(&said, 30, 1), ["node-1 takes writes +2 more"]);
-    assert_eq!(lines(&said, 12, 1), ["node-1 takes", "writes +2"], "rank 0 always stays");
-    assert_eq!(said.least(12), 2);
+    assert_eq!(lines(&sentence, 50, 1), ["node-1 takes writes; commits are confirmed +1 more"]);
+    assert_eq!(lines(&sentence, 30, 1), ["node-1 takes writes +2 more"]);
+    assert_eq!(lines(&sentence, 12, 1), ["node-1 takes", "writes +2"], "rank 0 always stays");
+    assert_eq!(sentence.least(12), 2);
 }
 
 #[test]
@@ -254,15 +254,15 @@ fn every_outlook_fits_its_lines_with_long_names() {
             all.push(outlook::in_short(&outlook, Span::secs(30)));
             long.push(outlook::at_length(&outlook, WallTime(0)));
         }
-        for said in &all {
+        for sentence in &all {
             // The label takes twelve cells.
-            let lines: Vec<String> = said.fit(67, rows).iter().map(|l| line_of(l)).collect();
+            let lines: Vec<String> = sentence.fit(67, rows).iter().map(|l| line_of(l)).collect();
             assert!(lines.len() <= rows, "{cells} cells: {lines:#?}");
         }
-        for said in all.iter().chain(&long) {
-            let whole: String = said.whole(67).iter().map(|l| line_of(l)).collect();
+        for sentence in all.iter().chain(&long) {
+            let whole: String = sentence.whole(67).iter().map(|l| line_of(l)).collect();
             let letters = |t: &str| t.replace([' ', '\u{a0}'], "");
-            assert_eq!(letters(&whole), letters(&said.to_string()));
+            assert_eq!(letters(&whole), letters(&sentence.to_string()));
         }
     }
 }
@@ -383,17 +383,17 @@ fn ways(name: &str) -> Vec<WayOut> {
 #[test]
 fn no_recovery_option_is_cut_with_long_names() {
     for name in ["n1", "a-name-of-some-length", &"long-".repeat(12)] {
-        for mut way in ways(name) {
-            way.keeps = Some(Keeps::Judged);
+        for mut option in ways(name) {
+            option.keeps = Some(Keeps::Judged);
             let (lease, holder) = (Some(Span::secs(5)), Some(NodeId::new(name)));
-            way.takes = Some(Needs { quorum: 2, reachable: 3, lease, holder });
-            let said = recovery_reasons::sentence(&way);
-            let text = said.to_string();
+            option.takes = Some(Needs { quorum: 2, reachable: 3, lease, holder });
+            let sentence = recovery_reasons::sentence(&option);
+            let text = sentence.to_string();
             let twice = format!("fix {name}: fix");
             let wrong = ["  ", &twice, "; ;", ": ;", " ."].into_iter().find(|w| text.contains(*w));
             assert_eq!(wrong, None, "{text}");
             assert!(!text.contains(&format!("{name}: {name}")), "{text}");
-            let drawn: String = said.whole(80).iter().map(|l| line_of(l) + " ").collect();
+            let drawn: String = sentence.whole(80).iter().map(|l| line_of(l) + " ").collect();
             let letters = |t: &str| t.chars().filter(|c| !c.is_whitespace()).collect::<String>();
             assert_eq!(letters(&drawn), letters(&text), "text was cut");
         }

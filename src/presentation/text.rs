@@ -105,21 +105,21 @@ impl Said {
     }
     /// Splits a string into clauses at `; ` and ` · `. The first clause is always shown.
     pub fn from_words(words: &str, ink: Ink) -> Self {
-        let mut said = Self::new();
+        let mut sentence = Self::new();
         for (i, part) in words.split(" · ").enumerate() {
             for (j, clause) in part.split("; ").enumerate() {
                 let rank = u8::try_from(i + j).unwrap_or(u8::MAX);
-                said = if i + j == 0 {
-                    said
+                sentence = if i + j == 0 {
+                    sentence
                 } else if j == 0 {
-                    said.then(rank, " · ")
+                    sentence.then(rank, " · ")
                 } else {
-                    said.then(rank, "; ")
+                    sentence.then(rank, "; ")
                 };
-                said = said.say(ink, clause);
+                sentence = sentence.say(ink, clause);
             }
         }
-        said
+        sentence
     }
     /// Appends text to the current clause. Control characters are shown as escapes.
     #[must_use]

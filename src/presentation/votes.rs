@@ -39,10 +39,10 @@ pub fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
     match view.votes {
         _ if granted > view.votes => (granted, "voted"),
         // Grants to a failed primary are only waiting to expire.
-        promised if promised == 0 && view.primary.is_none() || holder_failed => {
+        grants if grants == 0 && view.primary.is_none() || holder_failed => {
             (view.nodes.iter().filter(could).count(), "reachable")
         }
-        promised => (promised, "voters"),
+        grants => (grants, "voters"),
     }
 }
 

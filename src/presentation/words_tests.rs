@@ -32,12 +32,13 @@ fn no_message_is_cut_with_long_names() {
             sentences::<Moved>(&name),
             sentences::<Begun>(&name),
         ];
-        for said in tables.iter().flatten() {
-            let words = said.to_string();
+        for sentence in tables.iter().flatten() {
+            let words = sentence.to_string();
             let wrong = ["  ", "; ;", ": ;", " ,", " ()", "Some(", "{"];
             assert!(!words.is_empty() && !wrong.iter().any(|w| words.contains(w)), "{words}");
-            assert!(said.fit(WIDTH, rows).len() <= rows, "{cells} cells: {words}");
-            let whole: Vec<String> = said.whole(WIDTH).iter().map(|line| line_of(line)).collect();
+            assert!(sentence.fit(WIDTH, rows).len() <= rows, "{cells} cells: {words}");
+            let whole: Vec<String> =
+                sentence.whole(WIDTH).iter().map(|line| line_of(line)).collect();
             assert!(whole.iter().all(|line| line.width() <= WIDTH), "{whole:#?}");
             assert_eq!(whole.concat().replace(' ', ""), words.replace(' ', ""), "text was cut");
         }

@@ -96,13 +96,13 @@ pub fn samples(
     played: impl Fn(),
 ) -> Vec<Sample> {
     let mut samples: Vec<Sample> = vec![];
-    let mut stand: Option<(u64, WarmCluster)> = None;
+    let mut warm: Option<(u64, WarmCluster)> = None;
     for seed in seeds {
         let group = seed / RUNS_PER_WARM_CLUSTER;
-        if stand.as_ref().is_none_or(|(g, _)| *g != group) {
-            stand = Some((group, WarmCluster::new(cluster, policy, conditions, group, false)));
+        if warm.as_ref().is_none_or(|(g, _)| *g != group) {
+            warm = Some((group, WarmCluster::new(cluster, policy, conditions, group, false)));
         }
-        let Some((_, ready)) = &stand else { continue };
+        let Some((_, ready)) = &warm else { continue };
         samples.push(Sample::from(&ready.play(scenario, seed)));
         played();
     }

@@ -34,21 +34,21 @@ fn region(name: &str) -> Vec<Whom> {
     vec![Whom::Region(name.into())]
 }
 
-fn after(mut stand: WarmCluster, fault: Fault) -> WarmCluster {
-    stand.inject(&fault);
-    stand.rested(Span::secs(8))
+fn after(mut warm: WarmCluster, fault: Fault) -> WarmCluster {
+    warm.inject(&fault);
+    warm.rested(Span::secs(8))
 }
 
-fn outcome(stand: &WarmCluster, fault: Fault) -> Outcome {
+fn outcome(warm: &WarmCluster, fault: Fault) -> Outcome {
     let (run_for, events) = (Some(Span::secs(9)), vec![(Span::ZERO, fault)]);
-    let outcome = stand.play(&Scenario { run_for, events, ..super::whatif::host_dies() }, 1);
+    let outcome = warm.play(&Scenario { run_for, events, ..super::whatif::host_dies() }, 1);
     assert_eq!(outcome.violations, []);
     outcome
 }
 
 /// The forecast, with the plane outside every region as in the simulator.
-fn losses(stand: &WarmCluster) -> Vec<DomainLoss> {
-    stand.domain_losses(&Places::default())
+fn losses(warm: &WarmCluster) -> Vec<DomainLoss> {
+    warm.domain_losses(&Places::default())
 }
 
 fn row(losses: &[DomainLoss], name: &str) -> (Returns, Lost, Option<Hint>) {
@@ -79,8 +79,8 @@ fn every_loss_ends_as_it_was_forecast() {
         (fallen_back(ACROSS), "n1 n2 n5 r1 r3"),
         (fallen_back(&both), "n1 n2 n5 r1 r3"),
     ];
-    for (at, (stand, fatal)) in layouts.iter().enumerate() {
-        let losses = losses(stand);
+    for (at, (warm, fatal)) in layouts.iter().enumerate() {
+        let losses = losses(warm);
         let forecast = losses.iter().filter(|loss| loss.writes != Returns::Automatic);
         assert_eq!(
             Vec::from_iter(forecast.map(|loss| &*loss.name)).join(" "),
@@ -89,7 +89,7 @@ fn every_loss_ends_as_it_was_forecast() {
         );
         for loss in &losses {
             let lost = loss.nodes.iter().cloned().map(Whom::Node).collect();
-            let outcome = outcome(stand, Fault::PowerOff(lost));
+            let outcome = outcome(warm, Fault::PowerOff(lost));
             let seen = format!("layout {at}: {}; outage {}", loss.sentence(), outcome.outage);
             assert_eq!(outcome.writable, loss.writes == Returns::Automatic, "{seen}");
             assert!(outcome.lost.is_empty(), "{seen}");
@@ -134,11 +134,11 @@ fn a_fallback_is_degraded_and_never_proves_zero_loss_for_its_region() {
 #[test]
 fn a_primary_without_a_majority_or_with_a_hung_server_does_not_fall_back() {
     let rest = [region("r2"), region("r3"), vec![Whom::Plane(0)]].concat();
-    for (stand, fault) in [
+    for (warm, fault) in [
         (warm_cluster(&[2, 2, 0], ACROSS), Fault::Cut(region("r1"), rest, true)),
         (warm_cluster(&[2, 0], ALONE), Fault::HangDatabase(node("n1"))),
     ] {
-        let outcome = outcome(&stand, fault);
+        let outcome = outcome(&warm, fault);
         assert!(outcome.writable && outcome.lost.is_empty());
         assert!(outcome.account.is_some_and(|loss| loss.within(0)));
     }
@@ -147,26 +147,26 @@ fn a_primary_without_a_majority_or_with_a_hung_server_does_not_fall_back() {
 #[test]
 fn a_drained_standby_may_leave_its_primary_alone() {
     let drains = |keys| {
-        let mut stand = warm_cluster(&[2, 0], keys);
+        let mut warm = warm_cluster(&[2, 0], keys);
         let reason = Some("patch".into());
-        stand.world_mut().operator_requests(PersonOrder::Drain { node: "n2".into(), reason });
-        stand.rested(Span::secs(1)).view().nodes[1].drained.is_some()
+        warm.world_mut().operator_requests(PersonOrder::Drain { node: "n2".into(), reason });
+        warm.rested(Span::secs(1)).view().nodes[1].drained.is_some()
     };
     assert_eq!(["", ALONE].map(drains), [false, true]);
 }
 
 #[test]
 fn two_operators_let_a_primary_commit_alone_once() {
-    let request = |mut stand: WarmCluster, stage| {
-        let (view, world) = (stand.view(), stand.world_mut());
+    let request = |mut warm: WarmCluster, stage| {
+        let (view, world) = (warm.view(), warm.world_mut());
         let order =
             AloneOrder { cluster: view.cluster, epoch: view.epoch, stage, reason: "outage".into() };
         let approvals = world.signed_by_both(&order.digest());
         world.operator_requests(PersonOrder::CommitAlone { order, approvals });
-        stand.rested(Span::secs(2))
+        warm.rested(Span::secs(2))
     };
-    let stage = |stand: &WarmCluster| {
-        stand.view().nodes[0].report.as_ref().unwrap().sync_stage().unwrap().number
+    let stage = |warm: &WarmCluster| {
+        warm.view().nodes[0].report.as_ref().unwrap().sync_stage().unwrap().number
     };
     let healthy = warm_cluster(&[2, 0], "");
     let first = stage(&healthy);
@@ -189,31 +189,31 @@ fn a_replica_has_no_vote_is_never_promoted_and_finds_a_new_upstream() {
     cluster.nodes.push(regions::replica(&cluster, "n3"));
     cluster.nodes[3].priority = 1_000;
     let policy = config::policy::parse(Path::new("policy.yaml"), POLICY, &cluster).unwrap();
-    let stand =
+    let warm =
         WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true).rested(Span::secs(2));
-    let upstream = |stand: &WarmCluster| {
-        let report = stand.view().nodes[3].report.clone().unwrap();
+    let upstream = |warm: &WarmCluster| {
+        let report = warm.view().nodes[3].report.clone().unwrap();
         report.resource.receiving_from.map(|node| node.to_string()).unwrap_or_default()
     };
     assert_eq!(
-        (stand.view().state, stand.view().voters, upstream(&stand)),
+        (warm.view().state, warm.view().voters, upstream(&warm)),
         (ClusterState::Healthy, 3, "n3".into())
     );
     for fault in [Fault::PowerOff(node("n3")), Fault::HangDatabase(node("n3"))] {
-        assert_eq!(upstream(&after(stand.clone(), fault).rested(Span::secs(4))), "n1");
+        assert_eq!(upstream(&after(warm.clone(), fault).rested(Span::secs(4))), "n1");
     }
-    let failed_over = after(stand.clone(), Fault::PowerOff(node("n1")));
+    let failed_over = after(warm.clone(), Fault::PowerOff(node("n1")));
     assert_eq!(
         (failed_over.view().primary, upstream(&failed_over)),
         (Some("n2".into()), "n3".into())
     );
     let standbys = [node("n2"), node("n3")].concat();
-    assert!(!outcome(&stand, Fault::HangDatabase(standbys)).writable, "it acknowledges no commit");
+    assert!(!outcome(&warm, Fault::HangDatabase(standbys)).writable, "it acknowledges no commit");
 }
 
 #[test]
 fn the_forecast_depends_on_where_the_planes_and_etcd_are() {
-    let stand = warm_cluster(&[2, 2, 0], ACROSS);
+    let warm = warm_cluster(&[2, 2, 0], ACROSS);
     let places = |text: &str| {
         Vec::from_iter(text.split_whitespace().map(|r| Some(r.to_owned()).filter(|r| r != "?")))
     };
@@ -226,7 +226,7 @@ fn the_forecast_depends_on_where_the_planes_and_etcd_are() {
         ("r1 r2", "r1 r1 r2", Some(false), Some(Hint::Etcd)),
         ("r1 r2", "r1 r2 ?", None, None),
     ] {
-        let losses = stand.domain_losses(&Places {
+        let losses = warm.domain_losses(&Places {
             planes: places(planes),
             etcd: places(etcd),
             plane_host: None,
@@ -238,7 +238,7 @@ fn the_forecast_depends_on_where_the_planes_and_etcd_are() {
         assert_eq!(of("r3").is_survived(), Some(true), "no failover needs no plane");
     }
     let plane_host = Some(cluster(&[2, 2, 0], "").unwrap().nodes[0].hostname.clone());
-    let shared = stand.domain_losses(&Places { planes: places("r1"), plane_host, etcd: vec![] });
+    let shared = warm.domain_losses(&Places { planes: places("r1"), plane_host, etcd: vec![] });
     assert_eq!(row(&shared, "n1"), (Returns::Operator, Lost::None, Some(Hint::Plane)));
 }
 
@@ -272,8 +272,8 @@ fn a_layout_that_cannot_keep_its_keys_is_refused() {
 fn random_runs_across_regions_violate_no_invariant() {
     rustix::process::nice(19).unwrap();
     let days =
-        (0..100).map(|seed| regions::day(seed, false)).filter(|day| !day.violations.is_empty());
-    let broken: Vec<_> = days.map(|day| (day.seed, day.shape, day.violations[0].clone())).collect();
+        (0..100).map(|seed| regions::day(seed, false)).filter(|run| !run.violations.is_empty());
+    let broken: Vec<_> = days.map(|run| (run.seed, run.shape, run.violations[0].clone())).collect();
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
@@ -281,12 +281,12 @@ fn random_runs_across_regions_violate_no_invariant() {
 fn a_route_that_fails_a_minute_after_a_regional_failover_offers_the_way_back() {
     use crate::model::route::{RouteState, RouteStatus};
     let failed_over = after(warm_cluster(&[2, 2, 0], ACROSS), Fault::PowerOff(region("r1")));
-    let found = |stand: &WarmCluster, seconds, state| {
-        let mut view = stand.view();
+    let found = |warm: &WarmCluster, seconds, state| {
+        let mut view = warm.view();
         view.made = view.run.as_ref().unwrap().ended.unwrap() + Span::secs(seconds);
         let (name, kind) = ("pooler".into(), "pgbouncer".into());
         view.routes = vec![RouteStatus { name, kind, node: None, state, why: String::new() }];
-        crate::engine::regions::after_regional_failover(&view).map(|(_, way)| way.is_some())
+        crate::engine::regions::after_regional_failover(&view).map(|(_, option)| option.is_some())
     };
     assert_eq!(found(&failed_over, 30, RouteState::Failed), None);
     assert_eq!(found(&failed_over, 61, RouteState::Routed), None);

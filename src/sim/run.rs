@@ -181,9 +181,9 @@ impl WarmCluster {
     /// # Errors
     /// The reason why no plan was made.
     pub fn carry_out(&self, order: PersonOrder) -> Result<(Plan, Outcome), String> {
-        let mut stand = self.clone();
-        stand.world.keep_facts = true;
-        stand.confirmed(&order, 1)
+        let mut warm = self.clone();
+        warm.world.keep_facts = true;
+        warm.confirmed(&order, 1)
     }
 
     /// Like `carry_out`, but with the given seed and after a short random delay.
@@ -196,10 +196,10 @@ impl WarmCluster {
 
     /// A reseeded copy, advanced by a random delay so that faults are not aligned with heartbeats.
     fn reseeded(&self, seed: u64) -> Self {
-        let mut stand = self.clone();
-        stand.world.random = super::random::Random::new(seed);
-        let moment = stand.world.random.span(Span::ZERO, Span::millis(250));
-        stand.rested(moment)
+        let mut warm = self.clone();
+        warm.world.random = super::random::Random::new(seed);
+        let moment = warm.world.random.span(Span::ZERO, Span::millis(250));
+        warm.rested(moment)
     }
 
     fn confirmed(self, order: &PersonOrder, seed: u64) -> Result<(Plan, Outcome), String> {
@@ -361,7 +361,7 @@ impl World {
     /// Runs until writes are acknowledged and all planes have been idle for `REST`, or until
     /// `limit`.
     pub(super) fn run_until_idle(&mut self, from: Timestamp, limit: Timestamp) {
-        let mut calm_since: Option<Timestamp> = None;
+        let mut steady_since: Option<Timestamp> = None;
         while self.now < limit {
             let next = self.now + Span::millis(50);
             // Forecasts skip the checks of the planes' views.
@@ -374,11 +374,11 @@ impl World {
                 continue;
             }
             if self.is_idle() {
-                if self.now.since(*calm_since.get_or_insert(self.now)) >= REST {
+                if self.now.since(*steady_since.get_or_insert(self.now)) >= REST {
                     return;
                 }
             } else {
-                calm_since = None;
+                steady_since = None;
             }
         }
     }

@@ -103,11 +103,11 @@ fn scenarios_end_as_their_files_say() {
 fn a_region_is_evacuated_in_waves() {
     use crate::engine::evacuation::{FleetKind, Standing, Terms};
     let (cluster, policy, _) = stage(scenario::named("primary_failure").unwrap());
-    let stand = |name: &str| {
+    let warm = |name: &str| {
         let cluster = Cluster { cluster_id: crate::model::ClusterId::new(name), ..cluster.clone() };
         WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true)
     };
-    let stands: Vec<WarmCluster> = ["a", "b", "c", "d"].map(stand).into();
+    let stands: Vec<WarmCluster> = ["a", "b", "c", "d"].map(warm).into();
     let terms = Terms {
         kind: FleetKind::RegionEvacuation,
         leave: "eu-central-1".into(),
@@ -141,20 +141,20 @@ fn a_region_is_evacuated_in_waves() {
 fn a_pending_failover_is_simulated_as_a_failover() {
     let (cluster, policy, _) = stage(scenario::named("primary_failure").unwrap());
     let policy = Policy { strategy: Strategy::Manual, ..policy };
-    let mut stand = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
-    let rehearse = |stand: &WarmCluster, plan: &Plan| {
-        let view = stand.view();
+    let mut warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
+    let rehearse = |warm: &WarmCluster, plan: &Plan| {
+        let view = warm.view();
         let like_it = whatif::stand(&cluster, &policy, &view);
         whatif::rehearse(&like_it, plan, view.made, || {}).unwrap()
     };
     let order = PersonOrder::Propose(Proposal::default());
-    let planned = rehearse(&stand, &stand.propose(order).unwrap());
+    let planned = rehearse(&warm, &warm.propose(order).unwrap());
     assert_eq!((planned.read_only, planned.stayed), (0, 0));
-    stand.inject(&Fault::PowerOff(vec![Whom::Primary]));
-    let stand = stand.until(|view| view.plan.is_some(), Span::secs(60));
-    let plan = stand.view().plan.expect("a plan is pending");
+    warm.inject(&Fault::PowerOff(vec![Whom::Primary]));
+    let warm = warm.until(|view| view.plan.is_some(), Span::secs(60));
+    let plan = warm.view().plan.expect("a plan is pending");
     assert_eq!(plan.kind, PlanKind::Failover);
-    let failover = rehearse(&stand, &plan);
+    let failover = rehearse(&warm, &plan);
     assert_eq!((failover.read_only, failover.stayed), (0, 0), "{failover:?}");
     assert!(failover.outage_max > Span::ZERO && planned.outage_max > Span::ZERO);
 }
@@ -173,8 +173,8 @@ fn the_same_seed_gives_the_same_bytes() {
 #[test]
 fn unattended_regression_seeds_violate_no_invariant() {
     for seed in [501, 860, 2_241, 5_514] {
-        let day = unattended::day(seed, false);
-        assert!(day.violations.is_empty(), "SEED={seed} ({}): {:?}", day.shape, day.violations);
+        let run = unattended::day(seed, false);
+        assert!(run.violations.is_empty(), "SEED={seed} ({}): {:?}", run.shape, run.violations);
     }
 }
 
@@ -183,11 +183,11 @@ fn unattended_regression_seeds_violate_no_invariant() {
 fn random_runs_violate_no_invariant() {
     patient();
     if let Some(seed) = std::env::var("SEED").ok().and_then(|s| s.parse().ok()) {
-        let day = chaos::day(seed, true);
-        for f in &day.facts {
+        let run = chaos::day(seed, true);
+        for f in &run.facts {
             println!("{:>10.3} {:>10} {:>4} {}", f.at.0 as f64 / 1e9, f.who, f.rule, f.text);
         }
-        panic!("{} {:#?}", day.shape, day.violations);
+        panic!("{} {:#?}", run.shape, run.violations);
     }
     let range = std::env::var("SEEDS").unwrap_or_else(|_| "0-300".into());
     let (from, to) = range
@@ -196,11 +196,11 @@ fn random_runs_violate_no_invariant() {
         .unwrap();
     let mut broken = vec![];
     for seed in from..to {
-        let day = chaos::day(seed, false);
-        if !day.violations.is_empty() {
+        let run = chaos::day(seed, false);
+        if !run.violations.is_empty() {
             broken.push(format!(
                 "SEED={seed} ({}): {}: {}",
-                day.shape, day.violations[0].law, day.violations[0].seen
+                run.shape, run.violations[0].law, run.violations[0].seen
             ));
         }
     }
@@ -235,9 +235,9 @@ fn regression_seeds_violate_no_invariant() {
         3_039_457, 178, 3_021_918, 3_071_011, 3_071_854, 4_018_610, 4_028_424, 4_033_714,
         4_044_985, 4_105_597, 5_005_977, 6_002_490,
     ] {
-        let day = chaos::day(seed, false);
-        assert!(day.violations.is_empty(), "SEED={seed} ({}): {:?}", day.shape, day.violations);
-        assert!(day.events < 1_000_000, "SEED={seed}: a storm of {} events", day.events);
+        let run = chaos::day(seed, false);
+        assert!(run.violations.is_empty(), "SEED={seed} ({}): {:?}", run.shape, run.violations);
+        assert!(run.events < 1_000_000, "SEED={seed}: a storm of {} events", run.events);
     }
 }
 
@@ -252,11 +252,11 @@ fn random_multi_writer_runs_violate_no_invariant() {
         .unwrap();
     let broken: Vec<String> = (from..to)
         .map(|seed| sharing_day::day(seed, false))
-        .filter(|day| !day.violations.is_empty())
-        .map(|day| {
+        .filter(|run| !run.violations.is_empty())
+        .map(|run| {
             format!(
                 "SEED={} ({}): {}: {}",
-                day.seed, day.shape, day.violations[0].law, day.violations[0].seen
+                run.seed, run.shape, run.violations[0].law, run.violations[0].seen
             )
         })
         .collect();
@@ -275,12 +275,12 @@ fn recovery_options_end_unattended_outages() {
         .unwrap();
     let mut walked = Walked::default();
     let mut broken = vec![];
-    for day in (from..to).map(|seed| unattended::day(seed, false)) {
-        walked += day.walked;
+    for run in (from..to).map(|seed| unattended::day(seed, false)) {
+        walked += run.walked;
         broken.extend(
-            day.violations
+            run.violations
                 .first()
-                .map(|v| format!("SEED={} ({}): {}: {}", day.seed, day.shape, v.law, v.seen)),
+                .map(|v| format!("SEED={} ({}): {}: {}", run.seed, run.shape, v.law, v.seen)),
         );
     }
     println!("{walked:?}");
@@ -293,8 +293,8 @@ fn recovery_options_end_unattended_outages() {
 #[test]
 fn multi_writer_regression_seeds_violate_no_invariant() {
     for seed in [206, 258, 480, 508, 1_152, 1_471, 1_601, 2_051, 2_454] {
-        let day = sharing_day::day(seed, false);
-        assert!(day.violations.is_empty(), "SEED={seed} ({}): {:?}", day.shape, day.violations);
+        let run = sharing_day::day(seed, false);
+        assert!(run.violations.is_empty(), "SEED={seed} ({}): {:?}", run.shape, run.violations);
     }
 }
 

@@ -115,19 +115,19 @@ pub fn declared(
 
 /// Powers nodes off and waits until the plane knows. They ran first: silence counts as a failure
 /// only for a node that was seen before.
-fn without(mut stand: WarmCluster, off: &[NodeId]) -> WarmCluster {
+fn without(mut warm: WarmCluster, off: &[NodeId]) -> WarmCluster {
     for node in off {
-        stand.inject(&Fault::PowerOff(vec![Whom::Node(node.clone())]));
+        warm.inject(&Fault::PowerOff(vec![Whom::Node(node.clone())]));
     }
     let failed = |n: &NodeView| n.verdict == Verdict::Failed || !off.contains(&n.node);
-    stand.until(|view| view.nodes.iter().all(failed), KNOWN_WITHIN)
+    warm.until(|view| view.nodes.iter().all(failed), KNOWN_WITHIN)
 }
 
 /// Simulates the plan's role change from the current state, as if it were confirmed now. `None` if
 /// the simulated plane would not make the same plan. Data loss is not simulated, because standbys
 /// start without lag; see the plan's own assessment. `rest` is called before each run.
 pub fn rehearse(
-    stand: &WarmCluster,
+    warm: &WarmCluster,
     plan: &Plan,
     made: WallTime,
     rest: impl Fn(),
@@ -143,7 +143,7 @@ pub fn rehearse(
     let samples: Option<Vec<Sample>> = (0..RUNS)
         .map(|seed| {
             rest();
-            let (made, outcome) = stand.rehearse(&order, seed).ok()?;
+            let (made, outcome) = warm.rehearse(&order, seed).ok()?;
             let same = made.kind == kind && made.to.node == plan.to.node;
             same.then(|| Sample::from(&outcome))
         })

@@ -363,14 +363,14 @@ impl World {
             ApprovalKey::from_hex(key)
                 .unwrap_or_else(|_| unreachable!("the constant has 64 hex digits"))
         });
-        let person = |who: &str, key: &ApprovalKey| {
+        let operator = |who: &str, key: &ApprovalKey| {
             format!(
                 "  - {{name: {who}, roles: [operator, approver], approval_key: \"{}\"}}\n",
                 key.public_hex()
             )
         };
         let text =
-            format!("identities:\n{}{}", person(OPERATOR, &keys[0]), person(SECOND, &keys[1]));
+            format!("identities:\n{}{}", operator(OPERATOR, &keys[0]), operator(SECOND, &keys[1]));
         let allowlist = Allowlist::parse(std::path::Path::new("simulation"), &text)
             .unwrap_or_else(|_| unreachable!("the text above is a valid allowlist"));
         let planes = (0..PLANES).map(|_| Plane::new(&mut random)).collect();

@@ -56,8 +56,8 @@ fn the_memory_store_conforms() {
 
 #[test]
 fn the_sqlite_store_conforms_and_continues_its_chain() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("s.sqlite");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("s.sqlite");
     keeps_what_it_was_given(&mut Sqlite::open(&path).unwrap());
     let mut again = Sqlite::open(&path).unwrap();
     again.append(&Batch { records: &[record(4)], ..Batch::default() }).unwrap();
@@ -67,8 +67,8 @@ fn the_sqlite_store_conforms_and_continues_its_chain() {
 #[test]
 fn a_store_is_written_whole_to_a_new_file() {
     use std::os::unix::fs::MetadataExt as _;
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("s.sqlite");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("s.sqlite");
     let inode = || std::fs::metadata(&path).unwrap().ino();
     let mut store = Sqlite::open_alone(&path).unwrap();
     keeps_what_it_was_given(&mut store);
@@ -78,7 +78,7 @@ fn a_store_is_written_whole_to_a_new_file() {
     store.append(&Batch { records: &[record(4)], ..Batch::default() }).unwrap();
     assert_eq!(verify(&store).unwrap(), Ok(4));
     // If the new file cannot be created, the old one stays in use.
-    std::fs::create_dir(folder.path().join("s.sqlite-next")).unwrap();
+    std::fs::create_dir(directory.path().join("s.sqlite-next")).unwrap();
     let before = inode();
     store.rewrite().unwrap_err();
     assert_eq!(inode(), before);
@@ -107,8 +107,8 @@ fn a_full_disk_is_distinguished_from_a_failing_one() {
 
 #[test]
 fn a_changed_file_is_found() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("s.sqlite");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("s.sqlite");
     keeps_what_it_was_given(&mut Sqlite::open(&path).unwrap());
     let other = rusqlite::Connection::open(&path).unwrap();
     let refused = other

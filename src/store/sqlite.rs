@@ -282,8 +282,10 @@ impl Sqlite {
             if std::fs::metadata(&log).map_or(0, |m| m.len()) > 0 {
                 return Err(io(std::io::Error::other("its -wal file could not be checkpointed")));
             }
-            let folder = path.parent().unwrap_or(Path::new("."));
-            std::fs::rename(&next, &path).and_then(|()| File::open(folder)?.sync_all()).map_err(io)
+            let directory = path.parent().unwrap_or(Path::new("."));
+            std::fs::rename(&next, &path)
+                .and_then(|()| File::open(directory)?.sync_all())
+                .map_err(io)
         });
         *self = Self::open_with(&path, self.first, self.keys.clone())?;
         closed

@@ -147,9 +147,12 @@ mod tests {
         };
         assert!(!refused(&envelope).contains("upgrade"), "the same program: no matter of versions");
         envelope.program = "9.1.0".into();
-        let said = refused(&envelope);
-        assert!(said.contains("version mismatch") && said.contains("from 9.1.0"), "{said}");
-        assert!(said.contains(PROGRAM), "{said}");
+        let message = refused(&envelope);
+        assert!(
+            message.contains("version mismatch") && message.contains("from 9.1.0"),
+            "{message}"
+        );
+        assert!(message.contains(PROGRAM), "{message}");
     }
 
     #[test]

@@ -300,8 +300,8 @@ pub fn member(view: &ClusterView, node: &NodeId) -> Result<Member, String> {
     let found = found.ok_or_else(|| {
         format!("{node} is not in cluster.yaml: add it there first, and start its agent")
     })?;
-    let heard = found.heartbeat_age.is_some_and(|age| age < REACHABLE_WITHIN);
-    let report = found.report.as_ref().filter(|_| heard);
+    let reported = found.heartbeat_age.is_some_and(|age| age < REACHABLE_WITHIN);
+    let report = found.report.as_ref().filter(|_| reported);
     Ok(report
         .ok_or_else(|| format!("the agent of {node} is unreachable: start it first"))?
         .member

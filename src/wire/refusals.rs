@@ -16,17 +16,17 @@ pub struct Refusals(Mutex<BTreeMap<(String, String), Instant>>);
 
 impl Refusals {
     fn should_log(&self, whom: &str, why: &str, now: Instant) -> bool {
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut message = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Ignore digits: a changing age would make every message look new.
         let steady = why.chars().filter(|c| !c.is_ascii_digit()).collect();
         let key = (whom.to_owned(), steady);
-        if said.get(&key).is_some_and(|at| now.duration_since(*at) < REPEAT_AFTER) {
+        if message.get(&key).is_some_and(|at| now.duration_since(*at) < REPEAT_AFTER) {
             return false;
         }
-        if said.len() >= REMEMBERED_MAX {
-            said.clear();
+        if message.len() >= REMEMBERED_MAX {
+            message.clear();
         }
-        said.insert(key, now);
+        message.insert(key, now);
         true
     }
 
@@ -39,10 +39,10 @@ impl Refusals {
 
     /// Records a successful connection, so that the next refusal is logged at once.
     pub fn over(&self, whom: &str) {
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = said.len();
-        said.retain(|(other, _), _| other != whom);
-        if said.len() < before {
+        let mut message = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = message.len();
+        message.retain(|(other, _), _| other != whom);
+        if message.len() < before {
             tracing::info!("{whom}: connected again");
         }
     }

@@ -77,9 +77,9 @@ fn main() {
     if std::env::args().any(|a| a == "--list") {
         return;
     }
-    let folder = tempfile::Builder::new().prefix("qb-").tempdir_in("/tmp").unwrap();
+    let directory = tempfile::Builder::new().prefix("qb-").tempdir_in("/tmp").unwrap();
     let home = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("lab");
+    let dir = directory.path().join("lab");
     let lab = Lab::create(&dir, Options::default(), Path::new(PROGRAM), |_| {}).unwrap();
     let identity = lab.identity("operator").display().to_string();
     let console = ["console", "--identity", &identity];

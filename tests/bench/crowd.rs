@@ -31,8 +31,8 @@ impl Console for Crowd {
 
 /// The current view of the lab's plane.
 pub async fn sample_view(lab: &Lab) -> ClusterView {
-    let person = Identity::read(&lab.identity("operator")).unwrap();
-    let client = Client::new(&person.plane, "plane", &person.tls).unwrap();
+    let operator = Identity::read(&lab.identity("operator")).unwrap();
+    let client = Client::new(&operator.plane, "plane", &operator.tls).unwrap();
     measure::picture(&client).await.unwrap()
 }
 

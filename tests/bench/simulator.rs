@@ -61,10 +61,10 @@ fn simulated_primary_failure_spread(bencher: Bencher) {
 #[divan::bench(sample_count = 200)]
 fn simulated_primary_failure_from_a_warm_cluster(bencher: Bencher) {
     let (cluster, policy, scenario) = stage();
-    let stand = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
+    let warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
     let mut seed = 0;
     bencher.bench_local(|| {
         seed += 1;
-        black_box(stand.play(&scenario, seed))
+        black_box(warm.play(&scenario, seed))
     });
 }

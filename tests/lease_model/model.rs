@@ -524,10 +524,10 @@ impl Model for Bounds {
             last.nodes[n].member != world.nodes[n].member || (last.left[6] != world.left[6])
         };
         // The last epoch that the voter reported counts, whether or not it was durable.
-        let said =
+        let reply =
             |node: &Node| node.voter.as_ref().map_or(node.durable.epoch, |v| v.record().epoch);
         world.fell |= (0..world.nodes.len())
-            .any(|n| !reinstalled(n) && said(&world.nodes[n]) < said(&last.nodes[n]));
+            .any(|n| !reinstalled(n) && reply(&world.nodes[n]) < reply(&last.nodes[n]));
         Some(world)
     }
 

@@ -299,12 +299,12 @@ impl World {
             node.upstream = None;
             local = node.local(bounds.mutant);
         }
-        let said = node.voter.as_mut().unwrap().claim(now, request, local);
-        let persist = said.persist.filter(|_| bounds.mutant != Mutant::RepliesBeforeDisk);
+        let reply = node.voter.as_mut().unwrap().claim(now, request, local);
+        let persist = reply.persist.filter(|_| bounds.mutant != Mutant::RepliesBeforeDisk);
         if !self.store(at, persist, bounds) {
             return;
         }
-        if let Ok(grant) = said.reply {
+        if let Ok(grant) = reply.reply {
             let to = number(&request.candidate);
             if to == at {
                 self.on_grant(at, grant, bounds);
@@ -390,13 +390,13 @@ impl World {
         }
         match message.body {
             Body::Renew(renew) => {
-                let said = self.nodes[at].voter.as_mut().unwrap().renew(now, &renew);
-                if !self.store(at, said.persist, bounds) {
+                let reply = self.nodes[at].voter.as_mut().unwrap().renew(now, &renew);
+                if !self.store(at, reply.persist, bounds) {
                     return;
                 }
                 let node = &mut self.nodes[at];
                 let from = number(&renew.holder);
-                match said.reply {
+                match reply.reply {
                     Ok(ack) => {
                         if node.holder.is_none() && node.claim.is_none() {
                             (node.upstream, node.stopped) = (Some(from), false);
@@ -430,11 +430,11 @@ impl World {
             }
             Body::Change(change) => {
                 let node = &mut self.nodes[at];
-                let said = node.voter.as_mut().unwrap().change(now, &change);
-                if let Some(record) = said.persist {
+                let reply = node.voter.as_mut().unwrap().change(now, &change);
+                if let Some(record) = reply.persist {
                     node.durable = record;
                 }
-                if said.reply.is_ok() {
+                if reply.reply.is_ok() {
                     let (me, to) = (node.member.clone(), number(&change.holder));
                     self.send(at, to, Body::Changed(me, change.set.version));
                 }
@@ -516,11 +516,11 @@ impl World {
     fn put_in_force(&mut self, n: usize, message: &VoterChange) {
         let now = Timestamp(self.time);
         let node = &mut self.nodes[n];
-        let said = node.voter.as_mut().unwrap().change(now, message);
-        if let Some(record) = said.persist {
+        let reply = node.voter.as_mut().unwrap().change(now, message);
+        if let Some(record) = reply.persist {
             node.durable = record;
         }
-        if let Some(holder) = node.holder.as_mut().filter(|_| said.reply.is_ok()) {
+        if let Some(holder) = node.holder.as_mut().filter(|_| reply.reply.is_ok()) {
             let others = holder.voters().members != message.set.members;
             holder.take_force();
             self.changed |= others;

@@ -77,9 +77,9 @@ pub fn plain_with(options: Options) -> Cluster {
 #[test]
 fn a_running_cluster_is_adopted_and_fails_over() {
     let mut cluster = plain();
-    let (said, code) = cluster.adopt("node-1", &["--begin", "node-1"]);
-    assert_eq!(code, Some(3), "{said}");
-    assert!(said.contains("missing: the agent of node-2 must be running"), "{said}");
+    let (output, code) = cluster.adopt("node-1", &["--begin", "node-1"]);
+    assert_eq!(code, Some(3), "{output}");
+    assert!(output.contains("missing: the agent of node-2 must be running"), "{output}");
 
     // Agents started next to running servers change nothing.
     for node in NODES {
@@ -101,11 +101,11 @@ fn a_running_cluster_is_adopted_and_fails_over() {
     });
     assert_eq!(view.primary, None);
     comes_true("nothing is missing", 20, || cluster.adopt("node-1", &[]).1 == Some(0));
-    let said = cluster.adopt("node-2", &[]).0;
-    assert!(said.contains("Start the adoption on the primary's host"), "{said}");
-    assert!(said.contains("the agent will replace this value"), "its primary_conninfo: {said}");
-    let (said, code) = cluster.adopt("node-1", &["--begin", "node-2"]);
-    assert_eq!(code, Some(2), "{said}");
+    let output = cluster.adopt("node-2", &[]).0;
+    assert!(output.contains("Start the adoption on the primary's host"), "{output}");
+    assert!(output.contains("the agent will replace this value"), "its primary_conninfo: {output}");
+    let (output, code) = cluster.adopt("node-1", &["--begin", "node-2"]);
+    assert_eq!(code, Some(2), "{output}");
     let still = NODES.map(|node| cluster.pid_of(node).unwrap());
     assert_eq!(still, before, "a server was restarted before --begin");
     cluster.ok("node-1", "insert into mine select generate_series(501, 600)");
@@ -120,8 +120,8 @@ fn a_running_cluster_is_adopted_and_fails_over() {
     std::fs::write(&hba, shut).unwrap();
     reload();
     comes_true("the rejected login to be reported", 20, || {
-        let (said, code) = cluster.adopt("node-1", &["--begin", "node-1"]);
-        code == Some(3) && said.contains("the server on node-2 rejects this node's login")
+        let (output, code) = cluster.adopt("node-1", &["--begin", "node-1"]);
+        code == Some(3) && output.contains("the server on node-2 rejects this node's login")
     });
     std::fs::write(&hba, lets_in).unwrap();
     reload();
@@ -129,11 +129,11 @@ fn a_running_cluster_is_adopted_and_fails_over() {
     cluster.ok("node-1", "select pg_create_physical_replication_slot('owners', true)");
 
     let load = cluster.load();
-    let (said, code) = cluster.adopt("node-1", &["--begin", "node-1"]);
-    println!("{said}");
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("inactive replication slots: owners."), "{said}");
-    assert!(said.contains("archive_command has not returned"), "{said}");
+    let (output, code) = cluster.adopt("node-1", &["--begin", "node-1"]);
+    println!("{output}");
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("inactive replication slots: owners."), "{output}");
+    assert!(output.contains("archive_command has not returned"), "{output}");
     let owned = cluster.steady();
     assert_eq!(owned.primary.as_ref().unwrap().as_str(), "node-1");
     load.reach(200);
@@ -180,20 +180,20 @@ fn preflight_reports_what_a_restart_by_the_agent_would_lose() {
     cluster.postgres("/usr/bin/env", &[&unit[..], &restart].concat());
     cluster.lab().start_agent_in(&[("AWS_REGION", "eu-1")], "node-1").unwrap();
     comes_true("its agent answers", 30, || cluster.adopt("node-1", &[]).0.contains("environment"));
-    let said = cluster.adopt("node-1", &[]).0;
-    println!("{said}");
+    let output = cluster.adopt("node-1", &[]).0;
+    println!("{output}");
     for (words, is_said) in [
         ("/opt/wal-g on PATH", true),
         ("AWS_SECRET", true),
         ("AWS_REGION", false),
         ("s3cr3t", false),
     ] {
-        assert_eq!(said.contains(words), is_said, "{words}");
+        assert_eq!(output.contains(words), is_said, "{words}");
     }
-    let lines = said.lines().filter(|line| line.contains("on the server's command line, but"));
+    let lines = output.lines().filter(|line| line.contains("on the server's command line, but"));
     let named: Vec<&str> = lines.filter_map(|line| line.split(' ').nth(1)).collect();
-    assert_eq!(named, ["archive_mode", "hba_file", "wal_level"], "{said}");
-    assert!(said.contains("every role change: public.cache (database postgres)"), "{said}");
+    assert_eq!(named, ["archive_mode", "hba_file", "wal_level"], "{output}");
+    assert!(output.contains("every role change: public.cache (database postgres)"), "{output}");
 }
 
 /// With `--at-next-stop`, the command stops nothing; the operator chooses when to stop the server.
@@ -205,8 +205,8 @@ fn a_server_is_adopted_at_its_next_manual_stop() {
     }
     comes_true("nothing is missing", 30, || cluster.adopt("node-1", &[]).1 == Some(0));
     let before = NODES.map(|node| cluster.pid_of(node).unwrap());
-    let (said, code) = cluster.adopt("node-1", &["--begin", "node-1", "--at-next-stop"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (output, code) = cluster.adopt("node-1", &["--begin", "node-1", "--at-next-stop"]);
+    assert_eq!(code, Some(0), "{output}");
     cluster.ok("node-1", "insert into mine values (0)");
     assert_eq!(NODES.map(|node| cluster.pid_of(node).unwrap()), before, "one was stopped");
     let data = cluster.dir("node-1").join("data").display().to_string();
@@ -227,8 +227,8 @@ fn no_bootstrap_while_another_server_accepts_writes() {
     let data = |node: &str| cluster.dir(node).join("data").display().to_string();
     cluster.postgres("pg_ctl", &["-D", &data("node-2"), "promote"]);
     cluster.ok("node-2", "insert into mine values (0)");
-    let (said, code) = cluster.adopt("node-2", &[]);
-    assert!(code == Some(3) && said.contains("the server is a primary"), "{said}");
+    let (output, code) = cluster.adopt("node-2", &[]);
+    assert!(code == Some(3) && output.contains("the server is a primary"), "{output}");
     // Force the adoption to begin, so that only the second primary prevents the bootstrap.
     std::fs::write(cluster.file("node-1", "state/begun"), "").unwrap();
     cluster.postgres("pg_ctl", &["-D", &data("node-1"), "-m", "fast", "stop"]);

@@ -39,9 +39,9 @@ impl Cluster {
         get: impl Fn(&str) -> String,
     ) -> PathBuf {
         let archive = self.archive_directory();
-        let folder = archive.display().to_string();
+        let directory = archive.display().to_string();
         for node in NODES {
-            let [put, get] = [put(node), get(node)].map(|c| c.replace("ARCHIVE", &folder));
+            let [put, get] = [put(node), get(node)].map(|c| c.replace("ARCHIVE", &directory));
             let lines = format!(
                 "archive_mode = on\narchive_command = '{put}'\nrestore_command = '{get}'\n"
             );
@@ -207,22 +207,22 @@ fn numbers_of_empty_epochs_are_archived() {
 fn an_archived_timeline_from_a_manual_promotion_is_skipped() {
     let mut cluster = Cluster::start(quick());
     let archive = cluster.archive("cp ARCHIVE/%f %p");
-    let folder = archive.display();
+    let directory = archive.display();
     for node in NODES {
-        let once = format!("archive_command = 'test ! -f {folder}/%f && cp %p {folder}/%f'");
+        let once = format!("archive_command = 'test ! -f {directory}/%f && cp %p {directory}/%f'");
         cluster.set(node, &once);
     }
     cluster.restart_hosts();
-    let (primary, stray) = cluster.standby();
+    let (primary, rogue) = cluster.standby();
     let epoch = cluster.steady().epoch;
-    cluster.lab().kill(&stray, What::Agent).unwrap();
-    let by_hand = ["SET synchronous_commit = local", "CREATE TABLE by_hand (n int)"];
-    cluster.sql(&stray, &["SELECT pg_promote()"]).unwrap();
-    cluster.sql(&stray, &by_hand).unwrap();
-    cluster.sql(&stray, &["SELECT pg_switch_wal()"]).unwrap();
+    cluster.lab().kill(&rogue, What::Agent).unwrap();
+    let manually = ["SET synchronous_commit = local", "CREATE TABLE by_hand (n int)"];
+    cluster.sql(&rogue, &["SELECT pg_promote()"]).unwrap();
+    cluster.sql(&rogue, &manually).unwrap();
+    cluster.sql(&rogue, &["SELECT pg_switch_wal()"]).unwrap();
     let history = archive.join(format!("{:08X}.history", epoch.0 + 1));
     comes_true("its history is archived", 30, || history.exists());
-    cluster.lab().heal(&stray).unwrap();
+    cluster.lab().heal(&rogue).unwrap();
     cluster.until("it follows again", 90, is_calm);
     let view = cluster.steady();
     assert_eq!(view.primary.as_ref().map(|p| p.as_str()), Some(&*primary));

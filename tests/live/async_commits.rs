@@ -46,8 +46,8 @@ fn a_synchronous_set_counts_only_after_the_checkpointer_applies_it() {
     let asks = "select count(*) from pg_stat_activity where query = 'CHECKPOINT'";
     cluster.client_sees("a checkpoint to be asked for", 60, || cluster.ok("node-1", asks) == ["1"]);
     assert!(!cluster.ok("node-1", "show synchronous_standby_names")[0].is_empty());
-    let account = cluster.expected_loss();
-    assert!(!matches!(account, LossAccount::None { .. }), "{account}");
+    let assessment = cluster.expected_loss();
+    assert!(!matches!(assessment, LossAccount::None { .. }), "{assessment}");
     signal("CONT", &checkpointer);
     cluster.client_sees("zero data loss is proved", 60, || {
         matches!(cluster.expected_loss(), LossAccount::None { .. })

@@ -22,7 +22,7 @@ fn quorate(args: &[&str]) -> (i32, String) {
 /// The files of a lab whose processes were stopped.
 fn files() -> (tempfile::TempDir, PathBuf) {
     let mut cluster = Cluster::start(Options { plane: false, ..quick() });
-    let folder = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
     // Every agent has written its record before its guard starts.
     let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
     while !(1..=3)
@@ -34,9 +34,9 @@ fn files() -> (tempfile::TempDir, PathBuf) {
     let kept = cluster.lab.take().unwrap();
     let from = kept.dir().to_owned();
     kept.down(true).unwrap();
-    let to = folder.path().join("lab");
+    let to = directory.path().join("lab");
     std::fs::rename(&from, &to).unwrap();
-    (folder, to)
+    (directory, to)
 }
 
 fn edit(path: &Path, from: &str, to: &str) {
@@ -66,7 +66,7 @@ fn agent(config: &Path) -> (i32, String) {
 
 #[test]
 fn an_agent_reports_bad_configuration_before_it_changes_anything() {
-    let (_folder, lab) = files();
+    let (_directory, lab) = files();
     let config = lab.join("node-2/agent.yaml");
     let good = std::fs::read_to_string(&config).unwrap();
 
@@ -117,8 +117,8 @@ fn an_agent_reports_bad_configuration_before_it_changes_anything() {
     let mut other = Command::new("sleep");
     other.arg("60").current_dir(&data);
     if let Some(user) = quorate::lab::User::unprivileged() {
-        for folder in [&data, &lab.join("node-2")] {
-            std::os::unix::fs::chown(folder, Some(user.uid), Some(user.gid)).unwrap();
+        for directory in [&data, &lab.join("node-2")] {
+            std::os::unix::fs::chown(directory, Some(user.uid), Some(user.gid)).unwrap();
         }
         std::os::unix::process::CommandExt::uid(&mut other, user.uid);
         std::os::unix::process::CommandExt::gid(&mut other, user.gid);
@@ -166,7 +166,7 @@ fn a_data_directory_of_another_version_is_left_alone() {
 
 #[test]
 fn files_with_contradictions_start_nothing() {
-    let (_folder, lab) = files();
+    let (_directory, lab) = files();
     let plane = lab.join("plane/plane.yaml");
     let run = || quorate(&["plane", "--config", plane.to_str().unwrap()]);
     let cluster = lab.join("cluster.yaml");
@@ -189,7 +189,7 @@ fn files_with_contradictions_start_nothing() {
 
 #[test]
 fn an_unreachable_plane_is_reported() {
-    let (_folder, lab) = files();
+    let (_directory, lab) = files();
     let (code, text) = quorate(&[
         "status",
         "--identity",
@@ -221,7 +221,7 @@ fn a_full_disk_under_the_planes_store_decides_nothing_and_costs_nothing() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let said = cluster.runtime.block_on(quorate::lab::measure::until(
+    let output = cluster.runtime.block_on(quorate::lab::measure::until(
         &cluster.client,
         std::time::Duration::from_secs(8),
         "the problem to be reported",
@@ -232,7 +232,7 @@ fn a_full_disk_under_the_planes_store_decides_nothing_and_costs_nothing() {
     let mut log = String::new();
     plane.stderr.take().unwrap().read_to_string(&mut log).unwrap();
     // The plane either reports the error in its status or refuses to start and logs why.
-    assert!(said.is_ok() || log.contains("the store at"), "{said:?} {status:?} {log}");
+    assert!(output.is_ok() || log.contains("the store at"), "{output:?} {status:?} {log}");
     cluster.lab().start_plane().unwrap();
     let after = cluster.steady();
     assert_eq!((after.epoch, after.primary), (before.epoch, before.primary));

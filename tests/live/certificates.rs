@@ -34,7 +34,7 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, key).unwrap())
     }
     /// Puts a new certificate and its key where `name` looks for them.
-    fn issue(&self, name: &str, folder: &Path, until: SystemTime) {
+    fn issue(&self, name: &str, directory: &Path, until: SystemTime) {
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.not_before = (SystemTime::now() - 365 * DAY).into();
@@ -42,8 +42,8 @@ impl Authority {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.0).unwrap();
         // Not atomic, as in practice: between the two writes, certificate and key do not match.
-        std::fs::write(folder.join("cert.pem"), certificate.pem()).unwrap();
-        std::fs::write(folder.join("key.pem"), key.serialize_pem()).unwrap();
+        std::fs::write(directory.join("cert.pem"), certificate.pem()).unwrap();
+        std::fs::write(directory.join("key.pem"), key.serialize_pem()).unwrap();
     }
 }
 
@@ -57,8 +57,8 @@ impl Cluster {
             .args(arguments)
             .output()
             .unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (String::from_utf8_lossy(&said).into_owned(), output.status.code())
+        let message = [output.stdout, output.stderr].concat();
+        (String::from_utf8_lossy(&message).into_owned(), output.status.code())
     }
     fn log_contains(&self, log: &str, words: &str) -> bool {
         let path = self.directory.path().join("lab").join(log);
@@ -86,16 +86,16 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     assert!(cluster.status(&["--output", "table"]).0.contains("(the earliest)"));
 
     // Both authorities are trusted while the certificates are replaced; then the new one alone.
-    for (_, folder) in HOLDERS {
-        let file = lab.join(folder).join("ca.pem");
+    for (_, directory) in HOLDERS {
+        let file = lab.join(directory).join("ca.pem");
         let both = std::fs::read_to_string(&file).unwrap() + &next.0.pem();
         std::fs::write(file, both).unwrap();
     }
     for log in ["node-1/agent.log", "node-2/agent.log", "node-3/agent.log", "plane.log"] {
         comes_true("both are read", 20, || cluster.log_contains(log, "certificates reloaded"));
     }
-    for (name, folder) in HOLDERS {
-        next.issue(name, &lab.join(folder), in_days(100));
+    for (name, directory) in HOLDERS {
+        next.issue(name, &lab.join(directory), in_days(100));
     }
     let until = in_days(100);
     let told = |view: &quorate::model::view::ClusterView, node: &str| {
@@ -107,8 +107,8 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     for node in ["node-1", "node-2", "node-3"] {
         cluster.until("it uses its new certificate", 20, |v| (told(v, node) - ms).abs() < 60_000);
     }
-    for (_, folder) in HOLDERS {
-        std::fs::write(lab.join(folder).join("ca.pem"), next.0.pem()).unwrap();
+    for (_, directory) in HOLDERS {
+        std::fs::write(lab.join(directory).join("ca.pem"), next.0.pem()).unwrap();
     }
     cluster.reconnect("node-2");
     cluster.steady();
@@ -140,8 +140,11 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     next.issue("plane", &lab.join("plane/tls"), in_days(100));
     cluster.steady();
     next.issue("operator", &lab.join("operator"), in_days(2));
-    let (said, code) = cluster.status(&["--check"]);
-    assert!(said.contains("the certificate of operator expires in") && code == Some(6), "{said}");
+    let (output, code) = cluster.status(&["--check"]);
+    assert!(
+        output.contains("the certificate of operator expires in") && code == Some(6),
+        "{output}"
+    );
 
     // A certificate expires while in use: both ends log the reason, and a new certificate fixes it.
     next.issue("node-3", &lab.join("node-3/tls"), SystemTime::now() + Duration::from_secs(6));

@@ -16,8 +16,8 @@ pub fn programs() -> Option<PathBuf> {
         return Some(named.into());
     }
     let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
-    let mut folders = versions.flatten().map(|version| version.path().join("bin"));
-    folders.find(|folder| folder.join("pg_ctl").exists())
+    let mut directories = versions.flatten().map(|version| version.path().join("bin"));
+    directories.find(|directory| directory.join("pg_ctl").exists())
 }
 
 impl Cluster {
@@ -84,13 +84,13 @@ impl Cluster {
     }
     /// A program of PostgreSQL, as the user that the lab's servers run as.
     pub fn postgres(&self, program: &str, arguments: &[&str]) -> String {
-        let (done, said) = self.postgres_tries(program, arguments);
-        assert!(done, "{program} {arguments:?}: {said}");
-        said
+        let (done, output) = self.postgres_tries(program, arguments);
+        assert!(done, "{program} {arguments:?}: {output}");
+        output
     }
     /// Where a program of PostgreSQL is.
     pub fn program(&self, program: &str) -> PathBuf {
-        programs().map_or_else(|| program.into(), |folder| folder.join(program))
+        programs().map_or_else(|| program.into(), |directory| directory.join(program))
     }
     /// Like `postgres`, but returns whether the program succeeded, and its output.
     pub fn postgres_tries(&self, program: &str, arguments: &[&str]) -> (bool, String) {
@@ -98,9 +98,9 @@ impl Cluster {
         command.args(arguments).env("LC_ALL", "C").env("HOME", "/tmp").current_dir("/tmp");
         as_user(&mut command);
         let output = command.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned()
+        let message = String::from_utf8_lossy(&output.stdout).into_owned()
             + &String::from_utf8_lossy(&output.stderr);
-        (output.status.success(), said)
+        (output.status.success(), message)
     }
     /// Copies a directory, preserving its owner.
     pub fn copy(&self, from: &Path, to: &Path) {
@@ -112,26 +112,29 @@ impl Cluster {
     pub fn sign_history(&mut self, node: &str, attest: &str) {
         let order = self.directory.path().join("history.json").display().to_string();
         self.runs(&["node", "history", node, "--attest", attest, "--sign", &order]);
-        let (code, _, said) = self.quorate(&["node", "history", "--with", &order]);
-        assert_eq!(code, 3, "two operators are required: {said}");
+        let (code, _, output) = self.quorate(&["node", "history", "--with", &order]);
+        assert_eq!(code, 3, "two operators are required: {output}");
         // The request is refused while a lease may be valid, and can be retried afterwards.
         let until = std::time::Instant::now() + std::time::Duration::from_secs(20);
-        while let (code @ 1.., _, said) =
+        while let (code @ 1.., _, output) =
             self.quorate_as("second", &["node", "history", "--with", &order])
         {
-            assert!(code == 3 && said.contains("a lease is valid for another"), "{code}: {said}");
-            assert!(std::time::Instant::now() < until, "{said}");
+            assert!(
+                code == 3 && output.contains("a lease is valid for another"),
+                "{code}: {output}"
+            );
+            assert!(std::time::Instant::now() < until, "{output}");
         }
     }
     /// The plane's verdict on `node`, followed by the problems in the node's own report.
     pub fn why_of(&self, view: &ClusterView, node: &str) -> String {
         let found = view.nodes.iter().find(|n| n.node.as_str() == node);
         found.map_or(String::new(), |n| {
-            let said = n
+            let output = n
                 .report
                 .as_ref()
                 .map(|r| format!("{} {:?} {}", r.resource.trouble, r.data_fault, r.complaint));
-            format!("{:?}: {} {}", n.verdict, n.why, said.unwrap_or_default())
+            format!("{:?}: {} {}", n.verdict, n.why, output.unwrap_or_default())
         })
     }
 }
@@ -305,27 +308,27 @@ fn a_copy_put_in_place_of_the_data_while_its_server_is_being_started_is_found_ou
     });
 }
 
-/// PostgreSQL's programs in `folder`, with a `postgres` that runs `folder`/first.sh before it
+/// PostgreSQL's programs in `directory`, with a `postgres` that runs `directory`/first.sh before it
 /// serves a data directory (`$2`): at the last moment before it opens anything.
-pub fn programs_with_a_last_moment(folder: &Path) {
+pub fn programs_with_a_last_moment(directory: &Path) {
     let programs = programs().expect("the Debian package postgresql is installed");
     let for_all = || std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(folder, for_all()).unwrap();
+    std::fs::set_permissions(directory, for_all()).unwrap();
     for program in std::fs::read_dir(&programs).unwrap().flatten() {
         let name = program.file_name();
         if name != "postgres" {
-            std::os::unix::fs::symlink(program.path(), folder.join(name)).unwrap();
+            std::os::unix::fs::symlink(program.path(), directory.join(name)).unwrap();
         }
     }
-    let (first, real) = (folder.join("first.sh"), programs.join("postgres"));
+    let (first, real) = (directory.join("first.sh"), programs.join("postgres"));
     let script = format!(
         "#!/bin/sh\ncase \" $* \" in\n*\" -C \"* | *\" --\"* | *\" -V \"*) ;;\n\
          *) if [ -e {first} ]; then . {first}; fi ;;\nesac\nexec {real} \"$@\"\n",
         first = first.display(),
         real = real.display()
     );
-    std::fs::write(folder.join("postgres"), script).unwrap();
-    std::fs::set_permissions(folder.join("postgres"), for_all()).unwrap();
+    std::fs::write(directory.join("postgres"), script).unwrap();
+    std::fs::set_permissions(directory.join("postgres"), for_all()).unwrap();
 }
 
 /// Replaces a node's data with a manually run copy while all hosts are down or, with `last_moment`,
@@ -341,8 +344,8 @@ fn with_a_manually_run_copy(rows: u32, last_moment: Option<&Path>) -> Cluster {
     cluster.owned_directory(&copies);
     cluster.invariants.as_ref().expect("invariants are checked until the end").data_is_copied();
     let copy = copies.join("data");
-    let folder = copy.display().to_string();
-    let from = ["-h", "127.0.0.1", "-p", &port, "-U", "postgres", "-c", "fast", "-D", &folder];
+    let directory = copy.display().to_string();
+    let from = ["-h", "127.0.0.1", "-p", &port, "-U", "postgres", "-c", "fast", "-D", &directory];
     cluster.postgres("pg_basebackup", &from);
     // Advance the high-water mark beyond the copy's WAL.
     let mark = |v: &ClusterView| {
@@ -363,15 +366,16 @@ fn with_a_manually_run_copy(rows: u32, last_moment: Option<&Path>) -> Cluster {
     for node in NODES {
         cluster.lab().kill(node, What::Host).unwrap();
     }
-    let by_hand = free_port();
-    let line =
-        format!("-p {by_hand} -c unix_socket_directories={folder} -c synchronous_standby_names=");
-    let log = format!("{folder}/by-hand.log");
-    cluster.postgres("pg_ctl", &["-D", &folder, "-l", &log, "-o", &line, "-w", "start"]);
-    let place = format!("host=127.0.0.1 port={by_hand} user=postgres dbname=postgres");
+    let manually = free_port();
+    let line = format!(
+        "-p {manually} -c unix_socket_directories={directory} -c synchronous_standby_names="
+    );
+    let log = format!("{directory}/by-hand.log");
+    cluster.postgres("pg_ctl", &["-D", &directory, "-l", &log, "-o", &line, "-w", "start"]);
+    let place = format!("host=127.0.0.1 port={manually} user=postgres dbname=postgres");
     let theirs = format!("create table foreign_rows as select generate_series(1,{rows})");
     cluster.postgres("psql", &[&place, "-c", &theirs]);
-    cluster.postgres("pg_ctl", &["-D", &folder, "-m", "fast", "-w", "stop"]);
+    cluster.postgres("pg_ctl", &["-D", &directory, "-m", "fast", "-w", "stop"]);
     let data = cluster.dir(former).join("data");
     let exchange = format!(
         "[ \"$2\" = {0} ] && [ -e {1} ] && rm -r {0} && mv {1} {0}\n",
@@ -553,26 +557,27 @@ fn a_manually_promoted_former_primary_is_detected_despite_its_old_checkpoint() {
 
 fn what_was_given_up_can_be_looked_up(cluster: &Cluster, node: &str) {
     let json = |command: &str, more: &[&str]| -> serde_json::Value {
-        let (said, code) = cluster.on_host(node, command, &[more, &["--output", "json"]].concat());
-        assert_eq!(code, Some(0), "{said}");
-        serde_json::from_str(&said).unwrap()
+        let (output, code) =
+            cluster.on_host(node, command, &[more, &["--output", "json"]].concat());
+        assert_eq!(code, Some(0), "{output}");
+        serde_json::from_str(&output).unwrap()
     };
     let forks = json("fork list", &[]);
     let names: Vec<&str> =
         forks.as_array().unwrap().iter().map(|f| f["name"].as_str().unwrap()).collect();
     // Saved WAL that starts at the end of WAL has no records, so its contents are unknown (exit 4).
     let commits = |name: &&&str| {
-        let (said, code) = cluster.on_host(node, "fork show", &[**name, "--output", "json"]);
-        let found: serde_json::Value = serde_json::from_str(&said).unwrap_or_default();
+        let (output, code) = cluster.on_host(node, "fork show", &[**name, "--output", "json"]);
+        let found: serde_json::Value = serde_json::from_str(&output).unwrap_or_default();
         code == Some(0) && found["commits"].as_array().is_some_and(|commits| !commits.is_empty())
     };
     let written = names.iter().find(commits).unwrap();
-    let (said, code) = cluster.on_host(node, "fork show", &[written, "--output", "table"]);
-    assert!(code == Some(0) && said.contains("committed transactions missing"), "{said}");
-    let (said, _) = cluster.on_host(node, "fork prune", &["--older-than-days", "1"]);
-    assert!(said.contains("nothing to remove"), "{said}");
-    let (said, code) = cluster.on_host(node, "fork prune", &[written]);
-    assert!(code == Some(0) && said.contains("removed"), "{said}");
+    let (output, code) = cluster.on_host(node, "fork show", &[written, "--output", "table"]);
+    assert!(code == Some(0) && output.contains("committed transactions missing"), "{output}");
+    let (output, _) = cluster.on_host(node, "fork prune", &["--older-than-days", "1"]);
+    assert!(output.contains("nothing to remove"), "{output}");
+    let (output, code) = cluster.on_host(node, "fork prune", &[written]);
+    assert!(code == Some(0) && output.contains("removed"), "{output}");
     assert_eq!(json("fork list", &[]).as_array().unwrap().len(), names.len() - 1);
 }
 
@@ -642,9 +647,9 @@ fn asynchronous_a_manually_restarted_server_does_not_write_without_a_lease() {
     });
     // Restart with the previous options, as a systemd unit would. This may fail if the agent kills
     // the new server first.
-    let by_hand = cluster.postgres_tries("pg_ctl", &["-D", &data, "-l", &log, "-w", "restart"]);
-    let said = std::fs::read_to_string(&log).unwrap_or_default();
-    println!("{by_hand:?}: {said}");
+    let manually = cluster.postgres_tries("pg_ctl", &["-D", &data, "-l", &log, "-w", "restart"]);
+    let output = std::fs::read_to_string(&log).unwrap_or_default();
+    println!("{manually:?}: {output}");
     // Only a server started by the agent may accept writes, so no acknowledged write is lost.
     let mut acknowledged = vec![];
     let until = std::time::Instant::now() + std::time::Duration::from_secs(60);
@@ -661,7 +666,7 @@ fn asynchronous_a_manually_restarted_server_does_not_write_without_a_lease() {
         }
     }
     // A process that was killed before it logged anything need not be reported.
-    if by_hand.0 || !said.is_empty() {
+    if manually.0 || !output.is_empty() {
         cluster.until("the finding is reported", 20, |v| {
             let mut reports = v.nodes.iter().filter_map(|n| n.report.as_ref());
             reports.any(|r| r.resource.found.iter().any(|f| f.what.contains("did not start")))
@@ -683,11 +688,11 @@ fn a_manually_restarted_standby_is_managed_by_the_agent_again() {
     let (data, log) = (data.display().to_string(), log.display().to_string());
     // Its agent starts it again as well, and may be the first.
     let restart = ["-D", &data, "-l", &log, "-m", "fast", "-w", "restart"];
-    let by_hand = (0..10).any(|_| {
+    let manually = (0..10).any(|_| {
         cluster.steady();
         cluster.postgres_tries("pg_ctl", &restart).0
     });
-    assert!(by_hand, "its agent was always the first");
+    assert!(manually, "its agent was always the first");
     cluster.steady();
     // The agent's record names the running server.
     let record = std::fs::read_to_string(cluster.dir("node-3").join("state/server.json")).unwrap();

@@ -37,11 +37,11 @@ impl Copied {
     fn await_text(&self, words: &str) {
         let end = Instant::now() + Duration::from_secs(30);
         loop {
-            let said = std::fs::read_to_string(&self.1).unwrap();
-            if said.contains(words) {
+            let output = std::fs::read_to_string(&self.1).unwrap();
+            if output.contains(words) {
                 return;
             }
-            assert!(Instant::now() < end, "the copy's log lacks {words:?}: {said}");
+            assert!(Instant::now() < end, "the copy's log lacks {words:?}: {output}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }

@@ -122,12 +122,12 @@ fn the_whole_cluster_restarts() {
 fn a_hold_blocks_automatic_failover() {
     let mut cluster = Cluster::start(quick());
     let before = cluster.steady_at("node-1");
-    let said = cluster.runs(&["hold", "--for", "10m", "--reason", "the switch is replaced"]);
-    assert!(said.contains("automatic role changes are suspended for 10 min"), "{said}");
+    let output = cluster.runs(&["hold", "--for", "10m", "--reason", "the switch is replaced"]);
+    assert!(output.contains("automatic role changes are suspended for 10 min"), "{output}");
     cluster.lab().kill("node-1", What::Host).unwrap();
     let held = cluster.until("the reason why failover is blocked", 60, |v| {
-        let says = |text: &str| text.contains("is blocked: ") && text.contains("the switch is");
-        v.records.iter().any(|r| says(&r.record.text))
+        let reports = |text: &str| text.contains("is blocked: ") && text.contains("the switch is");
+        v.records.iter().any(|r| reports(&r.record.text))
     });
     assert_eq!(held.epoch, before.epoch);
     cluster.runs(&["hold", "--end"]);

@@ -100,14 +100,14 @@ fn a_data_directory_vanishes(vanish: impl FnOnce(&mut Cluster, &Path)) {
     let mut cluster = Cluster::start(asynchronous());
     cluster.steady_at("node-1");
     let data = cluster.node("node-1").join("data");
-    let (folder, server) = (FolderId::of(&data).unwrap(), cluster.server("node-1"));
+    let (directory, server) = (FolderId::of(&data).unwrap(), cluster.server("node-1"));
     let load = cluster.load();
     vanish(&mut cluster, &data);
     comes_true("the server to be killed", 30, || !server.still_runs());
     cluster.move_away("node-1");
     let report = ends(&cluster, load);
     assert_eq!(report.overlaps, 0, "two nodes acknowledged at once: {report:?}");
-    let remain = os::processes_in(&[folder].into());
+    let remain = os::processes_in(&[directory].into());
     assert!(remain.is_empty(), "{remain:?} still run in the vanished directory");
 }
 
@@ -128,8 +128,9 @@ fn a_server_killed_by_its_guard_restarts_as_a_standby() {
     let (log, options) = (format!("{data}.by-hand"), format!("-p {port} -k {data} {AS_BEFORE}"));
     cluster.postgres("pg_ctl", &["-D", &data, "-l", &log, "-o", &options, "-w", "start"]);
     let place = format!("host={data} port={port} user=postgres dbname=postgres");
-    let (taken, said) = cluster.postgres_tries("psql", &[&place, "-c", "insert into e values (1)"]);
-    assert!(!taken && said.contains("read-only"), "{said}");
+    let (taken, output) =
+        cluster.postgres_tries("psql", &[&place, "-c", "insert into e values (1)"]);
+    assert!(!taken && output.contains("read-only"), "{output}");
     cluster.lab().heal("node-1").unwrap();
     cluster.steady();
 }
@@ -146,12 +147,12 @@ fn a_server_started_in_a_moved_data_directory_is_killed() {
     cluster.lab().heal("node-1").unwrap();
     cluster.until("a new copy", 90, |v| v.epoch > before && quorate::lab::measure::is_calm(v));
     let port = free_port();
-    let (folder, log) = (moved.display().to_string(), format!("{}.log", moved.display()));
+    let (directory, log) = (moved.display().to_string(), format!("{}.log", moved.display()));
     for left in ["standby.signal", "postmaster.pid"] {
         let _ = std::fs::remove_file(moved.join(left));
     }
     let options = format!("-p {port} -k /tmp -c synchronous_standby_names=");
-    let start = ["-D", &folder, "-l", &log, "-o", &options, "-w", "start"];
+    let start = ["-D", &directory, "-l", &log, "-o", &options, "-w", "start"];
     // The server may be killed before it is up.
     println!("{:?}", cluster.postgres_tries("pg_ctl", &start));
     println!("{}", std::fs::read_to_string(&log).unwrap_or_default());
@@ -244,18 +245,18 @@ fn a_server_started_manually_on_another_port_is_stopped() {
         let _ = std::fs::remove_file(data.join(name));
     }
     let port = free_port();
-    let folder = data.display().to_string();
-    let log = format!("{folder}/by-hand.log");
-    let line = format!("-p {port} -c unix_socket_directories={folder}");
-    cluster.postgres("pg_ctl", &["-D", &folder, "-l", &log, "-o", &line, "-w", "start"]);
+    let directory = data.display().to_string();
+    let log = format!("{directory}/by-hand.log");
+    let line = format!("-p {port} -c unix_socket_directories={directory}");
+    cluster.postgres("pg_ctl", &["-D", &directory, "-l", &log, "-o", &line, "-w", "start"]);
     let insert = format!(
         "host=127.0.0.1 port={port} user=postgres dbname=postgres options='-c \
          synchronous_commit=local'"
     );
     let write =
         || cluster.postgres_tries("psql", &[&insert, "-c", "insert into elsewhere values (1)"]);
-    let (done, said) = write();
-    assert!(done, "{said}");
+    let (done, output) = write();
+    assert!(done, "{output}");
     cluster.lab.as_mut().unwrap().start_agent("node-3").unwrap();
     comes_true("the port to be closed", 30, || {
         std::net::TcpStream::connect(("127.0.0.1", port)).is_err()

@@ -47,12 +47,12 @@ impl Foreseen {
             let (primary, epoch) = (now.0.clone(), now.1);
             self.said = Some(Said { primary, epoch, since: Instant::now(), write: None });
         }
-        let said = self.said.as_mut()?;
-        let write = *said.write.get_or_insert(newest.filter(|w| w.at > said.since)?);
+        let output = self.said.as_mut()?;
+        let write = *output.write.get_or_insert(newest.filter(|w| w.at > output.since)?);
         if write.at.elapsed() < ARRIVES_MAX {
             return None;
         }
-        said.write = None;
+        output.write = None;
         let mut furthest = 0;
         for (_, port) in self.ports.iter().filter(|(node, _)| *node != primary.as_str()) {
             // A server that is down cannot be asked what WAL it has.

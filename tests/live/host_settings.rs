@@ -66,8 +66,8 @@ fn a_rewind_keeps_server_logs_and_local_scripts() {
     let primary = cluster.primary_with("logging_collector = on\nlog_destination = csvlog");
     cluster.append(&primary, "data/archive.sh", "# of this host");
     cluster.ask(&primary, "SELECT before_the_crash()").unwrap_err();
-    let has_it = |cluster: &Cluster, folder: &str| {
-        let mut files = std::fs::read_dir(cluster.file(&primary, folder)).unwrap().flatten();
+    let has_it = |cluster: &Cluster, directory: &str| {
+        let mut files = std::fs::read_dir(cluster.file(&primary, directory)).unwrap().flatten();
         files.any(|file| std::fs::read_to_string(file.path()).unwrap().contains("before_the_crash"))
     };
     cluster.client_sees("the message in the server log", 30, || has_it(&cluster, "data/log"));
@@ -117,8 +117,8 @@ fn a_file_that_blocks_cloning_is_reported_and_retries_back_off() {
     cluster.lab().heal(&empty).unwrap();
     cluster.await_text(&empty, "postgresql.conf.bak");
     cluster.await_text(&empty, "(retrying in");
-    let said = cluster.on_host(&primary, "doctor", &[]).0;
-    assert!(said.contains("no node can be cloned or rewound from this one"), "{said}");
+    let output = cluster.on_host(&primary, "doctor", &[]).0;
+    assert!(output.contains("no node can be cloned or rewound from this one"), "{output}");
     std::fs::remove_file(file).unwrap();
     cluster.steady();
 }

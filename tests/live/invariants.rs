@@ -187,8 +187,8 @@ impl Eyes {
             ));
         }
         let ResourceState::Stopped(evidence) = &report.resource.state else { return };
-        let said = UNIX_EPOCH + Duration::from_millis(evidence.at.0.unsigned_abs());
-        if evidence.how != "empty" && since + CLOCKS < said {
+        let output = UNIX_EPOCH + Duration::from_millis(evidence.at.0.unsigned_abs());
+        if evidence.how != "empty" && since + CLOCKS < output {
             self.note(format!(
                 "{} reported stopped ({}) at {}, but its older process {pid} is still running",
                 node.node,
@@ -229,8 +229,8 @@ fn postmaster(data: &Path) -> Option<(u32, SystemTime)> {
     let file = std::fs::read_to_string(data.join("postmaster.pid")).ok()?;
     let pid: u32 = file.lines().next()?.parse().ok()?;
     let command = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let folder = data.as_os_str().as_encoded_bytes();
-    if !command.split(|b| *b == 0).any(|argument| argument == folder) {
+    let directory = data.as_os_str().as_encoded_bytes();
+    if !command.split(|b| *b == 0).any(|argument| argument == directory) {
         return None;
     }
     Some((pid, started(pid)?))

@@ -30,10 +30,10 @@ fn run_as_user(program: &str, arguments: &[&str]) {
 struct Mounted(PathBuf);
 
 impl Mounted {
-    fn at(folder: &Path) -> Self {
-        let text = folder.to_str().unwrap();
+    fn at(directory: &Path) -> Self {
+        let text = directory.to_str().unwrap();
         run("mount", &["--bind", text, text]);
-        Self(folder.to_owned())
+        Self(directory.to_owned())
     }
 }
 
@@ -113,8 +113,8 @@ fn a_mounted_data_directory_with_separate_wal_is_rebuilt_in_place() {
     let before = (ids(&data), ids(&wal));
     cluster.lab().heal(&node).unwrap();
     cluster.until("the volume that is in the way", 30, |v| {
-        let said = self_of(v, &node).map(|r| r.resource.trouble.as_str());
-        said.is_some_and(|said| said.contains("attic/nightly is a mount point"))
+        let output = self_of(v, &node).map(|r| r.resource.trouble.as_str());
+        output.is_some_and(|output| output.contains("attic/nightly is a mount point"))
     });
     assert!(attic.join("backup").exists() && data.join("quorate.stray").exists());
     drop(nightly);
@@ -155,13 +155,13 @@ fn a_clone_waits_for_disk_space_and_reports_its_progress() {
     let control = cluster.file(&node, "data/global/pg_control");
     let before = control.metadata().unwrap().ino();
     cluster.lab().heal(&node).unwrap();
-    let says = |words: &str| {
+    let reports = |words: &str| {
         cluster.until(words, 90, |view| cluster.why_of(view, &node).contains(words));
     };
-    says("in addition to the existing data: nothing was changed");
+    reports("in addition to the existing data: nothing was changed");
     assert_eq!(control.metadata().unwrap().ino(), before);
     disk.free_space();
-    says("MiB/s, about");
+    reports("MiB/s, about");
     cluster.client_sees("the copy in its place", 90, || {
         control.metadata().is_ok_and(|found| found.ino() != before)
     });

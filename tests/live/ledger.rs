@@ -112,11 +112,11 @@ impl Ledger {
             .map(|why| (book.denied.as_ref().map_or_else(Instant::now, |(since, _)| *since), why));
         drop(book);
         if let Some(run) = view.run.as_ref().filter(|run| run.outcome.is_some())
-            && let Some(account) = &run.rpo
+            && let Some(assessment) = &run.rpo
         {
-            let seen = (view.epoch, account.clone());
+            let seen = (view.epoch, assessment.clone());
             self.reported_losses.entry(run.plan.as_str().to_owned()).or_insert(seen).1 =
-                account.clone();
+                assessment.clone();
         }
         let standbys = view.nodes.iter().filter(|n| Some(&n.node) != view.primary.as_ref());
         let healthy = standbys.filter(|n| n.verdict == Verdict::Healthy);
@@ -214,11 +214,12 @@ impl Ledger {
     /// rows counts as zero.
     fn is_denied(&self, (there, gone): (u32, u32), rows: usize) -> bool {
         let could = |epoch: Epoch| epoch.0 > u64::from(there) && epoch.0 <= u64::from(gone);
-        let mut said = self.reported_losses.values().filter(|(epoch, _)| could(*epoch)).peekable();
-        if said.peek().is_some() {
+        let mut output =
+            self.reported_losses.values().filter(|(epoch, _)| could(*epoch)).peekable();
+        if output.peek().is_some() {
             let least = u64::try_from(rows).unwrap_or(u64::MAX).saturating_mul(ROW_MIN);
-            let too_few = |account: &LossAccount| matches!(account, LossAccount::AtMost { bytes, .. } if *bytes < least);
-            return said.all(|(_, account)| is_proved(account) || too_few(account));
+            let too_few = |assessment: &LossAccount| matches!(assessment, LossAccount::AtMost { bytes, .. } if *bytes < least);
+            return output.all(|(_, assessment)| is_proved(assessment) || too_few(assessment));
         }
         self.recorded.iter().any(|(epoch, _)| could(*epoch))
     }
@@ -245,10 +246,10 @@ impl Ledger {
 
 /// Whether the assessment proves zero loss for the ledger's rows: those in a logged table,
 /// committed synchronously, without a warning that the wait was cancelled.
-pub fn is_proved(account: &LossAccount) -> bool {
+pub fn is_proved(assessment: &LossAccount) -> bool {
     let elsewhere = ["unlogged tables", "commits whose wait"];
     let of_rows = |words: &String| !elsewhere.iter().any(|e| words.contains(e));
-    matches!(account, LossAccount::None { .. }) && !account.excluded().iter().any(of_rows)
+    matches!(assessment, LossAccount::None { .. }) && !assessment.excluded().iter().any(of_rows)
 }
 
 /// Whether a plane that can reach the primary shows the cluster as unwritable. (A primary whose
@@ -256,8 +257,8 @@ pub fn is_proved(account: &LossAccount) -> bool {
 /// exempt too.)
 fn is_denied(view: &ClusterView) -> bool {
     let primary = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref());
-    let heard = primary.filter(|n| n.heartbeat_age.is_some_and(|age| age <= Span::secs(1)));
-    let holding = heard.and_then(|n| n.report.as_ref()?.holding.as_ref());
+    let reported = primary.filter(|n| n.heartbeat_age.is_some_and(|age| age <= Span::secs(1)));
+    let holding = reported.and_then(|n| n.report.as_ref()?.holding.as_ref());
     // With a second writer, or an outage of Redis alone, PostgreSQL is known to accept writes.
     view.state == ClusterState::Critical
         && !matches!(view.reason, StateReason::SecondWriter { .. })

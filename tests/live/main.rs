@@ -89,9 +89,9 @@ struct Cluster {
 
 impl Cluster {
     fn start(options: Options) -> Self {
-        let folder = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+        let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
         let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
-        let lab = Lab::create(&folder.path().join("lab"), options, program, |_| {}).unwrap();
+        let lab = Lab::create(&directory.path().join("lab"), options, program, |_| {}).unwrap();
         let identity = Identity::read(&lab.identity("operator")).unwrap();
         let identity = lab.cluster().map_or(identity.clone(), |id| identity.for_cluster(id));
         let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -102,8 +102,8 @@ impl Cluster {
         let engine = lab.state.options.engine;
         let is_checked = matches!(engine, Engine::Postgres | Engine::PostgresRedis);
         let invariants = is_checked
-            .then(|| invariants::Invariants::watch(&identity, folder.path().join("lab"), ports));
-        Self { lab: Some(lab), directory: folder, identity, client, runtime, invariants }
+            .then(|| invariants::Invariants::watch(&identity, directory.path().join("lab"), ports));
+        Self { lab: Some(lab), directory, identity, client, runtime, invariants }
     }
     fn lab(&mut self) -> &mut Lab {
         self.lab.as_mut().unwrap()

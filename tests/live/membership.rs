@@ -14,8 +14,8 @@ impl Cluster {
     pub(crate) fn quorate(&self, arguments: &[&str]) -> (i32, String, String) {
         self.quorate_as("operator", arguments)
     }
-    pub(crate) fn quorate_as(&self, person: &str, arguments: &[&str]) -> (i32, String, String) {
-        let identity = self.lab.as_ref().unwrap().identity(person);
+    pub(crate) fn quorate_as(&self, operator: &str, arguments: &[&str]) -> (i32, String, String) {
+        let identity = self.lab.as_ref().unwrap().identity(operator);
         let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(arguments)
             .env("QUORATE_IDENTITY", identity)
@@ -27,8 +27,8 @@ impl Cluster {
     pub(crate) fn runs(&self, arguments: &[&str]) -> String {
         self.runs_as("operator", arguments)
     }
-    pub(crate) fn runs_as(&self, person: &str, arguments: &[&str]) -> String {
-        let (code, out, err) = self.quorate_as(person, arguments);
+    pub(crate) fn runs_as(&self, operator: &str, arguments: &[&str]) -> String {
+        let (code, out, err) = self.quorate_as(operator, arguments);
         assert_eq!(code, 0, "{arguments:?}: {out}{err}");
         out
     }
@@ -57,8 +57,9 @@ fn a_node_leaves_comes_back_reinstalled_and_is_readmitted() {
     let former = member(&cluster.until("node-3 reports", 10, |v| member(v).is_some()));
     // With two voters left, neither its WAL nor its vote is needed, so the host can go.
     cluster.lab().kill("node-3", What::Host).unwrap();
-    for folder in ["data", "state"] {
-        std::fs::remove_dir_all(cluster.directory.path().join("lab/node-3").join(folder)).unwrap();
+    for directory in ["data", "state"] {
+        std::fs::remove_dir_all(cluster.directory.path().join("lab/node-3").join(directory))
+            .unwrap();
     }
     cluster.lab().heal("node-3").unwrap();
     cluster

@@ -139,9 +139,9 @@ error_budget: {{availability_percent: 99.99999, window_days: 1}}
         };
         comes_true(kind, 60, || requests.to("/hook").iter().any(signed));
     }
-    let said =
+    let reported =
         |(_, message): &(String, Value)| message["text"].as_str().unwrap().contains("failover");
-    comes_true("chat", 30, || requests.to("/chat").iter().any(said));
+    comes_true("chat", 30, || requests.to("/chat").iter().any(reported));
     comes_true("syslog", 30, || text_in(&logs).contains("local0.crit quorate failover_started {"));
     assert!(!requests.to("/alive").is_empty());
     let view = cluster.until("mail is failing", 30, |view| view.channels[4].state.is_down());

@@ -8,41 +8,42 @@ use quorate::lab::{Options, What};
 use crate::data::programs;
 use crate::{Cluster, quick};
 
-/// Fills `folder` with PostgreSQL's programs, with a `pg_rewind` that first runs the shell command
+/// Fills `directory` with PostgreSQL's programs, with a `pg_rewind` that first runs the shell command
 /// `first`.
-fn held_rewind(folder: &Path, real: &Path, first: &str) {
+fn held_rewind(directory: &Path, real: &Path, first: &str) {
     let open = |path: &Path, mode| {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     };
-    open(folder, 0o777);
+    open(directory, 0o777);
     for program in std::fs::read_dir(real).unwrap() {
         let program = program.unwrap();
         if program.file_name() != "pg_rewind" && program.file_name() != "postgres" {
-            std::os::unix::fs::symlink(program.path(), folder.join(program.file_name())).unwrap();
+            std::os::unix::fs::symlink(program.path(), directory.join(program.file_name()))
+                .unwrap();
         }
     }
     let script = format!(
         "#!/bin/sh\ncase \" $* \" in *--dry-run*|*--version*) ;; *)\n touch {0}/begun\n {first} ;; \
          esac\nexec {1}/pg_rewind \"$@\"\n",
-        folder.display(),
+        directory.display(),
         real.display()
     );
     // The agent follows a symlinked `postgres` to find the other programs, so use a script.
     let server = format!("#!/bin/sh\nexec {}/postgres \"$@\"\n", real.display());
     for (name, text) in [("pg_rewind", script), ("postgres", server)] {
-        std::fs::write(folder.join(name), text).unwrap();
-        open(&folder.join(name), 0o755);
+        std::fs::write(directory.join(name), text).unwrap();
+        open(&directory.join(name), 0o755);
     }
 }
 
 /// A claim must not interrupt `pg_rewind`, because a half-rewound node has to be cloned.
 #[test]
 fn a_rewind_completes_despite_a_concurrent_claim() {
-    let folder = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
-    let go = folder.path().join("go");
+    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let go = directory.path().join("go");
     let wait = format!("while [ ! -e {} ]; do sleep 0.05; done", go.display());
-    held_rewind(folder.path(), &programs().unwrap(), &wait);
-    let options = Options { postgres: Some(folder.path().to_owned()), ..quick() };
+    held_rewind(directory.path(), &programs().unwrap(), &wait);
+    let options = Options { postgres: Some(directory.path().to_owned()), ..quick() };
     let mut cluster = Cluster::start(options);
     let former = cluster.primary();
     // WAL that only the source has when it dies would require a second rewind.
@@ -52,7 +53,7 @@ fn a_rewind_completes_despite_a_concurrent_claim() {
     let control = cluster.file(&former, "data/global/pg_control");
     let before = std::fs::metadata(&control).unwrap().ino();
     cluster.lab().kill(&former, What::Postgres).unwrap();
-    cluster.client_sees("a rewind", 60, || folder.path().join("begun").exists());
+    cluster.client_sees("a rewind", 60, || directory.path().join("begun").exists());
     // The source steps down, which detaches its standbys.
     let source = cluster.until("the next primary", 30, |v| {
         v.primary.as_ref().is_some_and(|p| p.as_str() != former)
@@ -76,20 +77,20 @@ fn a_rewind_completes_despite_a_concurrent_claim() {
 /// A rewind whose source stops responding must time out.
 #[test]
 fn a_stalled_rewind_is_killed_and_the_node_is_cloned() {
-    let folder = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
-    let pipe = folder.path().join("nobody-writes");
+    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let pipe = directory.path().join("nobody-writes");
     let made = std::process::Command::new("mkfifo").arg(&pipe).status().unwrap();
     assert!(made.success());
     std::fs::set_permissions(&pipe, std::fs::Permissions::from_mode(0o666)).unwrap();
-    held_rewind(folder.path(), &programs().unwrap(), &format!("read _ < {}", pipe.display()));
-    let options = Options { postgres: Some(folder.path().to_owned()), ..quick() };
+    held_rewind(directory.path(), &programs().unwrap(), &format!("read _ < {}", pipe.display()));
+    let options = Options { postgres: Some(directory.path().to_owned()), ..quick() };
     let mut cluster = Cluster::start(options);
     let former = cluster.primary();
     cluster.ok(&former, "checkpoint");
     let control = cluster.file(&former, "data/global/pg_control");
     let before = std::fs::metadata(&control).unwrap().ino();
     cluster.lab().kill(&former, What::Postgres).unwrap();
-    cluster.client_sees("a rewind", 60, || folder.path().join("begun").exists());
+    cluster.client_sees("a rewind", 60, || directory.path().join("begun").exists());
     cluster.client_sees("a clone", 150, || {
         std::fs::metadata(&control).is_ok_and(|found| found.ino() != before)
     });
@@ -99,11 +100,15 @@ fn a_stalled_rewind_is_killed_and_the_node_is_cloned() {
 /// An orphaned `pg_rewind` would keep writing to the directory that the next agent rebuilds.
 #[test]
 fn an_orphaned_rewind_is_killed_before_the_next_rebuild() {
-    let folder = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
-    let pid = folder.path().join("pid");
+    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let pid = directory.path().join("pid");
     let once = "test -e PID || { echo $$ >PID.new; mv PID.new PID; exec sleep 600; }";
-    held_rewind(folder.path(), &programs().unwrap(), &once.replace("PID", pid.to_str().unwrap()));
-    let options = Options { postgres: Some(folder.path().to_owned()), ..quick() };
+    held_rewind(
+        directory.path(),
+        &programs().unwrap(),
+        &once.replace("PID", pid.to_str().unwrap()),
+    );
+    let options = Options { postgres: Some(directory.path().to_owned()), ..quick() };
     let mut cluster = Cluster::start(options);
     let former = cluster.primary();
     cluster.ok(&former, "checkpoint");
@@ -143,8 +148,8 @@ fn a_standby_that_is_restarted_long_after_its_agent_is_not_cloned() {
     // The fingerprint is taken there, and saved with the next high-water mark.
     let noted = end();
     cluster.until("a new WAL fingerprint", 30, |v| {
-        let print = of_standby(v).and_then(|r| r.data.print);
-        print.is_some_and(|print| print.at.lsn >= noted)
+        let fingerprint = of_standby(v).and_then(|r| r.data.print);
+        fingerprint.is_some_and(|fingerprint| fingerprint.at.lsn >= noted)
     });
     cluster.ok(&primary, "create table latest()");
     let kept = end();
@@ -193,9 +198,9 @@ fn a_copy_that_never_becomes_consistent_is_cloned() {
     });
     cluster.lab().kill(standby, What::Host).unwrap();
     let data = cluster.file(standby, "data");
-    let said = cluster.postgres("pg_controldata", &[&data.display().to_string()]);
+    let output = cluster.postgres("pg_controldata", &[&data.display().to_string()]);
     let value = |name: &str| {
-        let line = said.lines().find(|l| l.starts_with(name)).unwrap();
+        let line = output.lines().find(|l| l.starts_with(name)).unwrap();
         line.split_once(':').unwrap().1.trim().to_owned()
     };
     let label = format!(

@@ -43,8 +43,8 @@ impl Cluster {
             .until("a warning", 30, |v| durability_warning(v).is_some_and(|d| d.contains(away)));
         let why = durability_warning(&seen).unwrap();
         assert!(why.contains("that node's agent has not verified it"), "{why}");
-        let account = self.expected_loss();
-        assert!(matches!(&account, LossAccount::Unknown { .. }), "{account}");
+        let assessment = self.expected_loss();
+        assert!(matches!(&assessment, LossAccount::Unknown { .. }), "{assessment}");
     }
     fn warning_ends(&mut self, away: &str) {
         self.lab().heal(away).unwrap();
@@ -63,12 +63,12 @@ fn a_receiver_named_like_an_offline_standby_raises_a_durability_warning() {
     let mut cluster = Cluster::start(Options { synchronous_standbys: 2, ..quick() });
     let (primary, away) = cluster.member_away();
     let port = cluster.lab().postgres_ports()[&primary];
-    let folder = cluster.directory.path().join("received");
-    std::fs::create_dir(&folder).unwrap();
+    let directory = cluster.directory.path().join("received");
+    std::fs::create_dir(&directory).unwrap();
     // The server compares names without regard to case.
     let name = away.to_uppercase();
     let mut receiver = Command::new(cluster.program("pg_receivewal"));
-    receiver.arg("--synchronous").arg("--directory").arg(&folder).arg("--dbname");
+    receiver.arg("--synchronous").arg("--directory").arg(&directory).arg("--dbname");
     receiver.arg(format!("host=127.0.0.1 port={port} user=postgres application_name={name}"));
     let mut receiver = Process(receiver.spawn().unwrap());
     cluster.await_warning(&name);

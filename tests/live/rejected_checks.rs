@@ -55,8 +55,8 @@ fn data_loss_is_unknown_while_the_primary_rejects_its_agent() {
     let seen = cluster.until("the durability warning", 20, |v| durability_warning(v).is_some());
     let why = durability_warning(&seen).unwrap();
     assert!(why.contains("the agent cannot query this server"), "{why}");
-    let account = cluster.expected_loss();
-    assert!(matches!(account, LossAccount::Unknown { .. }), "{account}");
+    let assessment = cluster.expected_loss();
+    assert!(matches!(assessment, LossAccount::Unknown { .. }), "{assessment}");
     // The primary still serves clients, so there is no reason to fail over.
     cluster.ok(&primary, "create table served (n int)");
     assert_eq!(seen.primary.as_ref().unwrap().as_str(), primary);

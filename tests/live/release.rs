@@ -18,14 +18,14 @@ impl Cluster {
             program.uid(owner.uid()).gid(owner.gid());
         }
         let output = program.output().unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (String::from_utf8_lossy(&said).into_owned(), output.status.code())
+        let message = [output.stdout, output.stderr].concat();
+        (String::from_utf8_lossy(&message).into_owned(), output.status.code())
     }
 }
 
 /// The token that `quorate release` prints, to pass when releasing the next node.
-pub fn word_of(said: &str) -> String {
-    let word = said.split("--released ").last().unwrap();
+pub fn word_of(output: &str) -> String {
+    let word = output.split("--released ").last().unwrap();
     word.split_whitespace().next().unwrap().to_owned()
 }
 
@@ -49,25 +49,25 @@ fn a_cluster_is_given_back_and_its_servers_go_on() {
         cluster.on_host(node, "release", &all)
     };
     // The primary cannot go first: the other two could elect a new one.
-    let (said, code) = release(&primary, &["--begin", &primary]);
-    assert!(code == Some(3) && said.contains("of the standbys before the primary"), "{said}");
-    let (said, code) = release(&first, &["--begin", &last]);
-    assert_eq!(code, Some(2), "{said}");
-    let (said, code) = release(&first, &["--begin", &first]);
-    assert!(code == Some(0) && said.contains("is released"), "{said}");
-    let first_named = word_of(&said);
+    let (output, code) = release(&primary, &["--begin", &primary]);
+    assert!(code == Some(3) && output.contains("of the standbys before the primary"), "{output}");
+    let (output, code) = release(&first, &["--begin", &last]);
+    assert_eq!(code, Some(2), "{output}");
+    let (output, code) = release(&first, &["--begin", &first]);
+    assert!(code == Some(0) && output.contains("is released"), "{output}");
+    let first_named = word_of(&output);
     // The second standby has to wait for the primary, and a wrong token is rejected.
-    let (said, code) = release(&last, &["--begin", &last]);
-    assert!(code == Some(3) && said.contains("release the primary next"), "{said}");
+    let (output, code) = release(&last, &["--begin", &last]);
+    assert!(code == Some(3) && output.contains("release the primary next"), "{output}");
     let wrong = format!("{last}=12345678");
-    let (said, code) = release(&primary, &["--begin", &primary, "--released", &wrong]);
-    assert!(code == Some(3) && said.contains("is not the release token"), "{said}");
-    let (said, code) = release(&primary, &["--begin", &primary, "--released", &first_named]);
-    assert!(code == Some(0), "{said}");
-    let named = format!("{first_named},{}", word_of(&said));
-    let (said, code) =
+    let (output, code) = release(&primary, &["--begin", &primary, "--released", &wrong]);
+    assert!(code == Some(3) && output.contains("is not the release token"), "{output}");
+    let (output, code) = release(&primary, &["--begin", &primary, "--released", &first_named]);
+    assert!(code == Some(0), "{output}");
+    let named = format!("{first_named},{}", word_of(&output));
+    let (output, code) =
         release(&last, &["--begin", &last, "--released", &named, "--primary", &primary]);
-    assert!(code == Some(0), "{said}");
+    assert!(code == Some(0), "{output}");
 
     let after = [&primary, &first, &last].map(|node| pid(node));
     assert_eq!(after, before, "a server was stopped");
@@ -81,8 +81,8 @@ fn a_cluster_is_given_back_and_its_servers_go_on() {
         cluster.client_sees("replication", 20, || cluster.count(node, "mine") == rows);
     }
     // An agent refuses to start, and `pg_ctl` can restart the servers.
-    let (said, code) = cluster.on_host(&primary, "agent", &[]);
-    assert!(code == Some(3) && said.contains("this node was released"), "{said}");
+    let (output, code) = cluster.on_host(&primary, "agent", &[]);
+    assert!(code == Some(3) && output.contains("this node was released"), "{output}");
     // The standby goes first: it must start with its primary's settings, and none of quorate's.
     let file = |node: &str, name: &str| cluster.dir(node).join(name).display().to_string();
     for node in [&first, &primary] {

@@ -8,36 +8,36 @@ use quorate::model::view::ClusterView;
 use crate::{Cluster, NODES, nothing_lost, quick};
 
 /// A directory of PostgreSQL's programs in which the test controls `postgres --version`.
-fn programs(folder: &Path) -> PathBuf {
+fn programs(directory: &Path) -> PathBuf {
     use std::os::unix::fs::PermissionsExt as _;
     let real = quick().postgres.map_or_else(
         || quorate::agent::adapter::postgres::Programs::find(None).unwrap().path("postgres"),
-        |folder| folder.join("postgres"),
+        |directory| directory.join("postgres"),
     );
     let real = real.canonicalize().unwrap();
     for program in std::fs::read_dir(real.parent().unwrap()).unwrap() {
         let program = program.unwrap();
-        std::os::unix::fs::symlink(program.path(), folder.join(program.file_name())).unwrap();
+        std::os::unix::fs::symlink(program.path(), directory.join(program.file_name())).unwrap();
     }
-    let own = folder.join("postgres");
+    let own = directory.join("postgres");
     std::fs::remove_file(&own).unwrap();
     let script = format!(
         "#!/bin/sh\n[ \"$1\" = --version ] && [ -e {0}/said ] && exec cat {0}/said\nexec {1} \"$@\"\n",
-        folder.display(),
+        directory.display(),
         real.display()
     );
     std::fs::write(&own, script).unwrap();
     std::fs::set_permissions(&own, std::fs::Permissions::from_mode(0o755)).unwrap();
-    std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o755)).unwrap();
-    folder.to_owned()
+    std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o755)).unwrap();
+    directory.to_owned()
 }
 
 /// Packages are upgraded under running servers. Outdated servers are reported, and one command
 /// restarts them, standbys first, with a single switchover.
 #[test]
 fn a_minor_version_is_rolled_out() {
-    let folder = tempfile::Builder::new().prefix("qp-").tempdir_in("/tmp").unwrap();
-    let postgres = Some(programs(folder.path()));
+    let directory = tempfile::Builder::new().prefix("qp-").tempdir_in("/tmp").unwrap();
+    let postgres = Some(programs(directory.path()));
     let mut cluster = Cluster::start(Options { postgres, ..quick() });
     let primary = cluster.steady().primary.unwrap().as_str().to_owned();
     cluster.until("every agent has asked which version is installed", 30, |v| {
@@ -47,15 +47,16 @@ fn a_minor_version_is_rolled_out() {
         };
         resources.filter(knows).count() == NODES.len()
     });
-    let said = cluster.runs(&["node", "restart", "--outdated"]);
-    assert!(said.contains("already runs the installed PostgreSQL version"), "{said}");
+    let output = cluster.runs(&["node", "restart", "--outdated"]);
+    assert!(output.contains("already runs the installed PostgreSQL version"), "{output}");
     let view = cluster.steady();
     let of = |v: &ClusterView, n: &str| {
         v.nodes.iter().find(|m| m.node.as_str() == n).and_then(|m| m.report.clone()).unwrap()
     };
     let runs = of(&view, &primary).resource.version;
     let next = format!("{}.99", runs.split('.').next().unwrap());
-    std::fs::write(folder.path().join("said"), format!("postgres (PostgreSQL) {next}\n")).unwrap();
+    std::fs::write(directory.path().join("said"), format!("postgres (PostgreSQL) {next}\n"))
+        .unwrap();
     let all_know = |v: &ClusterView| {
         NODES.iter().all(|n| of(v, n).resource.serving.is_some_and(|s| s.installed == next))
     };
@@ -68,10 +69,10 @@ fn a_minor_version_is_rolled_out() {
     assert!(code == 3 && err.contains(&format!("the primary is {primary}")), "{err}");
     let before = cluster.steady();
     let load = cluster.load();
-    let said = cluster.runs(&["node", "restart", "--outdated", "--confirm", &primary]);
+    let output = cluster.runs(&["node", "restart", "--outdated", "--confirm", &primary]);
     let report = load.end(&cluster);
     nothing_lost(&report);
-    assert!(said.lines().next().unwrap().contains(&format!("→ {next}")), "{said}");
+    assert!(output.lines().next().unwrap().contains(&format!("→ {next}")), "{output}");
     let after = cluster.steady();
     // Check the order of the actions in the audit log.
     let done: Vec<String> = after

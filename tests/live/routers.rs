@@ -51,11 +51,11 @@ impl Cluster {
         let mut text = std::fs::read_to_string("docs/haproxy.cfg").unwrap();
         for (number, node) in NODES.iter().enumerate() {
             let postgres = self.lab.as_ref().unwrap().postgres_ports()[*node];
-            let door = self.http_address(node);
-            let door = door.split(':').nth(1).unwrap();
+            let address = self.http_address(node);
+            let address = address.split(':').nth(1).unwrap();
             let documented = format!("10.0.0.{}:5432 check port 7421", number + 1);
             assert_eq!(text.matches(&documented).count(), 3);
-            text = text.replace(&documented, &format!("127.0.0.1:{postgres} check port {door}"));
+            text = text.replace(&documented, &format!("127.0.0.1:{postgres} check port {address}"));
         }
         text = text.replace("bind :5000", &format!("bind 127.0.0.1:{write}"));
         text = text.replace("bind :5001", &format!("bind 127.0.0.1:{read}"));
@@ -192,8 +192,8 @@ fn every_http_path_returns_the_expected_status() {
     comes_true("the expected status codes", 10, || {
         [row("node-1"), row("node-2"), row("node-3")] == [primary, standby, standby]
     });
-    let door = cluster.http_address("node-1");
-    let (code, text) = ask(&door, "GET", "/primary");
+    let address = cluster.http_address("node-1");
+    let (code, text) = ask(&address, "GET", "/primary");
     let body: serde_json::Value =
         serde_json::from_str(text.split("\r\n\r\n").nth(1).unwrap()).unwrap();
     assert_eq!(
@@ -203,11 +203,12 @@ fn every_http_path_returns_the_expected_status() {
     let left = body["lease_left_ms"].as_u64().unwrap();
     assert!(left > 0 && left <= 2_000, "{text}");
     for (method, expected) in [("HEAD", 200), ("OPTIONS", 200), ("POST", 405)] {
-        let (code, text) = ask(&door, method, "/primary");
+        let (code, text) = ask(&address, method, "/primary");
         assert_eq!((code, text.split("\r\n\r\n").nth(1)), (expected, Some("")), "{text}");
     }
     // Silent connections are closed, and do not block other clients.
-    let mut silent: Vec<TcpStream> = (0..300).map(|_| TcpStream::connect(&door).unwrap()).collect();
+    let mut silent: Vec<TcpStream> =
+        (0..300).map(|_| TcpStream::connect(&address).unwrap()).collect();
     assert_eq!(cluster.code("node-1", "/primary"), 200);
     silent[0].set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     assert_eq!(silent[0].read(&mut [0; 64]).unwrap_or(0), 0);

@@ -126,8 +126,8 @@ fn a_switchover_asks_before_it_terminates_reporting_queries() {
     let view =
         cluster.until("both are blocked", 60, |v| held(v, &to).and(held(v, &other)).is_some());
     // The suggested statement must terminate all blocking sessions, not only the first.
-    let mend = held(&view, &other).unwrap().mend;
-    cluster.sql(&other, &[mend.rsplit_once(" on ").unwrap().0]).unwrap();
+    let hint = held(&view, &other).unwrap().mend;
+    cluster.sql(&other, &[hint.rsplit_once(" on ").unwrap().0]).unwrap();
     cluster.until_sql(&other, SLEEPERS, "0");
 
     let refused = cluster.refusal(&to).unwrap();
@@ -171,8 +171,8 @@ fn paused_replay_is_reported_and_does_not_block_a_failover() {
     assert!(!view.why.contains("failover is not possible"), "{}", view.why);
     cluster.sql(&others[1], &["SELECT pg_wal_replay_pause()"]).unwrap();
     cluster.until("no ready standby", 30, |v| v.why.contains("failover is not possible"));
-    let (code, said, _) = cluster.quorate(&["status", "--check"]);
-    assert!(code == 6 && said.contains("failover is not possible"), "{code} {said}");
+    let (code, output, _) = cluster.quorate(&["status", "--check"]);
+    assert!(code == 6 && output.contains("failover is not possible"), "{code} {output}");
     assert!(cluster.refusal(&others[0]).unwrap().contains("replays"));
     cluster.lab().kill(&primary, What::Postgres).unwrap();
     // Commits wait for the other standby, so replay is resumed there too.
@@ -308,8 +308,8 @@ fn a_missing_archive_command_is_reported_and_audited_without_its_secrets() {
     // The standbys have warnings too, because they do not archive. The primary's come first.
     let status = cluster.runs(&["status", "--output", "table"]);
     assert!(status.contains(&format!("accepts writes; {primary}: WAL archiving")), "{status}");
-    let said = cluster.on_host(&primary, "doctor", &[]).0;
-    assert!(said.contains("wal-h wal-push") && !said.contains("s3cr3t"), "{said}");
+    let output = cluster.on_host(&primary, "doctor", &[]).0;
+    assert!(output.contains("wal-h wal-push") && !output.contains("s3cr3t"), "{output}");
     let mended = "ALTER SYSTEM SET archive_command = 'true'";
     cluster.sql(&primary, &[mended, "SELECT pg_reload_conf()"]).unwrap();
     cluster.client_sees("failure and recovery in the audit log", 90, || {
@@ -370,14 +370,14 @@ fn an_unused_slot_is_reported_on_its_node() {
         let insert = format!("INSERT INTO f VALUES ({n})");
         cluster.sql(&primary, &[&insert, "SELECT pg_switch_wal()"]).unwrap();
     }
-    let says = |v: &ClusterView, node: &str| {
+    let reports = |v: &ClusterView, node: &str| {
         v.nodes.iter().any(|n| n.node.as_str() == node && n.why.contains("slot backup retains"))
     };
-    cluster.until("the slot is reported", 60, |v| says(v, &primary));
+    cluster.until("the slot is reported", 60, |v| reports(v, &primary));
     let plan = cluster.runs(&["plan", "--to", &standby, "--reason", "what is lost?"]);
     assert!(plan.contains("replication slots missing on") && plan.contains("backup"), "{plan}");
     cluster.runs(&["switchover", "--to", &standby, "--confirm", &primary]);
-    cluster.until("the slot on the former primary", 60, |v| is_calm(v) && says(v, &primary));
+    cluster.until("the slot on the former primary", 60, |v| is_calm(v) && reports(v, &primary));
     cluster.sql(&primary, &["SELECT pg_drop_replication_slot('backup')"]).unwrap();
-    cluster.until("the warning to clear", 60, |v| !says(v, &primary));
+    cluster.until("the warning to clear", 60, |v| !reports(v, &primary));
 }

@@ -60,11 +60,11 @@ impl Cluster {
     }
     /// The plane's data-loss assessment for a failover now.
     pub fn expected_loss(&self) -> LossAccount {
-        let said = self
+        let output = self
             .runtime
             .block_on(self.client.call(&CallRequest::Why { within: quorate::model::Span::secs(1) }))
             .unwrap();
-        let CallReply::Why(explained) = said else { panic!("{said:?}") };
+        let CallReply::Why(explained) = output else { panic!("{output:?}") };
         explained.loss.unwrap()
     }
     pub fn file(&self, node: &str, name: &str) -> std::path::PathBuf {
@@ -184,7 +184,7 @@ fn voters_store_durability_warnings_before_a_new_primary_writes() {
     cluster.client_sees("the standby to see it", 20, || {
         std::fs::read_to_string(&kept).is_ok_and(|text| text.contains("role app"))
     });
-    let said = std::thread::scope(|scope| {
+    let output = std::thread::scope(|scope| {
         scope.spawn(|| cluster.runs(&["switchover", "--to", &winner, "--confirm", &primary]));
         let its_epoch = |v: &ClusterView| {
             let report = v.nodes.iter().find(|n| n.node.as_str() == voter)?.report.as_ref()?;
@@ -194,9 +194,9 @@ fn voters_store_durability_warnings_before_a_new_primary_writes() {
         std::fs::write(&go, "").unwrap();
         its_epoch(&seen).unwrap()
     });
-    assert!(!said.promoted, "{said:?}");
-    let why = said.doubt.why.as_ref().filter(|why| Some(*why) != said.doubt.inherited.as_ref());
-    assert!(why.is_some_and(|why| why.contains("role app")), "{said:?}");
+    assert!(!output.promoted, "{output:?}");
+    let why = output.doubt.why.as_ref().filter(|why| Some(*why) != output.doubt.inherited.as_ref());
+    assert!(why.is_some_and(|why| why.contains("role app")), "{output:?}");
 }
 
 /// A `replication=database` connection runs SQL like any session, and keeps the settings that it
@@ -246,8 +246,8 @@ fn a_file_that_breaks_reloads_is_reported_in_advance() {
     let before = std::fs::read_to_string(&file).unwrap();
     cluster.append(standby, "data/postgresql.conf", "max_conections = 300");
     let seen = cluster.until("the warning", 30, |v| v.state == ClusterState::Degraded);
-    let said = seen.nodes.iter().find(|n| n.node.as_str() == standby).unwrap().why.clone();
-    assert!(said.contains("postgresql.conf:") && said.contains("max_conections"), "{said}");
+    let output = seen.nodes.iter().find(|n| n.node.as_str() == standby).unwrap().why.clone();
+    assert!(output.contains("postgresql.conf:") && output.contains("max_conections"), "{output}");
     std::fs::write(file, before).unwrap();
     cluster.steady();
 }
@@ -290,10 +290,10 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
     // Once its last report is stale, no node is shown as primary.
     let elsewhere = seen.primary.filter(|p| p.as_str() != primary);
     assert_eq!(elsewhere, None, "the policy allows no unknown loss");
-    let account = cluster.expected_loss();
+    let assessment = cluster.expected_loss();
     assert!(
-        matches!(&account, LossAccount::Unknown { why } if why.contains("role etl")),
-        "{account}"
+        matches!(&assessment, LossAccount::Unknown { why } if why.contains("role etl")),
+        "{assessment}"
     );
 }
 
@@ -322,11 +322,11 @@ fn a_durability_warning_outlives_a_server_not_proved_stopped() {
     cluster.lab().kill(&primary, What::Postgres).unwrap();
     let seen =
         cluster.until("the lease or warning to end", 90, |v| durability_warning(v).is_none());
-    let account = cluster.expected_loss();
+    let assessment = cluster.expected_loss();
     cluster.postgres("pg_ctl", &["-D", &other, "-m", "immediate", "stop"]);
     let mut reports = seen.nodes.iter().filter_map(|n| n.report.as_ref());
     assert!(reports.all(|r| r.holding.is_none()), "the lease is held without a warning");
-    assert!(matches!(account, LossAccount::Unknown { .. }), "{account}");
+    assert!(matches!(assessment, LossAccount::Unknown { .. }), "{assessment}");
 }
 
 /// With `synchronous_standby_names = ''` set manually and replication stalled, commits acknowledged
@@ -379,8 +379,8 @@ fn commits_that_waited_for_no_standby_make_data_loss_unknown() {
     // Once its last report is stale, no node is shown as primary.
     let elsewhere = seen.primary.filter(|p| p.as_str() != primary);
     assert_eq!(elsewhere, None, "the policy allows no unknown loss");
-    let account = cluster.expected_loss();
-    assert!(matches!(&account, LossAccount::Unknown { .. }), "{account}");
+    let assessment = cluster.expected_loss();
+    assert!(matches!(&assessment, LossAccount::Unknown { .. }), "{assessment}");
     // The host returns with every row, and no operator has to decide.
     cluster.lab().heal(&primary).unwrap();
     let primary = cluster.primary();
@@ -395,18 +395,18 @@ fn a_duplicate_application_name_raises_a_durability_warning() {
     let primary = cluster.primary();
     let standby = if primary == "node-3" { "node-2" } else { "node-3" };
     let port = cluster.lab().postgres_ports()[&primary];
-    let folder = cluster.directory.path().join("received");
-    std::fs::create_dir(&folder).unwrap();
+    let directory = cluster.directory.path().join("received");
+    std::fs::create_dir(&directory).unwrap();
     let mut receiver = std::process::Command::new(cluster.program("pg_receivewal"))
         .arg("--synchronous")
         .arg("--directory")
-        .arg(&folder)
+        .arg(&directory)
         .arg("--dbname")
         .arg(format!("host=127.0.0.1 port={port} user=postgres application_name={standby}"))
         .spawn()
         .unwrap();
     let doubted = cluster.until("the durability warning", 30, |v| durability_warning(v).is_some());
-    let account = cluster.expected_loss();
+    let assessment = cluster.expected_loss();
     receiver.kill().unwrap();
     receiver.wait().unwrap();
     assert!(
@@ -414,7 +414,10 @@ fn a_duplicate_application_name_raises_a_durability_warning() {
         "{:?}",
         durability_warning(&doubted)
     );
-    assert!(matches!(&account, LossAccount::Unknown { why } if why.contains(standby)), "{account}");
+    assert!(
+        matches!(&assessment, LossAccount::Unknown { why } if why.contains(standby)),
+        "{assessment}"
+    );
     cluster.until("the warning to clear", 60, |v| durability_warning(v).is_none());
     assert!(
         matches!(cluster.expected_loss(), LossAccount::None { .. }),
@@ -495,8 +498,8 @@ fn a_standby_that_cannot_be_detached_still_votes() {
     let plan = cluster.runs(&ask);
     let digest = plan.split_whitespace().nth(1).unwrap().to_owned();
     // node-2 is promoted, but no standby is left to acknowledge the test write.
-    let (_, said, _) = cluster.quorate(&["execute", &digest, "--confirm", "node-1"]);
-    assert!(said.contains("accepts writes on timeline"), "{said}");
+    let (_, output, _) = cluster.quorate(&["execute", &digest, "--confirm", "node-1"]);
+    assert!(output.contains("accepts writes on timeline"), "{output}");
     std::fs::write(file, before).unwrap();
     cluster.lab().heal("node-1").unwrap();
     assert_eq!(cluster.primary(), "node-2");
@@ -596,8 +599,8 @@ fn encodings_and_role_defaults_do_not_break_health_checks() {
         "create role \"m\u{fc}ller\" login",
         "alter role \"m\u{fc}ller\" set synchronous_commit = off",
     ] {
-        let (done, said) = latin(&cluster, "node-1", statement);
-        assert!(done, "{said}");
+        let (done, output) = latin(&cluster, "node-1", statement);
+        assert!(done, "{output}");
     }
     cluster.until("the role's warning", 30, |v| {
         durability_warning(v).is_some_and(|d| d.contains("ller"))

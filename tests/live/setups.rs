@@ -107,8 +107,8 @@ fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
     assert!(!log.contains("wal_level"), "recovery uses the owner's wal_level: {log}");
 
     let primary = cluster.primary();
-    let (code, _, said) = cluster.quorate(&["switchover", "--confirm", "another"]);
-    assert!(code == 3 && said.contains("was withdrawn"), "{said}");
+    let (code, _, output) = cluster.quorate(&["switchover", "--confirm", "another"]);
+    assert!(code == 3 && output.contains("was withdrawn"), "{output}");
     assert_eq!(cluster.steady().plan, None);
     let port = cluster.lab().postgres_ports()[&primary].to_string();
     let dump = cluster.postgres("pg_dump", &["-h", "127.0.0.1", "-p", &port, "-U", "app", "my db"]);

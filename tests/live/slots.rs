@@ -133,7 +133,7 @@ fn a_logical_slot_goes_along_with_the_role() {
             let there = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'feed' \
                          AND synced AND NOT temporary";
             cluster.ask(primary, on).is_ok()
-                && cluster.ask(node, there).is_ok_and(|said| said == ["1"])
+                && cluster.ask(node, there).is_ok_and(|output| output == ["1"])
         });
     };
     carried(&cluster, &standby, &before);
@@ -142,8 +142,8 @@ fn a_logical_slot_goes_along_with_the_role() {
     cluster.ok(&other, "ALTER SYSTEM SET sync_replication_slots = off");
     cluster.ok(&other, "SELECT pg_reload_conf()");
     comes_true("doctor to warn", 30, || {
-        let (said, _) = cluster.on_host(&other, "doctor", &[]);
-        said.contains("logical slots will not survive a failover")
+        let (output, _) = cluster.on_host(&other, "doctor", &[]);
+        output.contains("logical slots will not survive a failover")
     });
     // It also suggests waiting for the user's own slots, which no managed standby uses. Kill the
     // agent, which would revert the setting.
@@ -152,8 +152,8 @@ fn a_logical_slot_goes_along_with_the_role() {
     cluster.ok(&other, "ALTER SYSTEM SET synchronized_standby_slots = 'owners'");
     cluster.ok(&other, "SELECT pg_reload_conf()");
     comes_true("doctor to report an error", 30, || {
-        let (said, code) = cluster.on_host(&other, "doctor", &[]);
-        said.contains("would wait for owners forever") && code != Some(0)
+        let (output, code) = cluster.on_host(&other, "doctor", &[]);
+        output.contains("would wait for owners forever") && code != Some(0)
     });
     cluster.ok(&other, "ALTER SYSTEM RESET synchronized_standby_slots");
     cluster.ok(&other, "SELECT pg_drop_replication_slot('owners')::text");

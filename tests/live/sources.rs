@@ -15,9 +15,12 @@ use crate::{Cluster, NODES, nothing_lost, quick};
 /// The major version of the PostgreSQL under test.
 pub fn major() -> u32 {
     let postgres = crate::data::programs().expect("PostgreSQL").join("postgres");
-    let said = std::process::Command::new(postgres).arg("--version").output().unwrap();
-    let said = String::from_utf8(said.stdout).unwrap();
-    said.split(|c: char| !c.is_ascii_digit()).find_map(|word| word.parse().ok()).expect("a version")
+    let output = std::process::Command::new(postgres).arg("--version").output().unwrap();
+    let output = String::from_utf8(output.stdout).unwrap();
+    output
+        .split(|c: char| !c.is_ascii_digit())
+        .find_map(|word| word.parse().ok())
+        .expect("a version")
 }
 
 /// Where a server's own setting can come from while it runs.
@@ -284,14 +287,14 @@ fn asynchronous_commit_overrides_are_reported_with_a_hint() {
                 && durability_warning(v).is_some_and(|d| d.contains(whose))
         });
         assert!(seen.why.contains("durability warning on"), "{}", seen.why);
-        let account = cluster.expected_loss();
+        let assessment = cluster.expected_loss();
         assert!(
-            matches!(account, LossAccount::Unknown { .. })
-                && account.reason().contains(&format!("hint: {reset}")),
-            "{account}"
+            matches!(assessment, LossAccount::Unknown { .. })
+                && assessment.reason().contains(&format!("hint: {reset}")),
+            "{assessment}"
         );
-        let said = cluster.runtime.block_on(cluster.client.call(&CallRequest::Verify)).unwrap();
-        let CallReply::Verified { parts, .. } = said else { panic!("{said:?}") };
+        let output = cluster.runtime.block_on(cluster.client.call(&CallRequest::Verify)).unwrap();
+        let CallReply::Verified { parts, .. } = output else { panic!("{output:?}") };
         assert!(parts.iter().any(|(name, held, _)| *name == PartName::Loss && !held), "{parts:?}");
         cluster.sql(&primary, &[reset]).unwrap();
         if whose == "for all roles" {
@@ -317,21 +320,22 @@ fn a_read_only_server_is_reported_from_every_source_on_primary_and_standby() {
             println!("{node}: {READ_ONLY} by {source:?}");
             let before = std::fs::read_to_string(cluster.file(node, source.file())).unwrap();
             source.set(&mut cluster, node, READ_ONLY, "on");
-            let (state, said) = if *node == primary {
+            let (state, output) = if *node == primary {
                 (ClusterState::Critical, "clients' writes are refused")
             } else {
                 (ClusterState::Degraded, "would reject writes if promoted")
             };
-            let view = cluster.until(said, 30, |v| {
-                v.state == state && (v.why.contains(said) || cluster.why_of(v, node).contains(said))
+            let view = cluster.until(output, 30, |v| {
+                v.state == state
+                    && (v.why.contains(output) || cluster.why_of(v, node).contains(output))
             });
             let words = format!("{} {}", view.why, cluster.why_of(&view, node));
-            let mend = match source {
+            let hint = match source {
                 Source::File | Source::Included => "set it to off there; SELECT pg_reload_conf()",
                 _ => "ALTER SYSTEM RESET",
             };
             assert!(
-                words.contains(READ_ONLY) && words.contains(&format!("hint: {mend}")),
+                words.contains(READ_ONLY) && words.contains(&format!("hint: {hint}")),
                 "{words}"
             );
             std::fs::write(cluster.file(node, source.file()), before).unwrap();

@@ -31,10 +31,10 @@ fn a_drained_host_is_stopped_and_comes_back() {
     let (first, second) = (standbys.next().unwrap(), standbys.next().unwrap());
     let (code, _, err) = cluster.quorate(&["node", "drain", &primary]);
     assert!(code == 3 && err.contains("is the primary: switch over first"), "{err}");
-    let said = cluster.runs(&["node", "drain", first, "--reason", "a new kernel"]);
+    let output = cluster.runs(&["node", "drain", first, "--reason", "a new kernel"]);
     assert!(
-        said.contains("operator: drained") && said.contains("its host can be stopped"),
-        "{said}"
+        output.contains("operator: drained") && output.contains("its host can be stopped"),
+        "{output}"
     );
     let (code, _, err) = cluster.quorate(&["node", "drain", second]);
     assert!(code == 3 && err.contains("quorum"), "{err}");
@@ -77,16 +77,16 @@ fn a_standbys_server_is_restarted_with_the_settings_of_its_files() {
     cluster.until("the pending restart", 30, |v| {
         v.nodes.iter().any(|n| n.node.as_str() == standby && n.why.contains(words))
     });
-    let said = cluster.runs(&["node", "restart", standby, "--reason", "more memory"]);
-    assert!(said.contains("is streaming again"), "{said}");
+    let output = cluster.runs(&["node", "restart", standby, "--reason", "more memory"]);
+    assert!(output.contains("is streaming again"), "{output}");
     assert_eq!(cluster.ok(standby, "show shared_buffers"), ["48MB"]);
     // A hung server responds only to SIGKILL.
     cluster.both_stream();
     let file = std::fs::read_to_string(cluster.file(standby, "data/postmaster.pid")).unwrap();
     let mut stop = std::process::Command::new("kill");
     assert!(stop.args(["-STOP", file.lines().next().unwrap()]).status().unwrap().success());
-    let said = cluster.runs(&["node", "restart", standby, "--reason", "it hangs"]);
-    assert!(said.contains("is streaming again"), "{said}");
+    let output = cluster.runs(&["node", "restart", standby, "--reason", "it hangs"]);
+    assert!(output.contains("is streaming again"), "{output}");
     let (code, _, err) = cluster.quorate(&["node", "restart", &primary]);
     assert!(code == 3 && err.contains("is the primary: switch over first"), "{err}");
     cluster.steady();
@@ -164,7 +164,7 @@ fn a_switchover_begins_with_a_checkpoint() {
     let checkpointer: u32 = cluster.ok(&primary, writer)[0].parse().unwrap();
     quorate::os::signal(checkpointer, rustix::process::Signal::STOP);
     let load = cluster.load();
-    let said = std::thread::scope(|scope| {
+    let output = std::thread::scope(|scope| {
         let cluster = &cluster;
         let moving =
             scope.spawn(|| cluster.runs(&["switchover", "--to", &standby, "--confirm", &primary]));
@@ -176,7 +176,7 @@ fn a_switchover_begins_with_a_checkpoint() {
         quorate::os::signal(checkpointer, rustix::process::Signal::CONT);
         moving.join().unwrap()
     });
-    assert!(said.contains("none (proved)"), "{said}");
+    assert!(output.contains("none (proved)"), "{output}");
     let report = load.end(&cluster);
     assert_eq!((report.lost, report.unverified.as_str()), (0, ""), "{report:?}");
     cluster.steady_at(&standby);

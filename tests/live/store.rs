@@ -25,13 +25,13 @@ pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     /// Mounts it, keeping the directory's contents.
-    pub(crate) fn under(folder: &Path, size: &str) -> Self {
-        let kept = folder.with_extension("kept");
-        std::fs::rename(folder, &kept).unwrap();
-        std::fs::create_dir(folder).unwrap();
-        let text = folder.to_str().unwrap();
+    pub(crate) fn under(directory: &Path, size: &str) -> Self {
+        let kept = directory.with_extension("kept");
+        std::fs::rename(directory, &kept).unwrap();
+        std::fs::create_dir(directory).unwrap();
+        let text = directory.to_str().unwrap();
         run("mount", &["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs", text]);
-        let disk = Self(folder.to_owned());
+        let disk = Self(directory.to_owned());
         run("cp", &["-a", &format!("{}/.", kept.display()), text]);
         std::fs::remove_dir_all(&kept).unwrap();
         disk
@@ -261,13 +261,13 @@ fn deleted_under_its_agent(files: &[&str]) {
     let mut cluster = Cluster::start(quick());
     cluster.steady_at("node-1");
     let stores = ["node-1", "node-2", "node-3"].map(|node| cluster.dir(node).join("state"));
-    for folder in &stores {
+    for directory in &stores {
         for name in files {
-            let _ = std::fs::remove_file(folder.join(name));
+            let _ = std::fs::remove_file(directory.join(name));
         }
     }
     comes_true("every store is there again", 20, || {
-        stores.iter().all(|folder| folder.join(files[0]).exists())
+        stores.iter().all(|directory| directory.join(files[0]).exists())
     });
     cluster.steady();
     cluster.ok("node-1", "create table acked as select generate_series(1,55)");

@@ -33,11 +33,11 @@ fn an_upgraded_database_is_made_authoritative_and_cloned_to_the_others() {
     let fresh = ["-U", "postgres", "--encoding=UTF8", "--locale=C", "--data-checksums"];
     cluster.postgres("initdb", &[&["-D", &new, "--auth=trust"], &fresh[..]].concat());
     let programs = cluster.program("postgres").parent().unwrap().display().to_string();
-    let said = cluster.postgres(
+    let output = cluster.postgres(
         "pg_upgrade",
         &["-b", &programs, "-B", &programs, "-d", &old, "-D", &new, "-U", "postgres", "-s", &old],
     );
-    assert!(said.contains("Upgrade Complete"), "{said}");
+    assert!(output.contains("Upgrade Complete"), "{output}");
     for node in NODES {
         cluster.lab().heal(node).unwrap();
     }
@@ -90,8 +90,9 @@ fn a_cluster_is_recovered_to_a_point_in_time() {
     cluster.postgres("pg_ctl", &["-D", &data, "-l", &log, "-o", &options, "-w", "start"]);
     let ask = ["-h", &data, "-p", &port.to_string(), "-U", "postgres", "-Atc"];
     cluster.client_sees("the end of its recovery", 30, || {
-        let said = cluster.postgres("psql", &[&ask[..], &["select pg_is_in_recovery()"]].concat());
-        said.trim() == "f"
+        let output =
+            cluster.postgres("psql", &[&ask[..], &["select pg_is_in_recovery()"]].concat());
+        output.trim() == "f"
     });
     cluster.postgres("pg_ctl", &["-D", &data, "-m", "fast", "-w", "stop"]);
     for node in NODES {
@@ -132,8 +133,8 @@ fn a_node_that_is_given_a_backup_streams_the_rest() {
     cluster.postgres("pg_basebackup", &[&source[..], &to].concat());
     cluster.ok(&writer, "create table e as select generate_series(1,100)");
     cluster.lab().kill(node, What::Host).unwrap();
-    for folder in [&data, &state] {
-        std::fs::rename(folder, folder.with_added_extension("before")).unwrap();
+    for directory in [&data, &state] {
+        std::fs::rename(directory, directory.with_added_extension("before")).unwrap();
     }
     // A clone would remove this file.
     std::fs::write(backup.join("restored"), "").unwrap();

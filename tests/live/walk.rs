@@ -77,8 +77,8 @@ impl Theirs {
         let data = self.cluster.dir(node).join("data").display().to_string();
         let log = self.cluster.dir(node).join("plain.log").display().to_string();
         let all = ["-D", &data, "-l", &log, "-o", &config, "-w", "start"];
-        let said = self.cluster.postgres("pg_ctl", &all);
-        assert!(said.contains("started"), "{said}");
+        let output = self.cluster.postgres("pg_ctl", &all);
+        assert!(output.contains("started"), "{output}");
     }
     fn source(&self, node: &str) -> String {
         let port = self.cluster.lab.as_ref().unwrap().postgres_ports()[node];
@@ -185,9 +185,9 @@ impl Theirs {
 
     fn release(&self, node: &str, more: &[&str]) -> String {
         let all = [&["--output", "table", "--begin", node], more].concat();
-        let (said, code) = self.cluster.on_host(node, "release", &all);
-        assert_eq!(code, Some(0), "{said}");
-        word_of(&said)
+        let (output, code) = self.cluster.on_host(node, "release", &all);
+        assert_eq!(code, Some(0), "{output}");
+        word_of(&output)
     }
 }
 
@@ -212,14 +212,14 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     };
     let end = std::time::Instant::now() + std::time::Duration::from_secs(40);
     loop {
-        let (said, code) = adopt(&it, &[]);
+        let (output, code) = adopt(&it, &[]);
         if code == Some(0) {
             break;
         }
-        assert!(std::time::Instant::now() < end, "{said}");
+        assert!(std::time::Instant::now() < end, "{output}");
     }
-    let (said, code) = adopt(&it, &["--begin", "node-1"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (output, code) = adopt(&it, &["--begin", "node-1"]);
+    assert_eq!(code, Some(0), "{output}");
     let owned = it.cluster.steady();
     assert_eq!(owned.primary.as_ref().unwrap().as_str(), "node-1");
     it.write("node-1");

@@ -15,8 +15,8 @@ use crate::{Cluster, nothing_lost};
 fn bare(command: &str) -> String {
     let hidden = ["/usr/lib/postgresql", "/usr/pgsql-13", "/usr/pgsql-17"]
         .iter()
-        .filter(|folder| Path::new(folder).exists())
-        .map(|folder| format!("mount -t tmpfs none {folder} && "))
+        .filter(|directory| Path::new(directory).exists())
+        .map(|directory| format!("mount -t tmpfs none {directory} && "))
         .collect::<String>();
     // Programs that the shell needs, without what else lies beside them.
     format!("{hidden}PATH=/nowhere exec {command}")
@@ -35,20 +35,23 @@ fn run(arguments: &str) -> Output {
 }
 
 fn bare_cluster() -> Cluster {
-    let folder = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
     use std::os::unix::fs::PermissionsExt as _;
-    std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-    let dir = folder.path().join("lab");
+    std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let dir = directory.path().join("lab");
     let made = run(&format!("lab up --dir {}", dir.display()));
-    let said = String::from_utf8_lossy(&made.stderr).into_owned();
-    assert!(made.status.success(), "{said}");
-    assert!(said.contains("apt-get install postgresql") && said.contains("simulated"), "{said}");
+    let output = String::from_utf8_lossy(&made.stderr).into_owned();
+    assert!(made.status.success(), "{output}");
+    assert!(
+        output.contains("apt-get install postgresql") && output.contains("simulated"),
+        "{output}"
+    );
     let lab = Lab::open(&dir).unwrap();
     let identity = Identity::read(&lab.identity("operator")).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let client =
         runtime.block_on(async { Client::new(&identity.plane, "plane", &identity.tls).unwrap() });
-    Cluster { lab: Some(lab), directory: folder, identity, client, runtime, invariants: None }
+    Cluster { lab: Some(lab), directory, identity, client, runtime, invariants: None }
 }
 
 /// The lab starts without a prompt, and its simulated nodes are healthy enough for every kind of
@@ -69,8 +72,11 @@ fn a_lab_without_postgresql_fails_over() {
     cluster.steady();
     let identity = cluster.lab().identity("operator");
     let status = run(&format!("status --output table --identity {}", identity.display()));
-    let said = String::from_utf8_lossy(&status.stdout);
-    assert!(said.contains("SIMULATED") && said.contains("apt-get install postgresql"), "{said}");
+    let output = String::from_utf8_lossy(&status.stdout);
+    assert!(
+        output.contains("SIMULATED") && output.contains("apt-get install postgresql"),
+        "{output}"
+    );
 }
 
 /// `quorate` without arguments asks nothing, and every screen is labelled as simulated.

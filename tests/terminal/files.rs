@@ -79,11 +79,12 @@ fn a_plan_made_from_files_can_only_be_dry_run() {
         let all = [done.stdout, done.stderr].concat();
         (done.status.code(), String::from_utf8(all).unwrap())
     };
-    let (code, said) = run(&["plan", "--cluster", cluster, "--output", "plan.json"]);
-    assert_eq!(code, Some(0), "{said}");
-    let (code, said) = run(&["execute", "--plan", "plan.json", "--dry-run", "--output", "table"]);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("simulated run, timed from the confirmation"), "{said}");
-    let (code, said) = run(&["execute", "--plan", "plan.json"]);
-    assert!(code == Some(2) && said.contains("--cluster files cannot be executed"), "{said}");
+    let (code, message) = run(&["plan", "--cluster", cluster, "--output", "plan.json"]);
+    assert_eq!(code, Some(0), "{message}");
+    let (code, message) =
+        run(&["execute", "--plan", "plan.json", "--dry-run", "--output", "table"]);
+    assert_eq!(code, Some(0), "{message}");
+    assert!(message.contains("simulated run, timed from the confirmation"), "{message}");
+    let (code, message) = run(&["execute", "--plan", "plan.json"]);
+    assert!(code == Some(2) && message.contains("--cluster files cannot be executed"), "{message}");
 }

@@ -24,9 +24,9 @@ impl Shell {
         let home = tempfile::tempdir().unwrap();
         let identity = unknown_identity(home.path(), &server::absent());
         // Enable every terminal mode that the console has to restore.
-        let folder = home.path().join("quorate");
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("console.toml"), "mouse = true\n").unwrap();
+        let directory = home.path().join("quorate");
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("console.toml"), "mouse = true\n").unwrap();
         let mut terminal = Pty::start(size, home.path(), "/bin/sh", &["-i"]);
         terminal.wait(PROMPT);
         let before = terminal.state();

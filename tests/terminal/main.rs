@@ -21,7 +21,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// Creates an operator identity for the plane at this address, signed by an unknown CA.
-fn unknown_identity(folder: &Path, plane: &str) -> PathBuf {
+fn unknown_identity(directory: &Path, plane: &str) -> PathBuf {
     let mut authority = CertificateParams::new(vec![]).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
@@ -29,7 +29,7 @@ fn unknown_identity(folder: &Path, plane: &str) -> PathBuf {
     own.distinguished_name.push(DnType::CommonName, "oncall");
     let key = KeyPair::generate().unwrap();
     let certificate = own.signed_by(&key, &authority).unwrap();
-    let identity = folder.join("oncall");
+    let identity = directory.join("oncall");
     std::fs::create_dir_all(&identity).unwrap();
     for (name, text) in [
         ("ca.pem", authority.pem()),

@@ -39,9 +39,9 @@ impl Proving {
     }
 
     /// Records the result in `facts`.
-    pub(super) fn note(self, facts: &mut ResourceFacts, said: Result<Span, String>) {
+    pub(super) fn note(self, facts: &mut ResourceFacts, message: Result<Span, String>) {
         let Self { epoch, asked, at, .. } = self;
-        match said {
+        match message {
             Ok(took) => facts.proof = Some(WriteProof { epoch, took, at, asked }),
             Err(why) => facts.unproved = Some(Unproved { asked, why, at }),
         }

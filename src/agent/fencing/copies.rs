@@ -69,7 +69,7 @@ impl Search {
         &mut self,
         data_dir: &Path,
         others: &[Neighbour],
-        ours: &ManagedServer,
+        managed: &ManagedServer,
     ) -> Vec<String> {
         match os::memory::makers().filter(|_| self.looks > 0) {
             Some(makers) => self.known.extend(makers),
@@ -78,7 +78,7 @@ impl Search {
         self.looks = (self.looks + 1) % ALL_EVERY;
         let found = servers(self.known.iter().copied(), processes::POSTGRES);
         self.known = found.iter().map(|server| server.pid).collect();
-        judge(found, data_dir, others, ours)
+        judge(found, data_dir, others, managed)
     }
 }
 
@@ -94,7 +94,7 @@ fn judge(
     servers: Vec<Server>,
     data_dir: &Path,
     others: &[Neighbour],
-    ours: &ManagedServer,
+    managed: &ManagedServer,
 ) -> Vec<String> {
     let system = system_identifier(data_dir);
     let own = match FolderId::of(data_dir) {
@@ -104,7 +104,7 @@ fn judge(
         Err(_) => return vec![],
     };
     let others = servers.into_iter().filter(|s| {
-        Some(s.id) != own && !others.iter().any(|n| n.is(s)) && !ours.is_recorded(s.pid)
+        Some(s.id) != own && !others.iter().any(|n| n.is(s)) && !managed.is_recorded(s.pid)
     });
     let mut found = vec![];
     // No client can reach the private server of a restore or a verification.
@@ -115,7 +115,7 @@ fn judge(
         let named = std::fs::read_link(&server.folder).unwrap_or_else(|_| server.folder.clone());
         let named = named.display();
         let its = system_identifier(&server.folder);
-        if ours.was_in(&server.id, its) {
+        if managed.was_in(&server.id, its) {
             let until = os::now() + ENDS_WITHIN;
             // Kill only the server, not other processes in that directory.
             let (_, left) = os::kill_all_in(&Folders::new(), Process::of(pid), until);
@@ -125,7 +125,7 @@ fn judge(
                  data directory: {how}"
             );
             tracing::error!("{what}");
-            ours.note_ended(what);
+            managed.note_ended(what);
         } else if system.is_some() && its == system {
             found.push(format!(
                 "process {pid} accepts writes on a copy of this node's data in {named}, port \
@@ -148,24 +148,29 @@ struct Server {
 }
 
 fn server(pid: u32) -> Option<Server> {
-    let folder = processes::folder(pid);
-    let lock = os::read_text(folder.join("postmaster.pid")).ok()?;
+    let directory = processes::folder(pid);
+    let lock = os::read_text(directory.join("postmaster.pid")).ok()?;
     let mut lines = lock.lines();
     let is_first = lines.next()?.trim().parse() == Ok(pid);
     let port = lines.nth(PORT - 1)?.trim().parse().ok()?;
     let listens = lines.nth(1).unwrap_or_default().trim().to_owned();
-    let id = FolderId::of(&folder).ok()?;
-    is_first.then_some(Server { pid, port, listens, folder, id })
+    let id = FolderId::of(&directory).ok()?;
+    is_first.then_some(Server { pid, port, listens, folder: directory, id })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn among(names: &[&str], data_dir: &Path, ports: &[u16], ours: &ManagedServer) -> Vec<String> {
+    fn among(
+        names: &[&str],
+        data_dir: &Path,
+        ports: &[u16],
+        server: &ManagedServer,
+    ) -> Vec<String> {
         let others: Vec<_> =
             ports.iter().map(|&port| Neighbour { port, addresses: None }).collect();
-        judge(servers(processes::all(), names), data_dir, &others, ours)
+        judge(servers(processes::all(), names), data_dir, &others, server)
     }
 
     #[test]
@@ -183,23 +188,23 @@ mod tests {
             ("127.0.0.9", 5432, false),
             ("127.0.0.1", 5435, false),
         ] {
-            let (folder, id) = (PathBuf::new(), FolderId::of(Path::new("/")).unwrap());
-            let server = Server { pid: 1, port, listens: listens.into(), folder, id };
+            let (directory, id) = (PathBuf::new(), FolderId::of(Path::new("/")).unwrap());
+            let server = Server { pid: 1, port, listens: listens.into(), folder: directory, id };
             assert_eq!(neighbours.iter().any(|n| n.is(&server)), known, "{listens}:{port}");
         }
     }
 
-    /// Starts a process that looks like a server running in `folder`.
-    fn server(folder: &Path, system: u64, state: i32, port: u16) -> std::process::Child {
-        std::fs::create_dir_all(folder.join("global")).unwrap();
+    /// Starts a process that looks like a server running in `directory`.
+    fn server(directory: &Path, system: u64, state: i32, port: u16) -> std::process::Child {
+        std::fs::create_dir_all(directory.join("global")).unwrap();
         let mut control = system.to_ne_bytes().to_vec();
         control.resize(16, 0);
         control.extend(state.to_ne_bytes());
-        std::fs::write(folder.join("global/pg_control"), control).unwrap();
+        std::fs::write(directory.join("global/pg_control"), control).unwrap();
         let mut sleep = std::process::Command::new("sleep");
-        let child = sleep.arg("60").current_dir(folder).spawn().unwrap();
-        let lock = format!("{}\n{}\n0\n{port}\n\n", child.id(), folder.display());
-        std::fs::write(folder.join("postmaster.pid"), lock).unwrap();
+        let child = sleep.arg("60").current_dir(directory).spawn().unwrap();
+        let lock = format!("{}\n{}\n0\n{port}\n\n", child.id(), directory.display());
+        std::fs::write(directory.join("postmaster.pid"), lock).unwrap();
         child
     }
 
@@ -213,12 +218,12 @@ mod tests {
             .map(|(name, system, state, port)| server(&top.path().join(name), system, state, port))
             .collect();
         let own = top.path().join("own");
-        let ours = ManagedServer::open(top.path(), &own, top.path(), 1).unwrap();
-        let found = among(&["sleep"], &own, &[3], &ours);
+        let managed = ManagedServer::open(top.path(), &own, top.path(), 1).unwrap();
+        let found = among(&["sleep"], &own, &[3], &managed);
         assert!(found.len() == 1 && found[0].contains("copy, port 2"), "{found:?}");
-        assert!(ours.take_ended().is_empty());
+        assert!(managed.take_ended().is_empty());
         // The data directory is renamed, and nothing replaces it.
-        ours.note(servers[0].id()).unwrap();
+        managed.note(servers[0].id()).unwrap();
         let moved = top.path().join("moved");
         std::fs::rename(&own, &moved).unwrap();
         // An operator has created another database in it.
@@ -229,15 +234,15 @@ mod tests {
             std::fs::write(&control, bytes).unwrap();
         };
         system(9);
-        assert!(among(&["sleep"], &own, &[3], &ours).is_empty());
-        assert!(ours.take_ended().is_empty());
+        assert!(among(&["sleep"], &own, &[3], &managed).is_empty());
+        assert!(managed.take_ended().is_empty());
         system(7);
         // The server there was not started by this agent.
         std::fs::remove_file(crate::agent::fencing::managed_server::file(top.path())).unwrap();
-        let ours = ManagedServer::open(top.path(), &own, top.path(), 1).unwrap();
-        assert!(among(&["sleep"], &own, &[3], &ours).is_empty());
+        let managed = ManagedServer::open(top.path(), &own, top.path(), 1).unwrap();
+        assert!(among(&["sleep"], &own, &[3], &managed).is_empty());
         assert!(
-            ours.take_ended()[0].contains("moved, which was this node's data directory: killed")
+            managed.take_ended()[0].contains("moved, which was this node's data directory: killed")
         );
         assert!(!servers[0].wait().unwrap().success());
         for server in &mut servers[1..] {

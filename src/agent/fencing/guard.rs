@@ -83,7 +83,8 @@ fn serve(mut stream: UnixStream, deadline: &Deadline<Folders>) {
                 None => return,
             },
         }
-        let armed = deadline.armed().map(|(until, folders)| Armed { until, folders });
+        let armed =
+            deadline.armed().map(|(until, directories)| Armed { until, folders: directories });
         if stream.write_all(format!("armed {}\n", words(armed.as_ref())).as_bytes()).is_err() {
             return;
         }
@@ -92,31 +93,31 @@ fn serve(mut stream: UnixStream, deadline: &Deadline<Folders>) {
 
 fn words(armed: Option<&Armed>) -> String {
     let Some(armed) = armed else { return "0 -".into() };
-    let folders: Vec<String> = armed.folders.iter().map(ToString::to_string).collect();
-    let folders = if folders.is_empty() { "-".to_owned() } else { folders.join(",") };
-    format!("{} {folders}", armed.until.0)
+    let directories: Vec<String> = armed.folders.iter().map(ToString::to_string).collect();
+    let directories = if directories.is_empty() { "-".to_owned() } else { directories.join(",") };
+    format!("{} {directories}", armed.until.0)
 }
 
 fn parse(text: &str) -> Option<Armed> {
-    let (until, folders) = text.split_once(' ')?;
-    let folders = if folders == "-" { "" } else { folders };
-    let folders: Result<Folders, String> =
-        folders.split(',').filter(|f| !f.is_empty()).map(str::parse).collect();
-    Some(Armed { until: Timestamp(until.parse().ok()?), folders: folders.ok()? })
+    let (until, directories) = text.split_once(' ')?;
+    let directories = if directories == "-" { "" } else { directories };
+    let directories: Result<Folders, String> =
+        directories.split(',').filter(|f| !f.is_empty()).map(str::parse).collect();
+    Some(Armed { until: Timestamp(until.parse().ok()?), folders: directories.ok()? })
 }
 
 fn watch(deadline: &Deadline<Folders>, state_dir: &Path) {
     loop {
-        let (until, folders) = deadline.passed(|| {
+        let (until, directories) = deadline.passed(|| {
             if !state_dir.exists() {
                 // The node was removed, so no agent will connect again.
                 std::process::exit(0);
             }
         });
         let now = os::now();
-        let (killed, remaining) = os::kill_all_in(&folders, None, now + Span::secs(30));
+        let (killed, remaining) = os::kill_all_in(&directories, None, now + Span::secs(30));
         let server = super::managed_server::recorded(state_dir).ok().flatten();
-        let latched = server.filter(|s| folders.contains(&s.folder)).is_some_and(|server| {
+        let latched = server.filter(|s| directories.contains(&s.folder)).is_some_and(|server| {
             // An exiting process loses its working directory shortly before it is gone.
             let gone_by = os::now() + Span::millis(200);
             while server.process.still_runs() && os::now() < gone_by {
@@ -173,10 +174,10 @@ impl Guard {
                 }
                 Err(e) => {
                     if let Some(status) = child.try_wait()? {
-                        let said = os::end_of(&log, 0);
-                        let said = said.lines().last().unwrap_or("no output");
+                        let message = os::end_of(&log, 0);
+                        let message = message.lines().last().unwrap_or("no output");
                         return Err(std::io::Error::other(format!(
-                            "the guard exited immediately ({status}): {said} ({})",
+                            "the guard exited immediately ({status}): {message} ({})",
                             log.display()
                         )));
                     }
@@ -322,9 +323,9 @@ mod tests {
 
     #[test]
     fn a_guard_reports_its_deadline_and_target() {
-        let folders: Folders =
+        let directories: Folders =
             [FolderId { dev: 1, ino: 2, born: 3 }, FolderId { dev: 4, ino: 5, born: 0 }].into();
-        let armed = Armed { until: Timestamp(17), folders };
+        let armed = Armed { until: Timestamp(17), folders: directories };
         assert_eq!(words(Some(&armed)), "17 1:2:3,4:5:0");
         assert_eq!(parse("17 1:2:3,4:5:0"), Some(armed));
         assert_eq!(words(None), "0 -");
@@ -378,11 +379,11 @@ mod tests {
             let (here, there) = UnixStream::pair().unwrap();
             let until = Timestamp(u64::MAX / 2);
             let answers = answer.replace("17", &until.0.to_string());
-            let said = answers.clone();
+            let message = answers.clone();
             let serve = std::thread::spawn(move || {
                 let mut line = String::new();
                 BufReader::new(&there).read_line(&mut line).unwrap();
-                let _ = writeln!(&there, "{said}");
+                let _ = writeln!(&there, "{message}");
                 line
             });
             let armed = Armed { until, folders: [FolderId { dev: 1, ino: 2, born: 3 }].into() };

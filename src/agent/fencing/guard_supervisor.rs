@@ -60,7 +60,7 @@ impl Keeper {
     /// If the thread cannot be started.
     pub fn start(
         state_dir: &Path,
-        ours: ManagedServer,
+        server: ManagedServer,
         adopted: Option<Guard>,
         armed: Option<Timestamp>,
     ) -> std::io::Result<Self> {
@@ -70,7 +70,7 @@ impl Keeper {
         let order = Arc::new((Mutex::new(Order { number: 0, until: armed }), Condvar::new()));
         let work = Work {
             state_dir: state_dir.to_owned(),
-            managed: ours,
+            managed: server,
             outdated: adopted.as_ref().is_some_and(Guard::is_outdated),
             guard: adopted,
             waits,

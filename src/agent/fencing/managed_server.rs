@@ -47,8 +47,8 @@ pub struct Server {
 impl Server {
     /// The latch that keeps this server from restarting as a primary; `None` while it runs.
     pub(crate) fn latch(&self) -> Option<Latch> {
-        let Self { process, folder, path, system, .. } = self.clone();
-        (!process.still_runs()).then_some(Latch { path, directory: folder, system })
+        let Self { process, folder: directory, path, system, .. } = self.clone();
+        (!process.still_runs()).then_some(Latch { path, directory, system })
     }
 }
 
@@ -240,14 +240,14 @@ impl ManagedServer {
         let former = state_dir.join(format!("{}folders.json", kind.prefix));
         // Without this file, a server in a renamed data directory counts as a copy: it is reported
         // but not killed.
-        let folders = os::read_text(&former).ok().and_then(|t| serde_json::from_str(&t).ok());
+        let directories = os::read_text(&former).ok().and_then(|t| serde_json::from_str(&t).ok());
         let known = Known {
             saved: server.is_some(),
             server,
-            former: folders.unwrap_or_default(),
+            former: directories.unwrap_or_default(),
             ..Known::default()
         };
-        let ours = Self(
+        let managed = Self(
             Arc::new(Shared {
                 kind,
                 file: state_dir.join(format!("{}server.json", kind.prefix)),
@@ -259,8 +259,8 @@ impl ManagedServer {
             }),
             None,
         );
-        ours.folders();
-        Ok(ours)
+        managed.folders();
+        Ok(managed)
     }
 
     fn with<T>(&self, of: impl FnOnce(&mut Known) -> T) -> T {
@@ -286,29 +286,29 @@ impl ManagedServer {
     pub fn note(&self, pid: u32) -> std::io::Result<()> {
         let gone = || std::io::Error::other(format!("process {pid} has exited"));
         let process = Process::of(pid).ok_or_else(gone)?;
-        let folder = FolderId::of(&self.0.data_dir)?;
+        let directory = FolderId::of(&self.0.data_dir)?;
         let path = real(&self.0.data_dir);
         let system = system_identifier(&path).unwrap_or_default();
-        let server = Server { process, boot: boot_id(), folder, path, system };
+        let server = Server { process, boot: boot_id(), folder: directory, path, system };
         self.with(|known| {
             known.saved &= known.server.as_ref() == Some(&server);
             known.memory = known.memory.filter(|_| known.server.as_ref() == Some(&server));
-            (known.path, known.server) = (Some(folder), Some(server));
+            (known.path, known.server) = (Some(directory), Some(server));
         });
-        self.remember(folder)?;
+        self.remember(directory)?;
         self.save()
     }
 
-    fn remember(&self, folder: FolderId) -> std::io::Result<()> {
+    fn remember(&self, directory: FolderId) -> std::io::Result<()> {
         let system = system_identifier(&self.0.data_dir);
-        if folder.born == 0 || self.was_in(&folder, system) {
+        if directory.born == 0 || self.was_in(&directory, system) {
             return Ok(());
         }
         let (system, boot) = (system.unwrap_or_default(), boot_id());
         let volume = os::mounts::of(&self.0.data_dir).unwrap_or_default();
         let former = self.with(|known| {
-            known.former.retain(|former| former.folder != folder);
-            known.former.push(Former { folder, system, boot, volume });
+            known.former.retain(|former| former.folder != directory);
+            known.former.push(Former { folder: directory, system, boot, volume });
             let surplus = known.former.len().saturating_sub(FORMER_MAX);
             known.former.drain(..surplus);
             known.former.clone()
@@ -318,15 +318,15 @@ impl ManagedServer {
         os::write_durably(&self.0.former, &text)
     }
 
-    /// Whether this node's server ran in `folder`, under any name, with this system identifier. The
+    /// Whether this node's server ran in `directory`, under any name, with this system identifier. The
     /// identifier matters because an operator may have reused the directory for another database.
     /// Always false for another device, which may be a snapshot, and on a file system without
     /// creation times, where the inode may have been reused.
-    pub fn was_in(&self, folder: &FolderId, system: Option<u64>) -> bool {
+    pub fn was_in(&self, directory: &FolderId, system: Option<u64>) -> bool {
         let Some(system) = system.filter(|system| *system > 0) else { return false };
         let boot = boot_id();
-        let same = |f: &Former| (f.folder, f.system) == (*folder, system) && f.boot == boot;
-        folder.born > 0 && self.with(|known| known.former.iter().any(same))
+        let same = |f: &Former| (f.folder, f.system) == (*directory, system) && f.boot == boot;
+        directory.born > 0 && self.with(|known| known.former.iter().any(same))
     }
 
     /// The mount point that held the data directory when a server last ran, if the directory is now
@@ -375,8 +375,8 @@ impl ManagedServer {
         let path = self.0.data_dir.clone();
         match self.with(|known| (known.server.clone(), known.former.last().cloned())) {
             (Some(server), _) => server.latch(),
-            (None, Some(Former { folder, system, .. })) => {
-                Some(Latch { path, directory: folder, system })
+            (None, Some(Former { folder: directory, system, .. })) => {
+                Some(Latch { path, directory, system })
             }
             (None, None) => None,
         }
@@ -442,13 +442,13 @@ impl ManagedServer {
     /// stays clean. Blocks until none is left, or `until`.
     pub fn end_bystanders(&self, until: Timestamp) {
         let is_servers = |pid: &u32| os::processes::has_servers_name(*pid);
-        let mut said = false;
+        let mut message = false;
         while os::now() < until {
             let left = self.remaining();
             if left.is_empty() || left.iter().any(is_servers) || !self.attached().is_empty() {
                 return;
             }
-            if !std::mem::replace(&mut said, true) {
+            if !std::mem::replace(&mut message, true) {
                 tracing::info!(
                     ?left,
                     "killing non-server processes that remain in the data directory"
@@ -461,8 +461,8 @@ impl ManagedServer {
         }
     }
 
-    fn is_own_process(&self, pid: u32, folders: &Folders) -> bool {
-        works_in(pid, folders) || self.server().is_some_and(|s| descends(pid, s.process))
+    fn is_own_process(&self, pid: u32, directories: &Folders) -> bool {
+        works_in(pid, directories) || self.server().is_some_and(|s| descends(pid, s.process))
     }
 
     /// Kills all of this node's server processes: first by PID and working directory, then any that
@@ -477,8 +477,8 @@ impl ManagedServer {
         let (mut killed, _) = os::kill_all_in(&self.known_folders(), process, until);
         // Set the latch before the last scan, which kills any server started up to now.
         let mut latched = self.latch().is_some_and(Latch::set);
-        let folders = self.folders();
-        let (more, mut remaining) = os::kill_all_in(&folders, process, until);
+        let directories = self.folders();
+        let (more, mut remaining) = os::kill_all_in(&directories, process, until);
         killed += more;
         if more > 0 && !latched {
             latched = self.latch().is_some_and(|latch| latch.set_after_kill(until));
@@ -498,19 +498,19 @@ impl ManagedServer {
         let mut strangers: Vec<Listener>;
         let began = os::now();
         loop {
-            let (ours, others): (Vec<_>, Vec<_>) = self
+            let (managed, others): (Vec<_>, Vec<_>) = self
                 .listeners()
                 .into_iter()
-                .partition(|l| l.pid.is_some_and(|pid| self.is_own_process(pid, &folders)));
+                .partition(|l| l.pid.is_some_and(|pid| self.is_own_process(pid, &directories)));
             strangers = others;
             // The socket of an exiting process has no PID for a moment.
             let ends = |l: &Listener| l.pid.is_none() && l.may_be(self.0.kind.names);
             let ending = os::now().since(began) < ENDS_WITHIN && strangers.iter().any(ends);
-            if ours.is_empty() && !ending || os::now() >= until {
-                remaining.extend(ours.into_iter().filter_map(|l| l.pid));
+            if managed.is_empty() && !ending || os::now() >= until {
+                remaining.extend(managed.into_iter().filter_map(|l| l.pid));
                 break;
             }
-            for pid in ours.into_iter().filter_map(|l| l.pid) {
+            for pid in managed.into_iter().filter_map(|l| l.pid) {
                 os::signal(pid, rustix::process::Signal::KILL);
                 killed += 1;
             }
@@ -523,12 +523,12 @@ impl ManagedServer {
         }
         // Another program may use this port at another address. Only a possible PostgreSQL could be
         // this node's server, unrecognised.
-        if let Some(stranger) = strangers.iter().find(|s| s.may_be(self.0.kind.names)) {
-            return Err(format!("{stranger}: not managed by this agent; it was not killed"));
+        if let Some(foreign) = strangers.iter().find(|s| s.may_be(self.0.kind.names)) {
+            return Err(format!("{foreign}: not managed by this agent; it was not killed"));
         }
-        let looked = self.words(server.as_ref(), &folders, latched);
+        let checked = self.words(server.as_ref(), &directories, latched);
         self.forget();
-        Ok(Stopped { killed, looked })
+        Ok(Stopped { killed, looked: checked })
     }
 
     /// Evidence that no process of the server remains and no PostgreSQL listens in its place;
@@ -538,20 +538,20 @@ impl ManagedServer {
         let quiet = self.remaining().is_empty()
             && !self.listeners().iter().any(|l| l.may_be(self.0.kind.names));
         quiet.then(|| {
-            let looked = self.words(self.server().as_ref(), &self.known_folders(), latched);
+            let checked = self.words(self.server().as_ref(), &self.known_folders(), latched);
             self.forget();
-            Stopped { killed: 0, looked }
+            Stopped { killed: 0, looked: checked }
         })
     }
 
-    fn words(&self, server: Option<&Server>, folders: &Folders, latched: bool) -> String {
+    fn words(&self, server: Option<&Server>, directories: &Folders, latched: bool) -> String {
         let next = if latched { "; its next start will be as a standby" } else { "" };
-        let folders: Vec<String> = folders.iter().map(ToString::to_string).collect();
+        let directories: Vec<String> = directories.iter().map(ToString::to_string).collect();
         let process =
             server.map_or_else(String::new, |s| format!("process {} gone; ", s.process.pid));
         format!(
             "{process}no process in directory {}; no {} listens on port {} or {}{next}",
-            if folders.is_empty() { "(none)".to_owned() } else { folders.join(", ") },
+            if directories.is_empty() { "(none)".to_owned() } else { directories.join(", ") },
             self.0.kind.product,
             self.0.port,
             self.0.socket.display()
@@ -584,9 +584,9 @@ mod tests {
             std::fs::write(data.join("global/pg_control"), [7; 8]).unwrap();
             let mut sleep = std::process::Command::new("sleep");
             let mut server = sleep.arg("60").current_dir(&data).spawn().unwrap();
-            let ours = ManagedServer::open(top.path(), &data, top.path(), 1).unwrap();
-            ours.note(server.id()).unwrap();
-            assert!(ours.is_gone().is_none() && !data.join(STANDBY_SIGNAL).exists(), "it runs");
+            let managed = ManagedServer::open(top.path(), &data, top.path(), 1).unwrap();
+            managed.note(server.id()).unwrap();
+            assert!(managed.is_gone().is_none() && !data.join(STANDBY_SIGNAL).exists(), "it runs");
             if how == "replaced" {
                 std::fs::rename(&data, top.path().join("moved")).unwrap();
                 std::fs::create_dir(&data).unwrap();
@@ -594,15 +594,15 @@ mod tests {
             match how {
                 "emptied" => std::fs::remove_dir_all(data.join("global")).unwrap(),
                 // Only on file systems that report creation times.
-                "forgotten" if FolderId::of(&data).unwrap().born > 0 => ours.forget(),
+                "forgotten" if FolderId::of(&data).unwrap().born > 0 => managed.forget(),
                 _ => {}
             }
             let stopped = if how == "ended by itself" {
                 server.kill().unwrap();
                 server.wait().unwrap();
-                ours.is_gone().unwrap()
+                managed.is_gone().unwrap()
             } else {
-                ours.kill(os::now() + Span::secs(10)).unwrap()
+                managed.kill(os::now() + Span::secs(10)).unwrap()
             };
             server.wait().unwrap();
             let latched = (data.join(STANDBY_SIGNAL).exists(), stopped.looked.contains("standby"));

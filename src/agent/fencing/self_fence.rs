@@ -21,15 +21,15 @@ impl Fence {
     ///
     /// # Errors
     /// If no thread or file descriptor is available.
-    pub fn start(ours: ManagedServer) -> std::io::Result<Self> {
+    pub fn start(managed: ManagedServer) -> std::io::Result<Self> {
         let fence = Self(Arc::new(Deadline::new()?));
         let deadline = Arc::clone(&fence.0);
         std::thread::Builder::new().name("self-fence".into()).spawn(move || {
             loop {
                 let (at, ()) = deadline.passed(|| ());
-                let server = ours.server().map(|s| s.process);
+                let server = managed.server().map(|s| s.process);
                 let until = os::now() + KILL_MAX;
-                let (killed, remaining) = os::kill_all_in(&ours.known_folders(), server, until);
+                let (killed, remaining) = os::kill_all_in(&managed.known_folders(), server, until);
                 let late = os::now().since(at);
                 tracing::error!(
                     killed,
@@ -66,10 +66,10 @@ mod tests {
         std::fs::create_dir(&state).unwrap();
         std::fs::create_dir(&data).unwrap();
         let mut child = Command::new("sleep").arg("60").current_dir(&data).spawn().unwrap();
-        let ours = ManagedServer::open(&state, &data, top.path(), 1).unwrap();
-        ours.note(child.id()).unwrap();
+        let server = ManagedServer::open(&state, &data, top.path(), 1).unwrap();
+        server.note(child.id()).unwrap();
         std::fs::remove_dir(&data).unwrap();
-        let fence = Fence::start(ours).unwrap();
+        let fence = Fence::start(server).unwrap();
         let began = os::now();
         fence.arm(began + Span::millis(150));
         fence.arm(began + Span::millis(300));

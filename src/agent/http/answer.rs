@@ -310,8 +310,8 @@ mod tests {
             (code(node, "/replica", now), code(node, "/replica?lag=1GB", now))
         };
         assert_eq!(lag(&standby(), NOW), (200, 200));
-        let unheard = RouterFacts { ahead: None, ..standby() };
-        assert_eq!(lag(&unheard, NOW), (200, 503));
+        let unreported = RouterFacts { ahead: None, ..standby() };
+        assert_eq!(lag(&unreported, NOW), (200, 503));
         let parted = RouterFacts { replayed: at(2, 1_000), ..standby() };
         assert_eq!(lag(&parted, NOW), (200, 503), "another history has other numbers");
         let heard_long_ago = RouterFacts { looked: NOW + Span::secs(11), ..standby() };

@@ -169,23 +169,23 @@ impl Attempt {
 }
 
 impl Machine {
-    pub(super) fn advance_attempt(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn advance_attempt(&mut self, now: Timestamp, output: &mut Output) {
         let Some(attempt) = &self.attempt else { return };
         if let Some(why) = self.attempt_obsolete_reason(attempt) {
-            self.abandon(&why, turn);
+            self.abandon(&why, output);
             return;
         }
         if now >= attempt.until {
             let why = format!("timed out; last status: {}", attempt.words());
-            self.abandon(&why, turn);
+            self.abandon(&why, output);
             return;
         }
         match &attempt.stage {
             // This node could not save its own grant, so it waits without using up epochs.
             Stage::Asking { .. } if !self.saves => self.ask_later(now),
-            Stage::Asking { .. } => self.advance_asking(now, turn),
-            Stage::Claiming { .. } => self.advance_claiming(now, turn),
-            Stage::Fetching(_) => self.advance_fetching(now, turn),
+            Stage::Asking { .. } => self.advance_asking(now, output),
+            Stage::Claiming { .. } => self.advance_claiming(now, output),
+            Stage::Fetching(_) => self.advance_fetching(now, output),
         }
     }
 
@@ -223,7 +223,7 @@ impl Machine {
         &mut self,
         now: Timestamp,
         renew: &crate::lease::Renew,
-        turn: &mut Output,
+        output: &mut Output,
     ) {
         let Some(attempt) = self.attempt.as_mut().filter(|a| a.is_waiting()) else { return };
         let void = attempt.plan().is_some_and(|(plan, _)| {
@@ -236,7 +236,7 @@ impl Machine {
         }
         let since = *attempt.contradicted.get_or_insert(now);
         if now.since(since) >= self.setup.terms.duration {
-            self.abandon("the former primary is renewing its lease: no failover is needed", turn);
+            self.abandon("the former primary is renewing its lease: no failover is needed", output);
         }
     }
 
@@ -254,7 +254,7 @@ impl Machine {
         }
     }
 
-    fn advance_asking(&mut self, now: Timestamp, turn: &mut Output) {
+    fn advance_asking(&mut self, now: Timestamp, output: &mut Output) {
         let Some(voters) = self.voter.record().voters.clone() else { return };
         let local = self.local();
         let incumbent = self.is_incumbent();
@@ -277,7 +277,7 @@ impl Machine {
         // this node's own claim says nothing about other nodes' claims.
         let of_another = self.voter.record().holder.as_ref() != Some(&self.setup.me);
         if released && of_another && matches!(attempt.reason, Reason::Armed { .. }) {
-            self.claim(now, turn);
+            self.claim(now, output);
             return;
         }
         let due = now >= *next;
@@ -285,7 +285,7 @@ impl Machine {
             let answers = answers.clone();
             let Some(why) = self.refused_often(&answers).filter(|_| self.is_unplanned_attempt())
             else {
-                self.claim(now, turn);
+                self.claim(now, output);
                 return;
             };
             if let Some(attempt) = &mut self.attempt {
@@ -303,10 +303,10 @@ impl Machine {
         let request = self.request(&voters, self.attempt.as_ref().map_or(Epoch(0), |a| a.highest));
         let own = self.voter.ask(now, &request, local);
         self.answered(own);
-        self.broadcast(&PeerMessage::Ask(request), turn);
+        self.broadcast(&PeerMessage::Ask(request), output);
     }
 
-    fn claim(&mut self, now: Timestamp, turn: &mut Output) {
+    fn claim(&mut self, now: Timestamp, output: &mut Output) {
         let Some(voters) = self.voter.record().voters.clone() else { return };
         let Some(attempt) = &self.attempt else { return };
         let climbs = attempt.reason == Reason::Climb;
@@ -315,9 +315,9 @@ impl Machine {
         if !climbs {
             // Save the claim first, so that it is released even if this process dies.
             let record = self.voter.begin_claim(request.epoch);
-            Self::persist(turn, Some(record));
+            Self::persist(output, Some(record));
         }
-        turn.effects.push(Effect::Note(format!("claiming epoch {}", request.epoch)));
+        output.effects.push(Effect::Note(format!("claiming epoch {}", request.epoch)));
         let has_data = self.resource.has_data && self.data_fault().is_none();
         let claim =
             Box::new(Claim::new(request, voters, now, has_data).of_database(self.setup.database));
@@ -327,13 +327,13 @@ impl Machine {
             attempt.stage = Stage::Claiming { claim, passed, resend: now, until };
         }
         if !climbs {
-            self.cut(turn);
+            self.cut(output);
         }
-        turn.effects.push(Effect::Report);
-        self.advance_claiming(now, turn);
+        output.effects.push(Effect::Report);
+        self.advance_claiming(now, output);
     }
 
-    fn advance_claiming(&mut self, now: Timestamp, turn: &mut Output) {
+    fn advance_claiming(&mut self, now: Timestamp, output: &mut Output) {
         let local = self.local();
         let Some(Attempt {
             stage: Stage::Claiming { claim, passed, resend, until },
@@ -354,7 +354,7 @@ impl Machine {
             let certain = climbs_now || matches!(local.cut, crate::lease::Cut::At(_));
             if !granted.contains(&self.setup.me.node) && certain {
                 let own = self.voter.claim(now, &request, local);
-                Self::persist(turn, own.persist);
+                Self::persist(output, own.persist);
                 match own.reply {
                     Ok(mut grant) => {
                         grant.said.restarted = self.resource.restarted;
@@ -369,12 +369,14 @@ impl Machine {
                 .iter()
                 .filter(|n| **n != self.setup.me.node && !granted.contains(*n))
             {
-                turn.effects.push(Effect::Send(peer.clone(), PeerMessage::Claim(request.clone())));
+                output
+                    .effects
+                    .push(Effect::Send(peer.clone(), PeerMessage::Claim(request.clone())));
             }
         }
         let left = claim.voters().members.iter().filter(|m| !passed.contains(&m.node)).count();
         if left < claim.voters().majority() && *reason != Reason::Climb {
-            return self.claim_above(now, turn);
+            return self.claim_above(now, output);
         }
         // All positions are compared with the one in the candidate's own grant.
         let own_granted = claim.granted_by().any(|m| *m == self.setup.me);
@@ -405,7 +407,7 @@ impl Machine {
                     || now.since(claim.sent()) >= patience
                 {
                     let claim = claim.clone();
-                    self.won(now, claim, win, turn);
+                    self.won(now, claim, win, output);
                     return;
                 }
             }
@@ -417,41 +419,42 @@ impl Machine {
             self.unanswered = if few { self.unanswered.saturating_add(1) } else { 0 };
             *highest = (*highest).max(claim.request().epoch);
             let text = format!("epoch {} was not won: {why}", claim.request().epoch);
-            let account = claim.account().clone();
+            let assessment = claim.account().clone();
             if !few && self.is_unplanned_attempt() {
-                self.note_refusal(&account, &text);
+                self.note_refusal(&assessment, &text);
             }
-            self.abandon(&text, turn);
+            self.abandon(&text, output);
         }
     }
 
     /// Releases an epoch that cannot be won or used, and tries a higher one.
-    fn claim_above(&mut self, now: Timestamp, turn: &mut Output) {
+    fn claim_above(&mut self, now: Timestamp, output: &mut Output) {
         let Some(attempt) = &mut self.attempt else { return };
         let Stage::Claiming { claim, .. } = &attempt.stage else { return };
         let epoch = claim.request().epoch;
         attempt.highest = attempt.highest.max(epoch);
         attempt.stage = Stage::Asking { next: now, answers: BTreeMap::new() };
-        turn.effects
+        output
+            .effects
             .push(Effect::Note(format!("epoch {epoch} is already used: claiming a higher one")));
-        self.release(epoch, None, false, turn);
+        self.release(epoch, None, false, output);
     }
 
     /// Handles a claim that a majority granted, with the former primary fenced. The win is made
     /// durable before anything depends on it.
-    pub(super) fn won(&mut self, now: Timestamp, claim: Box<Claim>, win: Win, turn: &mut Output) {
+    pub(super) fn won(&mut self, now: Timestamp, claim: Box<Claim>, win: Win, output: &mut Output) {
         self.unanswered = 0;
         let epoch = claim.request().epoch;
         // A node that was just promoted manually reports its timeline number in its grant.
-        let taken = claim.account().said().values().map(|said| said.taken).max();
+        let taken = claim.account().said().values().map(|message| message.taken).max();
         if let Some(taken) = taken.filter(|taken| *taken >= epoch)
             && self.attempt.as_ref().is_some_and(|a| a.reason != Reason::Climb)
         {
-            self.note_taken(taken, turn);
-            return self.claim_above(now, turn);
+            self.note_taken(taken, output);
+            return self.claim_above(now, output);
         }
         if self.claim_lacks_warning(&claim) {
-            return self.claim_above(now, turn);
+            return self.claim_above(now, output);
         }
         let climb = self.attempt.as_ref().is_some_and(|a| a.reason == Reason::Climb);
         if let Some(Attempt { reason: Reason::Armed { plan, .. }, .. }) = &self.attempt {
@@ -462,7 +465,7 @@ impl Machine {
                     win.last_fence.words(),
                     plan.least_fence.words()
                 );
-                return self.refuse(&why, &claim, win, turn);
+                return self.refuse(&why, &claim, win, output);
             }
             if !loss_fine {
                 let why = format!(
@@ -470,7 +473,7 @@ impl Machine {
                     win.loss.short(),
                     plan.max_loss_bytes
                 );
-                return self.refuse(&why, &claim, win, turn);
+                return self.refuse(&why, &claim, win, output);
             }
         }
         if let LeaseState::Holding { holder, .. } = &self.lease_state
@@ -481,7 +484,7 @@ impl Machine {
             // A correct lease rules this out. Commits acknowledged there would be missing here.
             let (held, other) = (holder.epoch(), other.node);
             let why = format!("{other} may have been primary in the meantime");
-            return self.end(held, &why, turn);
+            return self.end(held, &why, output);
         }
         if self.is_unplanned_attempt()
             && !loses_nothing(self.voter.record(), &claim, &win)
@@ -495,27 +498,27 @@ impl Machine {
                 win.loss.reason()
             );
             self.note_refusal(claim.account(), &why);
-            return self.abandon(&why, turn);
+            return self.abandon(&why, output);
         }
         // Earlier failures no longer matter.
         self.complaint.clear();
-        turn.effects.push(Effect::Note(format!(
+        output.effects.push(Effect::Note(format!(
             "won epoch {epoch}; fence: {}; loss: {}",
             win.fence_words(),
             win.loss
         )));
         let holder = self.new_holder(&claim);
         if let Some((from, target)) = win.fetch.clone().filter(|_| !climb) {
-            self.fetch(now, (from, target), claim, win, holder, turn);
+            self.fetch(now, (from, target), claim, win, holder, output);
             return;
         }
-        self.become_primary(now, &claim, &win, holder, turn);
+        self.become_primary(now, &claim, &win, holder, output);
     }
 
     /// Abandons a won epoch, and reports the data loss and the voters that it was assessed from.
-    fn refuse(&mut self, why: &str, claim: &Claim, win: Win, turn: &mut Output) {
+    fn refuse(&mut self, why: &str, claim: &Claim, win: Win, output: &mut Output) {
         let granted = claim.granted_by().map(|m| m.node.clone()).collect();
-        self.abandon(&format!("{why}: {}", win.loss.reason()), turn);
+        self.abandon(&format!("{why}: {}", win.loss.reason()), output);
         if let Some(armed) = &mut self.last_armed {
             (armed.fence, armed.loss, armed.granted) = (Some(win.fence), Some(win.loss), granted);
         }
@@ -540,21 +543,21 @@ impl Machine {
         claim: &Claim,
         win: &Win,
         mut holder: Holder,
-        turn: &mut Output,
+        output: &mut Output,
     ) {
         let request = claim.request();
         let climb = self.attempt.as_ref().is_some_and(|a| a.reason == Reason::Climb);
         // Must be durable before the database may write: from now on the epoch may contain writes.
-        let said = self.voter.mark_won(request.epoch, !climb);
-        Self::persist(turn, said.persist);
+        let message = self.voter.mark_won(request.epoch, !climb);
+        Self::persist(output, message.persist);
         let sync = request.sync.sets.last().cloned().unwrap_or_default();
         if let LeaseState::Holding { holder: before, .. } = &self.lease_state
             && climb
         {
             // An epoch bump keeps the same database, so its durability warning still applies.
             holder.goes_on(before);
-        } else if let Some(doubt) = self.resumed_durability_warning() {
-            holder.keep_doubt(doubt);
+        } else if let Some(warning) = self.resumed_durability_warning() {
+            holder.keep_doubt(warning);
         }
         holder.foresaw(&request.doubt);
         if !climb && let Some(why) = unconfirmed(claim) {
@@ -582,9 +585,9 @@ impl Machine {
         }
         self.attempt = None;
         // The guard gets its deadline before the database may write.
-        self.begin_holding(now, holder, promoted, turn);
-        self.set_goal(Goal::Primary { epoch: request.epoch, sync }, turn);
-        self.advance_lease(now, turn);
+        self.begin_holding(now, holder, promoted, output);
+        self.set_goal(Goal::Primary { epoch: request.epoch, sync }, output);
+        self.advance_lease(now, output);
     }
 
     /// The durability warning of this node's last term as primary. It still applies after resuming,
@@ -598,10 +601,10 @@ impl Machine {
 
     /// Abandons the attempt. A claimed epoch is released durably and the release is broadcast, so
     /// that no node waits for it.
-    pub(super) fn abandon(&mut self, why: &str, turn: &mut Output) {
+    pub(super) fn abandon(&mut self, why: &str, output: &mut Output) {
         let Some(attempt) = self.attempt.take() else { return };
         self.complaint = format!("gave up: {why}");
-        turn.effects.push(Effect::Note(self.complaint.clone()));
+        output.effects.push(Effect::Note(self.complaint.clone()));
         if let Some((_, digest)) = attempt.plan() {
             let stage = ArmedStage::Abandoned;
             self.last_armed = Some(ArmedFacts {
@@ -624,13 +627,13 @@ impl Machine {
             // begun.
         } else if let Some(epoch) = claimed {
             // Release it even if this node did not vote for it: others may have granted it.
-            self.cut(turn);
-            self.release(epoch, None, false, turn);
+            self.cut(output);
+            self.release(epoch, None, false, output);
         }
         if matches!(attempt.reason, Reason::Reclaim | Reason::Found) {
             self.found_reclaim = Some(self.now + self.setup.reclaim_after);
         }
-        turn.effects.push(Effect::Report);
+        output.effects.push(Effect::Report);
     }
 
     pub(super) fn answered(&mut self, answer: Answer) {
@@ -644,7 +647,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn granted(&mut self, grant: Grant, turn: &mut Output) {
+    pub(super) fn granted(&mut self, grant: Grant, output: &mut Output) {
         let asked = match self.attempt.as_ref().map(|a| &a.stage) {
             // A grant for an earlier claim may have been in flight long before this claim was sent.
             Some(Stage::Claiming { claim, .. }) if grant.epoch == claim.request().epoch => {
@@ -656,8 +659,8 @@ impl Machine {
             return;
         }
         // Learn which nodes were primary after this one.
-        let said = self.voter.learn(&grant.said.history);
-        Self::persist(turn, said.persist);
+        let message = self.voter.learn(&grant.said.history);
+        Self::persist(output, message.persist);
         if let Some(Attempt { stage: Stage::Claiming { claim, .. }, .. }) = &mut self.attempt {
             claim.grant(grant);
         }

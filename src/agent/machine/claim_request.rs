@@ -11,8 +11,8 @@ impl Machine {
         let record = self.voter.record();
         let timeline = self.resource.position.map_or(0, |p| u64::from(p.timeline));
         let floor = voters.override_floor().unwrap_or_default();
-        let heard = record.history.last().map_or(Epoch(0), |e| e.epoch);
-        let used = record.epoch.max(highest).max(floor).max(record.given_back()).max(heard);
+        let reported = record.history.last().map_or(Epoch(0), |e| e.epoch);
+        let used = record.epoch.max(highest).max(floor).max(record.given_back()).max(reported);
         let used = used.max(record.taken);
         let epoch = Epoch(used.0.max(timeline) + 1);
         let (plan, approvals) = match self.attempt.as_ref().map(|a| &a.reason) {
@@ -50,10 +50,10 @@ impl Machine {
     /// Whether a durability warning now applies that the claim did not include, because the server
     /// had not been checked yet.
     pub(super) fn claim_lacks_warning(&self, claim: &Claim) -> bool {
-        let (said, found) = (&claim.request().doubt, self.claimed_durability_warning());
-        found.why.is_some() && said.why.is_none()
-            || found.own_log && !said.own_log
-            || found.excluded.iter().any(|whose| !said.excluded.contains(whose))
+        let (message, found) = (&claim.request().doubt, self.claimed_durability_warning());
+        found.why.is_some() && message.why.is_none()
+            || found.own_log && !message.own_log
+            || found.excluded.iter().any(|whose| !message.excluded.contains(whose))
     }
 
     /// The synchronous sets of the claimed epoch. An epoch bump keeps the current stage. If k has

@@ -17,13 +17,13 @@ impl Machine {
         authority: Result<(), String>,
     ) -> (Output, Result<(), String>) {
         let mut outcome = Ok(());
-        let turn = self.process(now, |machine, turn| {
-            outcome = machine.execute_command(now, order, authority, turn);
+        let output = self.process(now, |machine, output| {
+            outcome = machine.execute_command(now, order, authority, output);
             if let Err(why) = &outcome {
-                turn.effects.push(Effect::Note(format!("refused a command: {why}")));
+                output.effects.push(Effect::Note(format!("refused a command: {why}")));
             }
         });
-        (turn, outcome)
+        (output, outcome)
     }
 
     fn execute_command(
@@ -31,7 +31,7 @@ impl Machine {
         now: Timestamp,
         order: Order,
         authority: Result<(), String>,
-        turn: &mut Output,
+        output: &mut Output,
     ) -> Result<(), String> {
         match order {
             Order::Arm { plan, approvals } => {
@@ -61,13 +61,13 @@ impl Machine {
                 if let Some(fault) = self.data_fault() {
                     return Err(fault.to_string());
                 }
-                turn.effects.push(Effect::Note(format!("prepared for plan {}", digest.short())));
+                output.effects.push(Effect::Note(format!("prepared for plan {}", digest.short())));
                 if matches!(self.goal, Goal::Stopped(_)) || plan.kind == PlanKind::Resume {
-                    self.cut(turn);
+                    self.cut(output);
                 }
                 self.attempt =
                     Some(Attempt::new(now, Reason::Armed { plan, digest, approvals }, Epoch(0)));
-                turn.effects.push(Effect::Report);
+                output.effects.push(Effect::Report);
                 Ok(())
             }
             Order::Demote { plan, .. } => {
@@ -97,7 +97,7 @@ impl Machine {
                 }
                 *stopping = Some((digest, now + PLANNED_STOP_MAX));
                 let record = self.voter.begin_hand_over(plan.epoch);
-                Self::persist(turn, Some(record));
+                Self::persist(output, Some(record));
                 self.attempt = None;
                 let goal =
                     if self.setup.database.demotes_in_place || self.setup.database.has_companion {
@@ -107,8 +107,8 @@ impl Machine {
                     };
                 // Only a failure from now on cancels the hand-over.
                 self.resource.failure.clear();
-                self.set_goal(goal, turn);
-                turn.effects.push(Effect::Report);
+                self.set_goal(goal, output);
+                output.effects.push(Effect::Report);
                 Ok(())
             }
             // The runtime passes these on to the routes.
@@ -123,7 +123,7 @@ impl Machine {
                     .as_ref()
                     .is_some_and(|a| a.is_waiting() && a.plan().is_some_and(|(_, d)| *d == plan));
                 if waits {
-                    self.abandon("cancelled by the control plane", turn);
+                    self.abandon("cancelled by the control plane", output);
                 }
                 Ok(())
             }
@@ -133,19 +133,19 @@ impl Machine {
             }
             Order::Override { order, .. } => {
                 authority?;
-                self.remove_attested(now, &order, turn)
+                self.remove_attested(now, &order, output)
             }
             Order::CommitAlone { order, .. } => {
                 authority?;
-                self.commit_alone(now, &order, turn)
+                self.commit_alone(now, &order, output)
             }
             Order::History { order, .. } => {
                 authority?;
-                self.take_history(now, &order, turn)
+                self.take_history(now, &order, output)
             }
             Order::Shift { plan, .. } => {
                 authority?;
-                self.take_shares(&plan, turn)
+                self.take_shares(&plan, output)
             }
             Order::Restart => {
                 if !matches!(self.lease_state, LeaseState::None) {
@@ -157,21 +157,21 @@ impl Machine {
                 if !matches!(self.goal, Goal::Standby { upstream: Some(_), .. }) {
                     return Err("this node is not a standby with an upstream".into());
                 }
-                turn.effects.push(Effect::Restart);
+                output.effects.push(Effect::Restart);
                 Ok(())
             }
             Order::Checkpoint => {
                 if self.lease_state.held(now).is_none() {
                     return Err("this node is not the primary".into());
                 }
-                turn.effects.push(Effect::Checkpoint);
+                output.effects.push(Effect::Checkpoint);
                 Ok(())
             }
             Order::Prove => {
                 if self.lease_state.held(now).is_none() && self.serves().is_none() {
                     return Err("this node does not accept writes".into());
                 }
-                turn.effects.push(Effect::Prove);
+                output.effects.push(Effect::Prove);
                 Ok(())
             }
         }

@@ -52,7 +52,7 @@ impl Machine {
 
     /// Updates the high-water mark. A rebuild resets it, a winner's timeline is accepted once it is
     /// received from the winner itself, and the position follows the flushed WAL.
-    pub(super) fn note_data(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn note_data(&mut self, now: Timestamp, output: &mut Output) {
         let found = &self.resource.data;
         let mut mark = self.voter.record().data.clone();
         let mut due = false;
@@ -96,24 +96,24 @@ impl Machine {
         if due && mark != self.voter.record().data {
             (self.marked_at, self.marking) = (now, true);
             let record = self.voter.note_data(mark);
-            Self::persist(turn, Some(record));
+            Self::persist(output, Some(record));
         }
         if let Some(
             DataFault::Stray { timeline } | DataFault::ForeignLine { found: timeline, .. },
         ) = self.data_fault()
         {
-            self.note_taken(Epoch(timeline.into()), turn);
+            self.note_taken(Epoch(timeline.into()), output);
         }
     }
 
     /// Reserves the number of a timeline that was opened manually, so that no epoch uses it. Files
     /// archived under that number would permanently block the winner's own.
-    pub(super) fn note_taken(&mut self, number: Epoch, turn: &mut Output) {
+    pub(super) fn note_taken(&mut self, number: Epoch, output: &mut Output) {
         // A promotion takes the next free number, so a much higher one did not come from a
         // promotion.
         let near = number.0 <= self.voter.record().epoch.0 + TAKEN_MAX;
         if near && let Some(record) = self.voter.note_taken(number) {
-            Self::persist(turn, Some(record));
+            Self::persist(output, Some(record));
         }
     }
 
@@ -123,7 +123,7 @@ impl Machine {
         &mut self,
         now: Timestamp,
         order: &HistoryOrder,
-        turn: &mut Output,
+        output: &mut Output,
     ) -> Result<(), String> {
         if order.cluster != self.setup.cluster {
             return Err(format!("the command is for cluster {}", order.cluster));
@@ -157,9 +157,9 @@ impl Machine {
             ..DataMark::default()
         };
         let record = self.voter.take_history(mark, order.over);
-        Self::persist(turn, Some(record));
-        turn.effects.push(Effect::Note(format!("HISTORY: {}", order.words())));
-        turn.effects.push(Effect::Report);
+        Self::persist(output, Some(record));
+        output.effects.push(Effect::Note(format!("HISTORY: {}", order.words())));
+        output.effects.push(Effect::Report);
         Ok(())
     }
 
@@ -172,9 +172,9 @@ impl Machine {
     }
 
     /// Increments the write count in a record that is about to be saved.
-    pub(super) fn count_write(&mut self, turn: &mut Output) {
-        if turn.persist.is_some() {
-            turn.persist = Some(self.voter.count_write());
+    pub(super) fn count_write(&mut self, output: &mut Output) {
+        if output.persist.is_some() {
+            output.persist = Some(self.voter.count_write());
         }
     }
 
@@ -212,24 +212,24 @@ impl Machine {
         peer: &Member,
         writes: u64,
         known: &[(Member, u64)],
-        turn: &mut Output,
+        output: &mut Output,
     ) {
         if !self.restored.contains(peer) && self.voter.know_writes(peer, writes) {
             self.learned.insert(peer.clone(), self.now);
         }
         let own = self.voter.record().writes;
-        let said = known.iter().find(|(m, _)| *m == self.setup.me).map_or(0, |(_, n)| *n);
-        if said > own
+        let message = known.iter().find(|(m, _)| *m == self.setup.me).map_or(0, |(_, n)| *n);
+        if message > own
             && matches!(self.lease_state, LeaseState::None)
             && !planted(Bug::RestoredCounts)
         {
             let why = format!(
-                "{} saw {said} writes to this node's store, but the store has {own}: it was \
+                "{} saw {message} writes to this node's store, but the store has {own}: it was \
                  restored from an older copy. This node votes again once it is readmitted",
                 peer.node
             );
             self.complaint.clone_from(&why);
-            turn.effects.push(Effect::Renounce(why));
+            output.effects.push(Effect::Renounce(why));
         }
     }
 }

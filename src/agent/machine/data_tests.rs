@@ -94,15 +94,15 @@ fn the_high_water_mark_is_durable_within_a_second_and_a_rebuild_resets_it() {
     let mut resource = machine.resource.clone();
     resource.position = Some(place(80_000));
     resource.data.flushed = Some(place(70_000));
-    let turn = machine.observed(at(1_200), resource.clone());
-    let written = turn.persist.expect("the mark moved");
+    let output = machine.observed(at(1_200), resource.clone());
+    let written = output.persist.expect("the mark moved");
     assert_eq!(written.data.high, Some(place(70_000)));
     // After a clone, the node has the primary's data.
     resource.data.rebuilt += 1;
     resource.data.flushed = None;
     resource.position = Some(place(60_000));
-    let turn = machine.observed(at(1_300), resource);
-    assert_eq!(turn.persist.expect("it is another now").data.high, None);
+    let output = machine.observed(at(1_300), resource);
+    assert_eq!(output.persist.expect("it is another now").data.high, None);
     assert_eq!(machine.data_fault(), None);
 }
 
@@ -143,15 +143,15 @@ fn a_timeline_that_its_winner_announced_to_a_peer_is_proved() {
         promoted: false,
         doubt: Doubt::default(),
     };
-    let heard = |won, line| match hello("n3", 1, &[]) {
-        PeerReply::Hello(said) => PeerReply::Hello(Hello { won: Some(won), line, ..said }),
+    let reported = |won, line| match hello("n3", 1, &[]) {
+        PeerReply::Hello(message) => PeerReply::Hello(Hello { won: Some(won), line, ..message }),
         other => other,
     };
-    let _ = machine.reply(at(3), &member("n3").node, heard(may_be_won.clone(), None));
+    let _ = machine.reply(at(3), &member("n3").node, reported(may_be_won.clone(), None));
     assert!(machine.vote_facts(at(3)).unproved_line, "no peer reports its winner");
-    let said = EpochSync { promoted: true, ..may_be_won };
-    let turn = machine.reply(at(4), &member("n3").node, heard(said, Some(line.clone())));
-    assert_eq!(turn.persist.expect("durable").data.line, Some(line));
+    let message = EpochSync { promoted: true, ..may_be_won };
+    let output = machine.reply(at(4), &member("n3").node, reported(message, Some(line.clone())));
+    assert_eq!(output.persist.expect("durable").data.line, Some(line));
     assert!(!machine.vote_facts(at(3)).unproved_line);
     assert_eq!(machine.data_fault(), None);
 }
@@ -165,21 +165,21 @@ fn no_epoch_uses_the_number_of_a_manually_created_timeline() {
     let left = vec![(1, Lsn(1_000)), (2, Lsn(55_000))];
     resource.data.line = Some(TimelineHistory { timeline: 3, left });
     resource.data.stray = true;
-    let turn = found.observed(at(2), resource);
-    assert_eq!(turn.persist.expect("durable").taken, Epoch(3));
+    let output = found.observed(at(2), resource);
+    assert_eq!(output.persist.expect("durable").taken, Epoch(3));
     let next = |machine: &Machine| {
         let voters = machine.record().voters.clone().unwrap();
         machine.request(&voters, Epoch(0)).epoch
     };
     let mut other = standby(7, 60_000);
     assert_eq!((next(&found), next(&other)), (Epoch(4), Epoch(3)));
-    let heard = |taken| match hello("n3", 1, &[]) {
-        PeerReply::Hello(said) => PeerReply::Hello(Hello { taken: Epoch(taken), ..said }),
+    let reported = |taken| match hello("n3", 1, &[]) {
+        PeerReply::Hello(message) => PeerReply::Hello(Hello { taken: Epoch(taken), ..message }),
         other => other,
     };
-    let _ = other.reply(at(3), &member("n3").node, heard(3));
+    let _ = other.reply(at(3), &member("n3").node, reported(3));
     assert_eq!(next(&other), Epoch(4), "whoever hears of it");
-    let _ = other.reply(at(4), &member("n3").node, heard(4_000_000_000));
+    let _ = other.reply(at(4), &member("n3").node, reported(4_000_000_000));
     assert_eq!(next(&other), Epoch(4), "no promotion takes such a number");
 }
 
@@ -198,10 +198,10 @@ fn a_peer_whose_store_went_backwards_does_not_count() {
 fn a_restored_node_learns_it_from_its_peers_and_becomes_a_non_member() {
     let mut machine = standby(7, 50_000);
     let own = machine.record().writes;
-    let turn = machine.reply(at(2), &member("n3").node, hello("n3", 4, &[("n2", own)]));
-    assert!(!turn.effects.iter().any(|e| matches!(e, Effect::Renounce(_))));
-    let turn = machine.reply(at(3), &member("n3").node, hello("n3", 4, &[("n2", own + 30)]));
-    assert!(turn.effects.iter().any(|e| matches!(e, Effect::Renounce(_))), "{turn:?}");
+    let output = machine.reply(at(2), &member("n3").node, hello("n3", 4, &[("n2", own)]));
+    assert!(!output.effects.iter().any(|e| matches!(e, Effect::Renounce(_))));
+    let output = machine.reply(at(3), &member("n3").node, hello("n3", 4, &[("n2", own + 30)]));
+    assert!(output.effects.iter().any(|e| matches!(e, Effect::Renounce(_))), "{output:?}");
 }
 
 #[test]
@@ -229,8 +229,8 @@ fn a_bootstrap_node_retries_after_a_failed_first_claim() {
         process: 0,
     };
     let given_up = VoterRecord { history: vec![entry], released: vec![notice], ..record("n1") };
-    let founder = super::Setup { founder: true, ..setup("n1") };
-    let (mut machine, _) = Machine::start(at(0), founder, given_up, &Found::default());
+    let bootstrap_node = super::Setup { founder: true, ..setup("n1") };
+    let (mut machine, _) = Machine::start(at(0), bootstrap_node, given_up, &Found::default());
     let resource = Resource {
         settled: machine.goal_id,
         has_data: true,
@@ -256,12 +256,12 @@ fn cut_off(machine: &Machine) -> Resource {
 fn a_claim_of_a_dead_process_is_released_by_the_next_process() {
     let died = VoterRecord { claimed: Some(Epoch(5)), ..record("n3") };
     let (mut machine, _) = Machine::start(at(0), setup("n3"), died, &Found::default());
-    let turn = machine.observed(at(1), cut_off(&machine));
-    let given_back = turn.effects.iter().any(|e| {
+    let output = machine.observed(at(1), cut_off(&machine));
+    let given_back = output.effects.iter().any(|e| {
         matches!(e, Effect::Send(_, PeerMessage::Release(r)) if r.epoch == Epoch(5) && !r.promoted)
     });
-    assert!(given_back, "{turn:?}");
-    assert_eq!(turn.persist.expect("durable first").claimed, None);
+    assert!(given_back, "{output:?}");
+    assert_eq!(output.persist.expect("durable first").claimed, None);
 }
 
 #[test]

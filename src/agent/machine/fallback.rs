@@ -144,7 +144,7 @@ impl Machine {
         &mut self,
         now: Timestamp,
         order: &AloneOrder,
-        turn: &mut Output,
+        output: &mut Output,
     ) -> Result<(), String> {
         let LeaseState::Holding { holder, promoted: Some(_), stopping: None, .. } =
             &self.lease_state
@@ -163,7 +163,7 @@ impl Machine {
         if stage.sets.iter().any(|set| set.k > 0 && self.confirmed(now, set)) {
             return Err("commits are not waiting: enough standbys acknowledge them".into());
         }
-        self.add_sync_set(now, alone, turn);
+        self.add_sync_set(now, alone, output);
         Ok(())
     }
 }

@@ -63,13 +63,13 @@ fn fetching() -> (Machine, Output) {
         fetch: Some(("n3".into(), place(1_000))),
         loss: LossAccount::None { proof: String::new(), by: vec![], excluded: vec![] },
     };
-    let mut turn = Output::default();
-    machine.won(at(5_010), Box::new(claim), win, &mut turn);
-    (machine, turn)
+    let mut output = Output::default();
+    machine.won(at(5_010), Box::new(claim), win, &mut output);
+    (machine, output)
 }
 
-fn round_of(turn: &Output) -> Option<u64> {
-    turn.effects.iter().find_map(|e| match e {
+fn round_of(output: &Output) -> Option<u64> {
+    output.effects.iter().find_map(|e| match e {
         Effect::Send(_, PeerMessage::Renew(renew)) => {
             assert_eq!(renew.promoted, None, "nothing is promoted yet");
             Some(renew.round)
@@ -111,8 +111,8 @@ fn a_fetch_may_outlast_the_lease_and_its_timeout_while_it_makes_progress() {
     assert!(round_of(&first).is_some(), "{first:?}");
     granted_until(&mut machine, first, 25_000, true);
     assert!(machine.attempt.is_some(), "{}", machine.complaint());
-    let turn = machine.observed(at(25_000), standby_at(&machine, 1_000));
-    let last = round_of(&turn).expect("the source is asked once more");
+    let output = machine.observed(at(25_000), standby_at(&machine, 1_000));
+    let last = round_of(&output).expect("the source is asked once more");
     assert!(!matches!(machine.goal(), Goal::Primary { .. }), "its reply is out of date");
     drop(machine.reply(at(25_001), &"n3".into(), PeerReply::Ack(ack(last, Some(true)))));
     assert!(
@@ -238,8 +238,8 @@ fn a_stalled_fetch_is_abandoned_and_its_epoch_released() {
 #[test]
 fn without_renewals_the_fetch_ends_when_the_lease_expires() {
     let (mut machine, _) = fetching();
-    let turn = machine.wakeup(at(7_001));
-    assert!(machine.attempt.is_none(), "{turn:?}");
+    let output = machine.wakeup(at(7_001));
+    assert!(machine.attempt.is_none(), "{output:?}");
     assert!(machine.complaint().contains("the lease expired"), "{}", machine.complaint());
     assert!(matches!(machine.tenure(), LeaseState::None));
 }

@@ -75,7 +75,7 @@ impl Machine {
         claim: Box<Claim>,
         win: Win,
         holder: Holder,
-        turn: &mut Output,
+        output: &mut Output,
     ) {
         let Some(attempt) = &mut self.attempt else { return };
         let (from, target) = missing;
@@ -91,8 +91,8 @@ impl Machine {
             reached: self.resource.position,
             until: now + FETCH_MAX,
         }));
-        turn.effects.push(Effect::Report);
-        self.advance_fetching(now, turn);
+        output.effects.push(Effect::Report);
+        self.advance_fetching(now, output);
     }
 
     fn fetching(&mut self) -> Option<&mut Fetching> {
@@ -130,7 +130,7 @@ impl Machine {
         fetching.word = Some((asked, sound));
     }
 
-    pub(super) fn advance_fetching(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn advance_fetching(&mut self, now: Timestamp, output: &mut Output) {
         let (here, writable) = (self.resource.position, self.resource.writable);
         let interval = self.setup.terms.renew_interval();
         let system = self.voter.record().data.system;
@@ -145,9 +145,9 @@ impl Machine {
                 if self.claim_lacks_warning(&claim) {
                     let why = "a setting changed while WAL was being fetched: the voters do not \
                                know that commits would not wait for standbys";
-                    return self.abandon(why, turn);
+                    return self.abandon(why, output);
                 }
-                self.become_primary(now, &claim, &win, holder, turn);
+                self.become_primary(now, &claim, &win, holder, output);
                 return;
             }
             if fetching.complete.is_none() {
@@ -157,7 +157,7 @@ impl Machine {
         }
         if !sound && receives {
             let why = format!("{from} no longer has the WAL that it voted with");
-            self.abandon(&why, turn);
+            self.abandon(&why, output);
             return;
         }
         if here > fetching.reached {
@@ -175,10 +175,10 @@ impl Machine {
                      voted with"
                 )
             };
-            self.abandon(&format!("could not fetch WAL up to {target} from {from}: {why}"), turn);
+            self.abandon(&format!("could not fetch WAL up to {target} from {from}: {why}"), output);
         } else if !fetching.holder.holds(now) {
             let why = format!("the lease expired before WAL up to {target} arrived from {from}");
-            self.abandon(&why, turn);
+            self.abandon(&why, output);
         } else {
             let epoch = fetching.claim.request().epoch;
             if now >= fetching.renew_at {
@@ -187,14 +187,14 @@ impl Machine {
                 let next = if asks { interval.min(SOURCE_INTERVAL) } else { interval };
                 fetching.renew_at = now + next;
                 let mut holder = fetching.holder.clone();
-                self.send_renewal(now, &mut holder, None, turn);
+                self.send_renewal(now, &mut holder, None, output);
                 if let Some(fetching) = self.fetching() {
                     fetching.holder = holder;
                 }
             }
             if sound {
                 let upstream = Upstream { node: from, epoch, history: None, system };
-                self.set_goal(Goal::Standby { upstream: Some(upstream), may_init: false }, turn);
+                self.set_goal(Goal::Standby { upstream: Some(upstream), may_init: false }, output);
             }
         }
     }

@@ -75,7 +75,7 @@ impl LeaseState {
 }
 
 impl Machine {
-    pub(super) fn resume(&mut self, now: Timestamp, record: &VoterRecord, turn: &mut Output) {
+    pub(super) fn resume(&mut self, now: Timestamp, record: &VoterRecord, output: &mut Output) {
         let Some((voters, entry)) = record.voters.clone().zip(record.last_won().cloned()) else {
             return;
         };
@@ -88,7 +88,7 @@ impl Machine {
         // they do not answer in time.
         self.goal_id += 1;
         self.goal = Goal::Primary { epoch: record.epoch, sync: allowed };
-        turn.effects.push(Effect::Note(format!(
+        output.effects.push(Effect::Note(format!(
             "found the database running under its guard in epoch {}: checking the lease with the \
              voters",
             record.epoch
@@ -103,7 +103,7 @@ impl Machine {
         now: Timestamp,
         holder: Holder,
         promoted: Option<TimelineHistory>,
-        turn: &mut Output,
+        output: &mut Output,
     ) {
         if std::mem::take(&mut self.withholds) {
             self.complaint.clear();
@@ -111,29 +111,29 @@ impl Machine {
         self.found_reclaim = None;
         self.lease_state =
             LeaseState::Holding { holder, renew_at: now, since: now, promoted, stopping: None };
-        turn.effects.push(Effect::Report);
+        output.effects.push(Effect::Report);
     }
 
-    pub(super) fn advance_lease(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn advance_lease(&mut self, now: Timestamp, output: &mut Output) {
         if let LeaseState::Holding { holder, .. } | LeaseState::Resuming { holder, .. } =
             &self.lease_state
             && let Some(why) = self.overtaken(holder.epoch())
         {
             let epoch = holder.epoch();
-            self.end(epoch, &why, turn);
+            self.end(epoch, &why, output);
         }
         match &self.lease_state {
-            LeaseState::None => self.release_open_epochs(turn),
-            LeaseState::Resuming { .. } => self.advance_resuming(now, turn),
-            LeaseState::Holding { .. } => self.advance_holding(now, turn),
-            LeaseState::Ending { .. } => self.advance_ending(now, turn),
+            LeaseState::None => self.release_open_epochs(output),
+            LeaseState::Resuming { .. } => self.advance_resuming(now, output),
+            LeaseState::Holding { .. } => self.advance_holding(now, output),
+            LeaseState::Ending { .. } => self.advance_ending(now, output),
         }
     }
 
     /// Releases this node's epochs that are still open while it holds no lease: unfinished claims,
     /// or a lease lost in a host failure. This happens once no local server is writable, so that
     /// other nodes need not wait for them.
-    fn release_open_epochs(&mut self, turn: &mut Output) {
+    fn release_open_epochs(&mut self, output: &mut Output) {
         let stopped = self.is_settled()
             && !self.resource.writable
             && !matches!(self.goal, Goal::Primary { .. });
@@ -144,8 +144,8 @@ impl Machine {
         let claimed = self.voter.record().claimed;
         if let Some(epoch) = claimed {
             let text = format!("releasing epoch {epoch}: it was claimed but never won");
-            turn.effects.push(Effect::Note(text));
-            self.release(epoch, None, false, turn);
+            output.effects.push(Effect::Note(text));
+            self.release(epoch, None, false, output);
             return;
         }
         let record = self.voter.record();
@@ -176,35 +176,36 @@ impl Machine {
         let unknown = timeline.is_none() || self.data_fault().is_some();
         let promoted =
             won && (was_promoted || unknown || timeline.is_some_and(|t| u64::from(t) >= epoch.0));
-        turn.effects.push(Effect::Note(format!(
+        output.effects.push(Effect::Note(format!(
             "releasing epoch {epoch}: no writable server runs on this \
                                         node"
         )));
-        self.release(epoch, self.resource.demoted.filter(|_| promoted), promoted, turn);
+        self.release(epoch, self.resource.demoted.filter(|_| promoted), promoted, output);
         if won && self.is_incumbent() {
             self.plan_reclaim(self.now);
         }
     }
 
-    fn advance_resuming(&mut self, now: Timestamp, turn: &mut Output) {
+    fn advance_resuming(&mut self, now: Timestamp, output: &mut Output) {
         let LeaseState::Resuming { holder, until, .. } = &self.lease_state else { return };
         if holder.holds(now) {
             let holder = holder.clone();
             let history = self.current_timeline_history();
-            turn.effects
+            output
+                .effects
                 .push(Effect::Note(format!("still holding the lease in epoch {}", holder.epoch())));
             let record = self.voter.end_hand_over();
-            Self::persist(turn, record);
-            turn.effects.push(Effect::SetGoal(self.goal_id, self.goal.clone()));
-            self.begin_holding(now, holder, history, turn);
+            Self::persist(output, record);
+            output.effects.push(Effect::SetGoal(self.goal_id, self.goal.clone()));
+            self.begin_holding(now, holder, history, output);
             return;
         }
         if now >= *until || self.resource.stopped.is_some() {
             let epoch = holder.epoch();
-            self.end(epoch, "the voters did not renew the lease after an agent restart", turn);
+            self.end(epoch, "the voters did not renew the lease after an agent restart", output);
             return;
         }
-        self.renew_due(now, turn);
+        self.renew_due(now, output);
     }
 
     /// The timeline history from the last health check or, before the first one, from the record.
@@ -216,15 +217,15 @@ impl Machine {
         self.resource.history.clone().or_else(recorded)
     }
 
-    fn advance_holding(&mut self, now: Timestamp, turn: &mut Output) {
+    fn advance_holding(&mut self, now: Timestamp, output: &mut Output) {
         if let LeaseState::Holding { holder, promoted: None, .. } = &self.lease_state
             && let Some(fault) = self.data_fault()
         {
             let (epoch, why) =
                 (holder.epoch(), format!("the data changed after the epoch was won: {fault}"));
-            return self.end(epoch, &why, turn);
+            return self.end(epoch, &why, output);
         }
-        if matches!(self.goal, Goal::HandOver { .. }) && self.advance_hand_over(now, turn) {
+        if matches!(self.goal, Goal::HandOver { .. }) && self.advance_hand_over(now, output) {
             return;
         }
         let LeaseState::Holding { holder, promoted, stopping, since, .. } = &mut self.lease_state
@@ -237,15 +238,16 @@ impl Machine {
             self.resource.stopped.clone().filter(|_| promoted.is_some() || planned)
         {
             let why = if planned { "stepped down as planned" } else { "the database stopped" };
-            turn.effects
+            output
+                .effects
                 .push(Effect::Note(format!("{why} ({}): releasing epoch {epoch}", evidence.how)));
             let was_promoted = promoted.is_some();
-            self.given_back(now, epoch, was_promoted, turn);
+            self.given_back(now, epoch, was_promoted, output);
             return;
         }
         let end = holder.held_until().unwrap_or(Timestamp(0));
         if now + Terms::KILL_TIME >= end && !planted(Bug::NoFence) {
-            self.end(epoch, "the lease expired", turn);
+            self.end(epoch, "the lease expired", output);
             return;
         }
         if promoted.is_none() {
@@ -258,22 +260,22 @@ impl Machine {
                 if let LeaseState::Holding { renew_at, .. } = &mut self.lease_state {
                     *renew_at = now;
                 }
-                turn.effects.push(Effect::Report);
+                output.effects.push(Effect::Report);
             } else if !self.resource.failure.is_empty() {
                 let why = format!("the promotion failed: {}", self.resource.failure);
-                self.end(epoch, &why, turn);
+                self.end(epoch, &why, output);
                 return;
             } else if now.since(since.max(self.replayed_at)) > PROMOTION_MAX {
-                self.end(epoch, "the promotion timed out", turn);
+                self.end(epoch, "the promotion timed out", output);
                 return;
             }
         }
-        self.renew_due(now, turn);
+        self.renew_due(now, output);
     }
 
     /// Releases the lease once the server is demoted, or stays primary if the successor did not catch
     /// up. Returns whether the lease was released.
-    fn advance_hand_over(&mut self, now: Timestamp, turn: &mut Output) -> bool {
+    fn advance_hand_over(&mut self, now: Timestamp, output: &mut Output) -> bool {
         let is_demoted =
             self.is_settled() && !self.resource.writable && self.resource.demoted.is_some();
         let LeaseState::Holding { holder, stopping, .. } = &mut self.lease_state else {
@@ -281,36 +283,38 @@ impl Machine {
         };
         let epoch = holder.epoch();
         if is_demoted {
-            turn.effects.push(Effect::Note(format!("demoted as planned: releasing epoch {epoch}")));
-            self.given_back(now, epoch, true, turn);
+            output
+                .effects
+                .push(Effect::Note(format!("demoted as planned: releasing epoch {epoch}")));
+            self.given_back(now, epoch, true, output);
         } else if self.resource.writable
             && !self.resource.failure.is_empty()
             && let Some((plan, _)) = stopping.take()
         {
             let sync = holder.sync().sets.last().cloned().unwrap_or_default();
             let why = self.resource.failure.clone();
-            turn.effects.push(Effect::Note(format!("the switchover is cancelled: {why}")));
+            output.effects.push(Effect::Note(format!("the switchover is cancelled: {why}")));
             self.cancelled = Some((plan, why));
-            Self::persist(turn, self.voter.end_hand_over());
-            self.set_goal(Goal::Primary { epoch, sync }, turn);
-            turn.effects.push(Effect::Report);
+            Self::persist(output, self.voter.end_hand_over());
+            self.set_goal(Goal::Primary { epoch, sync }, output);
+            output.effects.push(Effect::Report);
         }
         is_demoted
     }
 
     /// Sends a change of the durability warning to the voters immediately; they save it. The
     /// previous warning stays until the database has been checked.
-    pub(super) fn update_durability_warning(&mut self, now: Timestamp, turn: &mut Output) {
-        let looked = self.is_settled() || self.resource.doubt.is_some();
+    pub(super) fn update_durability_warning(&mut self, now: Timestamp, output: &mut Output) {
+        let checked = self.is_settled() || self.resource.doubt.is_some();
         let (LeaseState::Holding { holder, renew_at, .. }
         | LeaseState::Resuming { holder, renew_at, .. }) = &mut self.lease_state
         else {
             return;
         };
-        let (doubt, backed) = (self.resource.doubt.as_ref(), self.resource.backed);
-        if looked && holder.doubts(doubt, &self.resource.excluded, backed) {
+        let (warning, backed) = (self.resource.doubt.as_ref(), self.resource.backed);
+        if checked && holder.doubts(warning, &self.resource.excluded, backed) {
             *renew_at = now;
-            turn.effects.push(Effect::Report);
+            output.effects.push(Effect::Report);
         }
     }
 
@@ -334,7 +338,7 @@ impl Machine {
             .then(|| format!("no guard has acknowledged the lease deadline for {unguarded}"))
     }
 
-    fn renew_due(&mut self, now: Timestamp, turn: &mut Output) {
+    fn renew_due(&mut self, now: Timestamp, output: &mut Output) {
         let (interval, line) = (self.setup.terms.renew_interval(), self.current_timeline_history());
         let withheld = self.why_withheld(now);
         let (holder, renew_at, promoted) = match &mut self.lease_state {
@@ -347,7 +351,7 @@ impl Machine {
         if let Some(why) = withheld {
             self.complaint = format!("{why}: letting the lease expire");
             if !std::mem::replace(&mut self.withholds, true) {
-                turn.effects.push(Effect::Report);
+                output.effects.push(Effect::Report);
             }
             *renew_at = now + interval;
             return;
@@ -362,7 +366,7 @@ impl Machine {
             // Renewals resume.
             self.complaint.clear();
         }
-        self.send_renewal(now, &mut holder, promoted, turn);
+        self.send_renewal(now, &mut holder, promoted, output);
         if let LeaseState::Holding { holder: kept, .. }
         | LeaseState::Resuming { holder: kept, .. } = &mut self.lease_state
         {
@@ -376,7 +380,7 @@ impl Machine {
         now: Timestamp,
         holder: &mut Holder,
         promoted: Option<TimelineHistory>,
-        turn: &mut Output,
+        output: &mut Output,
     ) {
         let system = self.voter.record().data.system.or(self.resource.data.system);
         let mut renew = holder.renew(now, promoted, system, self.setup.first_round);
@@ -388,14 +392,14 @@ impl Machine {
             && self.resource.excluded.is_empty();
         renew.ended = self.resource.ended && confirmed;
         let own = self.voter.renew(now, &renew);
-        Self::persist(turn, own.persist);
+        Self::persist(output, own.persist);
         // A voter that cannot save its record does not count, even for its own node.
         if let Ok(ack) = own.reply.as_ref()
             && self.saves
         {
             holder.ack(ack);
         }
-        self.broadcast(&PeerMessage::Renew(renew), turn);
+        self.broadcast(&PeerMessage::Renew(renew), output);
     }
 
     /// Handles a voter's grant of a renewal.
@@ -423,7 +427,7 @@ impl Machine {
 
     /// Keeps the deadline of the guard and the self-fence at the end of the lease, which a change
     /// of voters may also move earlier. This effect goes before all others in the output.
-    pub(super) fn update_guard_deadline(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn update_guard_deadline(&mut self, now: Timestamp, output: &mut Output) {
         let until = match &self.lease_state {
             LeaseState::Holding { holder, .. } => holder.held_until(),
             // The previous agent process's deadline applies until the voters have answered.
@@ -434,7 +438,7 @@ impl Machine {
         };
         let kept = planted(Bug::GuardOnlyRises) && until < self.guarded_until;
         if let Some(until) = until.filter(|_| until != self.guarded_until && !kept) {
-            turn.effects.insert(0, Effect::Guard(until - Terms::KILL_TIME));
+            output.effects.insert(0, Effect::Guard(until - Terms::KILL_TIME));
         }
         self.guarded_until = until;
     }
@@ -442,12 +446,12 @@ impl Machine {
     /// Handles a host shutdown: stops the server as for a switchover, and releases any lease once
     /// the stop is proved.
     pub fn leave(&mut self, now: Timestamp) -> Output {
-        self.process(now, |machine, turn| {
+        self.process(now, |machine, output| {
             if let LeaseState::Holding { stopping, .. } = &mut machine.lease_state {
                 stopping.get_or_insert((Digest::new(""), now + PLANNED_STOP_MAX));
             }
             machine.attempt = None;
-            machine.set_goal(Goal::Stopped(Manner::Graceful), turn);
+            machine.set_goal(Goal::Stopped(Manner::Graceful), output);
         })
     }
 
@@ -476,15 +480,15 @@ impl Machine {
 
     /// Records that another node won a newer epoch, which ends this node's lease immediately. A
     /// correct lease rules this out: this host's clock was paused, or a voter lost its record.
-    pub(super) fn on_newer_winner(&mut self, won: EpochSync, turn: &mut Output) {
+    pub(super) fn on_newer_winner(&mut self, won: EpochSync, output: &mut Output) {
         let (LeaseState::Holding { holder, .. } | LeaseState::Resuming { holder, .. }) =
             &self.lease_state
         else {
             return;
         };
         if won.epoch > holder.epoch() && won.holder != self.setup.me {
-            let said = self.voter.learn(&[won]);
-            Self::persist(turn, said.persist);
+            let message = self.voter.learn(&[won]);
+            Self::persist(output, message.persist);
         }
     }
 
@@ -502,8 +506,8 @@ impl Machine {
     }
 
     /// Kills the resource now. The lease is released once the stop is proved.
-    pub(super) fn end(&mut self, epoch: Epoch, why: &str, turn: &mut Output) {
-        turn.effects.push(Effect::Note(format!("epoch {epoch}: {why}; stopping the database")));
+    pub(super) fn end(&mut self, epoch: Epoch, why: &str, output: &mut Output) {
+        output.effects.push(Effect::Note(format!("epoch {epoch}: {why}; stopping the database")));
         why.clone_into(&mut self.complaint);
         self.attempt = None;
         let promoted = match &self.lease_state {
@@ -512,18 +516,24 @@ impl Machine {
             LeaseState::None | LeaseState::Ending { .. } => false,
         };
         self.lease_state = LeaseState::Ending { epoch, why: why.to_owned(), promoted };
-        self.set_goal(Goal::Stopped(Manner::Kill), turn);
-        turn.effects.push(Effect::Report);
+        self.set_goal(Goal::Stopped(Manner::Kill), output);
+        output.effects.push(Effect::Report);
     }
 
-    fn advance_ending(&mut self, now: Timestamp, turn: &mut Output) {
+    fn advance_ending(&mut self, now: Timestamp, output: &mut Output) {
         let LeaseState::Ending { epoch, promoted, .. } = self.lease_state else { return };
         if self.resource.stopped.is_some() && self.is_settled() {
-            self.given_back(now, epoch, promoted, turn);
+            self.given_back(now, epoch, promoted, output);
         }
     }
 
-    fn given_back(&mut self, now: Timestamp, epoch: Epoch, was_promoted: bool, turn: &mut Output) {
+    fn given_back(
+        &mut self,
+        now: Timestamp,
+        epoch: Epoch,
+        was_promoted: bool,
+        output: &mut Output,
+    ) {
         let stopped = self.resource.stopped.as_ref();
         let final_position = stopped.map_or(self.resource.demoted, |s| s.final_position);
         let goal = match stopped {
@@ -537,9 +547,9 @@ impl Machine {
             || self.resource.newest_timeline.is_none_or(|t| u64::from(t) >= epoch.0);
         self.attempt = None;
         self.lease_state = LeaseState::None;
-        self.set_goal(goal, turn);
-        self.release(epoch, final_position, promoted, turn);
-        turn.effects.push(Effect::StandDown);
+        self.set_goal(goal, output);
+        self.release(epoch, final_position, promoted, output);
+        output.effects.push(Effect::StandDown);
         self.idle_at = Some(now + self.setup.reclaim_after);
         self.plan_reclaim(now);
     }

@@ -60,21 +60,22 @@ impl Machine {
         };
         // A joint stage may predate the change. Only one that involves the change's own member
         // shows that it has begun.
-        let begun = |wish: &MembershipChange| {
-            let added = wish.order.add.as_ref().filter(|m| holder.voters().contains(m));
-            holder.next_voters().is_some() || wish.order.remove.iter().chain(added).any(joint)
+        let begun = |change: &MembershipChange| {
+            let added = change.order.add.as_ref().filter(|m| holder.voters().contains(m));
+            holder.next_voters().is_some() || change.order.remove.iter().chain(added).any(joint)
         };
         // A change can also be superseded if it needs a write that no remaining standby can
         // acknowledge.
-        let stuck = |wish: &MembershipChange| {
+        let stuck = |change: &MembershipChange| {
             let stops = |gone| !self.commits_continue_without(now, &holder.sync_set(), gone);
-            let removal = wish.order.remove.as_ref().is_some_and(|gone| joint(gone) && stops(gone));
+            let removal =
+                change.order.remove.as_ref().is_some_and(|gone| joint(gone) && stops(gone));
             let sets = &holder.sync().sets;
             let nobody = sets.len() > 1 && !sets.iter().any(|set| self.confirmed(now, set));
             holder.next_voters().is_none() && (removal || nobody)
         };
-        if let Some(wish) = self.membership_change.as_ref().filter(|w| begun(w) && !stuck(w)) {
-            return Err(format!("another change is in progress: {}", wish.order.words()));
+        if let Some(change) = self.membership_change.as_ref().filter(|w| begun(w) && !stuck(w)) {
+            return Err(format!("another change is in progress: {}", change.order.words()));
         }
         if holder.voters().version != order.from_version {
             return Err(format!(
@@ -139,7 +140,7 @@ impl Machine {
     }
 
     /// Takes the next step of a requested or unfinished change.
-    pub(super) fn advance_membership(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn advance_membership(&mut self, now: Timestamp, output: &mut Output) {
         if !matches!(
             self.lease_state,
             LeaseState::Holding { promoted: Some(_), stopping: None, .. }
@@ -151,15 +152,15 @@ impl Machine {
         if self.attempt.is_some() {
             return;
         }
-        self.take_force(now, turn);
-        if self.revert_stuck_change(now, turn) {
+        self.take_force(now, output);
+        if self.revert_stuck_change(now, output) {
             return;
         }
         let LeaseState::Holding { holder, .. } = &self.lease_state else { return };
         let (voters, sync, stage) =
             (holder.voters().clone(), holder.sync_set(), holder.sync().clone());
         let joint = stage.sets.len() > 1;
-        self.update_lagging_voters(now, &voters, turn);
+        self.update_lagging_voters(now, &voters, output);
         let wanted = self.desired_sync_set(now, &sync);
         // Commits take priority over a waiting change: finish a leftover stage and add standbys
         // that have returned.
@@ -167,29 +168,29 @@ impl Machine {
         if self.membership_change.is_none() && (joint || wanted != sync)
             || self.membership_change.is_some() && blocked()
         {
-            self.drive_sync(now, &wanted, turn);
+            self.drive_sync(now, &wanted, output);
             return;
         }
-        let Some(wish) = &mut self.membership_change else { return };
-        wish.waits.clear();
-        let order = wish.order.clone();
+        let Some(change) = &mut self.membership_change else { return };
+        change.waits.clear();
+        let order = change.order.clone();
         if let Some(gone) = &order.remove {
             let confirms = stage.sets.iter().any(|s| s.members.contains(gone));
             // If too few standbys would remain, add the replacement first, so that nothing waits
             // for the departed node.
             if confirms && (order.add.is_none() || self.commits_continue_without(now, &sync, gone))
             {
-                self.drive_sync(now, &without(&sync, gone), turn);
+                self.drive_sync(now, &without(&sync, gone), output);
                 return;
             }
             if voters.contains(gone) {
-                self.drive_voters(now, |set| _ = set.members.remove(gone), turn);
+                self.drive_voters(now, |set| _ = set.members.remove(gone), output);
                 return;
             }
         }
         if let Some(new) = &order.add {
             if !voters.contains(new) {
-                self.drive_voters(now, |set| _ = set.members.insert(new.clone()), turn);
+                self.drive_voters(now, |set| _ = set.members.insert(new.clone()), output);
                 return;
             }
             // In a fallback, a new standby is added once it streams.
@@ -204,16 +205,16 @@ impl Machine {
                 // The new node must be cloned first, which may take hours, so k is raised only once
                 // that many stream. If the cluster file has lowered k, that applies immediately.
                 target.k = target.k.min(target.members.len()).min(self.setup.synchronous_standbys);
-                self.drive_sync(now, &target, turn);
+                self.drive_sync(now, &target, output);
                 return;
             }
         }
-        turn.effects.push(Effect::Note(format!(
+        output.effects.push(Effect::Note(format!(
             "done: {}; voter set version {}",
             order.words(),
             voters.version
         )));
-        turn.effects.push(Effect::Report);
+        output.effects.push(Effect::Report);
         self.membership_change = None;
     }
 
@@ -221,7 +222,7 @@ impl Machine {
     /// it would block all other changes. The previous set is reissued under a newer version. As
     /// with any single-voter change, a claim under the abandoned set reaches a voter that has the
     /// reissued one.
-    fn revert_stuck_change(&mut self, now: Timestamp, turn: &mut Output) -> bool {
+    fn revert_stuck_change(&mut self, now: Timestamp, output: &mut Output) -> bool {
         let LeaseState::Holding { holder, .. } = &mut self.lease_state else { return false };
         let Some((next, since)) = holder.next_voters().zip(holder.changing_since()) else {
             return false;
@@ -240,9 +241,9 @@ impl Machine {
         let set = VoterSet { version, members: holder.voters().members.clone() };
         holder.begin_change(set.clone(), now);
         self.complaint = format!("the voter set change was reverted: {why}");
-        turn.effects.push(Effect::Note(self.complaint.clone()));
+        output.effects.push(Effect::Note(self.complaint.clone()));
         self.membership_change = None;
-        self.send_voter_set(set, turn);
+        self.send_voter_set(set, output);
         true
     }
 
@@ -251,7 +252,7 @@ impl Machine {
         &mut self,
         now: Timestamp,
         change: impl FnOnce(&mut VoterSet),
-        turn: &mut Output,
+        output: &mut Output,
     ) {
         let LeaseState::Holding { holder, .. } = &mut self.lease_state else { return };
         if holder.next_voters().is_none() {
@@ -260,8 +261,8 @@ impl Machine {
                 change(&mut next);
             }
             if let Some(why) = too_few_grants(&self.met, holder, &next, now) {
-                if let Some(wish) = &mut self.membership_change {
-                    wish.waits = format!("the change waits: {why}");
+                if let Some(membership_change) = &mut self.membership_change {
+                    membership_change.waits = format!("the change waits: {why}");
                 }
                 return;
             }
@@ -278,34 +279,34 @@ impl Machine {
             return;
         }
         let Some(set) = holder.next_voters().cloned() else { return };
-        if let Some(wish) = &mut self.membership_change {
-            wish.resend = now + RESEND;
+        if let Some(membership_change) = &mut self.membership_change {
+            membership_change.resend = now + RESEND;
         }
-        self.send_voter_set(set, turn);
+        self.send_voter_set(set, output);
     }
 
     /// Sends the new set to its members. A leaving voter keeps granting the lease until the set is
     /// in force.
-    fn send_voter_set(&mut self, set: VoterSet, turn: &mut Output) {
+    fn send_voter_set(&mut self, set: VoterSet, output: &mut Output) {
         let LeaseState::Holding { holder, .. } = &self.lease_state else { return };
         let to: Vec<NodeId> = set.members.iter().map(|m| m.node.clone()).collect();
         let message = VoterChange { epoch: holder.epoch(), holder: self.setup.me.clone(), set };
         for peer in to.into_iter().filter(|peer| *peer != self.setup.me.node) {
-            turn.effects.push(Effect::Send(peer, PeerMessage::Change(message.clone())));
+            output.effects.push(Effect::Send(peer, PeerMessage::Change(message.clone())));
         }
     }
 
     /// Puts a new set into force when it is ready. This node's own voter saves it last, so that an
     /// agent that restarts earlier continues with the set that was in force.
-    fn take_force(&mut self, now: Timestamp, turn: &mut Output) {
+    fn take_force(&mut self, now: Timestamp, output: &mut Output) {
         let LeaseState::Holding { holder, .. } = &mut self.lease_state else { return };
         let Some(set) = holder.due(now).filter(|_| self.saves).cloned() else { return };
         let version = set.version;
         let others = set.members != holder.voters().members;
         let message = VoterChange { epoch: holder.epoch(), holder: self.setup.me.clone(), set };
-        let said = self.voter.change(now, &message);
-        Self::persist(turn, said.persist);
-        if said.reply.is_err() {
+        let reported = self.voter.change(now, &message);
+        Self::persist(output, reported.persist);
+        if reported.reply.is_err() {
             return;
         }
         holder.take_force();
@@ -314,15 +315,15 @@ impl Machine {
             // A restored voter has left, or a reverted change went through after all.
             self.complaint.clear();
         }
-        turn.effects.push(Effect::Note(format!("voter set version {version} is in force")));
-        turn.effects.push(Effect::Report);
+        output.effects.push(Effect::Note(format!("voter set version {version} is in force")));
+        output.effects.push(Effect::Report);
         // Also tell a removed node that it no longer votes.
-        self.broadcast(&PeerMessage::Change(message), turn);
+        self.broadcast(&PeerMessage::Change(message), output);
     }
 
     /// Resends the voter set to voters that missed a change. A voter that saved a change which
     /// never came into force gets the current set under a newer version.
-    fn update_lagging_voters(&mut self, now: Timestamp, voters: &VoterSet, turn: &mut Output) {
+    fn update_lagging_voters(&mut self, now: Timestamp, voters: &VoterSet, output: &mut Output) {
         if now < self.straggle_at || self.membership_change.is_some() {
             return;
         }
@@ -338,7 +339,7 @@ impl Machine {
             let set = holder.voters().clone();
             let message = VoterChange { epoch: holder.epoch(), holder: self.setup.me.clone(), set };
             let to = self.met.iter().filter(|(_, met)| left(met));
-            turn.effects.extend(
+            output.effects.extend(
                 to.map(|(n, _)| Effect::Send(n.clone(), PeerMessage::Change(message.clone()))),
             );
         }
@@ -351,7 +352,7 @@ impl Machine {
             holder.begin_change(set, now);
         }
         let set = holder.next_voters().unwrap_or(voters).clone();
-        self.send_voter_set(set, turn);
+        self.send_voter_set(set, output);
     }
 
     /// Notes that a voter saved the new set, and renews immediately to get its grant.
@@ -370,17 +371,17 @@ impl Machine {
         &mut self,
         now: Timestamp,
         order: &OverrideOrder,
-        turn: &mut Output,
+        output: &mut Output,
     ) -> Result<(), String> {
         if order.cluster != self.setup.cluster {
             return Err(format!("the override is for cluster {}", order.cluster));
         }
-        let said =
+        let message =
             self.voter.remove_attested(now, &order.left, &order.remove, order.accept_unknown_loss);
-        Self::persist(turn, said.persist);
-        said.reply.map_err(|refusal: Refusal| refusal.to_string())?;
-        turn.effects.push(Effect::Note(format!("OVERRIDE: {}", order.words())));
-        turn.effects.push(Effect::Report);
+        Self::persist(output, message.persist);
+        message.reply.map_err(|refusal: Refusal| refusal.to_string())?;
+        output.effects.push(Effect::Note(format!("OVERRIDE: {}", order.words())));
+        output.effects.push(Effect::Report);
         Ok(())
     }
 }
@@ -399,10 +400,10 @@ fn too_few_grants(
         holder.is_promised_by(m, now)
             || met.is_some_and(|met| met.member == **m && now.since(met.at) <= REACHABLE_WITHIN)
     };
-    let promised = next.members.iter().filter(counts).count();
-    (promised < next.majority()).then(|| {
+    let granted = next.members.iter().filter(counts).count();
+    (granted < next.majority()).then(|| {
         format!(
-            "{} of the {} voters in the new set must grant the lease, but only {promised} are \
+            "{} of the {} voters in the new set must grant the lease, but only {granted} are \
              available",
             next.majority(),
             next.members.len()

@@ -81,8 +81,8 @@ fn a_replacement_comes_first_when_no_synchronous_standby_is_left() {
         let _ = machine.reply(at(10), &"n2".into(), hello(new.clone()));
         let _ = machine.reply(at(11), &"n3".into(), hello(n3));
         machine.accept_membership_change(at(12), order("n2", Some(new))).unwrap();
-        let turn = machine.observed(at(13), both(&machine));
-        let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!("{turn:?}") };
+        let output = machine.observed(at(13), both(&machine));
+        let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!("{output:?}") };
         (holder.next_voters().is_some(), holder.sync().sets.len())
     };
     assert_eq!(changes(member("n3")), (false, 2), "the synchronous set changes first");
@@ -131,8 +131,8 @@ fn a_voter_is_not_added_where_the_change_would_never_be_in_force() {
     assert!(refused.contains("only 2 are available"), "{refused}");
     let _ = machine.reply(at(12), &"n4".into(), hello(member("n4")));
     machine.accept_membership_change(at(13), add()).unwrap();
-    let turn = machine.observed(at(14), writable(&machine));
-    let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!("{turn:?}") };
+    let output = machine.observed(at(14), writable(&machine));
+    let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!("{output:?}") };
     assert!(holder.next_voters().is_some() && holder.holds(at(15)));
     // Any change that an earlier primary may have begun is closed first.
     assert_eq!(holder.next_voters().unwrap().members, holder.voters().members);
@@ -193,7 +193,7 @@ fn an_offline_standby_leaves_the_synchronous_set_until_it_streams_again() {
         let nodes = |s: &SyncSet| s.members.iter().map(|m| m.node.to_string()).collect::<String>();
         holder.sync().sets.iter().map(nodes).collect::<Vec<_>>()
     };
-    let look = |machine: &mut Machine, ms, followers: &[&str]| {
+    let poll = |machine: &mut Machine, ms, followers: &[&str]| {
         renewed(machine, ms);
         for node in ["n2", "n3"] {
             let _ = machine.reply(at(ms), &node.into(), hello(member(node)));
@@ -202,19 +202,19 @@ fn an_offline_standby_leaves_the_synchronous_set_until_it_streams_again() {
         drop(machine.observed(at(ms), Resource { followers, ..writable(machine) }));
         sets(machine)
     };
-    assert_eq!(look(&mut machine, 10, &["n2", "n3"]), ["n2n3"]);
+    assert_eq!(poll(&mut machine, 10, &["n2", "n3"]), ["n2n3"]);
     for second in 1..16 {
         // While no standby streams, none counts as offline.
         let followers: &[&str] = if second == 5 { &[] } else { &["n2"] };
-        assert_eq!(look(&mut machine, second * 1_000, followers), ["n2n3"], "{second}");
+        assert_eq!(poll(&mut machine, second * 1_000, followers), ["n2n3"], "{second}");
     }
     assert_eq!(
-        look(&mut machine, 16_000, &["n2"]),
+        poll(&mut machine, 16_000, &["n2"]),
         ["n2n3", "n2"],
         "whoever claims satisfies both"
     );
-    assert_eq!(look(&mut machine, 17_000, &["n2"]), ["n2"]);
-    assert_eq!(look(&mut machine, 18_000, &["n2", "n3"]), ["n2", "n2n3"], "it is back");
+    assert_eq!(poll(&mut machine, 17_000, &["n2"]), ["n2"]);
+    assert_eq!(poll(&mut machine, 18_000, &["n2", "n3"]), ["n2", "n2n3"], "it is back");
 }
 
 /// While the only standby is reinstalled and readmitted, the primary is briefly the only voter with

@@ -404,27 +404,27 @@ impl Machine {
         for (peer, _) in &machine.voter.record().known {
             machine.learned.insert(peer.clone(), now);
         }
-        let mut turn = Output::default();
+        let mut output = Output::default();
         if machine.setup.declared_shares.is_some() {
             if let Some(goal) = machine.sharing_goal() {
-                machine.set_goal(goal, &mut turn);
+                machine.set_goal(goal, &mut output);
             }
-            return (machine, turn);
+            return (machine, output);
         }
         let record = machine.voter.record().clone();
         let mine = record.holder.as_ref() == Some(&machine.setup.me) && !record.is_released();
         // An epoch that was claimed but never written in has no primary to keep running.
         let unused = record.claimed == Some(record.epoch);
         if mine && record.is_won() && !unused && found.running_guarded {
-            machine.resume(now, &record, &mut turn);
+            machine.resume(now, &record, &mut output);
         } else {
-            machine.set_goal(cut, &mut turn);
+            machine.set_goal(cut, &mut output);
             // A restart of the agent must not cancel a pending attempt to resume as primary.
             if record.last_held().is_some_and(|won| won.holder == machine.setup.me) {
                 machine.plan_reclaim(now);
             }
         }
-        (machine, turn)
+        (machine, output)
     }
 
     /// The voter's durable record.
@@ -450,7 +450,7 @@ impl Machine {
     /// Why a membership change is waiting, or else why the agent last refused or gave up something;
     /// empty if neither applies.
     pub fn complaint(&self) -> &str {
-        let waits = self.membership_change.as_ref().map(|wish| wish.waits.as_str());
+        let waits = self.membership_change.as_ref().map(|change| change.waits.as_str());
         waits.filter(|why| !why.is_empty()).unwrap_or(&self.complaint)
     }
     /// The progress of the current or last plan that this node was armed with; `None` if there was
@@ -515,19 +515,19 @@ impl Machine {
 
     /// Handles a new observation from the adapter.
     pub fn observed(&mut self, now: Timestamp, resource: Resource) -> Output {
-        self.process(now, |machine, turn| {
+        self.process(now, |machine, output| {
             let before = std::mem::replace(&mut machine.resource, resource);
             if before.replays_first != machine.resource.replays_first {
                 machine.replayed_at = now;
             }
-            machine.note_data(now, turn);
+            machine.note_data(now, output);
             if before.settled != machine.resource.settled
                 || before.stopped.is_some() != machine.resource.stopped.is_some()
             {
-                turn.effects.push(Effect::Report);
+                output.effects.push(Effect::Report);
             }
             if before.settled != machine.resource.settled && machine.is_settled() {
-                machine.follow_late(now, turn);
+                machine.follow_late(now, output);
                 machine.claim_again(now);
             }
             if machine.resource.ended
@@ -536,16 +536,16 @@ impl Machine {
             {
                 *renew_at = now;
             }
-            machine.update_durability_warning(now, turn);
+            machine.update_durability_warning(now, output);
         })
     }
 
     /// Sets whether the voter record can be made durable. While it cannot, this node does not vote,
     /// even for itself, and claims no epoch.
     pub fn saved(&mut self, now: Timestamp, saves: bool) -> Output {
-        self.process(now, |machine, turn| {
+        self.process(now, |machine, output| {
             machine.saves = saves;
-            turn.effects.push(Effect::Report);
+            output.effects.push(Effect::Report);
         })
     }
     /// The value last passed to `saved`.
@@ -560,39 +560,39 @@ impl Machine {
     fn process(&mut self, now: Timestamp, input: impl FnOnce(&mut Self, &mut Output)) -> Output {
         self.now = now;
         self.note_mark_written(now);
-        let mut turn = Output::default();
-        input(self, &mut turn);
+        let mut output = Output::default();
+        input(self, &mut output);
         if self.setup.declared_shares.is_some() {
-            return turn;
+            return output;
         }
-        self.found(now, &mut turn);
-        self.advance_lease(now, &mut turn);
-        self.advance_attempt(now, &mut turn);
-        self.advance_reclaim(now, &mut turn);
-        self.advance_membership(now, &mut turn);
-        self.update_guard_deadline(now, &mut turn);
-        self.count_write(&mut turn);
-        turn
+        self.found(now, &mut output);
+        self.advance_lease(now, &mut output);
+        self.advance_attempt(now, &mut output);
+        self.advance_reclaim(now, &mut output);
+        self.advance_membership(now, &mut output);
+        self.update_guard_deadline(now, &mut output);
+        self.count_write(&mut output);
+        output
     }
 
-    fn set_goal(&mut self, goal: Goal, turn: &mut Output) {
+    fn set_goal(&mut self, goal: Goal, output: &mut Output) {
         if self.goal == goal && self.goal_id > 0 {
             return;
         }
         self.goal_id += 1;
         self.unfollowed = None;
         self.goal = goal.clone();
-        turn.effects.push(Effect::SetGoal(self.goal_id, goal));
+        output.effects.push(Effect::SetGoal(self.goal_id, goal));
     }
 
     /// Detaches a standby from its upstream. A node that is stopping its database finishes that
     /// first; it cannot receive WAL then either.
-    fn cut(&mut self, turn: &mut Output) {
+    fn cut(&mut self, output: &mut Output) {
         if !matches!(self.lease_state, LeaseState::None) {
             return;
         }
         let before = self.goal_id;
-        self.set_goal(Goal::Standby { upstream: None, may_init: false }, turn);
+        self.set_goal(Goal::Standby { upstream: None, may_init: false }, output);
         if before != self.goal_id && self.mark_took > data::MARK_SLOW {
             // A claim comes next. Postpone the slow high-water mark write, which would delay the
             // vote.
@@ -661,9 +661,9 @@ impl Machine {
     /// Reports that the unmanaged server has stopped. From now on only this agent starts the
     /// server. `adopted` is true if an operator requested the takeover.
     pub fn alone(&mut self, now: Timestamp, adopted: bool) -> Output {
-        self.process(now, |machine, turn| {
+        self.process(now, |machine, output| {
             (machine.beside, machine.contests, machine.adopted) = (false, false, adopted);
-            turn.effects.push(Effect::Report);
+            output.effects.push(Effect::Report);
         })
     }
 
@@ -707,15 +707,15 @@ impl Machine {
         self.setup.nodes.iter().filter(|n| **n != self.setup.me.node).cloned().collect()
     }
 
-    fn broadcast(&self, message: &PeerMessage, turn: &mut Output) {
+    fn broadcast(&self, message: &PeerMessage, output: &mut Output) {
         for peer in self.peers() {
-            turn.effects.push(Effect::Send(peer, message.clone()));
+            output.effects.push(Effect::Send(peer, message.clone()));
         }
     }
 
-    fn persist(turn: &mut Output, record: Option<VoterRecord>) {
+    fn persist(output: &mut Output, record: Option<VoterRecord>) {
         if record.is_some() {
-            turn.persist = record;
+            output.persist = record;
         }
     }
 
@@ -726,7 +726,7 @@ impl Machine {
         epoch: Epoch,
         final_position: Option<Position>,
         promoted: bool,
-        turn: &mut Output,
+        output: &mut Output,
     ) {
         assert!(!self.resource.writable, "a release needs evidence that the resource is stopped");
         let notice = ReleaseNotice {
@@ -737,9 +737,9 @@ impl Machine {
             since: (!promoted).then(|| self.voter.record().written_last()),
             process: self.setup.first_round,
         };
-        let said = self.voter.release(self.now, &notice);
-        Self::persist(turn, said.persist);
-        self.broadcast(&PeerMessage::Release(notice), turn);
-        turn.effects.push(Effect::Report);
+        let message = self.voter.release(self.now, &notice);
+        Self::persist(output, message.persist);
+        self.broadcast(&PeerMessage::Release(notice), output);
+        output.effects.push(Effect::Report);
     }
 }

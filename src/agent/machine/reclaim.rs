@@ -14,7 +14,7 @@ impl Machine {
     }
 
     /// Starts an attempt to resume as primary when it is due and no other node has taken over.
-    pub(super) fn advance_reclaim(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn advance_reclaim(&mut self, now: Timestamp, output: &mut Output) {
         if self.idle_at.is_some_and(|at| now >= at) && !planted(Bug::StaysStopped) {
             self.idle_at = None;
             let idle = matches!(self.goal, Goal::Stopped(_))
@@ -25,7 +25,7 @@ impl Machine {
             if idle && may_have_data && self.is_settled() {
                 // There is no primary to follow. Running detached, the server can at least report
                 // the end of its WAL.
-                self.cut(turn);
+                self.cut(output);
             }
         }
         let Some(at) = self.found_reclaim else { return };
@@ -39,10 +39,10 @@ impl Machine {
             let never_held = self.setup.founder && self.never_had_primary();
             if self.is_incumbent() || never_held {
                 self.found_reclaim = None;
-                turn.effects.push(Effect::Note(
+                output.effects.push(Effect::Note(
                     "no other node became primary: trying to resume as primary".into(),
                 ));
-                self.cut(turn);
+                self.cut(output);
                 let reason = if never_held { Reason::Found } else { Reason::Reclaim };
                 self.attempt = Some(Attempt::new(now, reason, Epoch(0)));
             } else {
@@ -62,7 +62,7 @@ impl Machine {
     pub(super) fn plan_reclaim(&mut self, now: Timestamp) {
         let record = self.voter.record();
         let handed = record.last_held().is_some_and(|won| record.handing == Some(won.epoch));
-        let by_itself = handed || self.setup.strategy != Strategy::Manual;
-        self.found_reclaim = by_itself.then(|| now + self.setup.reclaim_after);
+        let is_automatic = handed || self.setup.strategy != Strategy::Manual;
+        self.found_reclaim = is_automatic.then(|| now + self.setup.reclaim_after);
     }
 }

@@ -26,7 +26,7 @@ impl Machine {
     }
 
     /// Applies a plan's shares. Refuses older shares, and different shares of the same epoch.
-    pub(super) fn take_shares(&mut self, plan: &Plan, turn: &mut Output) -> Result<(), String> {
+    pub(super) fn take_shares(&mut self, plan: &Plan, output: &mut Output) -> Result<(), String> {
         let Some(have) = self.shares() else {
             return Err("this cluster has one writer: there are no shares".into());
         };
@@ -46,19 +46,19 @@ impl Machine {
         }
         let words: Vec<String> =
             news.of.iter().map(|(node, units)| format!("{node} {units}")).collect();
-        turn.effects.push(Effect::Note(format!(
+        output.effects.push(Effect::Note(format!(
             "shares of epoch {}: {}",
             news.epoch,
             words.join(", ")
         )));
-        self.adopt_shares(news, turn);
+        self.adopt_shares(news, output);
         Ok(())
     }
 
     /// Handles the shares that a peer reports. Newer shares, or different ones of the same epoch,
     /// are in force if a majority of nodes has them, so a node that was offline catches up. Each
     /// node of that majority has checked the plan's authority.
-    pub(super) fn on_peer_shares(&mut self, peer: &NodeId, shares: Shares, turn: &mut Output) {
+    pub(super) fn on_peer_shares(&mut self, peer: &NodeId, shares: Shares, output: &mut Output) {
         // Two partitioned planes may have set different shares in one epoch. Those that a majority
         // has win.
         if self.shares().is_none_or(|have| have.epoch > shares.epoch || *have == shares) {
@@ -71,20 +71,20 @@ impl Machine {
             return;
         }
         self.kept_elsewhere.clear();
-        turn.effects.push(Effect::Note(format!(
+        output.effects.push(Effect::Note(format!(
             "adopting the shares of epoch {} from a majority of nodes",
             shares.epoch
         )));
-        self.adopt_shares(shares, turn);
+        self.adopt_shares(shares, output);
     }
 
-    fn adopt_shares(&mut self, shares: Shares, turn: &mut Output) {
+    fn adopt_shares(&mut self, shares: Shares, output: &mut Output) {
         let record = self.voter.keep_shares(shares);
-        Self::persist(turn, Some(record));
+        Self::persist(output, Some(record));
         if let Some(goal) = self.sharing_goal() {
-            self.set_goal(goal, turn);
+            self.set_goal(goal, output);
         }
-        turn.effects.push(Effect::Report);
+        output.effects.push(Effect::Report);
     }
 
     /// The epoch in which a test write can be committed here; `None` if this node serves no writes.

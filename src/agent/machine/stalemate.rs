@@ -24,13 +24,14 @@ pub(super) struct Stalemate {
 
 impl Machine {
     /// Records that this node was granted an epoch and gave it up.
-    pub(super) fn note_refusal(&mut self, account: &Account, why: &str) {
-        let said = account.said().iter().map(|(m, said)| (m.clone(), self.without_own(said)));
-        let (accepted, said) = (self.accepted(), said.collect());
+    pub(super) fn note_refusal(&mut self, assessment: &Account, why: &str) {
+        let message =
+            assessment.said().iter().map(|(m, message)| (m.clone(), self.without_own(message)));
+        let (accepted, message) = (self.accepted(), message.collect());
         let known = &self.stalemate;
-        let equal = known.accepted == accepted && known.testimonies == said;
+        let equal = known.accepted == accepted && known.testimonies == message;
         let count = if equal { known.count + 1 } else { 1 };
-        self.stalemate = Stalemate { accepted, testimonies: said, count, why: why.to_owned() };
+        self.stalemate = Stalemate { accepted, testimonies: message, count, why: why.to_owned() };
     }
 
     /// Why this node does not claim although its peers would grant; `None` if it may claim.
@@ -55,12 +56,12 @@ impl Machine {
         (record.voters.as_ref().map_or(0, |v| v.version), record.unknown_accepted)
     }
 
-    /// `said` without the entries left by this node's own failed attempts.
-    fn without_own(&self, said: &Testimony) -> Testimony {
-        let mut said = said.clone();
+    /// `message` without the entries left by this node's own failed attempts.
+    fn without_own(&self, message: &Testimony) -> Testimony {
+        let mut message = message.clone();
         let me = &self.setup.me;
-        said.history.retain(|h| h.holder != *me || h.won);
-        said.released.retain(|r| r.holder != *me || r.promoted);
-        said
+        message.history.retain(|h| h.holder != *me || h.won);
+        message.released.retain(|r| r.holder != *me || r.promoted);
+        message
     }
 }

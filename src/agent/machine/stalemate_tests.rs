@@ -28,9 +28,9 @@ fn of_n2(position: Option<Position>) -> Testimony {
     Testimony { position, history, ..Testimony::default() }
 }
 
-/// Runs the machine from `from` to `to` and returns the number of claims. Each voter in `says`
+/// Runs the machine from `from` to `to` and returns the number of claims. Each voter in `reports`
 /// answers only the given milliseconds after it first receives a claim.
-fn play(machine: &mut Machine, from: u64, to: u64, says: &[(&str, u64, Testimony)]) -> usize {
+fn play(machine: &mut Machine, from: u64, to: u64, reports: &[(&str, u64, Testimony)]) -> usize {
     let mut claimed = std::collections::BTreeMap::new();
     for ms in (from..to).step_by(25) {
         let resource = Resource {
@@ -39,27 +39,28 @@ fn play(machine: &mut Machine, from: u64, to: u64, says: &[(&str, u64, Testimony
             position: position(),
             ..Resource::default()
         };
-        let turn = machine.observed(at(ms), resource);
-        for effect in turn.effects {
+        let output = machine.observed(at(ms), resource);
+        for effect in output.effects {
             let Effect::Send(peer, message) = effect else { continue };
-            let Some((node, late, said)) = says.iter().find(|(n, ..)| *n == peer.as_str()) else {
+            let Some((node, late, reported)) = reports.iter().find(|(n, ..)| *n == peer.as_str())
+            else {
                 continue;
             };
-            let (voter, said) = (member(node), said.clone());
+            let (voter, reported) = (member(node), reported.clone());
             let reply = match message {
                 PeerMessage::Ask(ask) => PeerReply::Answer(Answer {
                     voter,
                     epoch: ask.epoch.min(Epoch(3)),
                     holder: None,
                     refusal: None,
-                    said,
+                    said: reported,
                 }),
                 PeerMessage::Claim(claim) => {
                     if ms < *claimed.entry(claim.epoch).or_insert(ms) + late {
                         continue;
                     }
                     let (epoch, candidate) = (claim.epoch, claim.candidate);
-                    PeerReply::Grant(Grant { voter, epoch, candidate, said, writes: 0 })
+                    PeerReply::Grant(Grant { voter, epoch, candidate, said: reported, writes: 0 })
                 }
                 _ => continue,
             };
@@ -89,8 +90,8 @@ fn a_claim_with_unacceptable_data_loss_waits_for_outstanding_grants() {
         };
         let of_n1 = Testimony { released: vec![given_back], ..Testimony::default() };
         let of_n3 = Testimony { position: position(), ..Testimony::default() };
-        let says = [("n1", 0, of_n1), ("n3", 600, of_n3)];
-        let claims = play(&mut machine, 3_001, 5_000, &says);
+        let reports = [("n1", 0, of_n1), ("n3", 600, of_n3)];
+        let claims = play(&mut machine, 3_001, 5_000, &reports);
         (claims, machine.record().is_won())
     };
     assert_eq!(claims(), (1, true));

@@ -78,10 +78,11 @@ impl Machine {
     }
 
     /// Begins a stage in which `target` applies too, as its newest set.
-    pub(super) fn add_sync_set(&mut self, now: Timestamp, target: SyncSet, turn: &mut Output) {
+    pub(super) fn add_sync_set(&mut self, now: Timestamp, target: SyncSet, output: &mut Output) {
         let LeaseState::Holding { holder, renew_at, .. } = &mut self.lease_state else { return };
         let (before, after) = (describe_sync_set(&holder.sync_set()), describe_sync_set(&target));
-        turn.effects
+        output
+            .effects
             .push(Effect::Note(format!("commits will wait for {after} instead of {before}")));
         let mut sets = holder.sync().sets.clone();
         sets.retain(|set| *set != target);
@@ -91,7 +92,7 @@ impl Machine {
     }
 
     /// One step towards `target` as the synchronous set.
-    pub(super) fn drive_sync(&mut self, now: Timestamp, target: &SyncSet, turn: &mut Output) {
+    pub(super) fn drive_sync(&mut self, now: Timestamp, target: &SyncSet, output: &mut Output) {
         let settled = self.is_settled() && self.resource.writable;
         let LeaseState::Holding { holder, .. } = &self.lease_state else { return };
         let sets = holder.sync().sets.clone();
@@ -102,14 +103,14 @@ impl Machine {
         let lost = || durable && confirmed(target) && !sets.iter().any(confirmed);
         // Wait if commits succeed now but would block with the target set.
         if sets.len() == 1 && !sets.contains(target) && confirmed(&sets[0]) && !confirmed(target) {
-            if let Some(wish) = &mut self.membership_change {
+            if let Some(change) = &mut self.membership_change {
                 "the change is waiting: commits would wait for standbys that are not streaming"
-                    .clone_into(&mut wish.waits);
+                    .clone_into(&mut change.waits);
             }
             return;
         }
         if !sets.contains(target) && (sets.len() == 1 || lost()) {
-            return self.add_sync_set(now, target.clone(), turn);
+            return self.add_sync_set(now, target.clone(), output);
         }
         if sets.len() == 1 || !durable {
             return;
@@ -122,7 +123,7 @@ impl Machine {
         let target = if leads { target } else { left.or(sets.last()).unwrap_or(target) };
         let goal = Goal::Primary { epoch, sync: target.clone() };
         if self.goal != goal {
-            self.set_goal(goal, turn);
+            self.set_goal(goal, output);
         } else if let LeaseState::Holding { holder, renew_at, .. } = &mut self.lease_state
             && settled
             && self.resource.backed

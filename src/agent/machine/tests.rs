@@ -60,8 +60,8 @@ pub(super) fn record(node: &str) -> VoterRecord {
     }
 }
 
-fn renewal(turn: &Output) -> Option<&Renew> {
-    turn.effects.iter().find_map(|e| match e {
+fn renewal(output: &Output) -> Option<&Renew> {
+    output.effects.iter().find_map(|e| match e {
         Effect::Send(_, PeerMessage::Renew(renew)) => Some(renew),
         _ => None,
     })
@@ -82,23 +82,23 @@ fn ack(round: u64) -> Ack {
 
 /// n1's agent has restarted under a live guard, and n2 has renewed its lease.
 pub(super) fn holding() -> Machine {
-    let (mut machine, turn) = Machine::start(
+    let (mut machine, output) = Machine::start(
         at(0),
         setup("n1"),
         record("n1"),
         &Found { running_guarded: true, ..Found::default() },
     );
-    assert!(matches!(machine.tenure(), LeaseState::Resuming { .. }), "{turn:?}");
-    let turn = machine.wakeup(at(1));
-    let round = renewal(&turn).expect("it asks the voters").round;
-    let turn = machine.reply(at(2), &"n2".into(), PeerReply::Ack(ack(round)));
+    assert!(matches!(machine.tenure(), LeaseState::Resuming { .. }), "{output:?}");
+    let output = machine.wakeup(at(1));
+    let round = renewal(&output).expect("it asks the voters").round;
+    let output = machine.reply(at(2), &"n2".into(), PeerReply::Ack(ack(round)));
     assert!(
-        turn.effects.iter().any(|e| matches!(e, Effect::Guard(_))),
-        "the guard is told: {turn:?}"
+        output.effects.iter().any(|e| matches!(e, Effect::Guard(_))),
+        "the guard is told: {output:?}"
     );
     assert!(machine.tenure().held(at(2)).is_some());
-    let turn = machine.observed(at(3), writable(&machine));
-    drop(turn);
+    let output = machine.observed(at(3), writable(&machine));
+    drop(output);
     machine
 }
 
@@ -133,8 +133,8 @@ pub(super) fn stopped(machine: &Machine) -> Resource {
     }
 }
 
-fn released(turn: &Output) -> Option<&ReleaseNotice> {
-    turn.effects.iter().find_map(|e| match e {
+fn released(output: &Output) -> Option<&ReleaseNotice> {
+    output.effects.iter().find_map(|e| match e {
         Effect::Send(_, PeerMessage::Release(notice)) => Some(notice),
         _ => None,
     })
@@ -143,14 +143,14 @@ fn released(turn: &Output) -> Option<&ReleaseNotice> {
 #[test]
 fn without_renewals_the_database_stops_before_the_lease_ends_and_is_then_released() {
     let mut machine = holding();
-    let turn = machine.wakeup(at(1_700));
-    assert!(!matches!(machine.goal(), Goal::Stopped(_)), "{turn:?}");
-    let turn = machine.wakeup(at(1_802));
+    let output = machine.wakeup(at(1_700));
+    assert!(!matches!(machine.goal(), Goal::Stopped(_)), "{output:?}");
+    let output = machine.wakeup(at(1_802));
     assert_eq!(machine.goal(), &Goal::Stopped(Manner::Kill));
-    assert_eq!(released(&turn), None, "not before it is proved");
-    let turn = machine.observed(at(1_850), stopped(&machine));
-    assert!(turn.persist.is_some(), "durable first");
-    assert!(released(&turn).is_some_and(|n| n.epoch == Epoch(2) && n.promoted));
+    assert_eq!(released(&output), None, "not before it is proved");
+    let output = machine.observed(at(1_850), stopped(&machine));
+    assert!(output.persist.is_some(), "durable first");
+    assert!(released(&output).is_some_and(|n| n.epoch == Epoch(2) && n.promoted));
     assert!(machine.record().is_released());
 }
 
@@ -159,8 +159,8 @@ fn without_renewals_the_database_stops_before_the_lease_ends_and_is_then_release
 #[test]
 fn a_claim_that_arrives_while_the_database_stops_does_not_stop_the_stopping() {
     let mut machine = holding();
-    let turn = machine.wakeup(at(5_000));
-    drop(turn);
+    let output = machine.wakeup(at(5_000));
+    drop(output);
     assert_eq!(machine.goal(), &Goal::Stopped(Manner::Kill));
     let request = crate::lease::ClaimRequest {
         doubt: Default::default(),
@@ -175,13 +175,13 @@ fn a_claim_that_arrives_while_the_database_stops_does_not_stop_the_stopping() {
         process: 0,
     };
     let resource = Resource { writable: false, ..writable(&machine) };
-    let turn = machine.observed(at(5_001), Resource { settled: 0, ..resource });
-    drop(turn);
-    let (turn, _) = machine.message(at(5_002), PeerMessage::Claim(request), Ok(()));
-    drop(turn);
+    let output = machine.observed(at(5_001), Resource { settled: 0, ..resource });
+    drop(output);
+    let (output, _) = machine.message(at(5_002), PeerMessage::Claim(request), Ok(()));
+    drop(output);
     assert_eq!(machine.goal(), &Goal::Stopped(Manner::Kill));
-    let turn = machine.observed(at(5_050), stopped(&machine));
-    assert!(released(&turn).is_some());
+    let output = machine.observed(at(5_050), stopped(&machine));
+    assert!(released(&output).is_some());
 }
 
 #[test]
@@ -209,11 +209,11 @@ fn a_hung_database_that_keeps_its_data_in_memory_keeps_the_lease() {
     assert!(renewals(&machine.wakeup(at(2_500))) > 0);
 }
 
-fn guard(turn: &Output) -> Option<Timestamp> {
-    turn.effects.iter().find_map(|e| if let Effect::Guard(at) = e { Some(*at) } else { None })
+fn guard(output: &Output) -> Option<Timestamp> {
+    output.effects.iter().find_map(|e| if let Effect::Guard(at) = e { Some(*at) } else { None })
 }
-fn renewals(turn: &Output) -> usize {
-    turn.effects.iter().filter(|e| matches!(e, Effect::Send(_, PeerMessage::Renew(_)))).count()
+fn renewals(output: &Output) -> usize {
+    output.effects.iter().filter(|e| matches!(e, Effect::Send(_, PeerMessage::Renew(_)))).count()
 }
 
 /// A change of voters counts grants in two sets, which can move the end of the lease earlier. A
@@ -288,13 +288,13 @@ fn a_voter_that_cannot_save_does_not_count_even_for_itself() {
 
 #[test]
 fn a_restart_without_a_guard_trusts_nothing() {
-    let (mut machine, turn) = Machine::start(
+    let (mut machine, output) = Machine::start(
         at(0),
         setup("n1"),
         record("n1"),
         &Found { running_guarded: false, ..Found::default() },
     );
-    drop(turn);
+    drop(output);
     assert_eq!(machine.goal(), &Goal::Standby { upstream: None, may_init: false });
     assert!(matches!(machine.tenure(), LeaseState::None));
     // Once the server is not writable, the lease is released. The node resumes only after a delay.
@@ -304,8 +304,8 @@ fn a_restart_without_a_guard_trusts_nothing() {
         position: Some(Position::default()),
         ..Resource::default()
     };
-    let turn = machine.observed(at(50), cut);
-    assert!(released(&turn).is_some());
+    let output = machine.observed(at(50), cut);
+    assert!(released(&output).is_some());
     assert_eq!(machine.next_wakeup(), Some(at(10_050)));
 }
 
@@ -355,8 +355,8 @@ fn a_readmitted_bootstrap_node_does_not_bootstrap() {
             voters: Some(VoterSet { version, members }),
             ..VoterRecord::new(member("n1"))
         };
-        let (mut machine, turn) = Machine::start(at(0), setup("n1"), record, &Found::default());
-        drop(turn);
+        let (mut machine, output) = Machine::start(at(0), setup("n1"), record, &Found::default());
+        drop(output);
         assert_eq!(machine.goal(), &Goal::Standby { upstream: None, may_init: false });
         let resource = ready(&machine);
         drop(machine.observed(at(1), resource));
@@ -368,16 +368,16 @@ fn a_readmitted_bootstrap_node_does_not_bootstrap() {
 
 #[test]
 fn a_standby_follows_the_recorded_primary_and_detaches_when_it_steps_down() {
-    let (mut machine, turn) = Machine::start(at(0), setup("n2"), record("n2"), &Found::default());
-    drop(turn);
+    let (mut machine, output) = Machine::start(at(0), setup("n2"), record("n2"), &Found::default());
+    drop(output);
     let settled = |m: &Machine| Resource {
         settled: m.goal_id,
         has_data: true,
         position: Some(Position { timeline: 2, lsn: crate::model::Lsn(9) }),
         ..Resource::default()
     };
-    let turn = machine.observed(at(1), settled(&machine));
-    drop(turn);
+    let output = machine.observed(at(1), settled(&machine));
+    drop(output);
     let renew = crate::lease::Renew {
         voters_version: 1,
         next_version: None,
@@ -393,8 +393,8 @@ fn a_standby_follows_the_recorded_primary_and_detaches_when_it_steps_down() {
         process: 0,
         doubt: crate::model::loss::Doubt::default(),
     };
-    let (turn, reply) = machine.message(at(2), PeerMessage::Renew(renew), Ok(()));
-    assert!(matches!(reply, PeerReply::Ack(_)), "{turn:?}");
+    let (output, reply) = machine.message(at(2), PeerMessage::Renew(renew), Ok(()));
+    assert!(matches!(reply, PeerReply::Ack(_)), "{output:?}");
     assert!(
         matches!(machine.goal(), Goal::Standby { upstream: Some(u), .. } if u.node.as_str() == "n1")
     );
@@ -406,13 +406,13 @@ fn a_standby_follows_the_recorded_primary_and_detaches_when_it_steps_down() {
         since: None,
         process: 0,
     };
-    let (turn, _) = machine.message(at(3), PeerMessage::Release(notice), Ok(()));
-    assert!(turn.persist.is_some());
+    let (output, _) = machine.message(at(3), PeerMessage::Release(notice), Ok(()));
+    assert!(output.persist.is_some());
     assert_eq!(machine.goal(), &Goal::Standby { upstream: None, may_init: false });
     // The end of the WAL is certain only once the standby has detached.
     assert_eq!(machine.local().cut, Cut::Not);
-    let turn = machine.observed(at(4), settled(&machine));
-    drop(turn);
+    let output = machine.observed(at(4), settled(&machine));
+    drop(output);
     assert!(matches!(machine.local().cut, Cut::At(_)));
 }
 
@@ -437,10 +437,10 @@ fn an_unfinished_switchover_is_undone_by_the_next_process() {
         assert!(released(&machine.observed(at(200), cut)).is_some());
         machine.next_wakeup()
     };
-    let (turn, outcome) =
+    let (output, outcome) =
         holding().order(at(4), Order::Demote { plan: plan(), approvals: vec![] }, Ok(()));
     outcome.expect("it fits");
-    let saved = turn.persist.expect("on record before the database is stopped");
+    let saved = output.persist.expect("on record before the database is stopped");
     assert_eq!(saved.handing, Some(Epoch(2)));
     assert_eq!(killed_and_started(saved.clone()), Some(at(10_200)));
     assert_eq!(killed_and_started(record("n1")), None, "a crash");
@@ -448,8 +448,8 @@ fn an_unfinished_switchover_is_undone_by_the_next_process() {
     let found = Found { running_guarded: true, ..Found::default() };
     let (mut machine, _) = Machine::start(at(100), manual(), saved, &found);
     let round = renewal(&machine.wakeup(at(101))).expect("it asks the voters").round;
-    let turn = machine.reply(at(102), &"n2".into(), PeerReply::Ack(ack(round)));
-    assert_eq!(turn.persist.expect("forgotten").handing, None);
+    let output = machine.reply(at(102), &"n2".into(), PeerReply::Ack(ack(round)));
+    assert_eq!(output.persist.expect("forgotten").handing, None);
 }
 
 /// Every command is accepted, or refused with a reason, in every state of the agent.
@@ -583,10 +583,10 @@ fn every_command_is_answered_in_every_state() {
             let mut machine = machine.clone();
             let now = Timestamp(machine.now.0 + 1_000_000);
             let text = format!("{order:?}");
-            let (_turn, outcome) = machine.order(now, order.clone(), Ok(()));
+            let (_output, outcome) = machine.order(now, order.clone(), Ok(()));
             assert!(outcome.as_ref().err().is_none_or(|why| !why.is_empty()), "{name}: {text}");
             // Repeating a command does no harm.
-            let (_turn, again) = machine.order(Timestamp(now.0 + 1_000_000), order, Ok(()));
+            let (_output, again) = machine.order(Timestamp(now.0 + 1_000_000), order, Ok(()));
             assert!(
                 outcome.is_err() || again.is_ok(),
                 "{name}: {text}: {outcome:?} then {again:?}"
@@ -660,10 +660,10 @@ fn a_promotion_is_not_abandoned_while_replay_makes_progress() {
                 replays_first: Some(left << 20),
                 ..writable(&machine)
             };
-            let mut turn = machine.observed(now, replays);
+            let mut output = machine.observed(now, replays);
             // The other voters keep granting renewals.
-            while let Some(round) = renewal(&turn).map(|renew| renew.round) {
-                turn = machine.reply(now, &"n2".into(), PeerReply::Ack(ack(round)));
+            while let Some(round) = renewal(&output).map(|renew| renew.round) {
+                output = machine.reply(now, &"n2".into(), PeerReply::Ack(ack(round)));
             }
         }
         assert_eq!(matches!(machine.tenure(), LeaseState::Holding { .. }), gets_on);
@@ -701,18 +701,18 @@ fn a_late_renewal_reply_from_before_an_epoch_bump_does_not_cause_another() {
 #[test]
 fn standbys_detach_while_the_stop_is_verified_and_keep_their_lease_grant() {
     let mut holder = holding();
-    let turn = holder.observed(at(10), Resource { ended: true, ..writable(&holder) });
-    let said = renewal(&turn).expect("reported immediately").clone();
+    let output = holder.observed(at(10), Resource { ended: true, ..writable(&holder) });
+    let message = renewal(&output).expect("reported immediately").clone();
     assert!(!holder.record().is_released(), "nothing is proved yet");
     let (mut standby, _) = Machine::start(at(0), setup("n2"), record("n2"), &Found::default());
     let follows = |m: &Machine| matches!(m.goal(), Goal::Standby { upstream: Some(_), .. });
     drop(standby.message(
         at(5),
-        PeerMessage::Renew(Renew { ended: false, ..said.clone() }),
+        PeerMessage::Renew(Renew { ended: false, ..message.clone() }),
         Ok(()),
     ));
     assert!(follows(&standby));
-    drop(standby.message(at(11), PeerMessage::Renew(said), Ok(())));
+    drop(standby.message(at(11), PeerMessage::Renew(message), Ok(())));
     assert!(!follows(&standby));
     assert!(standby.voter().lease_left(at(11)) >= Span::secs(2));
 }

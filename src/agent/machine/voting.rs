@@ -20,9 +20,9 @@ impl Machine {
         approved: Result<(), String>,
     ) -> (Output, PeerReply) {
         let mut reply = PeerReply::Noted;
-        let turn =
-            self.process(now, |machine, turn| reply = machine.answer(now, message, approved, turn));
-        (turn, reply)
+        let output = self
+            .process(now, |machine, output| reply = machine.answer(now, message, approved, output));
+        (output, reply)
     }
 
     fn answer(
@@ -30,7 +30,7 @@ impl Machine {
         now: Timestamp,
         message: PeerMessage,
         approved: Result<(), String>,
-        turn: &mut Output,
+        output: &mut Output,
     ) -> PeerReply {
         let me = self.setup.me.clone();
         if self.setup.declared_shares.is_some() {
@@ -47,27 +47,27 @@ impl Machine {
         let refused = |why| PeerReply::Refused { by: me.clone(), why };
         match message {
             PeerMessage::Renew(renew) if self.only_observes() => {
-                let said = self.voter.observe(now, &renew);
-                Self::persist(turn, said.persist);
-                if said.reply {
-                    self.follow(&renew, turn);
+                let reported = self.voter.observe(now, &renew);
+                Self::persist(output, reported.persist);
+                if reported.reply {
+                    self.follow(&renew, output);
                 }
                 PeerReply::Noted
             }
             PeerMessage::Ask(_) | PeerMessage::Claim(_) if self.only_observes() => PeerReply::Noted,
             PeerMessage::Renew(renew) => {
-                let said = self.voter.renew(now, &renew);
-                Self::persist(turn, said.persist);
-                match said.reply {
+                let reported = self.voter.renew(now, &renew);
+                Self::persist(output, reported.persist);
+                match reported.reply {
                     Ok(ack) => {
                         let ack = Ack { serves: Some(self.serves_its_wal()), ..ack };
-                        self.on_holder_renewal(now, &renew, turn);
-                        self.follow(&renew, turn);
+                        self.on_holder_renewal(now, &renew, output);
+                        self.follow(&renew, output);
                         PeerReply::Ack(ack)
                     }
                     Err(refusal) => {
                         if matches!(refusal, Refusal::Promised { .. }) {
-                            self.on_newer_winner(renew.won(), turn);
+                            self.on_newer_winner(renew.won(), output);
                         }
                         refused(refusal)
                     }
@@ -80,43 +80,43 @@ impl Machine {
                 if let Err(why) = approved {
                     return refused(Refusal::NotApproved { why });
                 }
-                let said = self.voter.claim(now, &request, self.local());
-                Self::persist(turn, said.persist);
-                match said.reply {
+                let reported = self.voter.claim(now, &request, self.local());
+                Self::persist(output, reported.persist);
+                match reported.reply {
                     Ok(mut grant) => {
                         // Detach, so that the grant also holds after a restart of the database.
                         let helps = matches!(&self.goal, Goal::Standby { upstream: Some(u), .. } if u.node != grant.candidate.node);
                         if helps {
-                            self.cut(turn);
+                            self.cut(output);
                         }
-                        turn.effects.push(Effect::Report);
+                        output.effects.push(Effect::Report);
                         grant.said.restarted = self.resource.restarted;
                         PeerReply::Grant(grant)
                     }
                     Err(Refusal::Cutting) => {
-                        self.cut(turn);
+                        self.cut(output);
                         refused(Refusal::Cutting)
                     }
                     Err(refusal) => refused(refusal),
                 }
             }
             PeerMessage::Release(notice) => {
-                self.released(&notice, turn);
+                self.released(&notice, output);
                 PeerReply::Noted
             }
             PeerMessage::Hello => PeerReply::Hello(self.hello(&self.resource)),
             PeerMessage::Change(change) => {
-                let said = self.voter.change(now, &change);
-                Self::persist(turn, said.persist);
-                match said.reply {
+                let reported = self.voter.change(now, &change);
+                Self::persist(output, reported.persist);
+                match reported.reply {
                     Ok(()) => PeerReply::Changed { voter: me, version: change.set.version },
                     Err(refusal) => refused(refusal),
                 }
             }
             PeerMessage::Install(set) => {
-                let said = self.voter.install(set);
-                Self::persist(turn, said.persist);
-                match said.reply {
+                let reported = self.voter.install(set);
+                Self::persist(output, reported.persist);
+                match reported.reply {
                     Ok(()) => PeerReply::Noted,
                     Err(refusal) => refused(refusal),
                 }
@@ -124,24 +124,24 @@ impl Machine {
         }
     }
 
-    fn released(&mut self, notice: &ReleaseNotice, turn: &mut Output) {
-        let said = self.voter.release(self.now, notice);
-        if said.persist.is_none() {
+    fn released(&mut self, notice: &ReleaseNotice, output: &mut Output) {
+        let message = self.voter.release(self.now, notice);
+        if message.persist.is_none() {
             return;
         }
-        Self::persist(turn, said.persist);
+        Self::persist(output, message.persist);
         let follows = matches!(self.goal, Goal::Standby { upstream: Some(_), .. });
-        if said.reply && follows && self.attempt.as_ref().is_none_or(Attempt::is_waiting) {
+        if message.reply && follows && self.attempt.as_ref().is_none_or(Attempt::is_waiting) {
             // No more WAL will come from that node. Detaching now fixes the end of the local WAL,
             // so the next grant is fast.
-            self.cut(turn);
+            self.cut(output);
         }
         // The winner released its epoch without writing, so the previous primary may resume.
         let nobody = matches!(self.lease_state, LeaseState::None) && self.attempt.is_none();
         if nobody && !notice.promoted && notice.holder != self.setup.me && self.is_incumbent() {
             self.plan_reclaim(self.now);
         }
-        turn.effects.push(Effect::Report);
+        output.effects.push(Effect::Report);
     }
 
     fn hello(&self, resource: &Resource) -> Hello {
@@ -170,7 +170,7 @@ impl Machine {
     }
 
     /// Follows the winner that sent `renew`.
-    fn follow(&mut self, renew: &Renew, turn: &mut Output) {
+    fn follow(&mut self, renew: &Renew, output: &mut Output) {
         if renew.holder == self.setup.me
             || self.is_witness()
             || !matches!(self.lease_state, LeaseState::None)
@@ -198,7 +198,7 @@ impl Machine {
         };
         if renew.ended {
             if before.is_some() {
-                self.cut(turn);
+                self.cut(output);
             }
             return;
         }
@@ -230,26 +230,26 @@ impl Machine {
             history: renew.promoted.clone(),
             system: renew.system,
         };
-        self.set_goal(Goal::Standby { upstream: Some(upstream), may_init: false }, turn);
+        self.set_goal(Goal::Standby { upstream: Some(upstream), may_init: false }, output);
     }
 
     /// Follows a winner whose renewal arrived while this standby was detaching, if the grant is
     /// still valid. The winner did not need this vote, but its first commit needs this standby.
-    pub(super) fn follow_late(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn follow_late(&mut self, now: Timestamp, output: &mut Output) {
         let Some(renew) = self.unfollowed.take() else { return };
         let record = self.voter.record();
-        let promised = (record.epoch, record.holder.as_ref()) == (renew.epoch, Some(&renew.holder));
-        if promised && !record.is_released() && now < self.voter.lease_until() {
-            self.follow(&renew, turn);
+        let granted = (record.epoch, record.holder.as_ref()) == (renew.epoch, Some(&renew.holder));
+        if granted && !record.is_released() && now < self.voter.lease_until() {
+            self.follow(&renew, output);
         }
     }
 
     /// Handles a peer's reply.
     pub fn reply(&mut self, now: Timestamp, from: &NodeId, reply: PeerReply) -> Output {
-        self.process(now, |machine, turn| match reply {
+        self.process(now, |machine, output| match reply {
             PeerReply::Ack(ack) => machine.acked(&ack),
             PeerReply::Answer(answer) => machine.answered(answer),
-            PeerReply::Grant(grant) => machine.granted(grant, turn),
+            PeerReply::Grant(grant) => machine.granted(grant, output),
             PeerReply::Refused { by, why } => {
                 if by.node == *from {
                     machine.claim_refused(from, &why);
@@ -258,11 +258,11 @@ impl Machine {
             }
             PeerReply::Hello(hello) => {
                 if let Some(shares) = hello.shares {
-                    machine.on_peer_shares(from, shares, turn);
+                    machine.on_peer_shares(from, shares, output);
                 }
                 // A release is broadcast only once. A node that missed it learns of it here.
                 for notice in &hello.releases {
-                    machine.released(notice, turn);
+                    machine.released(notice, output);
                 }
                 // The same goes for a newer voter set and for later primaries.
                 let firm = matches!(
@@ -270,24 +270,24 @@ impl Machine {
                     LeaseState::Holding { .. } | LeaseState::Resuming { .. }
                 ) || machine.contests;
                 if let Some(set) = hello.voters.as_ref().filter(|_| !firm) {
-                    let said = machine.voter.hear_set(set);
-                    Self::persist(turn, said.persist);
+                    let message = machine.voter.hear_set(set);
+                    Self::persist(output, message.persist);
                 }
                 if let Some(line) = hello.line.as_ref().filter(|_| !firm) {
-                    let said = machine.voter.learn_line(line);
-                    Self::persist(turn, said.persist);
+                    let message = machine.voter.learn_line(line);
+                    Self::persist(output, message.persist);
                 }
                 let version = machine.voter.record().voters.as_ref().map_or(0, |v| v.version);
                 if let Some(won) = hello.won.clone() {
                     if !firm {
-                        let said = machine.voter.learn(std::slice::from_ref(&won));
-                        Self::persist(turn, said.persist);
+                        let message = machine.voter.learn(std::slice::from_ref(&won));
+                        Self::persist(output, message.persist);
                     } else if !machine.contests && version == hello.voters_version {
-                        machine.on_newer_winner(won, turn);
+                        machine.on_newer_winner(won, output);
                     }
                 }
-                machine.note_taken(hello.taken, turn);
-                machine.on_write_counts(&hello.member, hello.writes, &hello.known, turn);
+                machine.note_taken(hello.taken, output);
+                machine.on_write_counts(&hello.member, hello.writes, &hello.known, output);
                 let (version, contests) = (hello.voters_version, hello.contests);
                 let (runs, relays, protocol) = (hello.resource_runs, hello.relays, hello.protocol);
                 let met = Met {
@@ -356,7 +356,7 @@ impl Machine {
 
     /// Bootstraps the cluster. The bootstrap node creates the first voter set once it has reached
     /// every node in the cluster file and none has a set. It then claims the first epoch.
-    pub(super) fn found(&mut self, now: Timestamp, turn: &mut Output) {
+    pub(super) fn found(&mut self, now: Timestamp, output: &mut Output) {
         if !self.setup.founder || !self.is_bootstrapping() || now < self.found_at {
             return;
         }
@@ -377,11 +377,11 @@ impl Machine {
                 belongs.clone_into(&mut self.complaint);
             }
             // Contact the peers now, so that the bootstrap is fast later.
-            return self.broadcast(&PeerMessage::Hello, turn);
+            return self.broadcast(&PeerMessage::Hello, output);
         }
         if let Some(why) = self.data_without_an_epoch() {
             self.complaint = why;
-            return self.broadcast(&PeerMessage::Hello, turn);
+            return self.broadcast(&PeerMessage::Hello, output);
         }
         if self.voter.record().voters.is_none() {
             let all_blank = self.met.values().all(|met| met.version == 0);
@@ -395,19 +395,19 @@ impl Machine {
                 let mut members: crate::model::Members =
                     voters().map(|met| met.member.clone()).collect();
                 members.insert(self.setup.me.clone());
-                let said = self.voter.install(VoterSet { version: FIRST_VERSION, members });
-                Self::persist(turn, said.persist);
+                let message = self.voter.install(VoterSet { version: FIRST_VERSION, members });
+                Self::persist(output, message.persist);
             } else if !all_blank {
                 belongs.clone_into(&mut self.complaint);
             }
         }
         if let Some(set) = self.voter.record().voters.clone() {
             for node in self.without_set().cloned().collect::<Vec<_>>() {
-                turn.effects.push(Effect::Send(node, PeerMessage::Install(set.clone())));
+                output.effects.push(Effect::Send(node, PeerMessage::Install(set.clone())));
             }
             // Only now is it certain that there is no existing cluster to clone from.
             if self.never_had_primary() && self.attempt.is_none() && !self.resource.has_data {
-                self.set_goal(Goal::Standby { upstream: None, may_init: true }, turn);
+                self.set_goal(Goal::Standby { upstream: None, may_init: true }, output);
             }
             let ready =
                 self.is_settled() && self.resource.has_data && self.resource.position.is_some();
@@ -419,6 +419,6 @@ impl Machine {
                 self.attempt = Some(Attempt::new(now, Reason::Found, Epoch(0)));
             }
         }
-        self.broadcast(&PeerMessage::Hello, turn);
+        self.broadcast(&PeerMessage::Hello, output);
     }
 }

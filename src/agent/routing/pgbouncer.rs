@@ -101,7 +101,7 @@ async fn must_be_alone(admin: &Postgres, pooler: &Pooler) -> Result<(), String> 
 pub(super) async fn inspect(pooler: &Pooler, standbys: &[&Node]) -> Result<Option<String>, String> {
     let admin = Postgres::connect(&pooler.admin).await?;
     must_be_alone(&admin, pooler).await?;
-    let mut strays = vec![];
+    let mut is_rogue = vec![];
     for (name, database) in databases(&admin).await? {
         if database.is_paused && pooler.databases.contains_key(&name) {
             return Err(format!("PgBouncer's database {name} is paused. Hint: RESUME {name}"));
@@ -110,11 +110,11 @@ pub(super) async fn inspect(pooler: &Pooler, standbys: &[&Node]) -> Result<Optio
             database.leads_to(node.hostname.trim_matches(['[', ']']), node.postgres_port)
         };
         let standby = standbys.iter().find(is_there).filter(|_| !pooler.read_only.contains(&name));
-        strays.extend(
+        is_rogue.extend(
             standby.map(|node| format!("{} leads to the standby {}", visible(&name), node.node_id)),
         );
     }
-    Ok(strays.first().map(|first| {
+    Ok(is_rogue.first().map(|first| {
         format!("PgBouncer's database {first} (hint: list it, or \"*\", under databases; or under read_only)")
     }))
 }

@@ -39,33 +39,33 @@ impl Rooms {
     pub fn start(
         config: &AgentConfig,
         credentials: Credentials,
-        ours: Option<&ManagedServer>,
+        server: Option<&ManagedServer>,
     ) -> std::io::Result<Self> {
-        Self::watching(watch::channel(Arc::new(config.clone())).1, credentials, ours)
+        Self::watching(watch::channel(Arc::new(config.clone())).1, credentials, server)
     }
 
     /// Like `start`, for a configuration that may be reloaded.
     pub(super) fn watching(
         running: watch::Receiver<Arc<AgentConfig>>,
         credentials: Credentials,
-        ours: Option<&ManagedServer>,
+        server: Option<&ManagedServer>,
     ) -> std::io::Result<Self> {
         let config = Arc::clone(&running.borrow());
         let state_dir = config.state_dir.clone();
         let data_dir = config.data_dir().map(Path::to_owned);
         let (cluster, me) = (config.cluster.clone(), config.node.clone());
-        let rooms = Self {
+        let disks = Self {
             rooms: Arc::new(Mutex::new(look(&state_dir, data_dir.as_deref()))),
             copies: Arc::default(),
             stale: Arc::default(),
         };
-        if let Some((data_dir, ours)) = data_dir.clone().zip(ours.cloned()) {
-            let shared = Arc::downgrade(&rooms.copies);
+        if let Some((data_dir, server)) = data_dir.clone().zip(server.cloned()) {
+            let shared = Arc::downgrade(&disks.copies);
             std::thread::Builder::new().name("copies".into()).spawn(move || {
                 let mut search = copies::Search::default();
                 let others = copies::Neighbour::all(&cluster, &me);
                 loop {
-                    let found = search.inspect(&data_dir, &others, &ours);
+                    let found = search.inspect(&data_dir, &others, &server);
                     let Some(shared) = shared.upgrade() else { return };
                     *locked(&shared) = found;
                     drop(shared);
@@ -73,7 +73,7 @@ impl Rooms {
                 }
             })?;
         }
-        let (shared, stale) = (Arc::downgrade(&rooms.rooms), Arc::downgrade(&rooms.stale));
+        let (shared, stale) = (Arc::downgrade(&disks.rooms), Arc::downgrade(&disks.stale));
         std::thread::Builder::new().name("rooms".into()).spawn(move || {
             loop {
                 std::thread::sleep(CHECK_INTERVAL);
@@ -88,7 +88,7 @@ impl Rooms {
                 *locked(&shared) = found;
             }
         })?;
-        Ok(rooms)
+        Ok(disks)
     }
 
     /// Disk space at the last check.

@@ -32,14 +32,14 @@ impl Agent {
             Request::Peer(message, answer) => {
                 self.note_renewal_traffic(&message);
                 let approved = self.approved(&message);
-                let (turn, mut reply) = self.machine.message(now, message, approved);
+                let (output, mut reply) = self.machine.message(now, message, approved);
                 if let PeerReply::Hello(hello) = &mut reply {
                     hello.report = self.shown.borrow().report.clone().map(Box::new);
                     if !self.record.is_saved() {
                         hello.rest_on(self.record.saved());
                     }
                 }
-                if self.perform(turn) {
+                if self.perform(output) {
                     // The peer may have given up waiting.
                     let _ = answer.send(reply);
                 }
@@ -58,12 +58,12 @@ impl Agent {
                     self.adapter.acceptance.send_modify(|accepted| accepted.kills = kills);
                 }
                 let pause = self.routing.request(&command.order);
-                let (turn, outcome) = self.machine.order(now, command.order, authority);
+                let (output, outcome) = self.machine.order(now, command.order, authority);
                 if let Some(request) = pause.filter(|_| outcome.is_ok()) {
                     self.routing.obey(request);
                 }
 
-                if self.perform(turn) {
+                if self.perform(output) {
                     let _ = answer.send(CommandReply { id: command.id, outcome });
                 }
             }
@@ -126,14 +126,14 @@ impl Agent {
         self.server_pid = server_pid;
         if resource.settled > 0
             && !resource.writable
-            && let Some(keeper) = &mut self.guard_supervisor
+            && let Some(supervisor) = &mut self.guard_supervisor
         {
-            keeper.nothing_writes();
+            supervisor.nothing_writes();
         }
         let now = os::now();
         self.routers.send_modify(|facts| facts.looked = now);
-        let turn = self.machine.observed(now, resource);
-        self.perform(turn);
+        let output = self.machine.observed(now, resource);
+        self.perform(output);
     }
 
     pub(super) fn answered(&mut self, answered: Answered) {
@@ -155,8 +155,8 @@ impl Agent {
             self.routers.send_modify(|facts| facts.receive(now, &report));
             self.shown.send_modify(|s| _ = s.peers.insert(answered.from.clone(), (report, now)));
         }
-        let turn = self.machine.reply(now, &answered.from, answered.reply);
-        self.perform(turn);
+        let output = self.machine.reply(now, &answered.from, answered.reply);
+        self.perform(output);
     }
 
     pub(super) fn report(&mut self) {

@@ -148,7 +148,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     };
     let joins = restored.as_ref().filter(|marker| marker.stage >= RestoreStage::Fenced);
     let (found, adopted, armed) = match &fenced {
-        Some(ours) => adopt(&config, ours),
+        Some(server) => adopt(&config, server),
         None => (Found::default(), None, None),
     };
     let begun = config.state_dir.join(BEGUN).exists();
@@ -158,7 +158,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     database.prepare(&config)?;
     resolver::system().persist(config.state_dir.join("addresses.json"));
     let listener = bind(&config.listen).await?;
-    let door = match &config.http {
+    let endpoint = match &config.http {
         Some(address) => Some(bind(address).await?),
         None => None,
     };
@@ -181,23 +181,25 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         adopted: begun || joins.is_some_and(|marker| marker.is_target),
         ..found
     };
-    let (mut keeper, mut fence) = (None, None);
-    if let Some(ours) = &fenced {
+    let (mut supervisor, mut fence) = (None, None);
+    if let Some(server) = &fenced {
         let threads = |e| other("cannot start the agent's threads", e);
-        let fence = fence.insert(Fence::start(ours.clone()).map_err(threads)?);
+        let fence = fence.insert(Fence::start(server.clone()).map_err(threads)?);
         if let Some(until) = armed.filter(|_| found.running_guarded) {
             fence.arm(until);
         }
-        keeper =
-            Some(Keeper::start(&config.state_dir, ours.clone(), adopted, armed).map_err(threads)?);
+        supervisor = Some(
+            Keeper::start(&config.state_dir, server.clone(), adopted, armed).map_err(threads)?,
+        );
     }
     let reloader = Reloader::new(&config, &credentials);
-    let rooms =
+    let disks =
         Rooms::watching(reloader.running(), credentials.clone(), database.searched_for_copies())
             .map_err(|e| other("cannot start the agent's threads", e))?;
     let mut setup = setup(&config, record.saved());
     setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
-    let (machine, turn) = Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
+    let (machine, output) =
+        Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
     let (answers_in, mut answers) = mpsc::channel(64);
     let peers = Peers::start(&config, &credentials, &answers_in)?;
     let (adapter, port) = adapter::pair();
@@ -207,8 +209,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let (leaderless, reason) = watch::channel(None);
     grpc::start(&reloader, listener, &credentials, requests_in.clone(), shown_out.clone(), reason)?;
     let routers = watch::Sender::new(RouterFacts::new(&config));
-    if let Some(door) = door {
-        http::start(door, routers.subscribe())
+    if let Some(endpoint) = endpoint {
+        http::start(endpoint, routers.subscribe())
             .map_err(|e| other("cannot start the HTTP endpoint", e))?;
     }
     if let Some((sentinel, listener)) = sentinel {
@@ -230,9 +232,9 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         machine,
         setup,
         record,
-        guard_supervisor: keeper,
+        guard_supervisor: supervisor,
         fence,
-        rooms,
+        rooms: disks,
         credentials,
         peers,
         beats,
@@ -258,7 +260,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     };
     tracing::info!(node = %agent.config.node.node_id, incarnation = %agent.setup.me.incarnation, "agent started");
 
-    agent.perform(turn);
+    agent.perform(output);
     agent.sync_store_status();
     agent.follow_restore(None);
     serve(&mut agent, &mut requests, &mut answers, &mut timer).await?;
@@ -323,8 +325,8 @@ async fn serve(
                     break;
                 }
                 agent.leaving = Some(Leaving::begin("the host is shutting down"));
-                let turn = agent.machine.leave(os::now());
-                agent.perform(turn);
+                let output = agent.machine.leave(os::now());
+                agent.perform(output);
             }
             () = hangup.recv() => agent.hung_up(),
             Ok(()) = agent.reloaded.changed() => agent.adopt_configuration(),
@@ -339,8 +341,8 @@ async fn serve(
             Some(answered) = answers.recv() => agent.answered(answered),
             () = timer.until(wakeup.map_or(beat, |wakeup| wakeup.min(beat))) => {
                 if wakeup.is_some_and(|wakeup| os::now() >= wakeup) {
-                    let turn = agent.machine.wakeup(os::now());
-                    agent.perform(turn);
+                    let output = agent.machine.wakeup(os::now());
+                    agent.perform(output);
                 } else {
                     // Let the renewal that triggered this heartbeat, or its reply, go out first.
                     tokio::task::yield_now().await;
@@ -368,9 +370,9 @@ async fn shutdown_answer(asked: &mut Option<Pin<Box<dyn Future<Output = bool> + 
     }
 }
 
-async fn kept(keeper: &mut Option<Keeper>) -> Option<Kept> {
-    match keeper {
-        Some(keeper) => keeper.kept.recv().await,
+async fn kept(supervisor: &mut Option<Keeper>) -> Option<Kept> {
+    match supervisor {
+        Some(supervisor) => supervisor.kept.recv().await,
         None => std::future::pending().await,
     }
 }
@@ -379,8 +381,8 @@ async fn kept(keeper: &mut Option<Keeper>) -> Option<Kept> {
 /// WAL position changes constantly, so a change of that alone does not wake the adapter.
 fn publish_mark(adapter: &watch::Sender<DataMark>, mark: &DataMark) {
     adapter.send_if_modified(|known| {
-        let calm = DataMark { high: known.high, print: known.print, ..mark.clone() };
-        let news = *known != calm;
+        let steady = DataMark { high: known.high, print: known.print, ..mark.clone() };
+        let news = *known != steady;
         known.clone_from(mark);
         news
     });
@@ -390,9 +392,9 @@ impl Agent {
     /// Saves the output's record, then carries out its effects. While the record is not durable,
     /// effects that depend on it are skipped or held back. Returns false if the reply must not be
     /// sent.
-    fn perform(&mut self, turn: Output) -> bool {
-        let rests = turn.persist.is_some();
-        if let Some(record) = turn.persist {
+    fn perform(&mut self, output: Output) -> bool {
+        let rests = output.persist.is_some();
+        if let Some(record) = output.persist {
             let kept = self.record.keep(record);
             self.note_broken(kept);
             if self.broken.is_some() {
@@ -401,7 +403,7 @@ impl Agent {
         }
         publish_mark(&self.adapter.data, &self.machine.record().data);
         self.publish_acceptance();
-        for effect in turn.effects {
+        for effect in output.effects {
             let ends = matches!(effect, Effect::Renounce(_));
             self.act(effect);
             // The remaining effects belong to the old identity.
@@ -442,19 +444,19 @@ impl Agent {
                 self.hand_over_goal();
             }
             Effect::Guard(until) => {
-                if let Some((fence, keeper)) =
+                if let Some((fence, supervisor)) =
                     self.fence.as_ref().zip(self.guard_supervisor.as_mut())
                 {
                     fence.arm(until);
-                    keeper.order(Some(until));
+                    supervisor.order(Some(until));
                 }
             }
             Effect::StandDown => {
-                if let Some((fence, keeper)) =
+                if let Some((fence, supervisor)) =
                     self.fence.as_ref().zip(self.guard_supervisor.as_mut())
                 {
                     fence.stand_down();
-                    keeper.order(None);
+                    supervisor.order(None);
                 }
             }
             Effect::Report => self.report_due = true,
@@ -491,10 +493,10 @@ impl Agent {
         };
         self.setup.me = fresh.me.clone();
         self.setup.first_round = os::now().0;
-        let (machine, turn) =
+        let (machine, output) =
             Machine::start(os::now(), self.setup.clone(), fresh, &Found::default());
         self.machine = machine;
-        self.perform(turn);
+        self.perform(output);
     }
 
     /// Messages that depend on an unsaved record are not sent. A primary may still renew the epoch
@@ -549,8 +551,8 @@ impl Agent {
         let adopted = beside.is_begun() || founded;
         tracing::info!("the unmanaged server has stopped: from now on this agent starts it");
         self.beside = None;
-        let turn = self.machine.alone(os::now(), adopted);
-        self.perform(turn);
+        let output = self.machine.alone(os::now(), adopted);
+        self.perform(output);
         self.hand_over_goal();
     }
 
@@ -573,8 +575,8 @@ impl Agent {
         }
         self.report_due |= self.guard != kept.pid;
         (self.guard, self.unguarded) = (kept.pid, kept.trouble.clone());
-        if let Some(keeper) = &mut self.guard_supervisor {
-            keeper.note(kept);
+        if let Some(supervisor) = &mut self.guard_supervisor {
+            supervisor.note(kept);
         }
         self.sync_guard_status();
         self.hand_over_goal();
@@ -584,8 +586,8 @@ impl Agent {
     fn sync_guard_status(&mut self) {
         let unconfirmed = self.guard_supervisor.as_ref().and_then(Keeper::unconfirmed);
         if unconfirmed != self.machine.unguarded() {
-            let turn = self.machine.guarded(os::now(), unconfirmed);
-            self.perform(turn);
+            let output = self.machine.guarded(os::now(), unconfirmed);
+            self.perform(output);
         }
     }
 
@@ -594,8 +596,8 @@ impl Agent {
         let saves = self.record.is_saved();
         if saves != self.machine.saves() {
             self.report_due = true;
-            let turn = self.machine.saved(os::now(), saves);
-            self.perform(turn);
+            let output = self.machine.saved(os::now(), saves);
+            self.perform(output);
         }
         self.hand_over_goal();
     }

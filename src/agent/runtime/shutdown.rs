@@ -22,8 +22,8 @@ pub(crate) async fn host_is_shutting_down() -> bool {
     }
     let mut asked = tokio::process::Command::new("systemctl");
     asked.arg("is-system-running").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-    let said = tokio::time::timeout(Duration::from_secs(1), asked.output()).await;
-    matches!(said, Ok(Ok(said)) if said.stdout.trim_ascii() == b"stopping")
+    let message = tokio::time::timeout(Duration::from_secs(1), asked.output()).await;
+    matches!(message, Ok(Ok(message)) if message.stdout.trim_ascii() == b"stopping")
 }
 
 /// A shutdown in progress.

@@ -30,12 +30,12 @@ fn adopted_within(config: &AgentConfig) -> Span {
 /// that guard is armed for it.
 pub(super) fn adopt(
     config: &AgentConfig,
-    ours: &ManagedServer,
+    managed: &ManagedServer,
 ) -> (Found, Option<Guard>, Option<Timestamp>) {
     let Ok((guard, armed)) = Guard::adopt_within(&config.state_dir, adopted_within(config)) else {
         return (Found::default(), None, None);
     };
-    let guarded = ours.server().is_some_and(|server| {
+    let guarded = managed.server().is_some_and(|server| {
         server.process.still_runs()
             && armed.as_ref().is_some_and(|a| a.folders.contains(&server.folder))
     });

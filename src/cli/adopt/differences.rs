@@ -112,9 +112,9 @@ fn lacking(had: &[String], given: &[String]) -> Vec<String> {
     let mut names = vec![];
     for entry in had.iter().filter(|entry| !given.contains(entry)) {
         match entry.split_once('=') {
-            Some(("PATH", folders)) => {
-                let lost = folders.split(':').filter(|f| !path.split(':').any(|has| has == *f));
-                names.extend(lost.map(|folder| format!("{folder} on PATH")));
+            Some(("PATH", directories)) => {
+                let lost = directories.split(':').filter(|f| !path.split(':').any(|has| has == *f));
+                names.extend(lost.map(|directory| format!("{directory} on PATH")));
             }
             Some((name, _)) if !is_usual(name) => names.push(name.to_owned()),
             _ => {}

@@ -118,8 +118,8 @@ async fn inspect(config: &AgentConfig, postgres: &PostgresConfig) -> Preflight {
         Some(_) if postgres.data_dir.join("standby.signal").exists() => "standby",
         Some(_) => "primary",
     };
-    let founder = config.node.role == Role::Primary;
-    match (server, founder) {
+    let bootstrap_node = config.node.role == Role::Primary;
+    match (server, bootstrap_node) {
         ("", _) => missing.push(format!(
             "PostgreSQL is not running in {}: there is nothing to adopt; the agent starts a \
              stopped server itself",

@@ -339,11 +339,11 @@ async fn running(
             ..Finding::new("settings", setting.name, &found)
         };
         if !setting.is_right(postgres, &found) {
-            let mend = match setting.kind {
+            let hint = match setting.kind {
                 Kind::Guarded => "revert the setting at the source shown, and reload",
                 Kind::Fixed | Kind::Moving => "the agent sets it at the next server start",
             };
-            finding = finding.but(Verdict::Wrong, format!("{}; hint: {mend}", setting.why));
+            finding = finding.but(Verdict::Wrong, format!("{}; hint: {hint}", setting.why));
         } else if let Some(advice) = wished
             .get(setting.name)
             .and_then(|(wish, at)| setting.cannot_be_lower(wish, &found).map(|why| (at, wish, why)))
@@ -527,10 +527,10 @@ async fn slots(client: &Session, findings: &mut Vec<Finding>) -> Result<(), sql:
         let held = row.get::<_, Option<String>>("held").unwrap_or_else(|| "0 bytes".into());
         let slot: String = row.get("slot");
         let finding = Finding::new("slots", slot.clone(), format!("retains {held} of WAL"));
-        let ours = slots::are_ours(&slot);
-        findings.push(if ours || row.get::<_, bool>("active") {
+        let own = slots::are_ours(&slot);
+        findings.push(if own || row.get::<_, bool>("active") {
             Finding {
-                source: if ours {
+                source: if own {
                     "the agent, for another node".into()
                 } else {
                     finding.source.clone()
@@ -591,13 +591,13 @@ fn disk_usage(config: &AgentConfig, findings: &mut Vec<Finding>) {
     let besides = config.postgres.iter().flat_map(|p| {
         let log = p.log_file.as_ref().and_then(|file| file.parent());
         let both = [("socket", Some(p.socket_dir.as_path())), ("server's log", log)];
-        both.into_iter().filter_map(|(what, folder)| {
-            let (free, total) = os::disk(folder?);
-            Some(Room { what: what.into(), path: folder?.display().to_string(), free, total })
+        both.into_iter().filter_map(|(what, directory)| {
+            let (free, total) = os::disk(directory?);
+            Some(Room { what: what.into(), path: directory?.display().to_string(), free, total })
         })
     });
-    let rooms = host_checks::look(&config.state_dir, data).into_iter().chain(besides);
-    for Room { what, path, free, total } in rooms {
+    let disks = host_checks::look(&config.state_dir, data).into_iter().chain(besides);
+    for Room { what, path, free, total } in disks {
         let finding = Finding {
             source: path,
             ..Finding::new("room", what, format!("{} MiB of {} MiB free", free >> 20, total >> 20))
@@ -665,7 +665,7 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
         let left = match certificate.left.0 / Span::secs(86_400).0 {
             // `left` saturates after a few centuries.
             36_500.. => format!("expires at {}", certificate.until.rfc3339()),
-            days @ 2.. => format!("{days} days left"),
+            runs @ 2.. => format!("{runs} days left"),
             _ => format!("{} left", certificate.left),
         };
         let unfit = credentials.unfit_for_node(config.node.node_id.as_str());
@@ -688,9 +688,9 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
 /// Finds services that start the server at boot, which would leave it writable without a lease
 /// until the agent stops it. `etc` is the host's `/etc`.
 fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
-    let same = |folder: &str| {
+    let same = |directory: &str| {
         let ours = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned());
-        Path::new(folder).canonicalize().is_ok_and(|f| f == ours)
+        Path::new(directory).canonicalize().is_ok_and(|f| f == ours)
     };
     let mut found = vec![];
     // Debian: each cluster in /etc/postgresql/VERSION/NAME.
@@ -729,12 +729,12 @@ fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
             let more = more.filter_map(|file| std::fs::read_to_string(file.path()).ok());
             let unit = more.fold(unit, |all, more| all + "\n" + &more);
             let given = unit.lines().filter_map(|line| line.trim().strip_prefix("Environment="));
-            let mut folders = given
+            let mut directories = given
                 .flat_map(|given| given.split_whitespace())
                 .filter_map(|given| given.trim_matches('"').strip_prefix("PGDATA="));
             let ours = units.contains(&name)
                 || name.starts_with("postgresql")
-                    && folders.any(|folder| same(folder.trim().trim_end_matches('/')));
+                    && directories.any(|directory| same(directory.trim().trim_end_matches('/')));
             if ours {
                 found.push((
                     entry.path().display().to_string(),
@@ -746,13 +746,13 @@ fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
     if found.is_empty() {
         findings.push(Finding::new("starters", "who else may start it", "no autostart found"));
     }
-    for (what, mend) in found {
+    for (what, hint) in found {
         let finding = Finding::new("starters", what, "starts this server at boot");
         findings.push(finding.but(
             Verdict::Wrong,
             format!(
                 "only the agent may start the server, or it could be writable without a \
-                     lease; hint: {mend}"
+                     lease; hint: {hint}"
             ),
         ));
     }
@@ -785,8 +785,8 @@ mod tests {
         let (data, etc) = (top.path().join("data"), top.path().join("etc"));
         let cluster = etc.join("postgresql/15/main");
         let wants = etc.join("systemd/system/multi-user.target.wants");
-        for folder in [&data, &cluster, &wants] {
-            std::fs::create_dir_all(folder).unwrap();
+        for directory in [&data, &cluster, &wants] {
+            std::fs::create_dir_all(directory).unwrap();
         }
         let conf = format!("data_directory = '{}'  # here\n", data.display());
         std::fs::write(cluster.join("postgresql.conf"), conf).unwrap();

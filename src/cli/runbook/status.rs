@@ -61,9 +61,9 @@ pub(super) fn print(run: &RunbookRun) {
     }
     let Some((current, step)) = run.at() else { return };
     say!("\nStep {} of {}: {}", current.number, run.steps.len(), text(&step.title));
-    for (label, said) in details(run, os::wall()) {
+    for (label, message) in details(run, os::wall()) {
         let width = if label.is_empty() { 0 } else { 14 };
-        say!("{}", format!("  {label:<width$}{said}").trim_end());
+        say!("{}", format!("  {label:<width$}{message}").trim_end());
     }
     say!("\nWaiting for {}.", waiting_for(current, os::wall()));
     let on = |verb: &str| format!("quorate runbook {verb} {} {}", run.runbook, step.id);

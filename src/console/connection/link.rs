@@ -40,10 +40,10 @@ struct Target {
     plane: bool,
 }
 
-/// Runs until the console exits, tagging each event with the connection index `door`. `now`
+/// Runs until the console exits, tagging each event with the connection index `endpoint`. `now`
 /// triggers an immediate retry.
 pub(crate) async fn run(
-    door: usize,
+    endpoint: usize,
     identity: Arc<Identity>,
     events: mpsc::Sender<Event>,
     now: Arc<Notify>,
@@ -75,16 +75,16 @@ pub(crate) async fn run(
     }
     let mut retry = RETRY_MIN;
     let mut attempt = 0;
-    let (mut picture, mut delay) = (Picture::default(), Delay::default());
+    let (mut view, mut delay) = (Picture::default(), Delay::default());
     'again: loop {
         let mut why = None;
         for target in &targets {
             attempt += 1;
             let connecting = Link::Connecting { target: target.name.clone(), attempt };
-            if attempt > 1 && events.send(Event::Link(door, connecting)).await.is_err() {
+            if attempt > 1 && events.send(Event::Link(endpoint, connecting)).await.is_err() {
                 return;
             }
-            match watch(door, target, &targets, (&mut picture, &mut delay), &events).await {
+            match watch(endpoint, target, &targets, (&mut view, &mut delay), &events).await {
                 Ended::Gone => return,
                 // The plane is back, or a working stream broke: start again with the plane.
                 Ended::PlaneIsBack => {
@@ -109,7 +109,7 @@ pub(crate) async fn run(
         let since = os::now();
         let retry_at = since + Span::from(wait);
         let lost = Link::Lost { why, attempt: attempt + 1, retry_at, since };
-        if events.send(Event::Link(door, lost)).await.is_err() {
+        if events.send(Event::Link(endpoint, lost)).await.is_err() {
             return;
         }
         tokio::select! {
@@ -140,7 +140,7 @@ enum Ended {
 }
 
 async fn watch(
-    door: usize,
+    endpoint: usize,
     target: &Target,
     targets: &[Target],
     (picture, delay): (&mut Picture, &mut Delay),
@@ -164,11 +164,11 @@ async fn watch(
     };
     let may = answer.metadata().get(MAY).and_then(|may| may.to_str().ok());
     let may = Access::granted(may);
-    if target.plane && events.send(Event::May(door, may)).await.is_err() {
+    if target.plane && events.send(Event::May(endpoint, may)).await.is_err() {
         return Ended::Gone;
     }
     if let Some(words) = answer.metadata().get(PERMISSIONS).and_then(|words| words.to_str().ok())
-        && events.send(Event::Permissions(door, words.to_owned())).await.is_err()
+        && events.send(Event::Permissions(endpoint, words.to_owned())).await.is_err()
     {
         return Ended::Gone;
     }
@@ -178,16 +178,16 @@ async fn watch(
     let answered = os::now();
     let mut stream = answer.into_inner();
     let live = Link::Live { target: target.name.clone(), plane: target.plane };
-    if events.send(Event::Link(door, live)).await.is_err() {
+    if events.send(Event::Link(endpoint, live)).await.is_err() {
         return Ended::Gone;
     }
     let mut again =
         tokio::time::interval_at(Instant::now() + PLANE_RETRY_INTERVAL, PLANE_RETRY_INTERVAL);
-    let mut heard = Instant::now();
+    let mut reported = Instant::now();
     let (mut first, mut is_late, mut is_large) = (true, false, false);
     loop {
         tokio::select! {
-            next = tokio::time::timeout_at(heard + SILENCE_MAX, stream.next()) => {
+            next = tokio::time::timeout_at(reported + SILENCE_MAX, stream.next()) => {
                 let event = match next {
                     Err(_) => {
                         // Start the next attempt from a fresh snapshot, not from the backlog.
@@ -211,11 +211,11 @@ async fn watch(
                 let late = delay.of(view.made, os::now());
                 (is_late, is_large) = (late.is_some(), view.nodes.len() > INLINE_DECODE_NODES_MAX);
                 if std::mem::take(&mut first) || !is_late {
-                    heard = Instant::now();
+                    reported = Instant::now();
                 }
                 let event = match late {
-                    Some(late) => Event::Late(door, view, late),
-                    None => Event::View(door, view),
+                    Some(late) => Event::Late(endpoint, view, late),
+                    None => Event::View(endpoint, view),
                 };
                 if events.send(event).await.is_err() {
                     return Ended::Gone;
@@ -235,18 +235,18 @@ async fn watch(
     }
 }
 
-/// Applies an event to `picture` and returns the new view. On error, `picture` is left empty. A
+/// Applies an event to `status` and returns the new view. On error, `status` is left empty. A
 /// large view is decoded on another thread so that keys stay responsive; a small one is not worth
 /// the wake-up.
 async fn read(
-    picture: &mut Picture,
+    status: &mut Picture,
     event: WatchEvent,
     is_large: bool,
 ) -> Result<Box<ClusterView>, String> {
-    let mut taken = std::mem::take(picture);
+    let mut taken = std::mem::take(status);
     let work = move || taken.take(event).map(|view| (taken, Box::new(view)));
     let view;
-    (*picture, view) = match is_large {
+    (*status, view) = match is_large {
         true => tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())??,
         false => work()?,
     };

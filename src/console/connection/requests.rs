@@ -27,8 +27,8 @@ pub(crate) struct CommandExecutor {
 
 impl CommandExecutor {
     /// Creates an executor for an identity.
-    pub(crate) fn of(door: usize, identity: &Identity, events: mpsc::Sender<Event>) -> Self {
-        Self { connection: door, identity: identity.clone(), events }
+    pub(crate) fn of(endpoint: usize, identity: &Identity, events: mpsc::Sender<Event>) -> Self {
+        Self { connection: endpoint, identity: identity.clone(), events }
     }
 
     /// Sends a change to the plane. Writes are never retried automatically.
@@ -99,7 +99,8 @@ impl CommandExecutor {
 
     fn change_node(&self, change: NodeChange, node: NodeId, reason: String) {
         let client = Client::of(&self.identity);
-        let (door, events, key) = (self.connection, self.events.clone(), self.approval_key().ok());
+        let (endpoint, events, key) =
+            (self.connection, self.events.clone(), self.approval_key().ok());
         let name = self.identity.name.clone();
         tokio::spawn(async move {
             let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
@@ -112,12 +113,12 @@ impl CommandExecutor {
                 let why = refused.to_string();
                 if refused.outcome_unknown { Changed::Unknown(why) } else { Changed::NotAsked(why) }
             });
-            events.send(Event::Changed(door, ended)).await
+            events.send(Event::Changed(endpoint, ended)).await
         });
     }
 
     fn evacuate(&self, change: EvacuationChange) {
-        let (door, events, identity) =
+        let (endpoint, events, identity) =
             (self.connection, self.events.clone(), self.identity.clone());
         tokio::spawn(async move {
             let work = async {
@@ -147,7 +148,7 @@ impl CommandExecutor {
                 // Earlier clusters may have taken their part.
                 Failure::Call(error) => Changed::Unknown(error.to_string()),
             });
-            events.send(Event::Changed(door, ended)).await
+            events.send(Event::Changed(endpoint, ended)).await
         });
     }
 
@@ -156,7 +157,7 @@ impl CommandExecutor {
         R: Future<Output = Result<CallReply, Refused>> + Send,
     {
         let client = Client::of(&self.identity);
-        let (door, events) = (self.connection, self.events.clone());
+        let (endpoint, events) = (self.connection, self.events.clone());
         tokio::spawn(async move {
             let reply = match client {
                 Ok(client) => what(client).await,
@@ -164,7 +165,7 @@ impl CommandExecutor {
             };
             let reply = reply
                 .map_err(|r| CallFailed { why: r.to_string(), outcome_unknown: r.outcome_unknown });
-            events.send(Event::Reply(door, reply)).await
+            events.send(Event::Reply(endpoint, reply)).await
         });
     }
 }

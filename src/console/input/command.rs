@@ -285,7 +285,7 @@ impl Action {
             Action::Names if model.place() != Screen::WarRoom => {
                 Some("only the war room hides names".into())
             }
-            Action::Retry if model.doors.iter().all(|door| is_live(&door.link)) => {
+            Action::Retry if model.doors.iter().all(|endpoint| is_live(&endpoint.link)) => {
                 Some("already connected".into())
             }
             _ => None,

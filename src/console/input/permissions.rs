@@ -12,14 +12,14 @@ pub(crate) const NEXT: &str = "next";
 
 impl Model {
     pub(crate) fn user(&self) -> User<'_> {
-        let door = self.door();
-        let may = match door.access {
+        let endpoint = self.door();
+        let may = match endpoint.access {
             _ if self.replay.is_some() => Permissions::NONE,
             Access::ReadOnly => Permissions::NONE,
-            Access::Operator => door.permissions.unsigned(),
-            Access::Approver => door.permissions,
+            Access::Operator => endpoint.permissions.unsigned(),
+            Access::Approver => endpoint.permissions,
         };
-        User { name: &door.who, may }
+        User { name: &endpoint.who, may }
     }
 
     /// This user's next step, on the screens whose summary has one.

@@ -57,9 +57,9 @@ pub async fn still(
     }
     let (events, mut inbox) = mpsc::channel(256);
     let mut awaited: BTreeSet<usize> = (0..identities.len()).collect();
-    let connect = |(door, identity)| {
+    let connect = |(endpoint, identity)| {
         let now = Arc::new(Notify::new());
-        tokio::spawn(link::run(door, Arc::new(identity), events.clone(), now))
+        tokio::spawn(link::run(endpoint, Arc::new(identity), events.clone(), now))
     };
     let connections: Vec<_> = identities.iter().cloned().enumerate().map(connect).collect();
     let mut commands = vec![];
@@ -67,8 +67,8 @@ pub async fn still(
         while !awaited.is_empty()
             && let Some(event) = inbox.recv().await
         {
-            if let Event::View(door, _) | Event::Late(door, ..) = &event {
-                awaited.remove(door);
+            if let Event::View(endpoint, _) | Event::Late(endpoint, ..) = &event {
+                awaited.remove(endpoint);
             }
             commands.extend(update(&mut model, moment(), event));
         }

@@ -10,28 +10,28 @@ use crate::model::view::Maker;
 /// Number of connection attempts kept.
 const TRIES_MAX: usize = 20;
 
-pub(crate) fn on_link(model: &mut Model, door: usize, link: Link) {
-    let (door, now) = (&mut model.doors[door], model.moment.wall);
+pub(crate) fn on_link(model: &mut Model, endpoint: usize, link: Link) {
+    let (endpoint, now) = (&mut model.doors[endpoint], model.moment.wall);
     let words = match &link {
         Link::Lost { why, attempt, .. } => Some(format!("{why}; attempt {attempt} is next")),
         Link::Live { target, .. } => Some(format!("connected to {target}")),
         Link::Idle | Link::Connecting { .. } => None,
     };
-    if let Some(words) = words.filter(|w| door.tries.back().is_none_or(|(_, last)| last != w)) {
-        door.tries.push_back((now, words));
-        if door.tries.len() > TRIES_MAX {
-            door.tries.pop_front();
+    if let Some(words) = words.filter(|w| endpoint.tries.back().is_none_or(|(_, last)| last != w)) {
+        endpoint.tries.push_back((now, words));
+        if endpoint.tries.len() > TRIES_MAX {
+            endpoint.tries.pop_front();
         }
     }
-    door.link = link;
+    endpoint.link = link;
 }
 
 /// Prefixes the last message with its plane's name, if that is not the current cluster's plane.
-pub(crate) fn prefix_plane_name(model: &mut Model, door: usize) {
-    if door == model.door_number() {
+pub(crate) fn prefix_plane_name(model: &mut Model, endpoint: usize) {
+    if endpoint == model.door_number() {
         return;
     }
-    let name = format!("{}: ", model.doors[door].name());
+    let name = format!("{}: ", model.doors[endpoint].name());
     if let Some(last) = model.log.back_mut() {
         last.text.insert_str(0, &name);
         model.told = Some(last.clone());

@@ -567,13 +567,13 @@ fn an_svg_export_positions_each_character() {
         assert_eq!(places, letters.chars().count(), "{line}");
         assert!(!letters.contains(' '), "a space collapses: {line}");
     }
-    if let Some(folder) = std::env::var_os("KEEP_PICTURES") {
-        let folder = std::path::PathBuf::from(folder);
+    if let Some(directory) = std::env::var_os("KEEP_PICTURES") {
+        let directory = std::path::PathBuf::from(directory);
         for (name, make) in SCENES {
             for (theme, size) in [("dark", (80, 24)), ("light", (80, 24)), ("dark", (160, 48))] {
                 let mut m = make(size);
                 m.theme = Theme::built_in(theme, Depth::True).unwrap().into();
-                let file = folder.join(format!("{name}-{theme}-{}.svg", size.0));
+                let file = directory.join(format!("{name}-{theme}-{}.svg", size.0));
                 std::fs::write(file, export::svg(&draw(&m), &m.theme)).unwrap();
             }
         }

@@ -134,11 +134,12 @@ fn a_note_goes_to_the_incident_on_the_screen() {
 #[test]
 fn a_replay_shows_the_past_and_the_present_and_cannot_act() {
     let mut m = model((80, 24), &[fixtures::pay_ledger()]);
-    let (calm, mut records) = (fixtures::pay_ledger(), crate::audit::sample_chain(2));
+    let (steady, mut records) = (fixtures::pay_ledger(), crate::audit::sample_chain(2));
     let at = [WallTime(fixtures::NOW.0 - 60_000), WallTime(fixtures::NOW.0 - 50_000)];
     records.iter_mut().zip(at).for_each(|(record, wall)| record.record.wall = wall);
-    let then = ClusterView { made: at[1], cluster: calm.cluster.clone(), ..fixtures::orders_eu() };
-    let views = vec![ClusterView { made: at[0], ..calm }, then];
+    let then =
+        ClusterView { made: at[1], cluster: steady.cluster.clone(), ..fixtures::orders_eu() };
+    let views = vec![ClusterView { made: at[0], ..steady }, then];
     let asked = press(&mut m, 0, KeyCode::Char('9'));
     answer(&mut m, 10, asked, Found::Replay(incident(), records, views));
     assert!(text(&m).contains("step 1 of 2") && !text(&m).contains("CRITICAL"), "{}", text(&m));

@@ -112,13 +112,13 @@ fn a_node_command_needs_the_full_command_and_node_name() {
     assert!(shown.contains("─ OUTCOME UNKNOWN") && shown.contains("not follow yet"), "{shown}");
     press(&mut m, 22, KeyCode::Esc);
     let filled = format!(":remove {node}");
-    for (line, said) in [
+    for (line, sentence) in [
         (format!("remov {node}"), filled.as_str()),
         ("remove nobody".into(), "unknown node nobody"),
         ("restart".into(), "add a node name"),
     ] {
         assert_eq!(command(&mut m, 40, &line), []);
-        assert!(text(&m).contains(said), "{said}: {}", text(&m));
+        assert!(text(&m).contains(sentence), "{sentence}: {}", text(&m));
         press(&mut m, 900, KeyCode::Esc);
     }
     m.doors[0].access = Access::ReadOnly;

@@ -10,8 +10,8 @@ use crate::wire::message::CallReply;
 fn two() -> Model {
     let mut m = model((160, 45), &[fixtures::pay_ledger()]);
     m.doors.push(Door::new("oncall-ab".into(), Access::Approver));
-    for (door, word) in m.doors.iter_mut().zip(["prod", "staging"]) {
-        door.context.word = word.into();
+    for (endpoint, word) in m.doors.iter_mut().zip(["prod", "staging"]) {
+        endpoint.context.word = word.into();
     }
     feed(&mut m, 0, Event::Link(1, Link::Live { target: "plane".into(), plane: true }));
     feed(&mut m, 0, Event::View(1, Box::new(fixtures::ledger_us())));

@@ -58,22 +58,22 @@ fn starts() -> Vec<Model> {
             all.push(m);
         }
     }
-    let mut gate = model((80, 24), &[fixtures::ledger_us()]);
-    open_confirmation(&mut gate, 0);
-    all.push(gate.clone());
+    let mut dialog = model((80, 24), &[fixtures::ledger_us()]);
+    open_confirmation(&mut dialog, 0);
+    all.push(dialog.clone());
     // All but the last letter.
-    write(&mut gate, 300, "pg-iad-");
-    all.push(gate);
+    write(&mut dialog, 300, "pg-iad-");
+    all.push(dialog);
     let mut sure = model((80, 24), &[fixtures::pay_ledger()]);
     command(&mut sure, 0, "remove pg-dub-2");
     write(&mut sure, 300, "pg-dub-");
     all.push(sure);
     let mut risky = fixtures::ledger_us();
     risky.plan.as_mut().unwrap().loss = crate::model::words::Basis::NoVoterHeard.unknown();
-    let mut gate = model((80, 24), &[risky]);
-    open_confirmation(&mut gate, 0);
-    write(&mut gate, 300, "unknow");
-    all.push(gate);
+    let mut dialog = model((80, 24), &[risky]);
+    open_confirmation(&mut dialog, 0);
+    write(&mut dialog, 300, "unknow");
+    all.push(dialog);
     for answer in [
         Overlay::Refused(crate::model::words::Refusal::NoHolder.into()),
         Overlay::Unknown("the plane broke off".into()),

@@ -41,8 +41,8 @@ mod tests {
 
     #[test]
     fn a_file_is_reloaded_once_per_change_and_may_be_briefly_missing() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("mine.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("mine.toml");
         std::fs::write(&path, "one").unwrap();
         let mut watched = Watched::file(&path);
         assert!(watched.changed().is_none());

@@ -42,7 +42,7 @@ fn paragraphs(
     all: impl IntoIterator<Item = Said>,
     width: usize,
 ) -> Vec<Line<'static>> {
-    all.into_iter().flat_map(|said| parts::said(model, &said, 1, width)).collect()
+    all.into_iter().flat_map(|sentence| parts::said(model, &sentence, 1, width)).collect()
 }
 
 pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
@@ -60,8 +60,8 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             let rows = approval::card(request, plan, view.outlook.rehearsed.as_ref(), view.made);
             // The summary already shows the expiry countdown.
             let rows = rows.iter().filter(|(label, _)| *label != "expires");
-            let row = |(label, said): &(&str, Said)| {
-                parts::labelled(model, label, Ink::Muted, said, 12, width)
+            let row = |(label, sentence): &(&str, Said)| {
+                parts::labelled(model, label, Ink::Muted, sentence, 12, width)
             };
             let card: Vec<_> = rows.flat_map(row).collect();
             let (least, workflow) = (card.len(), request.workflow.clone().unwrap_or_default());
@@ -107,10 +107,10 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
 fn approvers(model: &Model, request: &RequestView, width: usize) -> Panel<'static> {
     let mut lines = vec![];
     for given in &request.approvals {
-        let said = Said::new()
+        let sentence = Said::new()
             .say(Ink::Good, format!("{} approved: ", given.by))
             .say(Ink::Text, &given.text);
-        lines.extend(parts::dated(model, given.at, &said, width));
+        lines.extend(parts::dated(model, given.at, &sentence, width));
     }
     let rest = match request.missing() {
         _ if request.required == 0 => Some("This plan needs no approval.".to_owned()),

@@ -50,8 +50,8 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
         }
         Ok(here) if here == 0 || !view.chain.holds() => {
             let here = format!("{here} of {} records loaded", number::count(view.record_count));
-            let said = Said::text(view.chain.to_string()).then(0, " · ").say(Ink::Text, here);
-            headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", said)
+            let sentence = Said::text(view.chain.to_string()).then(0, " · ").say(Ink::Text, here);
+            headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", sentence)
         }
         Ok(here) => headline::Line::badge(
             Mark::Holds,
@@ -65,30 +65,32 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
         ),
     };
     let filter = model.filters.get(&Screen::Audit).filter(|f| !f.is_empty());
-    let mut said = Said::text(format!("{shown} of {} loaded", all.len()));
-    said = match filter {
+    let mut sentence = Said::text(format!("{shown} of {} loaded", all.len()));
+    sentence = match filter {
         Some(filter) => {
-            let said = said.then(0, " · ").say(Ink::Key, format!("/{filter}"));
+            let sentence = sentence.then(0, " · ").say(Ink::Key, format!("/{filter}"));
             match model.not_here(view) {
-                (0, _) => said,
+                (0, _) => sentence,
                 (older, true) => {
                     let words = format!("searching {} older records", number::count(older));
-                    said.then(0, " · ").say(Ink::Warn, words)
+                    sentence.then(0, " · ").say(Ink::Warn, words)
                 }
                 (older, false) => {
                     let words = format!("{} older records not searched", number::count(older));
-                    said.then(0, " · ").say(Ink::Warn, words)
+                    sentence.then(0, " · ").say(Ink::Warn, words)
                 }
             }
         }
-        None => said.then(1, " · ").say(Ink::Muted, "/ filters: TEXT rule:302 by:plane kind:plan"),
+        None => {
+            sentence.then(1, " · ").say(Ink::Muted, "/ filters: TEXT rule:302 by:plane kind:plan")
+        }
     };
-    let mut lines = vec![first, headline::Line::quiet("showing", said)];
+    let mut lines = vec![first, headline::Line::quiet("showing", sentence)];
     if let (Some(old), Some(new)) = (all.first(), all.last()) {
         let span = number::span(crate::model::Span::millis(
             u64::try_from(new.record.wall.0 - old.record.wall.0).unwrap_or(0),
         ));
-        let said = Said::text(
+        let sentence = Said::text(
             format!(
                 "{} {} {} {} · {span}",
                 model.clock(old.record.wall),
@@ -99,7 +101,7 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
             .replace(" · · ", " · ")
             .replace(" - · ", " - "),
         );
-        lines.push(headline::Line::quiet("period", said));
+        lines.push(headline::Line::quiet("period", sentence));
     }
     lines
 }
@@ -217,8 +219,8 @@ fn row(
 
 fn in_full(model: &Model, r: &ChainedRecord, width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![];
-    let mut say = |label: &str, said: Said| {
-        lines.extend(parts::labelled(model, label, Ink::Muted, &said, 11, width));
+    let mut say = |label: &str, sentence: Said| {
+        lines.extend(parts::labelled(model, label, Ink::Muted, &sentence, 11, width));
     };
     say("what", Said::text(r.record.text.clone()));
     say(
@@ -240,17 +242,17 @@ fn proof(
     let own = Verifier::behind(r.number, &r.previous).check(r).is_ok();
     let all = model.records_here(view);
     let before = all.iter().find(|b| b.number + 1 == r.number);
-    let mut said = Said::new();
+    let mut sentence = Said::new();
     let (mark, ink) = model.glyphs.held(own);
-    said = said.say(ink, format!("{mark} hash {}", &r.hash.get(..12).unwrap_or(&r.hash)));
-    said = match before {
+    sentence = sentence.say(ink, format!("{mark} hash {}", &r.hash.get(..12).unwrap_or(&r.hash)));
+    sentence = match before {
         Some(before) => {
             let (mark, ink) = model.glyphs.held(before.hash == r.previous);
-            said.say(ink, format!("  {mark} follows record {}", number::count(before.number)))
+            sentence.say(ink, format!("  {mark} follows record {}", number::count(before.number)))
         }
-        None => said.say(Ink::Unknown, "  ? previous record not loaded"),
+        None => sentence.say(Ink::Unknown, "  ? previous record not loaded"),
     };
-    let mut lines = parts::said(model, &said, 1, width);
+    let mut lines = parts::said(model, &sentence, 1, width);
     lines.extend(parts::labelled(
         model,
         "rule",

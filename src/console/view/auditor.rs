@@ -34,12 +34,12 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
                 Said::text(view.chain.to_string()),
             ),
             None => {
-                let said = Said::text(format!("{} records", number::count(view.record_count)));
+                let sentence = Said::text(format!("{} records", number::count(view.record_count)));
                 headline::Line::badge(
                     Mark::Holds,
                     Ink::Good,
                     "INTACT",
-                    said.then(0, " · ").say(Ink::Text, witnessed),
+                    sentence.then(0, " · ").say(Ink::Text, witnessed),
                 )
             }
         };

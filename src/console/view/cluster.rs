@@ -32,14 +32,14 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         && view.phase.age + model.since() >= SLOW_DECISION;
     let yours = lingers || matches!(attention(view), Attention::Yours | Attention::Stopped);
     // In a drill, the best option would give the answer away.
-    let ways = if recovery_options::anything(view) && view.drill.is_none() {
+    let options = if recovery_options::anything(view) && view.drill.is_none() {
         recovery_options::ways(view, &model.door().plane)
     } else {
         vec![]
     };
     // The recovery options also describe what is wrong.
-    let calm = matches!(view.phase.phase, Phase::Steady | Phase::Stabilising);
-    let asked = !yours && !ways.is_empty() && calm;
+    let steady = matches!(view.phase.phase, Phase::Steady | Phase::Stabilising);
+    let asked = !yours && !options.is_empty() && steady;
     let mut panels = Vec::from_iter(super::runbook::offer(model, view, width));
     panels.extend(super::approvals::mismatch(model, view, width));
     // The panel that shows the cause is always open.
@@ -47,8 +47,8 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     let is_cause = view.failed_routes().next().is_some();
     panels.extend(applications.take_if(|_| is_cause).map(|panel| panel.least(4).before(3)));
     if yours {
-        if !ways.is_empty() {
-            panels.push(options_panel(model, &ways, width));
+        if !options.is_empty() {
+            panels.push(options_panel(model, &options, width));
         }
         let why = blocking_checks(model, view, width);
         if !why.is_empty() && view.supervisor.is_none() {
@@ -91,7 +91,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     }
     // No options are offered during an automatic role change.
     if asked {
-        panels.push(options_panel(model, &ways, width));
+        panels.push(options_panel(model, &options, width));
     }
     let events = super::events::panel(model, view, &panels, width);
     panels.push(events.least(if yours { 1 } else { 2 }).before(1));
@@ -109,7 +109,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     let sentences = sentences.map(|line| {
         Said::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.for_reader().said)
     });
-    page.detail = sentences.chain(ways.into_iter().map(|way| way.what)).collect();
+    page.detail = sentences.chain(options.into_iter().map(|option| option.what)).collect();
     if let Some(side) = side {
         page.side = side_panels(model, view, side);
     }
@@ -119,15 +119,15 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
 /// The footer: the age of the view, and its source if that is not a plane.
 pub(super) fn view_age(model: &Model, view: &ClusterView) -> Said {
     let age = model.age().map_or("unknown".into(), number::age);
-    let said = Said::new().say(Ink::Muted, format!("updated {age} ago"));
-    let said = match view.outlook.plan_news.as_str() {
-        "" => said,
-        news => said.then(0, " · ").say(Ink::Warn, news),
+    let sentence = Said::new().say(Ink::Muted, format!("updated {age} ago"));
+    let sentence = match view.outlook.plan_news.as_str() {
+        "" => sentence,
+        news => sentence.then(0, " · ").say(Ink::Warn, news),
     };
     if view.source == Maker::Plane {
-        return said;
+        return sentence;
     }
-    said.then(1, " · ").say(Ink::Warn, format!("from {}", view.source))
+    sentence.then(1, " · ").say(Ink::Warn, format!("from {}", view.source))
 }
 
 fn blocking_checks(model: &Model, view: &ClusterView, width: usize) -> Vec<Line<'static>> {
@@ -199,23 +199,23 @@ fn clock(view: &ClusterView, since: Span) -> Said {
             Maker::Agent(_) | Maker::Words(_) => Said::text("no role change in progress"),
         };
     }
-    let mut said = Said::new()
+    let mut sentence = Said::new()
         .say(Ink::Strong, p.phase.word())
         .say(Ink::Text, format!(" for {}", number::since(age)));
     if let Some(left) = p.deadline {
         let left = Span(left.0.saturating_sub(since.0));
         let limit = if p.then == Some(AtDeadline::Stops) { "at most" } else { "left" };
         let whole = p.age.0 + p.deadline.map_or(0, |d| d.0);
-        said = said
+        sentence = sentence
             .say(Ink::Text, " ")
             .gauge(Ink::Warn, Gauge::of(left.0, whole, 14))
             .say(Ink::Text, format!(" {} {limit}", number::countdown(left)));
         if let Some(then) = p.then {
             let join = if then == AtDeadline::Stops { ", else " } else { ", then " };
-            said = said.then(1, join).say(Ink::Text, recovery_reasons::at_deadline(then));
+            sentence = sentence.then(1, join).say(Ink::Text, recovery_reasons::at_deadline(then));
         }
     }
-    said
+    sentence
 }
 
 /// The details panel of the selected node.
@@ -228,9 +228,9 @@ fn detail<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Panel<'a
     let (mark, _) = model.glyphs.verdict(node.verdict);
     let title = format!("{}: {mark} {}", node.node, node.verdict.word());
     // On a short terminal, the events have priority.
-    let of = |said: &Said| match model.size.1 < ROOMY_ROWS {
-        true => parts::fitted(model, said, 1, width),
-        false => parts::said(model, said, 1, width),
+    let of = |sentence: &Said| match model.size.1 < ROOMY_ROWS {
+        true => parts::fitted(model, sentence, 1, width),
+        false => parts::said(model, sentence, 1, width),
     };
     // The title already says that a node without a reason is healthy.
     let idle = node.report.as_ref().is_none_or(|r| r.activity.is_empty() && r.complaint.is_empty());
@@ -309,21 +309,21 @@ fn unreachable(model: &Model, view: &ClusterView, width: usize) -> Vec<Line<'sta
     for node in view.nodes.iter().filter(missed).take(NAMED_MAX) {
         let sees = node.votes.iter().filter(|(_, v)| *v).count();
         let seen = format!("seen by {sees} of {} observers", node.votes.len());
-        let mut said = Said::new().say(Ink::Warn, seen);
+        let mut sentence = Said::new().say(Ink::Warn, seen);
         let blind: Vec<&str> =
             node.votes.iter().filter(|(_, v)| !*v).map(|(n, _)| n.as_str()).collect();
         if sees > 0 && blind.len() <= NAMED_MAX {
-            said = said.say(Ink::Bad, format!(" · not by {}", blind.join(", ")));
+            sentence = sentence.say(Ink::Bad, format!(" · not by {}", blind.join(", ")));
         }
         let name = node.node.as_str();
         if name.width() > 20 {
             // A long name goes inline instead of in a column.
-            let said = Said::new().say(Ink::Strong, format!("{name} ")).and(0, "", said);
-            lines.extend(parts::said(model, &said, 1, width));
+            let sentence = Said::new().say(Ink::Strong, format!("{name} ")).and(0, "", sentence);
+            lines.extend(parts::said(model, &sentence, 1, width));
             continue;
         }
         let column = name.width().max(10) + 3;
-        lines.extend(parts::labelled(model, name, Ink::Text, &said, column, width));
+        lines.extend(parts::labelled(model, name, Ink::Text, &sentence, column, width));
     }
     lines
 }

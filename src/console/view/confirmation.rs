@@ -21,13 +21,13 @@ pub(super) fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect, confirm: &C
     let mut lines = what(model, confirm, width);
     let armed = armed(model, confirm, width);
     let field = field(model, confirm, width);
-    let room = usize::from(area.height).saturating_sub(2);
+    let available = usize::from(area.height).saturating_sub(2);
     // The field and the VALID FOR row are always shown. The description is cut if necessary, and
     // then the plan cannot be confirmed.
     let below = field.len() + armed.len() + 1;
-    if lines.len() + below > room {
+    if lines.len() + below > available {
         lines.retain(|l| l.width() > 0);
-        lines.truncate(room.saturating_sub(below));
+        lines.truncate(available.saturating_sub(below));
     }
     lines.extend(field);
     let title = title(&environment, &name);
@@ -103,22 +103,22 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         loss = loss.then(1, " · ").say(Ink::Warn, format!("not counted: {words}"));
     }
     lines.extend(parts::labelled(model, " data loss", Ink::Muted, &loss, 13, width));
-    if let Some(said) = model.view().and_then(|view| recovery_options::instead(view, plan)) {
-        lines.extend(parts::labelled(model, " instead", Ink::Good, &said, 13, width));
+    if let Some(sentence) = model.view().and_then(|view| recovery_options::instead(view, plan)) {
+        lines.extend(parts::labelled(model, " instead", Ink::Good, &sentence, 13, width));
     }
     for (i, words) in plan.blast_radius.iter().enumerate() {
         let label = if i == 0 { " impact" } else { "" };
-        let said = Said::text(words.clone());
-        lines.extend(parts::labelled(model, label, Ink::Muted, &said, 13, width));
+        let sentence = Said::text(words.clone());
+        lines.extend(parts::labelled(model, label, Ink::Muted, &sentence, 13, width));
     }
     let rehearsed = model.view().and_then(|view| view.outlook.rehearsed.as_ref());
     if let Some(rehearsed) = rehearsed.filter(|r| r.plan == *confirm.digest()) {
-        let said = outlook::rehearsed(rehearsed);
-        lines.extend(parts::labelled(model, " what-if", Ink::Muted, &said, 13, width));
+        let sentence = outlook::rehearsed(rehearsed);
+        lines.extend(parts::labelled(model, " what-if", Ink::Muted, &sentence, 13, width));
     }
     if !plan.way_back.is_empty() {
-        let said = Said::text(plan.way_back.clone());
-        lines.extend(parts::labelled(model, " rollback", Ink::Muted, &said, 13, width));
+        let sentence = Said::text(plan.way_back.clone());
+        lines.extend(parts::labelled(model, " rollback", Ink::Muted, &sentence, 13, width));
     }
     lines.push(Line::default());
     lines
@@ -126,10 +126,10 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
 
 fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
     if let Some(broken) = &confirm.broken {
-        let said = Said::new()
+        let sentence = Said::new()
             .say(Ink::Bad, format!("No longer valid: {}.", broken.why))
             .say(Ink::Text, " Nothing was done. Press Esc and review the plan.");
-        return parts::said(model, &said, 2, width);
+        return parts::said(model, &sentence, 2, width);
     }
     let (prompt, label) = match confirm.field {
         Field::Reason => (Said::text("Type your reason, for the audit log:"), " reason "),
@@ -163,7 +163,7 @@ fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         Line::from(vec![Text::raw("  "), Text::styled(label, model.theme.style(Role::BadBadge))]);
     lines.push(parts::typed(model, label, &confirm.typed, width));
     let (same, of) = confirm.matching();
-    let said = if !confirm.hint.is_empty() {
+    let sentence = if !confirm.hint.is_empty() {
         Said::new().say(Ink::Bad, confirm.hint.clone()).say(Ink::Text, ". Nothing was changed.")
     } else if confirm.field == Field::Reason {
         Said::new().say(Ink::Muted, "Confirmation follows · Esc or an empty line cancels")
@@ -175,7 +175,7 @@ fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
             format!("{same} of {of} characters match · no pasting · Esc or an empty line cancels"),
         )
     };
-    lines.extend(parts::said(model, &said, 2, width));
+    lines.extend(parts::said(model, &sentence, 2, width));
     lines
 }
 
@@ -188,19 +188,19 @@ fn armed(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         ("plan", confirm.digest().short().to_owned()),
         ("picture", format!("updated {age} ago")),
     ];
-    let mut said = Said::new();
+    let mut sentence = Said::new();
     for (part, words) in parts_of {
         let (mark, ink) = model.glyphs.held(broken != Some(part));
-        said = said.say(ink, format!("{mark}\u{a0}{} ", words.replace(' ', "\u{a0}")));
-        said = said.say(Ink::Text, " ");
+        sentence = sentence.say(ink, format!("{mark}\u{a0}{} ", words.replace(' ', "\u{a0}")));
+        sentence = sentence.say(Ink::Text, " ");
     }
     // Approvals share this row, so that a plan that fits a terminal without them fits with them.
     let request = model.view().and_then(|view| view.approvals.request.as_ref());
     if confirm.break_glass {
-        said = said.say(Ink::Bad, "BREAK-GLASS");
+        sentence = sentence.say(Ink::Bad, "BREAK-GLASS");
     } else if request.is_some_and(|request| request.required > 0) {
         let (mark, ink) = model.glyphs.held(request.is_some_and(|r| r.missing() == 0));
-        said = said.say(ink, format!("{mark}\u{a0}approved"));
+        sentence = sentence.say(ink, format!("{mark}\u{a0}approved"));
     }
-    parts::said(model, &said, 2, width)
+    parts::said(model, &sentence, 2, width)
 }

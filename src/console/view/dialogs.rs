@@ -55,13 +55,13 @@ pub(super) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, menu: &Menu
     let mut shown = 0;
     for (at, item) in menu.items.iter().enumerate() {
         let is_selected = menu.at == Some(at);
-        let said = match item.unavailable(model) {
+        let sentence = match item.unavailable(model) {
             Some(why) => {
                 Said::new().say(Ink::Muted, format!("{} ({why})", item.label.trim_end_matches('…')))
             }
             None => Said::new().say(if is_selected { Ink::Strong } else { Ink::Text }, &item.label),
         };
-        let mut rows = parts::said(model, &said, 2, width);
+        let mut rows = parts::said(model, &sentence, 2, width);
         if let Some(first) = rows.first_mut() {
             first.spans[0] = cursor(model, is_selected);
         }
@@ -83,10 +83,10 @@ pub(super) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, form: &Form
             cursor(model, is_selected),
             piece(model, Ink::Muted, left(&field.label, column)),
         ]);
-        let room = width.saturating_sub(column + 3);
+        let available = width.saturating_sub(column + 3);
         match field.choices().as_slice() {
-            [] if is_selected => line.extend(parts::field(model, &field.input, room)),
-            [] => line.push_span(piece(model, Ink::Text, super::page::fit(value, room))),
+            [] if is_selected => line.extend(parts::field(model, &field.input, available)),
+            [] => line.push_span(piece(model, Ink::Text, super::page::fit(value, available))),
             _ => line.extend(
                 [(Ink::Key, "← "), (Ink::Strong, value), (Ink::Key, " →")]
                     .map(|(ink, text)| piece(model, ink, text)),
@@ -107,11 +107,11 @@ pub(super) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, form: &Form
         "[ Send ]",
         model.theme.style(if on_button { Role::badge(Ink::Warn) } else { Role::Muted }),
     );
-    let said = match form.hint.as_str() {
+    let sentence = match form.hint.as_str() {
         "" => Said::new().say(Ink::Muted, &form.effect),
         hint => Said::new().say(Ink::Bad, hint),
     };
-    let mut last = parts::said(model, &said, 12, width);
+    let mut last = parts::said(model, &sentence, 12, width);
     if let Some(first) = last.first_mut() {
         first.spans.splice(..1, [cursor(model, on_button), button, Text::raw("  ")]);
     }

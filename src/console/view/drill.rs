@@ -14,8 +14,9 @@ use crate::presentation::{Ink, Said};
 
 /// Text in which each `:command` is drawn as something to type.
 fn with_commands(text: &str, ink: Ink) -> Said {
-    let word =
-        |said: Said, word: &str| said.say(if word.starts_with(':') { Ink::Key } else { ink }, word);
+    let word = |sentence: Said, word: &str| {
+        sentence.say(if word.starts_with(':') { Ink::Key } else { ink }, word)
+    };
     text.split_inclusive(' ').fold(Said::new(), word)
 }
 
@@ -30,19 +31,19 @@ pub(super) fn foot(progress: &DrillProgress) -> Said {
         return with_commands("The drill has ended; :drill shows the debrief", Ink::Unreal);
     }
     let clock = progress.report.clock_ms.map(|ms| format!("{} ", clock(ms))).unwrap_or_default();
-    let said = Said::new().say(Ink::Unreal, format!("DRILL {clock}"));
-    let said = said.and(0, "", with_commands(&progress.instruction, Ink::Text));
-    said.then(1, " · ").say(Ink::Muted, format!("score {}", progress.report.score))
+    let sentence = Said::new().say(Ink::Unreal, format!("DRILL {clock}"));
+    let sentence = sentence.and(0, "", with_commands(&progress.instruction, Ink::Text));
+    sentence.then(1, " · ").say(Ink::Muted, format!("score {}", progress.report.score))
 }
 
 pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let cluster = super::runbook::cluster_line(view);
     let Some(progress) = &model.drill else {
-        let said = match &view.drill {
+        let sentence = match &view.drill {
             Some(active) => format!("{} is playing {}", active.by, active.title),
             None => "None is running".into(),
         };
-        return vec![headline::Line::quiet("drill", Said::text(said)), cluster];
+        return vec![headline::Line::quiet("drill", Said::text(sentence)), cluster];
     };
     let report = &progress.report;
     let first = match (report.ending.is_empty(), report.passed) {

@@ -72,15 +72,15 @@ pub(in super::super) fn selected_cluster(model: &Model) -> Option<ClusterId> {
 
 /// The panel of unreachable planes, shown only when there are several planes.
 fn unreachable_planes(model: &Model, width: usize) -> Option<Panel<'static>> {
-    let silent = |door: &&Door| !matches!(door.link, Link::Live { plane: true, .. });
+    let silent = |endpoint: &&Door| !matches!(endpoint.link, Link::Live { plane: true, .. });
     let silent: Vec<&Door> = model.doors.iter().filter(silent).collect();
     if model.doors.len() < 2 || silent.is_empty() {
         return None;
     }
-    let of = |door: &&Door| {
-        let said = Said::new().say(Ink::Strong, format!("{}: ", door.name()));
-        let said = said.and(0, "", super::zones::tries(model, door));
-        parts::labelled(model, model.glyphs.mark(Mark::Unknown), Ink::Unknown, &said, 3, width)
+    let of = |endpoint: &&Door| {
+        let sentence = Said::new().say(Ink::Strong, format!("{}: ", endpoint.name()));
+        let sentence = sentence.and(0, "", super::zones::tries(model, endpoint));
+        parts::labelled(model, model.glyphs.mark(Mark::Unknown), Ink::Unknown, &sentence, 3, width)
     };
     let lines: Vec<_> = silent.iter().flat_map(of).collect();
     let needed = lines.len().min(4);
@@ -124,28 +124,28 @@ pub(super) fn summary_lines(model: &Model) -> Vec<headline::Line> {
         let ink = if red { Ink::Bad } else { Ink::Warn };
         let word = format!("{} ACTION", count(Attention::Yours));
         // The required action comes before the cluster's state.
-        let said = model.clusters.get(&s.cluster).map_or_else(Said::new, |seen| {
+        let sentence = model.clusters.get(&s.cluster).map_or_else(Said::new, |seen| {
             let name = Said::new().say(Ink::Strong, format!("{}: ", name(model, s)));
             let verdict = headline::verdict(&seen.view);
             name.and(0, "", headline::yours(&seen.view)).then(1, " · ").and(1, "", verdict)
         });
-        lines.push(headline::Line::badge(Mark::Yours, ink, &word, said));
+        lines.push(headline::Line::badge(Mark::Yours, ink, &word, sentence));
     }
     if let Some(s) = first(Attention::Stopped) {
         let word = format!("{} STOPPED", count(Attention::Stopped));
         lines.push(headline::Line::badge(Mark::Critical, Ink::Bad, &word, why(s)));
     }
     if let Some(s) = first(Attention::Moves) {
-        let said = Said::new().say(Ink::Strong, format!("{}: ", name(model, s))).and(
+        let sentence = Said::new().say(Ink::Strong, format!("{}: ", name(model, s))).and(
             0,
             "",
             s.next_words(),
         );
         let word = format!("{} running", count(Attention::Moves));
-        let by_itself = if s.next.1.is_some() { " left, automatic" } else { ", automatic" };
+        let is_automatic = if s.next.1.is_some() { " left, automatic" } else { ", automatic" };
         lines.push(headline::Line {
             label: headline::Label::Word(Mark::Moves, Ink::Warn, word),
-            said: said.say(Ink::Text, by_itself),
+            said: sentence.say(Ink::Text, is_automatic),
         });
     }
     let unknown = count(Attention::Unknown);
@@ -307,9 +307,9 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
     let mut lines = vec![];
     let age = seen.age(model.moment.now);
     if age > STALE {
-        let said = Said::new()
+        let sentence = Said::new()
             .say(Ink::Unknown, format!("UNKNOWN: last updated {} ago", number::since(age)));
-        lines.extend(parts::said(model, &said, 1, width));
+        lines.extend(parts::said(model, &sentence, 1, width));
         lines.push(Line::default());
     }
     for line in headline::of(view, age) {
@@ -319,10 +319,10 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
     let needed = lines.len();
     let mut panels = vec![Panel::lines("cluster", name(model, s), lines).least(needed)];
     let plane = &model.doors[seen.door].plane;
-    let ways =
+    let options =
         if recovery_options::anything(view) { recovery_options::ways(view, plane) } else { vec![] };
-    if s.attention == Attention::Yours && !ways.is_empty() {
-        panels.push(super::recovery_options::options_panel(model, &ways, width));
+    if s.attention == Attention::Yours && !options.is_empty() {
+        panels.push(super::recovery_options::options_panel(model, &options, width));
     }
     let of_node = |node: &NodeView| {
         let (mark, ink) = model.glyphs.verdict(node.verdict);
@@ -345,7 +345,7 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
     let mut lines = vec![];
     for other in others {
         let Some(seen) = model.clusters.get(&other.cluster) else { continue };
-        let said = Said::new().say(Ink::Strong, format!("{}: ", name(model, other))).and(
+        let sentence = Said::new().say(Ink::Strong, format!("{}: ", name(model, other))).and(
             0,
             "",
             headline::yours(&seen.view),
@@ -354,7 +354,7 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
             model,
             model.glyphs.mark(Mark::Yours),
             Ink::Warn,
-            &said,
+            &sentence,
             3,
             width,
         ));

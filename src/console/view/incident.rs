@@ -83,11 +83,13 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
 /// hides a real incident.
 pub(super) fn replay_line(model: &Model, replay: &Replay) -> headline::Line {
     let ((step, steps), at) = (replay.position(), model.clock(replay.record().record.wall));
-    let mut said = Said::text(format!("{} at {at}, step {step} of {steps}", replay.incident));
+    let mut sentence = Said::text(format!("{} at {at}, step {step} of {steps}", replay.incident));
     if let Some(live) = model.seen() {
         let state = if model.stale().is_some() { Default::default() } else { live.view.state };
-        said =
-            said.then(0, " · ").say(Ink::Text, "now: ").say(headline::state(state).1, state.word());
+        sentence = sentence
+            .then(0, " · ")
+            .say(Ink::Text, "now: ")
+            .say(headline::state(state).1, state.word());
     }
-    headline::Line::badge(Mark::Running, Ink::Unreal, "REPLAY", said)
+    headline::Line::badge(Mark::Running, Ink::Unreal, "REPLAY", sentence)
 }

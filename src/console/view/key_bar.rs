@@ -153,9 +153,10 @@ fn bar(model: &Model, mut hints: Vec<Entry>, width: usize) -> Line<'static> {
 fn typed(model: &Model, sign: &str, input: &Input, help: &str, width: usize) -> Line<'static> {
     let mut line = Line::from(piece(model, Ink::Key, sign));
     line.extend(parts::field(model, input, width - 4));
-    let room = width.saturating_sub(line.width() + 4);
+    let available = width.saturating_sub(line.width() + 4);
     line.extend(
-        (room > 12).then(|| piece(model, Ink::Muted, format!("   {}", beginning(help, room)))),
+        (available > 12)
+            .then(|| piece(model, Ink::Muted, format!("   {}", beginning(help, available)))),
     );
     line
 }

@@ -93,9 +93,13 @@ pub fn view(model: &Model, frame: &mut Frame<'_>) {
 const TRIES_ROWS: u16 = 30;
 
 /// The area between the summary and the key bar.
-fn panel_area_below(band: usize, area: Rect) -> Rect {
-    let band = u16::try_from(band).unwrap_or(3);
-    Rect { y: area.y + 1 + band, height: area.height.saturating_sub(2 + band), ..area }
+fn panel_area_below(summary_rows: usize, area: Rect) -> Rect {
+    let summary_rows = u16::try_from(summary_rows).unwrap_or(3);
+    Rect {
+        y: area.y + 1 + summary_rows,
+        height: area.height.saturating_sub(2 + summary_rows),
+        ..area
+    }
 }
 
 /// The area of the panels on the current screen.
@@ -124,17 +128,22 @@ fn confirmation_area(model: &Model, confirm: &super::input::confirm::Confirm) ->
 fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let page = page(model);
     let lines = zones::summary_lines(model, area);
-    let sheet = panel_area_below(lines.len(), area);
-    let band = sheet.y - area.y - 1;
+    let panel_area = panel_area_below(lines.len(), area);
+    let summary_rows = panel_area.y - area.y - 1;
     zones::bar(model, frame, Rect { height: 1, ..area });
     if let Some(view) = model.view().filter(|_| model.place() == Screen::WarRoom) {
         war_room::draw(model, view, frame, panel_area_below(0, area));
     } else {
-        zones::draw_summary(model, frame, lines, Rect { y: area.y + 1, height: band, ..area });
+        zones::draw_summary(
+            model,
+            frame,
+            lines,
+            Rect { y: area.y + 1, height: summary_rows, ..area },
+        );
         let manner = manner(model);
         let focus = page.focused(model).map(|p| p.id);
         let (foot, none) = (foot(model, &page), Said::new());
-        for (i, (panels, area)) in sheets(&page, sheet).into_iter().enumerate() {
+        for (i, (panels, area)) in sheets(&page, panel_area).into_iter().enumerate() {
             let foot = if i == 0 { &foot } else { &none };
             page::draw_panels(model, panels, focus, foot, manner, area, frame.buffer_mut());
         }
@@ -147,11 +156,11 @@ fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {
                 Overlay::Filter(_) | Overlay::Palette { .. } | Overlay::Menu(_) | Overlay::Form(_)
             )
         ) {
-            frame.buffer_mut().set_style(sheet, model.theme.style(Role::Line));
+            frame.buffer_mut().set_style(panel_area, model.theme.style(Role::Line));
         }
-        overlay::draw(model, &page, frame, sheet);
+        overlay::draw(model, &page, frame, panel_area);
     }
-    overlay::which_key(model, frame, sheet);
+    overlay::which_key(model, frame, panel_area);
     key_bar::draw(model, &page, frame, Rect { y: area.bottom() - 1, height: 1, ..area });
 }
 

@@ -21,7 +21,7 @@ pub(super) fn location_and_version(node: &NodeView) -> String {
 
 /// Sentences about a node: the reason for its health state, its activity and who can reach it.
 pub(super) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
-    let mut said = vec![];
+    let mut sentence = vec![];
     let first = if node.why.is_empty() {
         let ink = if node.verdict == Verdict::Healthy { Ink::Text } else { Ink::Warn };
         Said::new().say(
@@ -49,17 +49,18 @@ pub(super) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
             }
         }
     }
-    said.push(first);
+    sentence.push(first);
     let (sees, of) = (node.votes.iter().filter(|(_, v)| *v).count(), node.votes.len());
     let blind: Vec<&str> =
         node.votes.iter().filter(|(_, v)| !*v).map(|(n, _)| n.as_str()).collect();
     let silent = node.verdict == Verdict::Failed && sees == 0 && of > 0;
     if silent && node.closed.is_empty() && view.source == Maker::Plane {
         // The reason already says how many observers cannot see the node.
-        if let Some(first) = said.pop() {
-            said.push(first.then(1, ": ").say(Ink::Text, "down or partitioned, cannot tell which"));
+        if let Some(first) = sentence.pop() {
+            sentence
+                .push(first.then(1, ": ").say(Ink::Text, "down or partitioned, cannot tell which"));
         }
-        return said;
+        return sentence;
     }
     let mut second = Said::text(if view.source != Maker::Plane {
         "no plane is monitoring this node".into()
@@ -105,9 +106,9 @@ pub(super) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
             second = second.then(1, " · ").say(Ink::Text, confirms);
         }
     }
-    said.push(second);
+    sentence.push(second);
     if node.role == crate::model::topology::Role::Secondary && view.primary.is_some() {
-        said.push(match node.lag_bytes {
+        sentence.push(match node.lag_bytes {
             Some(lag) => {
                 let flushed = number::of_limit(lag, view.rpo_bytes);
                 let replayed = node.replay_lag_bytes.map_or("unknown".into(), number::bytes);
@@ -116,7 +117,7 @@ pub(super) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
             None => Said::new().say(Ink::Unknown, "lag unknown"),
         });
     }
-    said
+    sentence
 }
 
 pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline::Line> {
@@ -147,17 +148,17 @@ pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline
                 .then(1, " · ")
                 .say(Ink::Text, format!("rank {}", c.rank)),
             Some(c) => {
-                let mut said = Said::text("not eligible: ");
+                let mut sentence = Said::text("not eligible: ");
                 for (i, check) in c.failing().enumerate() {
                     if i > 0 {
-                        said = said.then(1, "; ");
+                        sentence = sentence.then(1, "; ");
                     }
-                    said = said.say(
+                    sentence = sentence.say(
                         Ink::Bad,
                         format!("{} {}, needs {}", check.name, check.value, check.limit),
                     );
                 }
-                said
+                sentence
             }
         },
     ));
@@ -287,8 +288,8 @@ fn voter_states(
     let all: Vec<&NodeView> = std::iter::once(node).chain(others).collect();
     let longest = all.iter().map(|n| n.node.as_str().width()).max().unwrap_or(0);
     let cell = longest.clamp(9, 20) + 3;
-    let room = (width.saturating_sub(LABEL) / cell).max(1);
-    let (here, rest) = all.split_at(room.min(all.len()));
+    let available = (width.saturating_sub(LABEL) / cell).max(1);
+    let (here, rest) = all.split_at(available.min(all.len()));
     let since = model.since();
     let vote = |n: &NodeView| {
         let fresh = n.heartbeat_age.is_some_and(|age| age + since < Span::secs(2));
@@ -319,8 +320,10 @@ fn voter_states(
         let own = vote(node).map(|v| value(&v));
         let cells = here.iter().map(|n| match vote(n).map(|v| value(&v)) {
             None => (Ink::Unknown, "?".to_owned()),
-            Some(said) if own.as_ref().is_none_or(|own| *own == said) => (Ink::Text, said),
-            Some(said) => (Ink::Warn, said),
+            Some(sentence) if own.as_ref().is_none_or(|own| *own == sentence) => {
+                (Ink::Text, sentence)
+            }
+            Some(sentence) => (Ink::Warn, sentence),
         });
         rows.push((label, cells.collect()));
     }
@@ -340,14 +343,14 @@ fn voter_states(
         })
         .collect();
     if !rest.is_empty() {
-        let mut said = Said::new();
+        let mut sentence = Said::new();
         for observer in rest {
             let (ink, words) = sees(observer);
             let mark = words.split(' ').next().unwrap_or_default().to_owned();
-            said = said.say(ink, format!("{mark}\u{a0}{}  ", observer.node));
+            sentence = sentence.say(ink, format!("{mark}\u{a0}{}  ", observer.node));
         }
         lines.insert(1, Line::default());
-        let more = parts::labelled(model, "others", Ink::Muted, &said, LABEL, width);
+        let more = parts::labelled(model, "others", Ink::Muted, &sentence, LABEL, width);
         lines.splice(1..2, more);
     }
     (head, lines)
@@ -366,8 +369,9 @@ fn phi(model: &Model, view: &ClusterView, node: &NodeView, width: usize) -> Opti
         phi if phi >= suspect => Ink::Warn,
         _ => Ink::Text,
     };
-    let room = width.saturating_sub(10 + now.width() + limits.width()).min(60);
-    let bars = parts::sparkline(model, &trace.worst(model.charts_end(), room), suspect, room);
+    let available = width.saturating_sub(10 + now.width() + limits.width()).min(60);
+    let bars =
+        parts::sparkline(model, &trace.worst(model.charts_end(), available), suspect, available);
     Some(Line::from(vec![
         piece(model, Ink::Text, format!(" {}", left("phi", 8))),
         piece(model, ink, now),
@@ -403,7 +407,7 @@ fn positions(
     };
     let r = &report.resource;
     let ((ink, word), terms) = (database(Some(&r.state)), view.engine.vocabulary());
-    let mut said = Said::new().say(ink, word).say(
+    let mut sentence = Said::new().say(ink, word).say(
         Ink::Text,
         format!(
             " · {} {}, {} {}",
@@ -414,23 +418,24 @@ fn positions(
         ),
     );
     if matches!(r.state, ResourceState::Standby) && view.engine.capabilities().durable_writes {
-        said = said.say(Ink::Text, format!(" · flushed {} · replayed {}", r.flushed, r.replayed));
+        sentence =
+            sentence.say(Ink::Text, format!(" · flushed {} · replayed {}", r.flushed, r.replayed));
     }
     if let Some(lag) = node.lag_bytes {
         let lag = number::of_limit(lag, view.rpo_bytes);
-        said = said.say(Ink::Text, format!(" · flush lag {lag}"));
+        sentence = sentence.say(Ink::Text, format!(" · flush lag {lag}"));
     }
     if let Some(lag) = node.replay_lag_bytes {
-        said = said.say(Ink::Text, format!(" · replay lag {}", number::bytes(lag)));
+        sentence = sentence.say(Ink::Text, format!(" · replay lag {}", number::bytes(lag)));
     }
-    let mut lines = parts::said(model, &said, 1, width);
+    let mut lines = parts::said(model, &sentence, 1, width);
     if let Some(redis) = &r.companion {
         let (state, at) =
             (nodes::redis(node, model.since()).unwrap_or("unknown"), redis.facts.position);
-        let said =
+        let sentence =
             Said::text(format!("Redis: {state} · epoch {}, offset {}", at.timeline, at.lsn.0));
-        let said = said.and(0, " · ", Said::from_words(&redis.facts.trouble, Ink::Warn));
-        lines.extend(parts::said(model, &said, 1, width));
+        let sentence = sentence.and(0, " · ", Said::from_words(&redis.facts.trouble, Ink::Warn));
+        lines.extend(parts::said(model, &sentence, 1, width));
     }
     if !r.trouble.is_empty() {
         lines.extend(parts::said(model, &Said::new().say(Ink::Warn, r.trouble.clone()), 1, width));
@@ -448,13 +453,20 @@ fn positions(
         let words = what.map_or(tries.clone(), |what| format!("{tries}: {what}"));
         lines.extend(parts::said(model, &Said::new().say(Ink::Warn, words), 1, width));
     }
-    for room in &report.rooms {
-        let free = match room.total {
+    for available in &report.rooms {
+        let free = match available.total {
             0 => "unknown".into(),
-            total => format!("{} free of {}", number::bytes(room.free), number::bytes(total)),
+            total => format!("{} free of {}", number::bytes(available.free), number::bytes(total)),
         };
-        let words = format!("{free} · {}", room.path);
-        lines.extend(parts::labelled(model, &room.what, Ink::Muted, &Said::text(words), 13, width));
+        let words = format!("{free} · {}", available.path);
+        lines.extend(parts::labelled(
+            model,
+            &available.what,
+            Ink::Muted,
+            &Said::text(words),
+            13,
+            width,
+        ));
     }
     lines
 }

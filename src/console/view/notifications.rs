@@ -55,7 +55,7 @@ fn row(model: &Model, channel: &ChannelStatus, width: usize) -> Row {
 
 pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     let (width, _) = super::widths(model);
-    let lines = |said: &Said| parts::said(model, said, 1, width);
+    let lines = |sentence: &Said| parts::said(model, sentence, 1, width);
     let table: Vec<_> = match view.channels.as_slice() {
         _ if view.source != Maker::Plane => lines(&Said::text("The control plane is unreachable.")),
         [] => lines(&Said::text(channels::NONE)),

@@ -153,9 +153,9 @@ fn at_a_glance(
     for row in shown.chunks((width.saturating_sub(2) / CELLS).max(1)) {
         let mut pieces = vec![piece(model, Ink::Text, "  ")];
         for (keys, word) in row {
-            let room = CELLS.saturating_sub(keys.width() + 1);
+            let available = CELLS.saturating_sub(keys.width() + 1);
             pieces.push(piece(model, Ink::Key, format!("{keys} ")));
-            pieces.push(piece(model, Ink::Text, left(word, room)));
+            pieces.push(piece(model, Ink::Text, left(word, available)));
         }
         lines.push(Line::from(pieces));
     }
@@ -204,8 +204,8 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
         let not_now =
             || Said::new().say(Ink::Bad, format!("{} unavailable: ", model.glyphs.held(false).0));
         if let Some(why) = &common {
-            let said = not_now().say(Ink::Text, why.clone());
-            lines.extend(parts::said(model, &said, 3, width));
+            let sentence = not_now().say(Ink::Text, why.clone());
+            lines.extend(parts::said(model, &sentence, 3, width));
         }
         let both = |(one, other, _): &&(Action, Action, &str)| {
             actions.contains(one) && actions.contains(other)
@@ -237,7 +237,7 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
             let keys = if keys.is_empty() { format!(":{}", action.name()) } else { keys };
             let twin =
                 action.twin().filter(|_| !wanted.is_empty()).map(|twin| format!(" · CLI: {twin}"));
-            let said = match action.unavailable(model) {
+            let sentence = match action.unavailable(model) {
                 None => Said::text(action.doc()).say(Ink::Muted, twin.unwrap_or_default()),
                 Some(why) if Some(&why) == common.as_ref() => {
                     Said::new().say(Ink::Muted, action.doc())
@@ -246,7 +246,14 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
                     not_now().say(Ink::Text, why).say(Ink::Muted, format!(" · {}", action.doc()))
                 }
             };
-            lines.extend(parts::labelled(model, &format!("  {keys}"), Ink::Key, &said, 18, width));
+            lines.extend(parts::labelled(
+                model,
+                &format!("  {keys}"),
+                Ink::Key,
+                &sentence,
+                18,
+                width,
+            ));
         }
     }
     let meant = |(word, text): &&(&str, &str)| {
@@ -259,12 +266,19 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
         lines.push(Line::from(piece(model, Ink::Strong, " GLOSSARY")));
     }
     for (word, text) in words {
-        let said = Said::text(*text);
-        lines.extend(parts::labelled(model, &format!("  {word}"), Ink::Strong, &said, 18, width));
+        let sentence = Said::text(*text);
+        lines.extend(parts::labelled(
+            model,
+            &format!("  {word}"),
+            Ink::Strong,
+            &sentence,
+            18,
+            width,
+        ));
     }
     if lines.is_empty() {
-        let said = Said::text(format!("no match for {filter:?}"));
-        lines.extend(parts::said(model, &said, 1, width));
+        let sentence = Said::text(format!("no match for {filter:?}"));
+        lines.extend(parts::said(model, &sentence, 1, width));
     }
     lines
 }
@@ -349,8 +363,8 @@ pub(in super::super) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> 
         }
         lines.push(Line::default());
     }
-    for said in &page.detail {
-        lines.extend(parts::said(model, said, 1, width));
+    for sentence in &page.detail {
+        lines.extend(parts::said(model, sentence, 1, width));
     }
     if let Some(panel) = page.focused(model) {
         if panel.id == "nodes" {
@@ -359,8 +373,8 @@ pub(in super::super) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> 
                 v.nodes.iter().find(|n| Some(n.node.as_str()) == chosen.as_deref()).map(|n| (v, n))
             });
             if let Some((view, node)) = node {
-                for said in super::node::in_words(view, node) {
-                    lines.extend(parts::said(model, &said, 1, width));
+                for sentence in super::node::in_words(view, node) {
+                    lines.extend(parts::said(model, &sentence, 1, width));
                 }
             }
         }
@@ -418,10 +432,10 @@ fn refused(model: &Model, frame: &mut Frame<'_>, area: Rect, refused: &NotDone) 
     let mut lines = vec![Line::default()];
     lines.extend(parts::said(model, &Said::from_words(&refused.why, Ink::Text), 2, width));
     if let Some(other) = &refused.instead {
-        let said = Said::new()
+        let sentence = Said::new()
             .say(Ink::Key, format!(":{} {other}", Action::Switchover.name()))
             .say(Ink::Text, " passes every check");
-        lines.extend(parts::labelled(model, "  instead", Ink::Good, &said, 11, width));
+        lines.extend(parts::labelled(model, "  instead", Ink::Good, &sentence, 11, width));
     }
     lines.push(Line::default());
     lines.extend(parts::said(
@@ -459,8 +473,8 @@ fn verified(model: &Model, frame: &mut Frame<'_>, area: Rect, proof: &Verified) 
     let width = usize::from(area.width.min(78)).saturating_sub(4);
     let mut lines = parts::proofs(model, &proof.parts, width);
     let band = crate::model::view::band(proof.confidence).replace('_', " ");
-    let said = Said::text(format!("{} of 100, {band}", proof.confidence));
-    lines.extend(parts::labelled(model, " confidence", Ink::Muted, &said, 17, width));
+    let sentence = Said::text(format!("{} of 100, {band}", proof.confidence));
+    lines.extend(parts::labelled(model, " confidence", Ink::Muted, &sentence, 17, width));
     let height = u16::try_from(lines.len() + 1).unwrap_or(8);
     let held = proof.parts.iter().all(|(_, held, _)| *held);
     let (title, role) = match held {
@@ -495,12 +509,12 @@ fn sure(model: &Model, frame: &mut Frame<'_>, area: Rect, sure: &Sure) {
         &sure.typed,
         width,
     ));
-    let said = if sure.hint.is_empty() {
+    let sentence = if sure.hint.is_empty() {
         Said::new().say(Ink::Muted, "no pasting · Esc or an empty line cancels")
     } else {
         Said::new().say(Ink::Bad, sure.hint.clone()).say(Ink::Text, ". No request was sent.")
     };
-    lines.extend(parts::said(model, &said, 2, width));
+    lines.extend(parts::said(model, &sentence, 2, width));
     let height = u16::try_from(lines.len()).unwrap_or(10);
     let title = format!("REMOVE VOTER {}", sure.node);
     let inside = window(model, frame, area, (78, height), &title, Border::Light, Role::Warn);

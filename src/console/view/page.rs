@@ -318,7 +318,7 @@ impl<'a> Page<'a> {
 /// title.
 pub(crate) fn arrange(panels: &[Panel<'_>], height: u16, focus: Option<&str>) -> Vec<Option<u16>> {
     let has = |p: &Panel<'_>| u16::try_from(p.len()).unwrap_or(u16::MAX);
-    let mut room: Vec<Option<u16>> = vec![None; panels.len()];
+    let mut available: Vec<Option<u16>> = vec![None; panels.len()];
     let mut left = height;
     let mut order: Vec<usize> = (0..panels.len()).collect();
     order.sort_by_key(|i| Some(panels[*i].id) != focus);
@@ -326,12 +326,12 @@ pub(crate) fn arrange(panels: &[Panel<'_>], height: u16, focus: Option<&str>) ->
         let title = u16::from(*i > 0);
         if left >= title {
             left -= title;
-            room[*i] = Some(0);
+            available[*i] = Some(0);
         }
     }
     for all in [false, true] {
         for i in &order {
-            if let Some(given) = &mut room[*i] {
+            if let Some(given) = &mut available[*i] {
                 let panel = &panels[*i];
                 let least = if all { panel.least } else { panel.least.min(panel.before) };
                 let more = has(panel).min(least).saturating_sub(*given).min(left);
@@ -340,7 +340,7 @@ pub(crate) fn arrange(panels: &[Panel<'_>], height: u16, focus: Option<&str>) ->
             }
         }
     }
-    for (panel, given) in panels.iter().zip(&mut room) {
+    for (panel, given) in panels.iter().zip(&mut available) {
         if let Some(given) = given {
             let more = (has(panel) - *given).min(left);
             *given += more;
@@ -348,23 +348,23 @@ pub(crate) fn arrange(panels: &[Panel<'_>], height: u16, focus: Option<&str>) ->
         }
     }
     // Collapse a panel that would show only its column headings, or part of a chart.
-    for (panel, given) in panels.iter().zip(&mut room) {
+    for (panel, given) in panels.iter().zip(&mut available) {
         let useless = |rows: &u16| panel.whole || panel.head.is_some() && *rows == 1;
         if let Some(rows) = given.filter(|rows| *rows < has(panel) && useless(rows)) {
             (*given, left) = (Some(0), left + rows);
         }
     }
-    for (panel, given) in panels.iter().zip(&mut room) {
+    for (panel, given) in panels.iter().zip(&mut available) {
         if let Some(given) = given.as_mut().filter(|given| **given > 0) {
             let more = (has(panel) - *given).min(left);
             *given += more;
             left -= more;
         }
     }
-    if let Some(last) = room.iter_mut().rev().flatten().find(|rows| **rows > 0) {
+    if let Some(last) = available.iter_mut().rev().flatten().find(|rows| **rows > 0) {
         *last += left;
     }
-    room
+    available
 }
 
 /// The style of a column of panels.
@@ -382,15 +382,15 @@ pub(crate) fn insides<'p, 'a>(
     focus: Option<&str>,
     area: Rect,
 ) -> Vec<(&'p Panel<'a>, Rect)> {
-    let rooms = arrange(panels, area.height.saturating_sub(2), focus);
+    let heights = arrange(panels, area.height.saturating_sub(2), focus);
     let mut y = area.y + 1;
-    let place = |(panel, room): (&'p Panel<'a>, Option<u16>)| {
-        let height = room?;
+    let place = |(panel, available): (&'p Panel<'a>, Option<u16>)| {
+        let height = available?;
         let inside = Rect { x: area.x + 1, y, width: area.width.saturating_sub(2), height };
         y += height + 1;
         Some((panel, inside))
     };
-    panels.iter().zip(rooms).filter_map(place).collect()
+    panels.iter().zip(heights).filter_map(place).collect()
 }
 
 /// The panel at a cell, and the key of the selectable item there.
@@ -617,17 +617,17 @@ fn put(line: &Line<'_>, place: Rect, buffer: &mut Buffer) {
     let mut x = place.x;
     for span in &line.spans {
         let (text, style) = (&*span.content, line.style.patch(span.style));
-        let room = usize::from(place.right().saturating_sub(x));
-        if text.len() > room && text.trim_end().width() > room {
-            buffer.set_stringn(x, place.y, text, room, style);
+        let available = usize::from(place.right().saturating_sub(x));
+        if text.len() > available && text.trim_end().width() > available {
+            buffer.set_stringn(x, place.y, text, available, style);
             buffer.set_string(place.right().saturating_sub(1), place.y, "…", style);
             return;
         }
-        if room == 0 || !text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-            x = buffer.set_stringn(x, place.y, text, room, style).0;
+        if available == 0 || !text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            x = buffer.set_stringn(x, place.y, text, available, style).0;
             continue;
         }
-        let (from, cells) = (buffer.index_of(x, place.y), text.len().min(room));
+        let (from, cells) = (buffer.index_of(x, place.y), text.len().min(available));
         for (at, cell) in buffer.content[from..from + cells].iter_mut().enumerate() {
             cell.set_symbol(&text[at..=at]).set_style(style);
             x += 1;
@@ -673,13 +673,13 @@ fn scrollbar(
     }
 }
 
-/// The leading graphemes that fit in `room` cells.
-fn taken<'t>(letters: impl Iterator<Item = &'t str>, room: usize) -> Vec<&'t str> {
+/// The leading graphemes that fit in `available` cells.
+fn taken<'t>(letters: impl Iterator<Item = &'t str>, available: usize) -> Vec<&'t str> {
     let mut used = 0;
     letters
         .take_while(|g| {
             used += g.width();
-            used <= room
+            used <= available
         })
         .collect()
 }
@@ -690,9 +690,9 @@ pub(crate) fn fit(label: &str, width: usize) -> String {
         return label.to_owned();
     }
     let graphemes: Vec<&str> = label.graphemes(true).collect();
-    let room = width.saturating_sub(1);
-    let tail = taken(graphemes.iter().rev().copied(), room / 2);
-    let head = taken(graphemes.iter().copied(), room - room / 2);
+    let available = width.saturating_sub(1);
+    let tail = taken(graphemes.iter().rev().copied(), available / 2);
+    let head = taken(graphemes.iter().copied(), available - available / 2);
     let mut out: String = head.concat();
     if width > 0 {
         out.push('…');

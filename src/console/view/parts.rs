@@ -12,18 +12,23 @@ use crate::model::words::Part;
 use crate::presentation::{Gauge, Ink, Said};
 
 /// Wraps a whole sentence, indenting each line by `indent` cells.
-pub(super) fn said(model: &Model, said: &Said, indent: usize, width: usize) -> Vec<Line<'static>> {
-    lines(model, said.whole(width.saturating_sub(indent + 1)), indent)
+pub(super) fn said(
+    model: &Model,
+    sentence: &Said,
+    indent: usize,
+    width: usize,
+) -> Vec<Line<'static>> {
+    lines(model, sentence.whole(width.saturating_sub(indent + 1)), indent)
 }
 
 /// One line of a sentence, with the clauses that fit; the others are counted.
 pub(super) fn fitted(
     model: &Model,
-    said: &Said,
+    sentence: &Said,
     indent: usize,
     width: usize,
 ) -> Vec<Line<'static>> {
-    lines(model, said.fit(width.saturating_sub(indent + 1), 1), indent)
+    lines(model, sentence.fit(width.saturating_sub(indent + 1), 1), indent)
 }
 
 fn lines(model: &Model, lines: Vec<Vec<(Ink, String)>>, indent: usize) -> Vec<Line<'static>> {
@@ -47,8 +52,8 @@ pub(super) fn proofs(model: &Model, parts: &[Part], width: usize) -> Vec<Line<'s
     for part @ (name, held, found) in parts {
         let proved = crate::model::words::is_proved(part);
         let (mark, ink) = proved.map_or(("?", Ink::Unknown), |held| model.glyphs.held(held));
-        let said = Said::from_words(found, if *held { Ink::Text } else { Ink::Bad });
-        let mut rows = labelled(model, "", ink, &said, 17, width);
+        let sentence = Said::from_words(found, if *held { Ink::Text } else { Ink::Bad });
+        let mut rows = labelled(model, "", ink, &sentence, 17, width);
         if let Some(first) = rows.first_mut() {
             first.spans[0] = piece(model, ink, format!(" {mark} {}", left(name.word(), 14)));
         }
@@ -104,9 +109,10 @@ pub(super) fn typed(
     text: &str,
     width: usize,
 ) -> Line<'static> {
-    let room = width.saturating_sub(label.width() + 2);
+    let available = width.saturating_sub(label.width() + 2);
     Line::from(
-        [label.spans, vec![" ".into()], field(model, &model.typing.input(text), room)].concat(),
+        [label.spans, vec![" ".into()], field(model, &model.typing.input(text), available)]
+            .concat(),
     )
 }
 

@@ -31,48 +31,48 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
 }
 
 /// The data-loss assessment, with its reason and the writes that it does not cover.
-pub(super) fn loss(model: &Model, account: &LossAccount, width: usize) -> Vec<Line<'static>> {
-    let mark = match account {
+pub(super) fn loss(model: &Model, assessment: &LossAccount, width: usize) -> Vec<Line<'static>> {
+    let mark = match assessment {
         LossAccount::None { .. } => model.glyphs.held(true).0,
         LossAccount::AtMost { .. } => "!",
         LossAccount::Unknown { .. } => "?",
     };
-    let mut said = Said::new()
+    let mut sentence = Said::new()
         .say(
-            match account {
+            match assessment {
                 LossAccount::None { .. } => Ink::Good,
                 LossAccount::AtMost { .. } => Ink::Warn,
                 LossAccount::Unknown { .. } => Ink::Bad,
             },
             format!("{mark} "),
         )
-        .and(0, "", recovery_options::loss(account));
-    if !account.reason().is_empty() {
-        said = said.say(Ink::Text, format!(": {}", account.reason()));
+        .and(0, "", recovery_options::loss(assessment));
+    if !assessment.reason().is_empty() {
+        sentence = sentence.say(Ink::Text, format!(": {}", assessment.reason()));
     }
-    for text in account.excluded() {
-        said = said.say(Ink::Warn, format!(" · not counted: {text}"));
+    for text in assessment.excluded() {
+        sentence = sentence.say(Ink::Warn, format!(" · not counted: {text}"));
     }
-    parts::labelled(model, "DATA LOSS", Ink::Strong, &said, 13, width)
+    parts::labelled(model, "DATA LOSS", Ink::Strong, &sentence, 13, width)
 }
 
 fn costs(model: &Model, view: &ClusterView, plan: &Plan, width: usize) -> Vec<Line<'static>> {
     let mut lines = loss(model, &plan.overall_loss(), width);
     if let Some(request) = view.approvals.request.as_ref().filter(|r| r.required > 0) {
-        let said = approval::progress(request);
-        lines.extend(parts::labelled(model, "APPROVAL", Ink::Strong, &said, 13, width));
+        let sentence = approval::progress(request);
+        lines.extend(parts::labelled(model, "APPROVAL", Ink::Strong, &sentence, 13, width));
     }
-    if let Some(said) = recovery_options::instead(view, plan) {
-        lines.extend(parts::labelled(model, "INSTEAD", Ink::Good, &said, 13, width));
+    if let Some(sentence) = recovery_options::instead(view, plan) {
+        lines.extend(parts::labelled(model, "INSTEAD", Ink::Good, &sentence, 13, width));
     }
     if let Some(rehearsed) = &view.outlook.rehearsed {
-        let said = outlook::rehearsed(rehearsed);
-        lines.extend(parts::labelled(model, "WHAT-IF", Ink::Unreal, &said, 13, width));
+        let sentence = outlook::rehearsed(rehearsed);
+        lines.extend(parts::labelled(model, "WHAT-IF", Ink::Unreal, &sentence, 13, width));
     }
     let mut say = |label: &str, words: &str, ink: Ink| {
         if !words.is_empty() {
-            let said = Said::new().say(ink, words);
-            lines.extend(parts::labelled(model, label, Ink::Strong, &said, 13, width));
+            let sentence = Said::new().say(ink, words);
+            lines.extend(parts::labelled(model, label, Ink::Strong, &sentence, 13, width));
         }
     };
     if plan.accept_unknown_loss {
@@ -117,11 +117,11 @@ fn steps(model: &Model, plan: &Plan, width: usize) -> (Vec<Line<'static>>, Vec<(
             format!(" {:>2} {:<8} {} ", i + 1, step.kind.word(), left(step.node.as_str(), name));
         let indent = name + 14;
         let budget = number::span(step.budget);
-        let room = width.saturating_sub(10);
-        let mut wrapped = parts::said(model, &Said::text(step.action.clone()), indent, room);
+        let available = width.saturating_sub(10);
+        let mut wrapped = parts::said(model, &Said::text(step.action.clone()), indent, available);
         if let Some(first) = wrapped.first_mut() {
             first.spans[0] = piece(model, Ink::Text, head);
-            let gap = room.saturating_sub(first.width());
+            let gap = available.saturating_sub(first.width());
             first.spans.push(piece(
                 model,
                 Ink::Muted,
@@ -195,21 +195,21 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
 }
 
 fn none<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Page<'a> {
-    let mut said = Said::text("No plan is pending. ");
+    let mut sentence = Said::text("No plan is pending. ");
     match view.run.as_ref().filter(|r| r.outcome.is_none()) {
         Some(run) => {
-            said = said.say(
+            sentence = sentence.say(
                 Ink::Warn,
                 format!("Plan {} is running; press 4 to see it.", run.plan.short()),
             );
         }
         None => {
-            said = said
+            sentence = sentence
                 .say(Ink::Key, ":switchover NODE")
                 .say(Ink::Text, " creates one without executing it.");
         }
     }
-    let mut lines = parts::said(model, &said, 1, width);
+    let mut lines = parts::said(model, &sentence, 1, width);
     if !view.outlook.plan_news.is_empty() {
         let news = Said::new().say(Ink::Warn, view.outlook.plan_news.clone());
         lines.extend(parts::said(model, &news, 1, width));
@@ -237,7 +237,7 @@ fn side_panels<'a>(
     let lines = parts::said(model, &Said::text(digest.as_str().to_owned()), 1, width);
     panels.push(Panel::lines("digest", "DIGEST", lines).least(2));
     if let Some(f) = &view.outlook.forecast {
-        let said = Said::text(format!(
+        let sentence = Said::text(format!(
             "{} runs{}: median downtime {}, p95 {}, longest {}; {} with data loss",
             number::count(f.runs),
             if f.spread.is_empty() {
@@ -254,7 +254,7 @@ fn side_panels<'a>(
             Panel::lines(
                 "forecast",
                 "IF PRIMARY FAILS · SIMULATED",
-                parts::said(model, &said, 1, width),
+                parts::said(model, &sentence, 1, width),
             )
             .ink(Ink::Unreal)
             .least(3),

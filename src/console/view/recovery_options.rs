@@ -17,11 +17,11 @@ const COLUMNS_FROM: usize = 60;
 
 /// One row per option. Below the selected one: its description, and its command if that does not
 /// fit in the row.
-pub(super) fn options_panel(model: &Model, ways: &[Way], width: usize) -> Panel<'static> {
+pub(super) fn options_panel(model: &Model, options: &[Way], width: usize) -> Panel<'static> {
     if width < COLUMNS_FROM {
-        return in_sentences(model, ways, width);
+        return in_sentences(model, options, width);
     }
-    let typed = |way: &Way| match &way.command {
+    let typed = |option: &Way| match &option.command {
         Some(_) if reads_only(model) => (Ink::Muted, "by an operator".to_owned()),
         Some(command)
             if is_forbidden(model, command) && command == ":execute" && awaits_approval(model) =>
@@ -31,60 +31,63 @@ pub(super) fn options_panel(model: &Model, ways: &[Way], width: usize) -> Panel<
         Some(command) if is_forbidden(model, command) => (Ink::Muted, "by another user".to_owned()),
         Some(command) if command.width() <= TYPED_MAX => (Ink::Key, command.clone()),
         Some(command) => (Ink::Muted, begins(command, TYPED_MAX)),
-        None if way.short == "wait" => (Ink::Muted, "no action".to_owned()),
+        None if option.short == "wait" => (Ink::Muted, "no action".to_owned()),
         None => (Ink::Muted, "manually".to_owned()),
     };
     // Each column is as wide as its content. Empty columns are omitted.
     let widest = |head: &str, cell: &dyn Fn(&Way) -> usize| {
-        let most = ways.iter().map(cell).max().unwrap_or(0);
+        let most = options.iter().map(cell).max().unwrap_or(0);
         if most == 0 { 0 } else { most.max(head.len()) + 2 }
     };
-    let loss = widest("LOSS", &|way| way.loss.to_string().width());
-    let back = widest("DOWNTIME", &|way| way.back.to_string().width());
-    let last = widest("HOW", &|way| typed(way).1.width());
-    let room = width.saturating_sub(4 + loss + back + last).max(12);
+    let loss = widest("LOSS", &|option| option.loss.to_string().width());
+    let back = widest("DOWNTIME", &|option| option.back.to_string().width());
+    let last = widest("HOW", &|option| typed(option).1.width());
+    let available = width.saturating_sub(4 + loss + back + last).max(12);
     let chosen = model.chosen("ways");
-    let at = ways.iter().position(|w| Some(w.name.as_str()) == chosen).unwrap_or(0);
+    let at = options.iter().position(|w| Some(w.name.as_str()) == chosen).unwrap_or(0);
     let (mut lines, mut marks) = (vec![], vec![]);
-    for (i, way) in ways.iter().enumerate() {
-        marks.push((lines.len(), way.name.clone()));
-        for (row, words) in crate::presentation::wrap_words(&way.short, room - 1).iter().enumerate()
+    for (i, option) in options.iter().enumerate() {
+        marks.push((lines.len(), option.name.clone()));
+        for (row, words) in
+            crate::presentation::wrap_words(&option.short, available - 1).iter().enumerate()
         {
             // Options are not numbered, because the digit keys switch screens.
-            let mut pieces = vec![piece(model, Ink::Text, format!("   {} ", left(words, room)))];
+            let mut pieces =
+                vec![piece(model, Ink::Text, format!("   {} ", left(words, available)))];
             if row == 0 {
-                let drawn = way.loss.whole(loss).into_iter().next().unwrap_or_default();
+                let drawn = option.loss.whole(loss).into_iter().next().unwrap_or_default();
                 let cells: usize = drawn.iter().map(|(_, t)| t.width()).sum();
                 pieces.extend(drawn.into_iter().map(|(ink, words)| piece(model, ink, words)));
                 let gap = " ".repeat(loss.saturating_sub(cells));
-                let when = left(&way.back.to_string(), back);
+                let when = left(&option.back.to_string(), back);
                 pieces.push(piece(model, Ink::Text, format!("{gap}{when}")));
-                let (ink, words) = typed(way);
+                let (ink, words) = typed(option);
                 pieces.push(piece(model, ink, words));
             }
             lines.push(Line::from(pieces));
         }
         // On a short terminal, the other options have priority until the user selects one.
-        let room = model.size.1 >= ROOMY_ROWS || ways.len() == 1 || chosen.is_some();
-        if i != at || !room {
-            if model.size.1 >= ROOMY_ROWS && !way.needs.is_empty() {
-                lines.extend(parts::said(model, &way.needs, 5, width));
+        let available = model.size.1 >= ROOMY_ROWS || options.len() == 1 || chosen.is_some();
+        if i != at || !available {
+            if model.size.1 >= ROOMY_ROWS && !option.needs.is_empty() {
+                lines.extend(parts::said(model, &option.needs, 5, width));
             }
             continue;
         }
         // The description goes directly below the row.
-        if way.what.to_string() != way.short {
-            lines.extend(parts::said(model, &way.what, 5, width));
+        if option.what.to_string() != option.short {
+            lines.extend(parts::said(model, &option.what, 5, width));
         }
         if let Some(long) =
-            way.command.as_ref().filter(|c| c.width() > TYPED_MAX && !is_forbidden(model, c))
+            option.command.as_ref().filter(|c| c.width() > TYPED_MAX && !is_forbidden(model, c))
         {
             let words = Said::new().say(Ink::Key, long.clone());
             lines.extend(parts::said(model, &words, 5, width));
         }
     }
-    let (way, lost, when) = (left("ACTION", room), left("LOSS", loss), left("DOWNTIME", back));
-    let head = format!("   {way} {lost}{when}HOW");
+    let (option, lost, when) =
+        (left("ACTION", available), left("LOSS", loss), left("DOWNTIME", back));
+    let head = format!("   {option} {lost}{when}HOW");
     // The best two options are shown in full; the rest get the space that the nodes leave.
     let two = marks.get(2).map_or(lines.len(), |(line, _)| *line);
     panel(model, lines, marks)
@@ -110,18 +113,19 @@ fn reads_only(model: &Model) -> bool {
 }
 
 /// The options as sentences, for a panel too narrow for columns.
-fn in_sentences(model: &Model, ways: &[Way], width: usize) -> Panel<'static> {
+fn in_sentences(model: &Model, options: &[Way], width: usize) -> Panel<'static> {
     let (mut lines, mut marks) = (vec![], vec![]);
-    for way in ways {
-        marks.push((lines.len(), way.name.clone()));
-        let typed = way
+    for option in options {
+        marks.push((lines.len(), option.name.clone()));
+        let typed = option
             .command
             .iter()
             .filter(|c| !is_forbidden(model, c))
-            .fold(Said::new(), |said, words| said.say(Ink::Key, words));
-        let said = Said::new().say(Ink::Strong, &way.short).and(0, " · loss ", way.loss.clone());
-        let said = said.and(0, " · downtime ", way.back.clone()).and(0, " · ", typed);
-        lines.extend(parts::said(model, &said, 2, width));
+            .fold(Said::new(), |sentence, words| sentence.say(Ink::Key, words));
+        let sentence =
+            Said::new().say(Ink::Strong, &option.short).and(0, " · loss ", option.loss.clone());
+        let sentence = sentence.and(0, " · downtime ", option.back.clone()).and(0, " · ", typed);
+        lines.extend(parts::said(model, &sentence, 2, width));
     }
     panel(model, lines, marks)
 }

@@ -66,7 +66,7 @@ pub(super) fn summary_lines(model: &Model) -> Vec<Line> {
         let plan = model.evacuation_plan(&name, "");
         let (moves, waves) =
             (counted(plan.moves().count(), "cluster"), counted(plan.waves.len(), "wave"));
-        let said = match (plan.waves.len(), plan.cannot.len()) {
+        let sentence = match (plan.waves.len(), plan.cannot.len()) {
             (0, 0) => Said::text("no cluster has to leave"),
             (_, 0) => Said::text(format!("{moves} would leave in {waves}")),
             (_, cannot) => Said::text(format!("{moves} would leave in {waves}; "))
@@ -74,7 +74,7 @@ pub(super) fn summary_lines(model: &Model) -> Vec<Line> {
         };
         let offers = !plan.waves.is_empty() && Action::Evacuate.is_offered(model);
         let offer = offers.then(|| Said::new().say(Ink::Key, format!(":evacuate {name}")));
-        lines.push(Line::quiet("to evacuate", said.and(1, " · ", offer.unwrap_or_default())));
+        lines.push(Line::quiet("to evacuate", sentence.and(1, " · ", offer.unwrap_or_default())));
     }
     lines
 }

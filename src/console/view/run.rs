@@ -19,8 +19,9 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
     let Some(run) = model.run() else {
         let mut lines = headline::of(view, model.since());
         if let Some(plan) = model.awaited(&view.cluster) {
-            let said = Said::text(not_seen(plan));
-            lines.insert(0, headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", said));
+            let sentence = Said::text(not_seen(plan));
+            lines
+                .insert(0, headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", sentence));
         }
         lines.truncate(3);
         return lines;
@@ -36,13 +37,13 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
             );
         }
         if view.source != Maker::Plane {
-            let said = Said::text(
+            let sentence = Said::text(
                 "progress unknown: no plane is reachable; the agents continue \
                                    the run",
             );
             let last = Said::text("last reported by a plane: ").and(0, "", first);
             return vec![
-                headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", said),
+                headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", sentence),
                 headline::Line::quiet("last seen", last),
                 headline::Line::quiet("next", headline::next(view, model.since())),
             ];
@@ -62,7 +63,7 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
         Outcome::RolledBack => (Mark::Degraded, Ink::Warn, "REVERTED"),
         Outcome::Unknown => (Mark::Unknown, Ink::Unknown, "UNKNOWN"),
     };
-    let said = match outcome {
+    let sentence = match outcome {
         Outcome::Verified => Said::new().say(Ink::Strong, run.body.to.node.as_str()).say(
             Ink::Text,
             match view.simulated {
@@ -87,7 +88,7 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
         }
         Outcome::Unknown => Said::text("outcome unknown: an operator must investigate"),
     };
-    let said = said.then(1, " · ").say(Ink::Muted, what);
+    let sentence = sentence.then(1, " · ").say(Ink::Muted, what);
     let mut cost = Said::new();
     if let Some(rto) = run.rto {
         let limit = number::span(view.rto);
@@ -110,7 +111,7 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
         cost = Said::new().say(Ink::Unknown, "downtime and data loss were not measured");
     }
     vec![
-        headline::Line::badge(mark, ink, word, said),
+        headline::Line::badge(mark, ink, word, sentence),
         headline::Line::quiet("measured", cost),
         headline::Line::quiet("next", headline::next(view, model.since())),
     ]
@@ -173,13 +174,13 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         run.outcome,
         Some(Outcome::Aborted | Outcome::Unproved | Outcome::Unknown | Outcome::NotRouted)
     );
-    let ways = if ended_badly && recovery_options::anything(view) {
+    let options = if ended_badly && recovery_options::anything(view) {
         recovery_options::ways(view, &model.door().plane)
     } else {
         vec![]
     };
-    if !ways.is_empty() {
-        panels.push(super::recovery_options::options_panel(model, &ways, width));
+    if !options.is_empty() {
+        panels.push(super::recovery_options::options_panel(model, &options, width));
     }
     let chosen = model
         .chosen("steps")
@@ -187,8 +188,8 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         .or(at)
         .unwrap_or(rows.len().saturating_sub(1));
     if let Some(step) = rows.get(chosen) {
-        let said = Said::text(step.action.clone());
-        let mut lines = parts::said(model, &said, 1, width);
+        let sentence = Said::text(step.action.clone());
+        let mut lines = parts::said(model, &sentence, 1, width);
         if !step.found.is_empty() {
             let found = Said::from_words(&step.found, Ink::Text);
             lines.extend(parts::labelled(model, "result", Ink::Muted, &found, 13, width));
@@ -213,7 +214,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     let mut page = Page::new(panels);
     page.keys = vec![Action::ReadAll, Action::NextPanel, Action::Cluster, Action::Audit];
 
-    page.detail = ways.into_iter().map(|w| w.what).collect();
+    page.detail = options.into_iter().map(|w| w.what).collect();
     page.foot = if run.outcome.is_none() {
         Said::new().say(Ink::Muted, "the run continues without this console or the plane")
     } else {
@@ -267,9 +268,9 @@ fn proofs(model: &Model, run: &RunView, width: usize) -> Panel<'static> {
             width,
         ));
     }
-    let account = run.rpo.as_ref();
-    match account {
-        Some(account) => lines.extend(super::plan::loss(model, account, width)),
+    let assessment = run.rpo.as_ref();
+    match assessment {
+        Some(assessment) => lines.extend(super::plan::loss(model, assessment, width)),
         None => {
             let mut expected = super::plan::loss(model, &run.body.overall_loss(), width);
             if let Some(first) = expected.first_mut() {
@@ -279,17 +280,17 @@ fn proofs(model: &Model, run: &RunView, width: usize) -> Panel<'static> {
         }
     }
     if let Some(rto) = run.rto {
-        let said = Said::text(format!(
+        let sentence = Said::text(format!(
             "{} from last contact with the old primary to verification of the new one",
             number::span(rto)
         ));
-        lines.extend(parts::labelled(model, "DOWNTIME", Ink::Strong, &said, 13, width));
+        lines.extend(parts::labelled(model, "DOWNTIME", Ink::Strong, &sentence, 13, width));
     }
     if run.verification.is_empty() {
-        let said = Said::new().say(Ink::Muted, "pending: commit a test write and read it back");
+        let sentence = Said::new().say(Ink::Muted, "pending: commit a test write and read it back");
         let waits = model.glyphs.step(StepState::Waiting).0;
         if run.outcome.is_none() {
-            lines.extend(parts::labelled(model, waits, Ink::Muted, &said, 3, width));
+            lines.extend(parts::labelled(model, waits, Ink::Muted, &sentence, 3, width));
         }
     }
     let needed = lines.len().min(8);

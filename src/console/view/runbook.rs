@@ -19,8 +19,11 @@ pub(super) fn cluster_line(view: &ClusterView) -> headline::Line {
     let (mark, ink) = headline::state(view.state);
     let ink = if view.writes() == crate::model::writes::Writes::No { Ink::Bad } else { ink };
     let label = Label::Word(mark, ink, view.state.word().to_owned());
-    let said = answers::writes(view, crate::model::Span::ZERO);
-    headline::Line { label, said: said.and(crate::presentation::SPARE, ". ", answers::cause(view)) }
+    let sentence = answers::writes(view, crate::model::Span::ZERO);
+    headline::Line {
+        label,
+        said: sentence.and(crate::presentation::SPARE, ". ", answers::cause(view)),
+    }
 }
 
 /// The line on the cluster screen that leads to a runbook, if there is a reason for one.
@@ -29,31 +32,33 @@ pub(super) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<P
     let key = key.unwrap_or_else(|| ":runbook".into());
     let press = |text: &str| Said::text("Press ").say(Ink::Key, &key).say(Ink::Text, text);
     let runbooks = &view.runbooks;
-    let (title, key, said) = if let Some(run) = runbooks.joinable().next_back() {
+    let (title, key, sentence) = if let Some(run) = runbooks.joinable().next_back() {
         let (current, step) = run.at()?;
         let state = if is_stale(view) { "STALE".into() } else { run.state.word().to_uppercase() };
-        let said = press(" to follow ").say(Ink::Strong, &run.title).then(1, ": ");
+        let sentence = press(" to follow ").say(Ink::Strong, &run.title).then(1, ": ");
         (
             format!("RUNBOOK {state}"),
             run.run.to_string(),
-            said.say(Ink::Text, format!("step {}, {}", current.number, step.title)),
+            sentence.say(Ink::Text, format!("step {}, {}", current.number, step.title)),
         )
     } else if let Some(runbook) = runbooks.suggested().next() {
         let others = runbooks.suggested().skip(1).map(|other| other.title.as_str());
         let others = others.collect::<Vec<_>>().join(", ");
         let others = (!others.is_empty()).then(|| Said::text(format!("also suggested: {others}")));
-        let said = press(" to open ").say(Ink::Strong, &runbook.title);
+        let sentence = press(" to open ").say(Ink::Strong, &runbook.title);
         (
             "SUGGESTED RUNBOOK".into(),
             runbook.id.clone(),
-            said.and(1, "; ", others.unwrap_or_default()),
+            sentence.and(1, "; ", others.unwrap_or_default()),
         )
     } else if model.guided.demo && runbooks.runs.is_empty() {
-        let said = press(" for the list, and start ").say(Ink::Strong, "planned-maintenance");
+        let sentence = press(" for the list, and start ").say(Ink::Strong, "planned-maintenance");
         let drill =
             Said::text("New here? Quit and run ").say(Ink::Key, "quorate drill run first-failover");
-        let lines =
-            [said, drill].iter().flat_map(|said| parts::fitted(model, said, 1, width)).collect();
+        let lines = [sentence, drill]
+            .iter()
+            .flat_map(|sentence| parts::fitted(model, sentence, 1, width))
+            .collect();
         let panel =
             Panel::lines("runbook", "TRY A RUNBOOK OR A DRILL", lines).ink(Ink::Warn).least(2);
         return Some(panel.fact(Ink::Muted, "a scripted approver signs your requests"));
@@ -62,7 +67,7 @@ pub(super) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<P
     };
     let fact = if model.guided.demo { "a scripted approver signs your requests" } else { "" };
     let panel =
-        Panel::marked("runbook", title, parts::fitted(model, &said, 1, width), vec![(0, key)])
+        Panel::marked("runbook", title, parts::fitted(model, &sentence, 1, width), vec![(0, key)])
             .ink(Ink::Warn);
     Some(if fact.is_empty() { panel } else { panel.fact(Ink::Muted, fact) })
 }
@@ -75,8 +80,8 @@ fn is_stale(view: &ClusterView) -> bool {
 pub(super) fn list_summary(view: &ClusterView) -> Vec<headline::Line> {
     let first = match view.runbooks.suggested().next() {
         Some(runbook) => {
-            let said = Said::new().say(Ink::Strong, &runbook.title);
-            headline::Line::badge(Mark::Yours, Ink::Warn, "SUGGESTED", said)
+            let sentence = Said::new().say(Ink::Strong, &runbook.title);
+            headline::Line::badge(Mark::Yours, Ink::Warn, "SUGGESTED", sentence)
         }
         None if view.drill.is_some() => headline::Line::quiet(
             "drill",
@@ -102,10 +107,10 @@ pub(super) fn list<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             None => String::new(),
         };
         marks.push((lines.len(), runbook.id.clone()));
-        let room = width.saturating_sub(column + 18).min(50);
+        let space = width.saturating_sub(column + 18).min(50);
         lines.push(Line::from(vec![
             piece(model, Ink::Strong, format!(" {}  ", left(&runbook.id, column))),
-            piece(model, Ink::Text, left(&visible(&runbook.title), room)),
+            piece(model, Ink::Text, left(&visible(&runbook.title), space)),
             piece(model, Ink::Warn, format!(" {status}")),
         ]));
     }
@@ -124,8 +129,8 @@ pub(super) fn list<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     for run in runbooks.runs.iter().rev() {
         marks.push((lines.len(), run.run.to_string()));
         let (state, by) = (run.state.word(), run.participants.join(", "));
-        let said = Said::text(format!("run {} of {}: {state}; {by}", run.run, run.runbook));
-        lines.extend(parts::dated(model, run.started, &said, width));
+        let sentence = Said::text(format!("run {} of {}: {state}; {by}", run.run, run.runbook));
+        lines.extend(parts::dated(model, run.started, &sentence, width));
     }
     if !lines.is_empty() {
         page.panels.push(Panel::marked("runs", "RUNS", lines, marks).least(3));
@@ -146,10 +151,10 @@ pub(super) fn summary_lines(
             _ => (Mark::Critical, Ink::Warn),
         };
         let ended = run.ended.map(|at| model.clock(at)).unwrap_or_default();
-        let said =
+        let sentence =
             Said::new().say(Ink::Strong, &run.title).say(Ink::Text, format!(" ended at {ended}"));
         let word = run.state.word().to_uppercase();
-        return vec![headline::Line::badge(mark, ink, &word, said), cluster_line(view)];
+        return vec![headline::Line::badge(mark, ink, &word, sentence), cluster_line(view)];
     };
     let (mark, ink, word) = match current.awaits {
         _ if is_stale(view) => (Mark::Unknown, Ink::Unknown, "STALE"),
@@ -177,9 +182,9 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a Runbook
     let mut page = Page::new(vec![steps(model, run, width)]);
     if let Some((current, step)) = run.at() {
         let mut lines = vec![];
-        for (label, said) in details(run, view.made + model.since()) {
+        for (label, sentence) in details(run, view.made + model.since()) {
             let indent = if label.is_empty() { 1 } else { 14 };
-            lines.extend(parts::labelled(model, &label, Ink::Muted, &said, indent, width));
+            lines.extend(parts::labelled(model, &label, Ink::Muted, &sentence, indent, width));
         }
         let (title, least) = (format!("STEP {}", current.number), lines.len());
         let fact = format!("{} {}", step.kind.word(), step.id);
@@ -193,9 +198,9 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a Runbook
     }
     if !run.notes.is_empty() {
         let notes = run.notes.iter().rev().flat_map(|note| {
-            let said =
+            let sentence =
                 Said::new().say(Ink::Strong, format!("{}: ", note.by)).say(Ink::Text, &note.text);
-            parts::dated(model, note.at, &said, width)
+            parts::dated(model, note.at, &sentence, width)
         });
         page.panels
             .push(Panel::lines("notes", "NOTES", notes.collect()).fact(Ink::Muted, "newest first"));
@@ -224,7 +229,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a Runbook
             Said::text(format!("{} ({}): {}", step.title, result.by, result.text))
         })
         .collect();
-    page.detail.extend(details(run, view.made).into_iter().map(|(_, said)| said));
+    page.detail.extend(details(run, view.made).into_iter().map(|(_, sentence)| sentence));
 
     page.keys = vec![Action::Open, Action::ReadAll, Action::Approvals, Action::Back];
     page.foot = super::cluster::view_age(model, view);
@@ -244,10 +249,10 @@ fn steps(model: &Model, run: &RunbookRun, width: usize) -> Panel<'static> {
             Progress::Done | Progress::Failed | Progress::Pending => Ink::Text,
             _ => Ink::Muted,
         };
-        let room = width.saturating_sub(clock + 31).min(60);
+        let available = width.saturating_sub(clock + 31).min(60);
         lines.push(Line::from(vec![
             piece(model, ink, format!(" {mark} ")),
-            piece(model, title, format!("{number:>2} {} ", left(&visible(&step.title), room))),
+            piece(model, title, format!("{number:>2} {} ", left(&visible(&step.title), available))),
             piece(model, Ink::Muted, format!("{} {}", left(&outcome(step), 20), right(&at, clock))),
         ]));
         // Without a current step there is space for each step's result.

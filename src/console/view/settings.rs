@@ -42,11 +42,11 @@ fn doc(name: &str) -> &'static str {
 }
 
 pub(super) fn summary_lines(_model: &Model) -> Vec<headline::Line> {
-    let said = Said::text("saved for your user on this machine; no cluster is affected");
+    let sentence = Said::text("saved for your user on this machine; no cluster is affected");
     let file = super::super::settings::Settings::path()
         .map_or("none: there is no home directory".to_owned(), |p| at_home(&p));
     vec![
-        headline::Line::badge(Mark::None, Ink::Key, "SETTINGS", said),
+        headline::Line::badge(Mark::None, Ink::Key, "SETTINGS", sentence),
         headline::Line::quiet("file", Said::text(file)),
         headline::Line::quiet(
             "change",
@@ -66,19 +66,19 @@ pub(super) fn page(model: &Model) -> Page<'_> {
     let (mut lines, mut marks) = (vec![], vec![]);
     for (name, values, at) in choices(model) {
         marks.push((lines.len(), name.to_owned()));
-        let mut said = Said::new();
+        let mut sentence = Said::new();
         for (i, value) in values.iter().enumerate() {
-            said = if i == at {
-                said.say(Ink::Key, format!("[{value}] "))
+            sentence = if i == at {
+                sentence.say(Ink::Key, format!("[{value}] "))
             } else {
-                said.say(Ink::Muted, format!(" {value}  "))
+                sentence.say(Ink::Muted, format!(" {value}  "))
             };
         }
         lines.extend(parts::labelled(
             model,
             name,
             Ink::Text,
-            &said,
+            &sentence,
             17,
             usize::from(model.size.0).saturating_sub(2),
         ));
@@ -98,8 +98,8 @@ pub(super) fn log(model: &Model) -> Page<'_> {
     for told in model.log.iter().rev() {
         let (mark, ink) = model.glyphs.held(!told.bad);
         let label = format!("{} {mark}", left(&model.clock(told.wall), cells));
-        let said = Said::new().say(if told.bad { ink } else { Ink::Text }, told.text.clone());
-        lines.extend(parts::labelled(model, &label, Ink::Muted, &said, cells + 5, width));
+        let sentence = Said::new().say(if told.bad { ink } else { Ink::Text }, told.text.clone());
+        lines.extend(parts::labelled(model, &label, Ink::Muted, &sentence, cells + 5, width));
     }
     if lines.is_empty() {
         lines = parts::said(model, &Said::new().say(Ink::Muted, "No messages yet."), 1, width);

@@ -65,10 +65,10 @@ pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, are
     let mut lines = vec![Line::from(piece(model, Ink::Text, caption(state, writes, shown, width)))];
     let roomy = area.height >= 30;
     lines.extend(roomy.then(Line::default));
-    for (label, said) in facts(model, view, shown, now) {
+    for (label, sentence) in facts(model, view, shown, now) {
         // Each clause keeps its colour, unless it names a user.
-        let (plain, hidden) = (said.to_string(), names.hide(&said.to_string()));
-        let text = if plain == hidden { said } else { Said::from_words(&hidden, Ink::Strong) };
+        let (plain, hidden) = (sentence.to_string(), names.hide(&sentence.to_string()));
+        let text = if plain == hidden { sentence } else { Said::from_words(&hidden, Ink::Strong) };
         let mut rows = parts::said(model, &text, LABEL, width);
         if rows.len() > 2 && !roomy {
             let fitted = text.fit(width - LABEL - 1, 2).into_iter();

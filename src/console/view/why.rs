@@ -64,8 +64,8 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         for node in &view.nodes {
             let name = Said::new().say(Ink::Strong, node.node.as_str());
             lines.extend(parts::said(model, &name, 1, width));
-            for said in super::node::in_words(view, node).into_iter().take(2) {
-                lines.extend(parts::said(model, &said, 3, width));
+            for sentence in super::node::in_words(view, node).into_iter().take(2) {
+                lines.extend(parts::said(model, &sentence, 3, width));
             }
         }
         page.side = vec![Panel::lines("nodes", "NODES", lines).least(8)];

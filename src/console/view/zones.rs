@@ -157,7 +157,7 @@ pub(super) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
         left.push(Text::styled(format!(" {} ", fit(&context.word, 16)), style));
     }
     let modes = model.theme.style(Role::UnknownBadge);
-    let reads = |door: &Door| door.access == Access::ReadOnly;
+    let reads = |endpoint: &Door| endpoint.access == Access::ReadOnly;
     let reads = if of_many { model.doors.iter().all(reads) } else { reads(model.door()) };
     if reads && model.view().is_some() {
         left.push(Text::styled(" READ-ONLY ", modes));
@@ -203,21 +203,21 @@ pub(super) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let right = Line::from(right);
     let width = u16::try_from(right.width()).unwrap_or(0).min(area.width);
     let used: usize = left.iter().map(Text::width).sum();
-    let mut room = usize::from(area.width - width).saturating_sub(used + 3);
+    let mut available = usize::from(area.width - width).saturating_sub(used + 3);
     // The last breadcrumb is the current screen, so drop from the front.
     let mut crumbs = crumbs(model);
     let long = |c: &[(Ink, String)]| c.iter().map(|(_, t)| t.width() + 3).sum::<usize>();
-    while crumbs.len() > 1 && long(&crumbs) > room {
+    while crumbs.len() > 1 && long(&crumbs) > available {
         crumbs.remove(0);
     }
     left.push(Text::raw("  "));
     for (i, (ink, words)) in crumbs.iter().enumerate() {
         if i > 0 {
             left.push(piece(model, Ink::Muted, format!(" {} ", model.glyphs.crumb())));
-            room = room.saturating_sub(3);
+            available = available.saturating_sub(3);
         }
-        let words = fit(words, room);
-        room = room.saturating_sub(words.width());
+        let words = fit(words, available);
+        available = available.saturating_sub(words.width());
         left.push(piece(model, *ink, words));
     }
     let cut = Rect { width: area.width - width, ..area };
@@ -289,21 +289,21 @@ pub(super) fn about(model: &Model) -> Vec<headline::Line> {
 /// The summary of a frozen screen: the age of the frozen view, and the current state.
 fn frozen(model: &Model, seen: &Seen, missed: u32) -> Said {
     let age = number::since(seen.age(model.moment.now));
-    let mut said = Said::text(format!("as of {age} ago"));
+    let mut sentence = Said::text(format!("as of {age} ago"));
     if missed > 0 {
         let s = if missed == 1 { "" } else { "s" };
-        said = said.say(Ink::Muted, format!(", {missed} update{s} since"));
+        sentence = sentence.say(Ink::Muted, format!(", {missed} update{s} since"));
     }
     if let Some(now) = model.seen().map(|s| &s.view) {
         let primary = now.primary.as_ref().map_or("none", |p| p.as_str());
         let (_, ink) = headline::state(now.state);
-        said = said
+        sentence = sentence
             .then(0, "; now: ")
             .say(ink, now.state.word())
             .say(Ink::Text, format!(", primary: {primary}"));
     }
     let key = super::keys_of(model, Action::Freeze).into_iter().next().unwrap_or_default();
-    said.then(0, " · ").say(Ink::Key, key).say(Ink::Text, " unfreezes")
+    sentence.then(0, " · ").say(Ink::Key, key).say(Ink::Text, " unfreezes")
 }
 
 fn of_place(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
@@ -353,11 +353,11 @@ pub(super) fn next(model: &Model) -> Option<headline::Line> {
 /// The summary of a stale view: the last known state, and the next connection attempt.
 fn old(model: &Model) -> Vec<headline::Line> {
     let age = model.age().map_or("some time".into(), number::since);
-    let mut said = Said::text(format!("the data below is {age} old"));
+    let mut sentence = Said::text(format!("the data below is {age} old"));
     if let Some(view) = model.view() {
-        said = said.say(Ink::Text, format!(": last state {}", view.state.word()));
+        sentence = sentence.say(Ink::Text, format!(": last state {}", view.state.word()));
         if view.state != ClusterState::Healthy {
-            said = said.and(1, ", ", Said::from_words(&view.why, Ink::Muted));
+            sentence = sentence.and(1, ", ", Said::from_words(&view.why, Ink::Muted));
         }
     }
     let meanwhile = match model.view().and_then(|v| v.run.as_ref()).filter(|r| r.outcome.is_none())
@@ -369,15 +369,15 @@ fn old(model: &Model) -> Vec<headline::Line> {
         None => Said::text("the agents maintain the lease with or without a plane"),
     };
     vec![
-        headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", said),
+        headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", sentence),
         headline::Line::quiet("connection", tries(model, model.door())),
         headline::Line::quiet("meanwhile", meanwhile),
     ]
 }
 
 /// The state of one connection, as a sentence.
-pub(super) fn tries(model: &Model, door: &Door) -> Said {
-    match &door.link {
+pub(super) fn tries(model: &Model, endpoint: &Door) -> Said {
+    match &endpoint.link {
         Link::Lost { why, attempt, retry_at, since } => {
             let left = model.moment.now.until(*retry_at);
             let whole = retry_at.since(*since);
@@ -425,12 +425,12 @@ pub(super) fn tried(model: &Model) -> Panel<'static> {
     let mut lines = vec![];
     for (at, what) in model.door().tries.iter().rev() {
         let clock = model.clock(*at);
-        let said = Said::text(what.clone());
+        let sentence = Said::text(what.clone());
         lines.extend(super::parts::labelled(
             model,
             &clock,
             Ink::Muted,
-            &said,
+            &sentence,
             clock.len() + 3,
             width,
         ));

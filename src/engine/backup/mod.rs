@@ -147,7 +147,7 @@ impl<'a> Backups<'a> {
 impl BackupTasks<'_> {
     pub(crate) fn start_backup_task(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         task: BackupTask,
         node: Option<&NodeId>,
@@ -157,18 +157,18 @@ impl BackupTasks<'_> {
             format!("{}/{}/backup/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
         self.durable.backup_tasks.insert(node.clone(), id.clone());
         self.evidence().note(
-            making,
+            decision,
             rules::BACKUP,
             who,
             "backup",
             format!("{who} requested {} on {node}", task.words()),
             json!({"id": id}),
         );
-        making.command(node, Command { id, order: Order::Backup { task } });
+        decision.command(node, Command { id, order: Order::Backup { task } });
     }
 
     /// Records the result of each task once.
-    pub(crate) fn record_backup_results(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn record_backup_results(&mut self, decision: &mut DecisionBuilder) {
         for (node, id) in self.durable.backup_tasks.clone() {
             let task = self
                 .backups()
@@ -192,7 +192,7 @@ impl BackupTasks<'_> {
                 self.wall,
             );
             self.durable.backup_tasks.remove(&node);
-            self.evidence().note(making, rule, node.as_str(), "backup", text, json!({"id": id}));
+            self.evidence().note(decision, rule, node.as_str(), "backup", text, json!({"id": id}));
         }
     }
 }

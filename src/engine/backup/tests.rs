@@ -136,9 +136,9 @@ fn a_recovery_ends_with_the_archive_only_where_the_plan_says_so() {
         for node in ["n1", "n2", "n3"] {
             let backup =
                 BackupReport { repository: Some(Ok(repository.clone())), ..Default::default() };
-            let mut heard = NodeReport { backup: Some(Box::new(backup)), ..report(node) };
-            heard.holding.take_if(|_| !has_primary);
-            world.receive(heard);
+            let mut reported = NodeReport { backup: Some(Box::new(backup)), ..report(node) };
+            reported.holding.take_if(|_| !has_primary);
+            world.receive(reported);
         }
         let wanted = RestoreRequest { to_time: WallTime(-1_000), to_latest, timeline: None };
         let request =

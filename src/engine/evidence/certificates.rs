@@ -18,8 +18,8 @@ pub fn is_ending(certificate: &Certificate) -> bool {
 impl Health<'_> {
     /// The first of the certificates that expire soon.
     pub(crate) fn expiring_certificate(&self) -> Option<Amiss> {
-        let heard = self.nodes.iter().filter(|(_, m)| m.verdict <= Verdict::Degraded);
-        let of_nodes = heard.filter_map(|(node, m)| Some((node, m.report.as_ref()?)));
+        let reported = self.nodes.iter().filter(|(_, m)| m.verdict <= Verdict::Degraded);
+        let of_nodes = reported.filter_map(|(node, m)| Some((node, m.report.as_ref()?)));
         let of_nodes = of_nodes
             .flat_map(|(node, r)| r.certificates.iter().map(move |c| (NodeId::as_str(node), c)));
         let own = self.plane.certificates.iter().map(|c| ("the plane", c));

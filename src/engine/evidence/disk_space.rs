@@ -9,25 +9,25 @@ use crate::model::words::{Finding, Space};
 
 /// The free bytes that a directory needs. A state directory is small, and may be on a small disk of
 /// its own.
-fn needed(room: &Room, least: u64) -> u64 {
-    if room.what == "state" { least.min(room.total / 10) } else { least }
+fn needed(space: &Room, least: u64) -> u64 {
+    if space.what == "state" { least.min(space.total / 10) } else { least }
 }
 
-fn is_low_on_space(room: &Room, least: u64) -> bool {
-    room.total > 0 && room.free < needed(room, least)
+fn is_low_on_space(space: &Room, least: u64) -> bool {
+    space.total > 0 && space.free < needed(space, least)
 }
 
 /// Whether the plane's state directory, which holds the audit log, is low on space.
-pub fn is_short(room: &Room, policy: &Policy) -> bool {
-    is_low_on_space(room, policy.constraints.disk_free_min)
+pub fn is_short(space: &Room, policy: &Policy) -> bool {
+    is_low_on_space(space, policy.constraints.disk_free_min)
 }
 
 impl Health<'_> {
     /// The warning for a plane that is low on space. A decision that cannot be recorded is not
     /// carried out.
     pub(crate) fn plane_disk_warning(&self) -> Option<Amiss> {
-        let room = self.plane.disk_space.as_ref().filter(|room| is_short(room, self.policy))?;
-        Some(Amiss::PlaneRoom { free: room.free, path: room.path.clone() })
+        let space = self.plane.disk_space.as_ref().filter(|space| is_short(space, self.policy))?;
+        Some(Amiss::PlaneRoom { free: space.free, path: space.path.clone() })
     }
 }
 
@@ -35,19 +35,19 @@ impl Health<'_> {
 pub(crate) fn enough(report: &NodeReport, least: u64) -> bool {
     let data = &report.resource;
     (data.disk_free >= least || data.disk_total == 0)
-        && !report.rooms.iter().any(|room| is_low_on_space(room, least))
+        && !report.rooms.iter().any(|space| is_low_on_space(space, least))
 }
 
 /// The directory that is shortest of space. An older agent reports only the data directory.
 pub(crate) fn tightest(report: &NodeReport, least: u64) -> Space {
-    let over = |room: &&Room| room.free.saturating_sub(needed(room, least));
-    let known = report.rooms.iter().filter(|room| room.total > 0);
+    let over = |space: &&Room| space.free.saturating_sub(needed(space, least));
+    let known = report.rooms.iter().filter(|space| space.total > 0);
     let data = &report.resource;
-    match known.min_by_key(|room| (!is_low_on_space(room, least), over(room))) {
-        Some(room) => Space {
-            free: Some(room.free),
-            needed: needed(room, least),
-            folder: Some((room.what.clone(), room.path.clone())),
+    match known.min_by_key(|space| (!is_low_on_space(space, least), over(space))) {
+        Some(space) => Space {
+            free: Some(space.free),
+            needed: needed(space, least),
+            folder: Some((space.what.clone(), space.path.clone())),
         },
         None => Space {
             free: (data.disk_total > 0).then_some(data.disk_free),

@@ -72,12 +72,12 @@ impl AgentProcesses {
 mod tests {
     use super::*;
 
-    fn after(heard: &[(u64, u64)]) -> (AgentProcesses, Timestamp) {
+    fn after(reported: &[(u64, u64)]) -> (AgentProcesses, Timestamp) {
         let mut voices = AgentProcesses::default();
-        for (second, process) in heard {
+        for (second, process) in reported {
             voices.receive(Timestamp(Span::secs(*second).0), *process);
         }
-        (voices, Timestamp(Span::secs(heard.last().unwrap().0).0))
+        (voices, Timestamp(Span::secs(reported.last().unwrap().0).0))
     }
 
     #[test]

@@ -74,17 +74,17 @@ fn within(value: u64, limit: u64) -> u64 {
 }
 
 /// The confidence in the heartbeat: 1000 while it is on time, 0 once it counts as failed.
-fn heartbeat_confidence(mind: &NodeEvidence, detection: &Detection, now: Timestamp) -> u64 {
+fn heartbeat_confidence(evidence: &NodeEvidence, detection: &Detection, now: Timestamp) -> u64 {
     use super::detector::Silence;
-    if now < mind.detector.due() {
+    if now < evidence.detector.due() {
         return 1_000;
     }
-    match (detection, mind.detector.silence(now)) {
+    match (detection, evidence.detector.silence(now)) {
         // Its first heartbeats have just arrived, so there is no interval to miss yet.
-        (_, Silence::Unknown) if mind.detector.age(now).is_some() => 1_000,
+        (_, Silence::Unknown) if evidence.detector.age(now).is_some() => 1_000,
         (_, Silence::Unknown | Silence::Failed) => 0,
         (Detection::Phi { suspect_milli, failed_milli, .. }, _) => {
-            let phi = mind.detector.phi_milli(now);
+            let phi = evidence.detector.phi_milli(now);
             match phi {
                 p if p <= suspect_milli / 2 => 1_000,
                 p => 1_000u64.saturating_sub(
@@ -98,22 +98,24 @@ fn heartbeat_confidence(mind: &NodeEvidence, detection: &Detection, now: Timesta
 }
 
 /// The score from the latest checks. Does not allocate, so every evaluation can call it.
-pub(crate) fn score(mind: &NodeEvidence, policy: &Policy, now: Timestamp) -> u64 {
-    let check = mind.report.as_ref().map_or_else(CheckTimes::default, |r| r.resource.check.clone());
-    let (heard, parts) = measure(mind, policy, &check, now);
-    total(heard, &parts)
+pub(crate) fn score(evidence: &NodeEvidence, policy: &Policy, now: Timestamp) -> u64 {
+    let check =
+        evidence.report.as_ref().map_or_else(CheckTimes::default, |r| r.resource.check.clone());
+    let (reported, parts) = measure(evidence, policy, &check, now);
+    total(reported, &parts)
 }
 
 /// The score from median latencies, used for decisions so that one slow check does not count.
-pub(crate) fn usual_score(mind: &NodeEvidence, policy: &Policy, now: Timestamp) -> u64 {
-    let last = mind.report.as_ref().map_or_else(CheckTimes::default, |r| r.resource.check.clone());
+pub(crate) fn usual_score(evidence: &NodeEvidence, policy: &Policy, now: Timestamp) -> u64 {
+    let last =
+        evidence.report.as_ref().map_or_else(CheckTimes::default, |r| r.resource.check.clone());
     let usual = CheckTimes {
-        live: mind.latencies.usual(0, last.live),
-        ready: mind.latencies.usual(1, last.ready),
-        deep: mind.latencies.usual(DEEP, last.deep),
+        live: evidence.latencies.usual(0, last.live),
+        ready: evidence.latencies.usual(1, last.ready),
+        deep: evidence.latencies.usual(DEEP, last.deep),
     };
-    let (heard, parts) = measure(mind, policy, &usual, now);
-    total(heard, &parts)
+    let (reported, parts) = measure(evidence, policy, &usual, now);
+    total(reported, &parts)
 }
 
 /// Hysteresis: an eligible node stays eligible until its score is this far below the limit.
@@ -137,10 +139,10 @@ pub(crate) fn decide(was_low: bool, score: u64, classes: &DecisionClasses) -> De
 /// The (weight, score) of each check; weight 0 means that the check does not apply.
 type Parts = [(u64, u64); 5];
 
-fn total(heard: u64, parts: &Parts) -> u64 {
+fn total(reported: u64, parts: &Parts) -> u64 {
     let weight: u64 = parts.iter().map(|(w, _)| w).sum();
     let sum: u64 = parts.iter().map(|(w, part)| w * part).sum();
-    heard * (sum / weight.max(1)) / 1_000
+    reported * (sum / weight.max(1)) / 1_000
 }
 
 /// Parts that total `part`.
@@ -149,23 +151,23 @@ fn only(part: u64) -> Parts {
 }
 
 fn measure(
-    mind: &NodeEvidence,
+    evidence: &NodeEvidence,
     policy: &Policy,
     check: &CheckTimes,
     now: Timestamp,
 ) -> (u64, Parts) {
-    let heard = heartbeat_confidence(mind, &policy.detection, now);
-    let Some(report) = &mind.report else { return (0, only(0)) };
+    let reported = heartbeat_confidence(evidence, &policy.detection, now);
+    let Some(report) = &evidence.report else { return (0, only(0)) };
     let resource = &report.resource;
     match &resource.state {
         // A witness has no checks of its own.
-        ResourceState::None => return (heard, only(1_000)),
-        ResourceState::Stopped(_) | ResourceState::Unknown => return (heard, only(0)),
+        ResourceState::None => return (reported, only(1_000)),
+        ResourceState::Stopped(_) | ResourceState::Unknown => return (reported, only(0)),
         _ => {}
     }
     let limits = &policy.constraints.health;
     let layer = |took: Option<Span>, limit: Span| took.map_or(0, |t| within(t.0, limit.0));
-    let lag = mind
+    let lag = evidence
         .lags
         .back()
         .copied()
@@ -182,15 +184,16 @@ fn measure(
     // The deep check writes, so it applies only to a primary.
     let applies = |i: usize| i != DEEP || resource.state == ResourceState::Primary;
     let weight = |i: usize| if applies(i) { WEIGHTS[i] } else { 0 };
-    (heard, std::array::from_fn(|i| (weight(i), parts[i])))
+    (reported, std::array::from_fn(|i| (weight(i), parts[i])))
 }
 
 /// The score with its parts and the latency percentiles, for display.
-pub(crate) fn view(mind: &NodeEvidence, policy: &Policy, now: Timestamp) -> HealthView {
-    let check = mind.report.as_ref().map_or_else(CheckTimes::default, |r| r.resource.check.clone());
-    let (heard, measured) = measure(mind, policy, &check, now);
+pub(crate) fn view(evidence: &NodeEvidence, policy: &Policy, now: Timestamp) -> HealthView {
+    let check =
+        evidence.report.as_ref().map_or_else(CheckTimes::default, |r| r.resource.check.clone());
+    let (reported, measured) = measure(evidence, policy, &check, now);
     let limits = &policy.constraints.health;
-    let mut parts = vec![HealthPart { name: "heard".into(), milli: heard }];
+    let mut parts = vec![HealthPart { name: "heard".into(), milli: reported }];
     if measured[0].0 == WEIGHTS[0] {
         let names = ["live", "ready", "deep", "lag", "disk"];
         parts.extend(
@@ -206,11 +209,11 @@ pub(crate) fn view(mind: &NodeEvidence, policy: &Policy, now: Timestamp) -> Heal
         .iter()
         .enumerate()
         .filter_map(|(i, name)| {
-            let [p50, p95, p99] = mind.latencies.percentiles(i)?;
+            let [p50, p95, p99] = evidence.latencies.percentiles(i)?;
             Some(LayerView { name: (*name).into(), p50, p95, p99, limit: limits[i] })
         })
         .collect();
-    HealthView { score: total(heard, &measured), parts, layers }
+    HealthView { score: total(reported, &measured), parts, layers }
 }
 
 #[cfg(test)]
@@ -263,18 +266,22 @@ mod tests {
     #[test]
     fn a_node_that_just_started_reporting_counts_as_reachable() {
         let detection = Detection::default();
-        let mut mind = NodeEvidence::new(&detection);
+        let mut evidence = NodeEvidence::new(&detection);
         let at = |ms| Timestamp(Span::millis(ms).0);
-        assert_eq!(heartbeat_confidence(&mind, &detection, at(0)), 0, "never heard");
+        assert_eq!(heartbeat_confidence(&evidence, &detection, at(0)), 0, "never heard");
         for n in 1..=10 {
-            mind.detector.heartbeat(at(200 * n));
+            evidence.detector.heartbeat(at(200 * n));
             assert_eq!(
-                heartbeat_confidence(&mind, &detection, at(200 * n + 50)),
+                heartbeat_confidence(&evidence, &detection, at(200 * n + 50)),
                 1_000,
                 "after {n}"
             );
         }
-        assert_eq!(heartbeat_confidence(&mind, &detection, at(60_000)), 0, "silent for a minute");
+        assert_eq!(
+            heartbeat_confidence(&evidence, &detection, at(60_000)),
+            0,
+            "silent for a minute"
+        );
     }
 
     #[test]

@@ -146,29 +146,29 @@ impl NodeEvidence {
     /// stands until silence can be assessed again.
     pub(crate) fn is_silent_since_stall(&self, now: Timestamp, started: Timestamp) -> bool {
         self.verdict >= Verdict::Suspect
-            && self.heard.is_some_and(|heard| heard < started)
+            && self.heard.is_some_and(|reported| reported < started)
             && now.since(started) < FIRST_REPORT_TIMEOUT
     }
 
     pub(crate) fn age(&self, now: Timestamp) -> Option<Span> {
-        self.heard.map(|heard| now.since(heard))
+        self.heard.map(|reported| now.since(reported))
     }
     pub(crate) fn phi_milli(&self, now: Timestamp) -> u64 {
         self.detector.phi_milli(now)
     }
 
-    /// The node's verdict and the reason. `gave_back`: it was primary and stepped down, according
+    /// The node's verdict and the reason. `stepped_down`: it was primary and stepped down, according
     /// to its own report or a voter's. `needed`: how many observers must have lost it to declare it
     /// failed. `votes` is called only if the node is silent.
     pub(crate) fn conclude(
         &self,
         now: Timestamp,
         started: Timestamp,
-        gave_back: bool,
+        stepped_down: bool,
         needed: usize,
         votes: impl Fn() -> Vec<(NodeId, bool)>,
     ) -> (Verdict, NodeReason) {
-        if gave_back {
+        if stepped_down {
             let database = self.report.as_ref().map(|r| r.resource.state.clone());
             return (Verdict::Failed, NodeReason::GaveBack { database });
         }
@@ -289,11 +289,11 @@ mod tests {
     #[test]
     fn lag_is_sampled_twice_a_second_at_any_usual_report_interval() {
         for pace in [100, 333, 416, 500] {
-            let mut mind = NodeEvidence::new(&Detection::default());
+            let mut evidence = NodeEvidence::new(&Detection::default());
             for ms in (10_000..30_000).step_by(pace) {
-                mind.remember_lag(Timestamp(Span::millis(ms).0), Some(ms));
+                evidence.remember_lag(Timestamp(Span::millis(ms).0), Some(ms));
             }
-            assert_eq!(mind.lags.len(), 40, "a report every {pace} ms");
+            assert_eq!(evidence.lags.len(), 40, "a report every {pace} ms");
         }
     }
 }

@@ -20,15 +20,19 @@ const OBSERVER_STALE: Span = Span::millis(1_500);
 impl crate::engine::handlers::Evidence<'_> {
     /// The nodes that currently report that `node`'s host answers but no agent listens there.
     pub(crate) fn peers_finding_port_closed(&self, node: &NodeId) -> Vec<NodeId> {
-        let says = |mind: &NodeEvidence| {
-            let fresh = mind.age(self.now).is_some_and(|age| age <= OBSERVER_STALE);
+        let reports = |evidence: &NodeEvidence| {
+            let fresh = evidence.age(self.now).is_some_and(|age| age <= OBSERVER_STALE);
             fresh
-                && mind
+                && evidence
                     .report
                     .as_ref()
                     .is_some_and(|r| r.peers.iter().any(|p| p.node == *node && p.closed))
         };
-        self.nodes.iter().filter(|(_, mind)| says(mind)).map(|(n, _)| n.clone()).collect()
+        self.nodes
+            .iter()
+            .filter(|(_, evidence)| reports(evidence))
+            .map(|(n, _)| n.clone())
+            .collect()
     }
 }
 
@@ -47,15 +51,15 @@ pub(crate) fn votes(
     };
     let mut votes = vec![(NodeId::new("plane"), plane_sees)];
     for observer in cluster.voters().filter(|n| n.node_id != *node) {
-        let mind = &nodes[&observer.node_id];
-        let Some((report, age)) = mind.report.as_ref().zip(mind.age(now)) else { continue };
-        if age > OBSERVER_STALE.max(Span(mind.detector.interval().unwrap_or_default().0 * 3)) {
+        let evidence = &nodes[&observer.node_id];
+        let Some((report, age)) = evidence.report.as_ref().zip(evidence.age(now)) else { continue };
+        if age > OBSERVER_STALE.max(Span(evidence.detector.interval().unwrap_or_default().0 * 3)) {
             continue;
         }
         // Add the age of the report to the ages in it.
         let fresh = |then: Option<Span>, limit: Span| then.is_some_and(|t| t + age < limit);
         let probe = report.peers.iter().find(|p| p.node == *node);
-        let pace = mind.detector.interval().unwrap_or_default();
+        let pace = evidence.detector.interval().unwrap_or_default();
         let stale = PROBE_STALE.max(Span(pace.0 * 5 / 2));
         let answers = probe.is_some_and(|p| fresh(p.silence(), stale));
         let receives = report.resource.receiving_from.as_ref() == Some(node)

@@ -29,42 +29,42 @@ pub(crate) fn connection_refusal(report: &NodeReport) -> Option<&str> {
 
 impl Engine {
     /// Updates the verdicts and the cluster state, then advances the failover state machine.
-    pub(crate) fn judge(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn judge(&mut self, decision: &mut DecisionBuilder) {
         if let Some(tool) = self.supervisor() {
-            return self.judge_supervised(making, tool);
+            return self.judge_supervised(decision, tool);
         }
         if self.evidence().shares_traffic() {
             self.assessor().update_shares();
         } else {
             let before = (self.durable.epoch, self.durable.holder.clone());
             self.assessor().update_primary();
-            self.assessor().record_role(making, before);
+            self.assessor().record_role(decision, before);
         }
-        self.requests().end_hold(making);
-        self.assessor().record_unexpected_changes(making);
-        self.requests().record_unknown_identities(making);
-        self.assessor().update_verdicts(making);
-        self.rollouts().advance_rollout(making);
-        self.assessor().update_cluster_state(making);
+        self.requests().end_hold(decision);
+        self.assessor().record_unexpected_changes(decision);
+        self.requests().record_unknown_identities(decision);
+        self.assessor().update_verdicts(decision);
+        self.rollouts().advance_rollout(decision);
+        self.assessor().update_cluster_state(decision);
         if self.durable.run.is_some() {
-            self.runner().advance(making);
+            self.runner().advance(decision);
         } else {
-            self.automation().consider(making);
+            self.automation().consider(decision);
         }
-        self.runner().disarm(making);
-        self.routing().unpause(making);
-        cancel_restores(&self.planner(), making);
-        self.backup_tasks().record_backup_results(making);
+        self.runner().disarm(decision);
+        self.routing().unpause(decision);
+        cancel_restores(&self.planner(), decision);
+        self.backup_tasks().record_backup_results(decision);
     }
 }
 
 impl Assessor<'_> {
     /// Writes each unexpected change that an agent found to the audit log, once.
-    fn record_unexpected_changes(&mut self, making: &mut DecisionBuilder) {
+    fn record_unexpected_changes(&mut self, decision: &mut DecisionBuilder) {
         let news: Vec<(NodeId, Found)> = self
             .nodes
             .iter()
-            .filter_map(|(node, mind)| Some((node, mind.report.as_ref()?)))
+            .filter_map(|(node, evidence)| Some((node, evidence.report.as_ref()?)))
             .flat_map(|(node, report)| {
                 let redis = report.resource.companion.iter().flat_map(|redis| &redis.facts.found);
                 report.resource.found.iter().chain(redis).map(move |f| (node, f))
@@ -75,7 +75,7 @@ impl Assessor<'_> {
         for (node, found) in news {
             let text = format!("{node}: {}: {}", found.what, found.done);
             let data = serde_json::json!({ "found": found });
-            self.evidence().note(making, rules::FOUND, "plane", "found", text, data);
+            self.evidence().note(decision, rules::FOUND, "plane", "found", text, data);
             let seen = self.durable.found.entry(node).or_insert(found.at);
             *seen = found.at.max(*seen);
         }
@@ -84,7 +84,7 @@ impl Assessor<'_> {
     /// Records a new epoch that no run of this plane caused.
     pub(crate) fn record_role(
         &self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         before: (Epoch, Option<Member>),
     ) {
         let (Some(former), Some(holder)) = (before.1, &self.durable.holder) else { return };
@@ -101,7 +101,7 @@ impl Assessor<'_> {
             )
         };
         self.evidence().note(
-            making,
+            decision,
             rules::ROLE_TAKEN,
             node.as_str(),
             "role",
@@ -113,8 +113,8 @@ impl Assessor<'_> {
     /// Updates the primary from the newest epoch that its winner or a voter reports.
     pub(crate) fn update_primary(&mut self) {
         let mut best: Option<(Epoch, Member)> = None;
-        for mind in self.nodes.values() {
-            let Some(report) = &mind.report else { continue };
+        for evidence in self.nodes.values() {
+            let Some(report) = &evidence.report else { continue };
             if let Some(holding) = &report.holding
                 && best.as_ref().is_none_or(|(epoch, _)| holding.epoch > *epoch)
             {
@@ -145,21 +145,22 @@ impl Assessor<'_> {
             self.durable.holder = Some(holder);
         }
         if let Some(primary) = self.evidence().primary() {
-            let mind = &self.nodes[&primary];
-            if let Some(holding) = mind.report.as_ref().and_then(|r| r.holding.as_ref()) {
+            let evidence = &self.nodes[&primary];
+            if let Some(holding) = evidence.report.as_ref().and_then(|r| r.holding.as_ref()) {
                 self.last_primary.sync = Some(holding.sync.clone());
                 self.last_primary.warning = holding.doubt.clone();
             }
             self.last_primary.seen_healthy |=
-                mind.report.as_ref().is_some_and(|r| r.holding.is_some())
-                    && mind.verdict == Verdict::Healthy;
-            if let Some(heard) =
-                mind.heard.filter(|_| mind.report.as_ref().is_some_and(|r| r.holding.is_some()))
+                evidence.report.as_ref().is_some_and(|r| r.holding.is_some())
+                    && evidence.verdict == Verdict::Healthy;
+            if let Some(reported) = evidence
+                .heard
+                .filter(|_| evidence.report.as_ref().is_some_and(|r| r.holding.is_some()))
             {
-                self.last_primary.last_writable = heard;
+                self.last_primary.last_writable = reported;
                 let open = |r: &NodeReport| r.resource.state == ResourceState::Primary;
-                if mind.report.as_ref().is_some_and(open) {
-                    self.last_primary.last_open = Some(heard);
+                if evidence.report.as_ref().is_some_and(open) {
+                    self.last_primary.last_open = Some(reported);
                 }
             }
         }
@@ -182,19 +183,19 @@ impl Assessor<'_> {
         if self.evidence().lease_is_over() {
             return LastLease::Over;
         }
-        let heard: Vec<_> = self.evidence().fresh_reports().filter(|r| r.vote.votes).collect();
+        let reported: Vec<_> = self.evidence().fresh_reports().filter(|r| r.vote.votes).collect();
         let (all, silent) =
-            (self.evidence().voters(), self.evidence().voters().saturating_sub(heard.len()));
+            (self.evidence().voters(), self.evidence().voters().saturating_sub(reported.len()));
         // A voter that granted the lease to another node no longer supports this one.
         let holder = self.durable.holder.as_ref();
-        let promises =
+        let grants =
             |r: &&&NodeReport| r.vote.lease_left > Span::ZERO && r.vote.holder.as_ref() == holder;
-        let promised = heard.iter().filter(promises).count();
-        if heard.len() - promised > all - self.evidence().quorum() {
+        let granted = reported.iter().filter(grants).count();
+        if reported.len() - granted > all - self.evidence().quorum() {
             return LastLease::Over;
         }
-        let promised = promised > 0;
-        if promised && silent < self.evidence().quorum() {
+        let granted = granted > 0;
+        if granted && silent < self.evidence().quorum() {
             return LastLease::RunsOut;
         }
         LastLease::MayBeRenewed { silent, voters: all }
@@ -222,7 +223,7 @@ impl Assessor<'_> {
         if list.is_empty() { NodeReason::Well } else { NodeReason::Chores { list } }
     }
 
-    pub(crate) fn update_verdicts(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn update_verdicts(&mut self, decision: &mut DecisionBuilder) {
         let (now, started) = (self.now, self.plane.started);
         let primary = self.evidence().primary();
         let released = self.evidence().is_released()
@@ -261,24 +262,24 @@ impl Assessor<'_> {
             if !is_primary {
                 why = self.compare_with_primary(&node, primary.as_ref(), why);
             }
-            let mind = self
+            let evidence = self
                 .nodes
                 .get_mut(&node)
                 .unwrap_or_else(|| unreachable!("ids are the map's own keys"));
-            if verdict < mind.verdict && mind.is_silent_since_stall(now, started) {
-                (verdict, why) = (mind.verdict, mind.why.clone());
+            if verdict < evidence.verdict && evidence.is_silent_since_stall(now, started) {
+                (verdict, why) = (evidence.verdict, evidence.why.clone());
             }
-            if verdict != mind.verdict {
-                changes.push((node.clone(), mind.verdict, verdict, why.clone()));
+            if verdict != evidence.verdict {
+                changes.push((node.clone(), evidence.verdict, verdict, why.clone()));
             }
-            (mind.verdict, mind.why) = (verdict, why);
-            let usual = health::usual_score(mind, self.policy, now);
+            (evidence.verdict, evidence.why) = (verdict, why);
+            let usual = health::usual_score(evidence, self.policy, now);
             let least = self.policy.constraints.decision.target_at_least;
-            mind.fit = health::is_fit(mind.fit, usual, least);
+            evidence.fit = health::is_fit(evidence.fit, usual, least);
             let least = self.policy.constraints.failback.score_at_least;
-            let well = verdict == Verdict::Healthy
-                && health::is_fit(mind.well_since.is_some(), usual, least);
-            mind.well_since = if well { mind.well_since.or(Some(now)) } else { None };
+            let healthy = verdict == Verdict::Healthy
+                && health::is_fit(evidence.well_since.is_some(), usual, least);
+            evidence.well_since = if healthy { evidence.well_since.or(Some(now)) } else { None };
         }
         for (node, from, to, why) in changes {
             let text = match why.to_string() {
@@ -288,7 +289,7 @@ impl Assessor<'_> {
             let votes: Vec<_> = observers::votes(self.cluster, self.nodes, &node, now);
             let phi = self.nodes[&node].phi_milli(now);
             self.evidence().note(
-                making,
+                decision,
                 rules::VERDICT,
                 "plane",
                 "verdict",
@@ -299,14 +300,14 @@ impl Assessor<'_> {
         }
     }
 
-    pub(crate) fn update_cluster_state(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn update_cluster_state(&mut self, decision: &mut DecisionBuilder) {
         let (state, why) = self.conclude_cluster();
-        self.set_cluster_state(making, state, why);
+        self.set_cluster_state(decision, state, why);
     }
 
     pub(crate) fn set_cluster_state(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         state: ClusterState,
         why: StateReason,
     ) {
@@ -318,7 +319,7 @@ impl Assessor<'_> {
                 if over { format!("recovered (was: {})", self.state_why) } else { why.to_string() };
             let text = format!("cluster: {} → {}: {what}", self.state.word(), state.word());
             self.evidence().note(
-                making,
+                decision,
                 rules::CLUSTER_STATE,
                 "plane",
                 "state",
@@ -331,11 +332,12 @@ impl Assessor<'_> {
 
     /// A rogue primary, or a copy of a node's database, that accepts writes without the lease.
     fn second_writer(&self) -> Option<StateReason> {
-        let strays = |r: &NodeReport| {
+        let is_rogue = |r: &NodeReport| {
             matches!(r.data_fault, Some(DataFault::Stray { .. }))
                 && r.resource.state == ResourceState::Primary
         };
-        let writer = self.evidence().fresh_reports().find(|r| !r.copies.is_empty() || strays(r))?;
+        let writer =
+            self.evidence().fresh_reports().find(|r| !r.copies.is_empty() || is_rogue(r))?;
         let (node, copy) = (writer.member.node.clone(), writer.copies.first().cloned());
         Some(StateReason::SecondWriter { node, copy })
     }
@@ -348,11 +350,11 @@ impl Assessor<'_> {
             return self.health().conclude_sharing();
         }
         let primary = self.evidence().primary();
-        let unheard = || self.nodes.values().any(|m| m.report.is_none());
+        let unreported = || self.nodes.values().any(|m| m.report.is_none());
         // Just after a start, missing reports are not a problem yet.
         if self.now.since(self.plane.started) < FIRST_REPORT_WAIT
             && primary.as_ref().is_none_or(|p| self.nodes[p].report.is_none())
-            && unheard()
+            && unreported()
         {
             return (ClusterState::Unknown, StateReason::NotAllHeard);
         }
@@ -364,31 +366,31 @@ impl Assessor<'_> {
         let Some(primary) = primary else {
             return (ClusterState::Critical, StateReason::NoHolder);
         };
-        let mind = &self.nodes[&primary];
+        let evidence = &self.nodes[&primary];
         let sees = |of: &NodeId| {
             observers::votes(self.cluster, self.nodes, of, self.now).iter().any(|(_, sees)| *sees)
         };
         // A suspect primary must not hide another writable server.
-        if let Some(why) = self.second_writer().filter(|_| mind.verdict == Verdict::Suspect) {
+        if let Some(why) = self.second_writer().filter(|_| evidence.verdict == Verdict::Suspect) {
             return (ClusterState::Critical, why);
         }
-        let promise = crate::lease::Terms::for_duration(self.cluster.lease).promise();
-        let unseen = mind.age(self.now).filter(|age| *age > promise && !sees(&primary));
-        if let Some(age) = unseen.filter(|_| mind.verdict == Verdict::Suspect) {
+        let grant_duration = crate::lease::Terms::for_duration(self.cluster.lease).promise();
+        let unseen = evidence.age(self.now).filter(|age| *age > grant_duration && !sees(&primary));
+        if let Some(age) = unseen.filter(|_| evidence.verdict == Verdict::Suspect) {
             return (ClusterState::Unknown, StateReason::Unseen { node: primary, age });
         }
         if let Some(why) = self.redis().hung_redis(&primary) {
             let why = format!("Redis on {primary} accepts no writes: {why}");
             return (ClusterState::Critical, StateReason::Words(why));
         }
-        if mind.verdict == Verdict::Suspect {
+        if evidence.verdict == Verdict::Suspect {
             // If its agent still reports, it is the server that does not respond.
-            let because = self.evidence().has_fresh_report(&primary).then(|| mind.why.clone());
+            let because = self.evidence().has_fresh_report(&primary).then(|| evidence.why.clone());
             return (ClusterState::Degraded, StateReason::Suspect { node: primary, because });
         }
         // An agent that has just restarted has not checked its server yet, which goes on under the lease.
         let was_serving = matches!(*self.state, ClusterState::Healthy | ClusterState::Degraded);
-        if mind.why == NodeReason::NotLookedAt
+        if evidence.why == NodeReason::NotLookedAt
             && was_serving
             && self.evidence().has_fresh_report(&primary)
             && !self.evidence().lease_is_over()
@@ -396,18 +398,18 @@ impl Assessor<'_> {
             let because = Some(NodeReason::Words("its agent has restarted".into()));
             return (ClusterState::Degraded, StateReason::Suspect { node: primary, because });
         }
-        let holding = mind
+        let holding = evidence
             .report
             .as_ref()
-            .filter(|r| r.holding.is_some() && mind.verdict <= Verdict::Degraded);
+            .filter(|r| r.holding.is_some() && evidence.verdict <= Verdict::Degraded);
         let Some(report) = holding else {
             // Only a fresh report describes the current state.
             let speaks = self.evidence().has_fresh_report(&primary);
             let own_word = speaks
-                && mind.report.as_ref().is_some_and(|r| {
+                && evidence.report.as_ref().is_some_and(|r| {
                     r.holding.is_none() || matches!(r.resource.state, ResourceState::Stopped(_))
                 });
-            if mind.verdict == Verdict::Failed && !own_word {
+            if evidence.verdict == Verdict::Failed && !own_word {
                 // The plane cannot reach the primary, but its voters may, and its lease may be
                 // valid.
                 let lease = self.lease_left();
@@ -424,7 +426,7 @@ impl Assessor<'_> {
                 |r: &NodeReport| self.durable.holder.as_ref().is_some_and(|h| *h != r.member);
             let vote_is_of_now =
                 |r: &NodeReport| (r.vote.epoch, r.vote.won) >= (self.durable.epoch, true);
-            let report = mind.report.as_ref().filter(|_| speaks);
+            let report = evidence.report.as_ref().filter(|_| speaks);
             let writes = match report.map(|r| (&r.resource.state, r)) {
                 Some((ResourceState::Standby, _)) => LastWrites::Standby,
                 Some((ResourceState::Starting, _)) => LastWrites::Starting,
@@ -435,13 +437,16 @@ impl Assessor<'_> {
                 _ if self.evidence().lease_is_over() => LastWrites::Over,
                 _ => LastWrites::Until,
             };
-            let said = report.map_or(String::new(), |r| r.complaint.clone());
-            let why = StateReason::NoLease { node: primary, writes, said };
+            let message = report.map_or(String::new(), |r| r.complaint.clone());
+            let why = StateReason::NoLease { node: primary, writes, said: message };
             return (ClusterState::Critical, why);
         };
-        if let Some(said) = connection_refusal(report) {
-            let said = said.to_owned();
-            return (ClusterState::Critical, StateReason::LetsNobodyIn { node: primary, said });
+        if let Some(message) = connection_refusal(report) {
+            let message = message.to_owned();
+            return (
+                ClusterState::Critical,
+                StateReason::LetsNobodyIn { node: primary, said: message },
+            );
         }
         if let Some(why) = self.second_writer() {
             return (ClusterState::Critical, why);
@@ -456,7 +461,7 @@ impl Assessor<'_> {
         let standbys = report.resource.standbys.iter();
         let confirming = standbys.filter(|s| s.streams() && confirms(&s.node)).count();
         let doubts = report.holding.as_ref().map(|h| &h.doubt);
-        let doubt = doubts.and_then(|d| d.why.as_ref());
+        let warning = doubts.and_then(|d| d.why.as_ref());
         let unaccounted = |why: &String| Unaccounted { node: primary.clone(), why: why.clone() };
         if confirming < in_force {
             let comes = |r: &&NodeReport| {
@@ -515,7 +520,7 @@ impl Assessor<'_> {
                 StateReason::Words(crate::model::words::joined(all, "; ")),
             );
         }
-        if let Some(why) = doubt {
+        if let Some(why) = warning {
             return (ClusterState::Degraded, StateReason::Unaccounted(unaccounted(why)));
         }
         let list: Vec<Amiss> = self
@@ -574,8 +579,8 @@ impl<'a> Evidence<'a> {
     /// Whether the last winner reported that it wrote nothing in its epoch.
     pub(crate) fn is_unwritten(&self) -> bool {
         let holder = self.durable.holder.as_ref();
-        let said = holder.and_then(|holder| self.release(self.durable.epoch, holder));
-        said.is_some_and(|release| !release.promoted)
+        let message = holder.and_then(|holder| self.release(self.durable.epoch, holder));
+        message.is_some_and(|release| !release.promoted)
     }
 }
 
@@ -585,13 +590,13 @@ impl Health<'_> {
     pub(crate) fn storage_problem(&self) -> Option<StateReason> {
         let speak = || {
             let speaks = |m: &NodeEvidence| m.verdict <= Verdict::Degraded;
-            let minds = self.nodes.iter().filter(move |(_, m)| speaks(m));
-            minds.filter_map(|(node, m)| Some((node, m.report.as_ref()?)))
+            let evidence = self.nodes.iter().filter(move |(_, m)| speaks(m));
+            evidence.filter_map(|(node, m)| Some((node, m.report.as_ref()?)))
         };
         let mute = speak().find(|(_, r)| r.cannot_save());
         if let Some((node, report)) = mute {
-            let (node, said) = (node.clone(), report.complaint.clone());
-            return Some(StateReason::CannotSave { node, said });
+            let (node, message) = (node.clone(), report.complaint.clone());
+            return Some(StateReason::CannotSave { node, said: message });
         }
         let least = self.policy.constraints.disk_free_min;
         let tight = speak().find(|(_, r)| !r.rooms.is_empty() && !disk_space::enough(r, least));
@@ -604,8 +609,8 @@ impl Health<'_> {
 
     /// Nodes that are not healthy.
     pub(crate) fn unhealthy_nodes(self) -> impl Iterator<Item = Amiss> {
-        let unwell = self.nodes.iter().filter(|(_, m)| m.verdict != Verdict::Healthy);
-        unwell.map(|(node, m)| Amiss::Node { node: node.clone(), verdict: m.verdict })
+        let unhealthy = self.nodes.iter().filter(|(_, m)| m.verdict != Verdict::Healthy);
+        unhealthy.map(|(node, m)| Amiss::Node { node: node.clone(), verdict: m.verdict })
     }
 
     /// Voters that were removed from the cluster file but are still in the voter set.

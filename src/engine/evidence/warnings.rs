@@ -220,7 +220,7 @@ mod tests {
             for _ in 0..10 {
                 let mut changed = report("n2");
                 changed.resource.no_offset = no_offset;
-                [report("n1"), changed].into_iter().for_each(|heard| world.receive(heard));
+                [report("n1"), changed].into_iter().for_each(|reported| world.receive(reported));
                 world.pass(100);
             }
             world.engine.view().nodes[1].lag_bytes

@@ -210,7 +210,7 @@ impl<'a> Routing<'a> {
     }
 
     pub(crate) fn pause_step(&self, run: &Run) -> StepStatus {
-        let (open, say) = (self.unpaused(run), |said: String| Progress::Doing { said });
+        let (open, say) = (self.unpaused(run), |message: String| Progress::Doing { said: message });
         let is_late = run
             .steps
             .iter()
@@ -235,14 +235,14 @@ impl<'a> Routing<'a> {
     }
 
     /// Tells each agent that has not begun to pause its poolers.
-    pub(crate) fn send_pause(&self, making: &mut DecisionBuilder, run: &Run) {
+    pub(crate) fn send_pause(&self, decision: &mut DecisionBuilder, run: &Run) {
         let waiting = self.unpaused(run).into_iter().filter(|(.., pause)| pause.is_none());
         let nodes: std::collections::BTreeSet<&NodeId> = waiting.map(|(_, node, _)| node).collect();
         let id = format!("{}/{}", step_id(run, StepKind::Pause), run.attempts);
         if run.attempts == 1 {
             let text = format!("{}: told to pause PgBouncer (command {id})", joined(&nodes, ", "));
             self.evidence().note(
-                making,
+                decision,
                 rules::COMMANDED,
                 "plane",
                 "command",
@@ -253,13 +253,13 @@ impl<'a> Routing<'a> {
         let order =
             Order::Pause { plan: Box::new(run.plan.clone()), approvals: run.approvals.clone() };
         for node in nodes {
-            making.repeat(node.clone(), Command { id: id.clone(), order: order.clone() });
+            decision.repeat(node.clone(), Command { id: id.clone(), order: order.clone() });
         }
     }
 
     /// Resumes the poolers that are still paused for a plan that has ended. It waits while there is no
     /// primary, because clients would only get errors; the agents have their own limit.
-    pub(crate) fn unpause(&self, making: &mut DecisionBuilder) {
+    pub(crate) fn unpause(&self, decision: &mut DecisionBuilder) {
         if self.cluster.routes.is_empty()
             || self.durable.run.is_some()
             || self.evidence().primary().is_none()
@@ -281,7 +281,7 @@ impl<'a> Routing<'a> {
                 self.durable.epoch,
                 ended.plan.short()
             );
-            making.repeat(
+            decision.repeat(
                 report.member.node.clone(),
                 Command { id, order: Order::Unpause { plan: ended.plan.clone() } },
             );
@@ -310,9 +310,9 @@ mod tests {
     }
 
     fn receive_route(world: &mut World, route: RouteReport) {
-        let mut heard = report("n3");
-        heard.routes.insert("pool".into(), route);
-        world.receive(heard);
+        let mut reported = report("n3");
+        reported.routes.insert("pool".into(), route);
+        world.receive(reported);
         world.input(crate::engine::Input::Wakeup);
     }
 
@@ -347,12 +347,14 @@ mod tests {
             primary.resource.checkpoint =
                 Some(Checkpoint { asked, took: Some(Span::ZERO), failed: String::new() });
             let candidate = armed(report("n2"), &world, ArmedStage::Waiting);
-            [primary.clone(), candidate.clone()].into_iter().for_each(|heard| world.receive(heard));
+            [primary.clone(), candidate.clone()]
+                .into_iter()
+                .for_each(|reported| world.receive(reported));
             assert_eq!(world.orders(), ["checkpoint", "arm", "pause"]);
             for _ in 0..60 {
                 [primary.clone(), candidate.clone()]
                     .into_iter()
-                    .for_each(|heard| world.receive(heard));
+                    .for_each(|reported| world.receive(reported));
                 receive_route(
                     &mut world,
                     RouteReport {

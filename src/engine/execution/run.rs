@@ -51,7 +51,7 @@ impl Runner<'_> {
     /// since when the plan was pending.
     pub(crate) fn begin(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         plan: Plan,
         signed: Option<(Authority, Vec<Approval>)>,
         waited: Option<Timestamp>,
@@ -108,21 +108,21 @@ impl Runner<'_> {
             doubted: None,
             replays: None,
         };
-        procedure.start(self, making, &run);
+        procedure.start(self, decision, &run);
         self.phases().set_phase(phase_of(run.due().unwrap_or(StepKind::Arm)));
         self.durable.run = Some(run);
-        self.advance(making);
+        self.advance(decision);
     }
 
     /// Completes every step that has succeeded, then sends the command for the next one.
-    pub(crate) fn advance(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn advance(&mut self, decision: &mut DecisionBuilder) {
         while let Some(mut run) = self.durable.run.take() {
             let procedure = self.evidence().procedure(&run.plan);
             if let Some(ending) = procedure.superseded(&self.planner(), &run) {
-                return self.end(making, run, ending);
+                return self.end(decision, run, ending);
             }
             let Some(index) = run.steps.iter().position(|s| s.state != StepState::Done) else {
-                self.conclude(making, run);
+                self.conclude(decision, run);
                 return;
             };
             let kind = run.steps[index].kind;
@@ -150,7 +150,7 @@ impl Runner<'_> {
                     }
                     self.durable.run = Some(run);
                     self.evidence().note(
-                        making,
+                        decision,
                         rules::STEP_DONE,
                         "plane",
                         "step",
@@ -176,13 +176,13 @@ impl Runner<'_> {
                     } else {
                         rules::STEP_LATE
                     };
-                    return self.end(making, run, Ending::new(rule, outcome, why.to_string()));
+                    return self.end(decision, run, Ending::new(rule, outcome, why.to_string()));
                 }
                 StepStatus::Running(found) if waited > step.budget => {
                     (step.state, step.took, step.found) =
                         (StepState::Failed, Some(age), found.to_string());
                     if kind == StepKind::Route {
-                        return self.conclude(making, run);
+                        return self.conclude(decision, run);
                     }
                     let why = format!(
                         "{} {} took longer than {}: {found}",
@@ -191,14 +191,14 @@ impl Runner<'_> {
                         step.budget
                     );
                     let outcome = procedure.outcome_of_timeout(kind);
-                    return self.end(making, run, Ending::new(rules::STEP_LATE, outcome, why));
+                    return self.end(decision, run, Ending::new(rules::STEP_LATE, outcome, why));
                 }
                 StepStatus::Running(found) => {
                     (step.state, step.took, step.found) =
                         (StepState::Running, Some(age), found.to_string());
                     self.phases().set_phase(phase_of(kind));
                     if run.is_command_due(self.now) {
-                        procedure.send_commands(self, making, &mut run, kind);
+                        procedure.send_commands(self, decision, &mut run, kind);
                     }
                     self.durable.run = Some(run);
                     return;
@@ -212,46 +212,51 @@ impl Runner<'_> {
     ///
     /// Another plane's candidate is left alone: two planes that disarm each other's candidates
     /// would keep the cluster without a primary.
-    pub(crate) fn disarm(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn disarm(&mut self, decision: &mut DecisionBuilder) {
         if self.now.since(self.attempts.disarmed) < RESEND {
             return;
         }
-        let left = self.nodes.iter().find_map(|(node, mind)| {
-            let armed = mind.report.as_ref()?.armed.as_ref()?;
+        let left = self.nodes.iter().find_map(|(node, evidence)| {
+            let armed = evidence.report.as_ref()?.armed.as_ref()?;
             // An unreachable candidate is disarmed when it reports again.
-            let heard = mind
+            let reported = evidence
                 .age(self.now)
                 .is_some_and(|age| age <= crate::engine::planning::candidates::FRESH);
-            (heard
+            (reported
                 && armed.stage == ArmedStage::Waiting
                 && self.durable.ended.contains(&armed.plan))
             .then(|| (node.clone(), armed.plan.clone()))
         });
         let Some((node, plan)) = left else { return };
-        self.send_disarm(making, node, plan);
+        self.send_disarm(decision, node, plan);
     }
 
     /// Tells a candidate to discard a plan that is not running.
-    pub(crate) fn send_disarm(&mut self, making: &mut DecisionBuilder, node: NodeId, plan: Digest) {
+    pub(crate) fn send_disarm(
+        &mut self,
+        decision: &mut DecisionBuilder,
+        node: NodeId,
+        plan: Digest,
+    ) {
         self.attempts.disarmed = self.now;
         let id =
             format!("{}/{}/disarm/{}", self.cluster.cluster_id, self.durable.epoch, plan.short());
         let text = format!("command {id} to {node}: discard the plan, which is not running");
         self.evidence().note(
-            making,
+            decision,
             rules::DISARMED,
             "plane",
             "command",
             text,
             serde_json::Value::Null,
         );
-        making.command(node, Command { id, order: Order::Disarm { plan } });
+        decision.command(node, Command { id, order: Order::Disarm { plan } });
     }
 
     /// Sends a step's command to one node. Only the first attempt is recorded.
     pub(crate) fn send_step_command(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
         node: NodeId,
@@ -260,7 +265,7 @@ impl Runner<'_> {
         run.count_attempt(self.now);
         let id = format!("{}/{}", step_id(run, kind), run.attempts);
         if run.attempts > 1 {
-            return making.repeat(node, Command { id, order });
+            return decision.repeat(node, Command { id, order });
         }
         let what = match &order {
             Order::Demote { .. } if self.evidence().database().demotes_in_place => {
@@ -273,26 +278,26 @@ impl Runner<'_> {
         };
         let text = format!("{node} was told to {what} (command {id})");
         self.evidence().note(
-            making,
+            decision,
             rules::COMMANDED,
             "plane",
             "command",
             text,
             serde_json::json!({"plan": run.digest.as_str()}),
         );
-        making.command(node, Command { id, order });
+        decision.command(node, Command { id, order });
     }
 
     pub(crate) fn command_refused(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         node: &NodeId,
         id: &str,
         why: &str,
     ) {
         let text = format!("{node} refused {id}: {why}");
         self.evidence().note(
-            making,
+            decision,
             rules::REFUSED,
             node.as_str(),
             "refusal",
@@ -300,16 +305,16 @@ impl Runner<'_> {
             serde_json::Value::Null,
         );
         // The agent answered, so commands do reach it.
-        if let Some(mind) = self.nodes.get_mut(node) {
-            mind.ordered_since = None;
+        if let Some(evidence) = self.nodes.get_mut(node) {
+            evidence.ordered_since = None;
         }
         let Some(run) = self.durable.run.take() else { return };
-        let ours = id
+        let is_own = id
             .starts_with(&format!("{}/{}/{}/", run.plan.cluster, run.plan.epoch, run.plan.number));
-        if ours && self.evidence().procedure(&run.plan).aborts_on_refusal(&self.planner(), &run) {
+        if is_own && self.evidence().procedure(&run.plan).aborts_on_refusal(&self.planner(), &run) {
             let by_policy = run.approvals.is_empty();
             let why = format!("{node} refused: {why}");
-            self.end(making, run, Ending::new(rules::ABANDONED, Outcome::Aborted, why.clone()));
+            self.end(decision, run, Ending::new(rules::ABANDONED, Outcome::Aborted, why.clone()));
             self.attempts.refused_in_a_row =
                 if by_policy { self.attempts.refused_in_a_row + 1 } else { 0 };
             // The same command would be refused again: the agent may have a different policy.
@@ -317,7 +322,7 @@ impl Runner<'_> {
                 let pauses = 1 << self.attempts.refused_in_a_row.min(6);
                 self.triggers.retry_at = self.now + Span(RETRY_AFTER.0 * pauses);
                 let text = format!("{why} ({} times in a row)", self.attempts.refused_in_a_row);
-                self.phases().enter(making, rules::ABANDONED, Phase::NeedsPerson, text);
+                self.phases().enter(decision, rules::ABANDONED, Phase::NeedsPerson, text);
             }
         } else {
             self.durable.run = Some(run);
@@ -326,17 +331,18 @@ impl Runner<'_> {
 
     /// Ends a run whose steps have all succeeded. It is verified if every part of the verification
     /// passed.
-    pub(crate) fn conclude(&mut self, making: &mut DecisionBuilder, run: Run) {
-        let Verification { outage, loss, mut parts } = match self
-            .evidence()
-            .procedure(&run.plan)
-            .verify(&self.planner(), &run)
-        {
-            Ok(verification) => verification,
-            Err(why) => {
-                return self.end(making, run, Ending::new(rules::UNPROVED, Outcome::Unproved, why));
-            }
-        };
+    pub(crate) fn conclude(&mut self, decision: &mut DecisionBuilder, run: Run) {
+        let Verification { outage, loss, mut parts } =
+            match self.evidence().procedure(&run.plan).verify(&self.planner(), &run) {
+                Ok(verification) => verification,
+                Err(why) => {
+                    return self.end(
+                        decision,
+                        run,
+                        Ending::new(rules::UNPROVED, Outcome::Unproved, why),
+                    );
+                }
+            };
         let all = parts.iter().all(|(_, held, _)| *held);
         let all = all
             && (run.plan.kind != PlanKind::Failback
@@ -359,7 +365,7 @@ impl Runner<'_> {
             format!("confidence {confidence} ({}): {why}", crate::model::view::band(confidence));
         self.attempts.record_outage(outage);
         let verification = Some(Verification { outage, loss, parts });
-        self.end(making, run, Ending { rule, outcome, why, verification });
+        self.end(decision, run, Ending { rule, outcome, why, verification });
     }
 
     /// Counts a run towards the cooldown and the rate limit.
@@ -382,7 +388,7 @@ impl Runner<'_> {
     }
 
     /// Records the outcome of a run.
-    pub(crate) fn end(&mut self, making: &mut DecisionBuilder, run: Run, ending: Ending) {
+    pub(crate) fn end(&mut self, decision: &mut DecisionBuilder, run: Run, ending: Ending) {
         let (procedure, outcome, why) =
             (self.evidence().procedure(&run.plan), ending.outcome, &ending.why);
         let rto = ending.verification.as_ref().map(|found| found.outage);
@@ -415,8 +421,8 @@ impl Runner<'_> {
         if let Some(losses) = &losses {
             data["losses"] = serde_json::json!(losses);
         }
-        self.evidence().note(making, ending.rule, "plane", "outcome", text, data);
-        procedure.finish(self, making, &run, &ending);
+        self.evidence().note(decision, ending.rule, "plane", "outcome", text, data);
+        procedure.finish(self, decision, &run, &ending);
         let verification = ending.verification.map_or(vec![], |found| found.parts);
         let confidence = confidence(&verification);
         self.durable.last_run = Some(RunView {

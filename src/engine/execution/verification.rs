@@ -89,8 +89,8 @@ impl Verifier<'_> {
     }
 
     pub(crate) fn verify_role(&self) -> Vec<Part> {
-        let mind = self.evidence().primary().and_then(|p| self.nodes.get(&p));
-        let report = mind.and_then(|m| m.report.as_ref().zip(m.age(self.now)));
+        let evidence = self.evidence().primary().and_then(|p| self.nodes.get(&p));
+        let report = evidence.and_then(|m| m.report.as_ref().zip(m.age(self.now)));
         let Some((report, age)) = report.filter(|(r, _)| r.holding.is_some()) else {
             return vec![Proof::NoHolder.part(false)];
         };
@@ -106,7 +106,7 @@ impl Verifier<'_> {
             self.loss_part(report),
             self.test_write_part(report),
         ];
-        parts.extend(unrouted.map(|said| Proof::Unrouted { said }.part(false)));
+        parts.extend(unrouted.map(|message| Proof::Unrouted { said: message }.part(false)));
         let outage = self.redis().redis_outage(&report.member.node);
         parts.extend(outage.map(|why| Proof::RedisReadOnly { why }.part(false)));
         parts
@@ -126,8 +126,8 @@ impl Verifier<'_> {
     fn within_policy(&self) -> Part {
         let mut failing = vec![];
         if let Some(holder) = &self.durable.holder {
-            let by_itself = self.policy.strategy != Strategy::Manual;
-            failing = self.limits().constraints(holder, PlanKind::Failover, by_itself);
+            let is_automatic = self.policy.strategy != Strategy::Manual;
+            failing = self.limits().constraints(holder, PlanKind::Failover, is_automatic);
             failing
                 .extend(self.cluster.node(&holder.node).and_then(|n| self.limits().residency(n).0));
             failing.retain(|check| !check.passed);
@@ -137,8 +137,8 @@ impl Verifier<'_> {
     }
 
     fn loss_part(&self, report: &NodeReport) -> Part {
-        if let Some(said) = report.holding.as_ref().and_then(|h| h.doubt.why.clone()) {
-            return Proof::Doubted { said }.part(false);
+        if let Some(message) = report.holding.as_ref().and_then(|h| h.doubt.why.clone()) {
+            return Proof::Doubted { said: message }.part(false);
         }
         let last = self.durable.last_run.as_ref();
         let Some((loss, plan)) = last.and_then(|r| Some((r.rpo.clone()?, r.plan.clone()))) else {

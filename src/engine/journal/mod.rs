@@ -303,7 +303,7 @@ pub fn views(entries: &[Entry], moments: &[WallTime]) -> Vec<ClusterView> {
 /// The engine at the last steady moment before `until`, with a primary and no suspect or failed
 /// node.
 pub fn calm_before(entries: &[Entry], until: Timestamp) -> Option<Engine> {
-    let calm = |engine: &Engine| {
+    let steady = |engine: &Engine| {
         let view = engine.view();
         view.phase.phase == Phase::Steady
             && view.primary.is_some()
@@ -317,7 +317,7 @@ pub fn calm_before(entries: &[Entry], until: Timestamp) -> Option<Engine> {
             }
             // Check once a second, because building a view is expensive.
             let second = |t: Timestamp| t.0 / 1_000_000_000;
-            if second(*at) > second(engine.now) && calm(engine) {
+            if second(*at) > second(engine.now) && steady(engine) {
                 last = Some(engine.clone());
             }
         }

@@ -192,10 +192,10 @@ impl Ranking<'_> {
     }
 
     fn checks(&self, node: &Node, from: Option<&NodeId>, furthest: Option<Position>) -> Vec<Check> {
-        let mind = &self.nodes[&node.node_id];
-        let report = mind.report.as_ref();
-        let age = mind.age(self.now);
-        let verdict = mind.verdict;
+        let evidence = &self.nodes[&node.node_id];
+        let report = evidence.report.as_ref();
+        let age = evidence.age(self.now);
+        let verdict = evidence.verdict;
         let mut checks = vec![
             match (node.role, report.map(|r| &r.resource.state)) {
                 (Role::Witness, _) => Finding::Witness.check(false),
@@ -270,8 +270,8 @@ impl Ranking<'_> {
             measured(Finding::RefusesAgent { said: resource.refuses.clone() }.check(false));
         }
         readiness::guard_and_certificate_checks(report).for_each(&mut measured);
-        if let Some(said) = report.unfit().next().cloned() {
-            measured(Finding::Unfit { said }.check(false));
+        if let Some(message) = report.unfit().next().cloned() {
+            measured(Finding::Unfit { said: message }.check(false));
         }
         measured(disk_space::check(report, self.policy.constraints.disk_free_min));
         let major = |version: &str| version.split(['.', ' ']).next().unwrap_or_default().to_owned();
@@ -284,11 +284,11 @@ impl Ranking<'_> {
         let version = Some(resource.version.clone()).filter(|v| !v.is_empty());
         measured(Finding::Version { runs: version, primarys }.check(same));
         let (score, least) = (
-            crate::engine::evidence::health::usual_score(mind, self.policy, self.now),
+            crate::engine::evidence::health::usual_score(evidence, self.policy, self.now),
             self.policy.constraints.decision.target_at_least,
         );
         let found = (runs && self.evidence().has_fresh_report(&node.node_id)).then_some(score);
-        let fit = crate::engine::evidence::health::is_fit(mind.fit, score, least);
+        let fit = crate::engine::evidence::health::is_fit(evidence.fit, score, least);
         measured(Finding::Health { found, runs, least }.check(fit));
         checks.extend(self.followed_check(&node.node_id));
         checks.push(self.limits().crash_loop_check(&node.node_id));

@@ -180,12 +180,12 @@ mod tests {
         let best = |of_primary: ResourceState| {
             let mut world = World::steady(Strategy::Manual);
             for (node, offset) in [("n1", 0), ("n2", 10), ("n3", 20)] {
-                let (mut heard, mut redis) = (report(node), Companion::default());
+                let (mut reported, mut redis) = (report(node), Companion::default());
                 redis.facts.state =
                     if node == "n1" { of_primary.clone() } else { ResourceState::Standby };
                 redis.facts.position = Position { timeline: 2, lsn: Lsn(offset) };
-                heard.resource.companion = Some(Box::new(redis));
-                world.receive(heard);
+                reported.resource.companion = Some(Box::new(redis));
+                world.receive(reported);
             }
             world.engine.ranking().candidates(Some(&"n1".into()))[0].node.to_string()
         };

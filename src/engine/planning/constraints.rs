@@ -20,13 +20,18 @@ fn ago(now: WallTime, then: WallTime) -> Span {
 }
 
 impl Limits<'_> {
-    /// The constraints on a role change away from `from`. `by_itself`: it is automatic.
-    pub(crate) fn constraints(&self, from: &Member, kind: PlanKind, by_itself: bool) -> Vec<Check> {
+    /// The constraints on a role change away from `from`. `is_automatic`: it is automatic.
+    pub(crate) fn constraints(
+        &self,
+        from: &Member,
+        kind: PlanKind,
+        is_automatic: bool,
+    ) -> Vec<Check> {
         let mut checks = vec![self.quorum_check()];
         if kind.is_planned() && !self.policy.constraints.windows.is_empty() {
             checks.push(self.window_check());
         }
-        if !by_itself {
+        if !is_automatic {
             return checks;
         }
         let strategy = self.policy.strategy;
@@ -80,7 +85,7 @@ impl Limits<'_> {
     }
 
     fn min_healthy_check(&self, from: &NodeId) -> Check {
-        let well = self
+        let healthy = self
             .nodes
             .iter()
             .filter(|(n, m)| {
@@ -90,7 +95,7 @@ impl Limits<'_> {
             })
             .count();
         let least = self.policy.min_healthy_nodes.min(self.cluster.voters().count() - 1);
-        Finding::MinHealthy { well, besides: from.clone(), least }.check(well >= least)
+        Finding::MinHealthy { well: healthy, besides: from.clone(), least }.check(healthy >= least)
     }
 
     /// The times of the automatic role changes since the last acknowledgement.
@@ -125,12 +130,12 @@ impl Limits<'_> {
     fn incumbent_check(&self, from: &Member) -> Check {
         let wait = self.policy.constraints.incumbent_wait;
         let up = self.now.since(self.plane.started);
-        let mind = &self.nodes[&from.node];
-        let tries = mind
+        let evidence = &self.nodes[&from.node];
+        let tries = evidence
             .report
             .as_ref()
             .is_some_and(|r| r.member == *from && r.resource.disk_total > 0 || r.holding.is_some());
-        let present = mind.age(self.now).is_some_and(|a| a < Span::secs(2)) && tries;
+        let present = evidence.age(self.now).is_some_and(|a| a < Span::secs(2)) && tries;
         let waits =
             self.durable.restarted && up < wait && present && !self.last_primary.seen_healthy;
         Finding::Incumbent { node: waits.then(|| from.node.clone()), up, most: wait }.check(!waits)

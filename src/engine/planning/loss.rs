@@ -38,7 +38,7 @@ impl Ranking<'_> {
         let source = self.nodes.get(&from.node).and_then(|m| m.report.as_ref());
         let cancelled = source.and_then(|r| r.resource.unsynchronised_sessions);
         match self.assessment_of(to, gone, &[]) {
-            Some(account) => account.counting(cancelled).loss(),
+            Some(assessment) => assessment.counting(cancelled).loss(),
             None => Basis::NoVoterHeard.unknown(),
         }
     }
@@ -52,9 +52,9 @@ impl Ranking<'_> {
         from: &Member,
         table: &[Candidate],
     ) -> LossAccount {
-        let heard = |c: &Candidate| Some(&self.nodes.get(&c.node)?.report.as_ref()?.member);
+        let reported = |c: &Candidate| Some(&self.nodes.get(&c.node)?.report.as_ref()?.member);
         let best = table.iter().find(|c| c.rank == 1);
-        match best.and_then(heard).or_else(|| table.iter().find_map(heard)) {
+        match best.and_then(reported).or_else(|| table.iter().find_map(reported)) {
             Some(to) => self.loss_without(Some(from).filter(|_| gone), from, to),
             None => Basis::NoDataHeard.unknown(),
         }
@@ -62,9 +62,9 @@ impl Ranking<'_> {
 
     /// The data loss of a failover to `to` if the hosts of these nodes were lost now.
     pub(crate) fn loss_without_nodes(&self, lost: &[NodeId], to: &Member) -> LossAccount {
-        let account = self.assessment_of(to, None, lost);
+        let assessment = self.assessment_of(to, None, lost);
         self.found_unknown()
-            .or(account.map(|account| account.loss()))
+            .or(assessment.map(|assessment| assessment.loss()))
             .unwrap_or_else(|| Basis::NoVoterHeard.unknown())
     }
 
@@ -101,8 +101,9 @@ impl Ranking<'_> {
             .is_some_and(|r| r.data.system.is_some() && r.data_fault.is_none());
         // Epoch history stays true, so stale reports count too.
         let known = reports().flat_map(|r| r.vote.history.clone()).chain(self.last_known());
-        let mut account = Account::forecast(voters, candidate.clone(), has_data, known.collect())
-            .of_database(self.evidence().database());
+        let mut assessment =
+            Account::forecast(voters, candidate.clone(), has_data, known.collect())
+                .of_database(self.evidence().database());
         // The plane may reach voters whose grants and WAL the candidate cannot get.
         let unreached: Vec<_> = self
             .evidence()
@@ -117,11 +118,11 @@ impl Ranking<'_> {
             if lost.contains(node) || report.member != *candidate && is_missing {
                 continue;
             }
-            let mut said = testimony(report);
-            said.position = said.position.filter(|_| gone != Some(&report.member));
-            account.hear(report.member.clone(), said);
+            let mut message = testimony(report);
+            message.position = message.position.filter(|_| gone != Some(&report.member));
+            assessment.hear(report.member.clone(), message);
         }
-        Some(account)
+        Some(assessment)
     }
 
     /// The last primary's epoch, as this plane knows it.
@@ -138,11 +139,11 @@ impl Ranking<'_> {
 
     /// Whether the node is reachable and votes in that voter set. The primary's agent may outlive
     /// its server; it then has a vote but no WAL position.
-    fn could_grant(&self, mind: &NodeEvidence, version: u64) -> bool {
-        let heard = mind.age(self.now).is_some_and(|age| age <= candidates::FRESH)
-            && mind.detector.silence(self.now) <= Silence::None;
+    fn could_grant(&self, evidence: &NodeEvidence, version: u64) -> bool {
+        let reported = evidence.age(self.now).is_some_and(|age| age <= candidates::FRESH)
+            && evidence.detector.silence(self.now) <= Silence::None;
         let votes = |r: &NodeReport| r.vote.votes && r.vote.voters_version == version;
-        heard && mind.report.as_ref().is_some_and(votes)
+        reported && evidence.report.as_ref().is_some_and(votes)
     }
 }
 

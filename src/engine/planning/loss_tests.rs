@@ -38,8 +38,8 @@ fn assess(reports: &[NodeReport], to: &str, kind: PlanKind) -> LossAccount {
 #[test]
 fn a_former_primary_that_can_vote_proves_its_epoch_with_its_own_wal() {
     // n3, the other standby that may have acknowledged commits, is gone.
-    let account = assess(&[cut_off("n1", 120), cut_off("n2", 100)], "n2", PlanKind::Failover);
-    let LossAccount::None { proof, .. } = account else { panic!("{account}") };
+    let assessment = assess(&[cut_off("n1", 120), cut_off("n2", 100)], "n2", PlanKind::Failover);
+    let LossAccount::None { proof, .. } = assessment else { panic!("{assessment}") };
     assert!(proof.contains("n1 itself can vote"), "{proof}");
 }
 
@@ -67,8 +67,8 @@ fn every_later_epoch_that_may_be_won_counts_against_a_resume() {
         report
     };
     let resume = |of_n2| {
-        let said = [later("n1", false), later("n3", of_n2)];
-        assess(&said, "n1", PlanKind::Resume)
+        let message = [later("n1", false), later("n3", of_n2)];
+        assess(&message, "n1", PlanKind::Resume)
     };
     assert!(matches!(resume(false), LossAccount::None { .. }), "{}", resume(false));
     let unknown = resume(true);
@@ -78,8 +78,8 @@ fn every_later_epoch_that_may_be_won_counts_against_a_resume() {
 
 #[test]
 fn nothing_is_proved_without_a_majority_that_can_vote() {
-    let account = assess(&[cut_off("n1", 120)], "n1", PlanKind::Resume);
-    assert_eq!(account.reason(), "1 of 3 voters can vote, 2 needed");
+    let assessment = assess(&[cut_off("n1", 120)], "n1", PlanKind::Resume);
+    assert_eq!(assessment.reason(), "1 of 3 voters can vote, 2 needed");
 }
 
 /// While commits are blocked, the explanation must not be that the primary is healthy.
@@ -100,9 +100,9 @@ fn blocked_commits_are_not_explained_by_a_healthy_primary() {
         world.pass(100);
     }
     let answer = world.engine.explain().answer;
-    let not_well =
+    let unhealthy =
         |words: &str| matches!(&answer, Answer::NotWell { why, .. } if why.contains(words));
-    assert!(not_well("read_only"), "{answer:?}");
+    assert!(unhealthy("read_only"), "{answer:?}");
     // The same with a standby missing.
     let mut world = World::steady(Strategy::Manual);
     for _ in 0..20 {
@@ -200,13 +200,13 @@ fn only_a_last_primary_that_wrote_is_reported_to_have_all_wal() {
             world.receive(cut_off("n2", 100));
             world.pass(100);
         }
-        let ways = &world.engine.view().phase.ways_out;
+        let options = &world.engine.view().phase.ways_out;
         let brings = |node: &str| {
             let act = Act::Start { nodes: vec![node.into()] };
-            ways.iter().find(|w| w.act == act).map(|w| w.keeps)
+            options.iter().find(|w| w.act == act).map(|w| w.keeps)
         };
-        assert_eq!(brings(last), Some(Some(expected)), "{ways:?}");
+        assert_eq!(brings(last), Some(Some(expected)), "{options:?}");
         let other = if won_since { "n1" } else { "n3" };
-        assert_eq!(brings(other), Some(Some(Keeps::Judged)), "{ways:?}");
+        assert_eq!(brings(other), Some(Some(Keeps::Judged)), "{options:?}");
     }
 }

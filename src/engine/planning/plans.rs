@@ -58,8 +58,8 @@ impl Runner<'_> {
     ///
     /// # Errors
     /// The failed check with its hint, and the rule to record it under.
-    pub(crate) fn make_plan(&mut self, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        let plan = self.planner().draft(wish)?;
+    pub(crate) fn make_plan(&mut self, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        let plan = self.planner().draft(request)?;
         self.durable.plans = plan.number;
         Ok(plan)
     }
@@ -70,14 +70,14 @@ impl Planner<'_> {
     ///
     /// # Errors
     /// As [`Engine::make_plan`].
-    pub(crate) fn draft(&self, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        let what = &wish.what;
+    pub(crate) fn draft(&self, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        let what = &request.what;
         if what.rollout.is_some() && what.restore.is_none() && !self.evidence().is_service() {
             return Err(NoPlan::new(Refusal::Rollout {
                 why: "a rollout needs a cluster with engine: service".into(),
             }));
         }
-        self.evidence().procedure_for(what).draft(self, wish)
+        self.evidence().procedure_for(what).draft(self, request)
     }
 }
 
@@ -96,15 +96,15 @@ impl Limits<'_> {
     /// The first constraint that failed, with its hint.
     pub(crate) fn permitted(
         &self,
-        wish: &PlanRequest<'_>,
+        request: &PlanRequest<'_>,
         from: &Member,
         kind: PlanKind,
     ) -> Result<Vec<Check>, NoPlan> {
         let by_policy =
-            plan::is_policy(wish.requested_by) && self.policy.strategy != Strategy::Manual;
+            plan::is_policy(request.requested_by) && self.policy.strategy != Strategy::Manual;
         let mut constraints = self.constraints(from, kind, by_policy);
         // Neither a hold nor a closed maintenance window may block a rollback.
-        if wish.directed && plan::is_policy(wish.requested_by) {
+        if request.directed && plan::is_policy(request.requested_by) {
             constraints.retain(|check| check.name == CheckName::Quorum);
         }
         if let Some(first) = constraints.iter().find(|c| !c.passed) {
@@ -133,8 +133,10 @@ impl<'a> Ranking<'a> {
         let failback = &self.policy.constraints.failback;
         let (node, wanted, least) = (to.clone(), failback.healthy_for, failback.score_at_least);
         match self.nodes[to].well_since.map(|since| self.now.since(since)) {
-            Some(well) if well >= wanted => Ok(()),
-            Some(well) => Err(NoPlan::new(Refusal::NotWellYet { node, well, wanted, least })),
+            Some(healthy) if healthy >= wanted => Ok(()),
+            Some(healthy) => {
+                Err(NoPlan::new(Refusal::NotWellYet { node, well: healthy, wanted, least }))
+            }
             None => Err(NoPlan::new(Refusal::NotWell { node, wanted, least })),
         }
     }

@@ -51,8 +51,8 @@ pub(crate) fn cannot_configure(serving: &Serving) -> Option<Check> {
 /// The failed guard and certificate checks. With either, the node would soon have to step down
 /// again.
 pub(crate) fn guard_and_certificate_checks(report: &NodeReport) -> impl Iterator<Item = Check> {
-    let said = Some(&report.unguarded).filter(|said| !said.is_empty());
-    let guard = said.map(|said| Finding::Unguarded { said: said.clone() });
+    let message = Some(&report.unguarded).filter(|message| !message.is_empty());
+    let guard = message.map(|message| Finding::Unguarded { said: message.clone() });
     let soon = |c: &&Certificate| c.left < CERTIFICATE_VALIDITY_MIN.min(Span(c.lifetime.0 / 20));
     // PostgreSQL's own certificates only cause a warning: it is unknown whether any client verifies
     // them.
@@ -101,20 +101,21 @@ impl Ranking<'_> {
         let mut oldest: Option<Span> = None;
         let mut known = false;
         for other in self.cluster.nodes.iter().filter(|n| n.role != Role::Witness) {
-            let mind = &self.nodes[&other.node_id];
-            let heard = mind.age(self.now).is_some_and(|age| age <= FRESH);
-            let report = mind.report.as_ref().filter(|_| heard && other.node_id != *node);
+            let evidence = &self.nodes[&other.node_id];
+            let reported = evidence.age(self.now).is_some_and(|age| age <= FRESH);
+            let report = evidence.report.as_ref().filter(|_| reported && other.node_id != *node);
             let Some(serving) = report.and_then(|r| r.resource.serving.as_ref()) else { continue };
             known = true;
             let Some(reach) = serving.reaches.iter().find(|r| r.node == *node) else { continue };
             // Ignore an attempt from before the server was restarted.
-            let at = mind.heard.map(|heard| Timestamp(heard.0.saturating_sub(reach.age.0)));
+            let at =
+                evidence.heard.map(|reported| Timestamp(reported.0.saturating_sub(reach.age.0)));
             if at < self.nodes[node].server_since {
                 continue;
             }
             if !reach.refused.is_empty() {
-                let (by, said) = (other.node_id.clone(), reach.refused.clone());
-                let refused = Finding::NotFollowed { node: node.clone(), by, said };
+                let (by, message) = (other.node_id.clone(), reach.refused.clone());
+                let refused = Finding::NotFollowed { node: node.clone(), by, said: message };
                 return Some(Check { age: Some(reach.age), ..refused.check(false) });
             }
             oldest = oldest.max(Some(reach.age));
@@ -158,7 +159,7 @@ mod tests {
     #[test]
     fn a_refusal_by_a_stopped_server_does_not_count_against_the_next() {
         let mut world = World::steady(Strategy::Manual);
-        let said = |pid, age| {
+        let message = |pid, age| {
             let mut n2 = report("n2");
             n2.pids.postmaster = Some(pid);
             let mut n3 = report("n3");
@@ -175,7 +176,7 @@ mod tests {
         let passed =
             |world: &World| world.engine.ranking().followed_check(&"n2".into()).unwrap().passed;
         let mut hear = |pid, age| {
-            said(pid, age).into_iter().for_each(|report| world.receive(report));
+            message(pid, age).into_iter().for_each(|report| world.receive(report));
             passed(&world)
         };
         assert!(!hear(7, 0));
@@ -198,7 +199,7 @@ mod tests {
     #[test]
     fn a_slot_of_the_same_name_is_not_taken_for_a_copy() {
         let mut world = World::steady(Strategy::Manual);
-        let mut said = |carried, lost| {
+        let mut message = |carried, lost| {
             let (name, holds) = ("feed".to_owned(), 0);
             let own = Slot {
                 name,
@@ -216,9 +217,9 @@ mod tests {
             }
             world.engine.ranking().slot_warnings(&"n1".into(), &"n2".into()).unwrap_or_default()
         };
-        assert_eq!(said(true, false), "");
-        assert!(said(true, true).contains("missing on n2: feed"));
-        assert!(said(false, false).contains("not known to be copies: feed"));
+        assert_eq!(message(true, false), "");
+        assert!(message(true, true).contains("missing on n2: feed"));
+        assert!(message(false, false).contains("not known to be copies: feed"));
     }
 
     #[test]

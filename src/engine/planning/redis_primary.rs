@@ -57,20 +57,20 @@ mod tests {
         world.engine.policy.redis.accept_unknown_loss = opts_in;
         for _ in 0..5 {
             for node in ["n1", "n2", "n3"] {
-                let mut heard = report(node);
-                let mut facts = ResourceFacts { kind: "redis".into(), ..heard.resource.clone() };
+                let mut reported = report(node);
+                let mut facts = ResourceFacts { kind: "redis".into(), ..reported.resource.clone() };
                 if node == "n1" {
                     facts.since = WallTime(-60_000);
                     change(&mut facts);
                 }
                 match engine {
-                    DatabaseKind::Redis => heard.resource = facts,
+                    DatabaseKind::Redis => reported.resource = facts,
                     _ => {
                         let redis = Companion { facts, ..Companion::default() };
-                        heard.resource.companion = Some(Box::new(redis));
+                        reported.resource.companion = Some(Box::new(redis));
                     }
                 }
-                world.receive(heard);
+                world.receive(reported);
             }
             world.pass(100);
         }
@@ -89,7 +89,7 @@ mod tests {
             assert!(waiting.run.is_none() && waiting.state == ClusterState::Critical, "{engine:?}");
             assert!(waiting.why.contains("BUSY"), "{}", waiting.why);
             let accepts = |act: &Act| matches!(act, Act::Propose(what) if what.accept_unknown_loss);
-            assert!(waiting.phase.ways_out.iter().any(|way| accepts(&way.act)), "{engine:?}");
+            assert!(waiting.phase.ways_out.iter().any(|option| accepts(&option.act)), "{engine:?}");
 
             let plan = view(engine, true, hang).run.unwrap().body;
             assert!(matches!(plan.redis_loss.unwrap_or(plan.loss), LossAccount::Unknown { .. }));

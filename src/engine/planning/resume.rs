@@ -40,15 +40,15 @@ impl Ranking<'_> {
 
     /// The checks for the former primary to resume now.
     pub(crate) fn resume_checks(&self, from: &Member) -> Vec<Check> {
-        let mind = &self.nodes[&from.node];
-        let age = mind.age(self.now);
+        let evidence = &self.nodes[&from.node];
+        let age = evidence.age(self.now);
         let holder = self.evidence().fresh_reports().find(|r| r.holding.is_some());
         let node = holder.map(|r| r.member.node.clone());
         let mut checks =
             vec![Finding::Holder { node }.check(holder.is_none()), freshness_check(age)];
         checks.push(self.limits().promotion_check(&from.node));
         checks.extend(self.cluster.node(&from.node).and_then(|n| self.limits().residency(n).0));
-        let Some(report) = mind.report.as_ref() else { return checks };
+        let Some(report) = evidence.report.as_ref() else { return checks };
         let same = report.member == *from;
         let (state, fault) = (report.resource.state.clone(), report.data_fault.clone());
         let here = report.data.system.is_some() && state != ResourceState::Rebuilding;

@@ -50,10 +50,10 @@ impl Engine {
 
 impl Automation<'_> {
     /// Decides whether a role change is needed. Called only while no plan is running.
-    pub(crate) fn consider(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn consider(&mut self, decision: &mut DecisionBuilder) {
         let Some(primary) = self.evidence().subject() else { return };
-        self.drop_outdated_plan(making);
-        self.consider_directed(making);
+        self.drop_outdated_plan(decision);
+        self.consider_directed(decision);
         if self.durable.run.is_some() {
             return;
         }
@@ -62,7 +62,7 @@ impl Automation<'_> {
             && self.now >= self.triggers.planned_at
         {
             self.start_automatic_change(
-                making,
+                decision,
                 rules::SHARES_APART,
                 Trigger::Settle,
                 "agents disagree on the traffic shares",
@@ -76,7 +76,7 @@ impl Automation<'_> {
             && self.now >= self.triggers.planned_at
         {
             self.start_automatic_change(
-                making,
+                decision,
                 rules::LOAD_REFUSED,
                 Trigger::Settle,
                 "load is refused although capacity is available",
@@ -87,11 +87,11 @@ impl Automation<'_> {
         }
         let verdict = self.nodes[&primary].verdict;
         match verdict {
-            Verdict::Failed => self.consider_failed(making, &primary),
+            Verdict::Failed => self.consider_failed(decision, &primary),
             Verdict::Suspect => {
                 if self.durable.phase == Phase::Steady {
                     self.phases().enter(
-                        making,
+                        decision,
                         rules::SUSPECTING,
                         Phase::Suspecting,
                         format!("{primary} is not responding"),
@@ -99,13 +99,13 @@ impl Automation<'_> {
                 }
                 let is_free = self.durable.pending.is_none();
                 if is_free && self.redis().should_move_for_redis(&primary) {
-                    self.move_for_redis(making, &primary);
+                    self.move_for_redis(decision, &primary);
                 }
             }
             // The node is reachable, but reports that it is not primary.
             Verdict::Healthy | Verdict::Degraded if !self.serves(&primary) => {
                 if self.planner().lease_recheck_elapsed() {
-                    self.consider_failed(making, &primary);
+                    self.consider_failed(decision, &primary);
                 }
             }
             Verdict::Healthy | Verdict::Degraded => {
@@ -117,7 +117,7 @@ impl Automation<'_> {
                     self.phases()
                         .drop_pending("is no longer valid", &format!("{whom} is reachable again"));
                     self.phases().enter(
-                        making,
+                        decision,
                         rules::WORLD_MOVED,
                         Phase::Steady,
                         format!("{whom} is reachable again; the failover plan is cancelled"),
@@ -126,7 +126,7 @@ impl Automation<'_> {
                 match self.durable.phase {
                     Phase::Suspecting | Phase::Deciding => {
                         self.phases().enter(
-                            making,
+                            decision,
                             rules::HEARD_AGAIN,
                             Phase::Steady,
                             format!("{primary} is primary again; no failover took place"),
@@ -141,7 +141,7 @@ impl Automation<'_> {
                     {
                         self.phases().drop_pending("is no longer valid", "its epoch has ended");
                         self.phases().enter(
-                            making,
+                            decision,
                             rules::WORLD_MOVED,
                             Phase::Steady,
                             "the plan's epoch has ended; the plan is cancelled".into(),
@@ -150,16 +150,21 @@ impl Automation<'_> {
                     Phase::Stabilising
                         if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
                     {
-                        self.phases().enter(making, rules::STABLE, Phase::Steady, "stable".into());
+                        self.phases().enter(
+                            decision,
+                            rules::STABLE,
+                            Phase::Steady,
+                            "stable".into(),
+                        );
                     }
                     Phase::Steady if self.durable.pending.is_none() => {
-                        self.consider_planned_change(making, &primary)
+                        self.consider_planned_change(decision, &primary)
                     }
                     Phase::NeedsPerson | Phase::Aborted | Phase::RolledBack
                         if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
                     {
                         self.phases().enter(
-                            making,
+                            decision,
                             rules::STABLE,
                             Phase::Steady,
                             "the cluster has a primary again".into(),
@@ -170,7 +175,7 @@ impl Automation<'_> {
             }
             Verdict::Unknown => {}
         }
-        self.phases().expire_pending(making);
+        self.phases().expire_pending(decision);
     }
 
     /// Whether the node reports that it holds the lease. Always true with traffic shares.
@@ -197,9 +202,9 @@ impl Automation<'_> {
     /// Drops a pending plan that is out of date. The policy's plan would only be refused, so it is
     /// replaced. An operator's plan is kept, unless the primary it would stop cleanly has failed or
     /// its data-loss assessment no longer holds.
-    fn drop_outdated_plan(&mut self, making: &mut DecisionBuilder) {
+    fn drop_outdated_plan(&mut self, decision: &mut DecisionBuilder) {
         let failed = |n: &NodeId| self.nodes.get(n).is_some_and(|m| m.verdict == Verdict::Failed);
-        let ours = |p: &Pending| p.plan.is_by_policy();
+        let is_own = |p: &Pending| p.plan.is_by_policy();
         let pointless = |p: &Pending| match p.plan.kind.is_planned() {
             true => p.plan.demoted().is_some_and(failed),
             false => self
@@ -211,7 +216,7 @@ impl Automation<'_> {
         // Approvers are not asked to sign a plan whose epoch is over.
         let outdated = |p: &Pending| p.expires.is_some() && p.plan.epoch != self.durable.epoch;
         let droppable = |p: &&Pending| {
-            outdated(p) || (ours(p) || pointless(p)) && !self.keeps_plan_after_restart()
+            outdated(p) || (is_own(p) || pointless(p)) && !self.keeps_plan_after_restart()
         };
         let Some(pending) = self.durable.pending.as_ref().filter(droppable).cloned() else {
             self.pending_plan.outdated_since = None;
@@ -230,7 +235,7 @@ impl Automation<'_> {
         self.pending_plan.outdated_since = None;
         self.durable.pending = None;
         let why = joined(moved, "; ");
-        let instead = ours(&pending)
+        let instead = is_own(&pending)
             .then(|| {
                 self.planner()
                     .draft(&plans::PlanRequest::by_policy(&pending.plan.requested_by, ""))
@@ -249,13 +254,13 @@ impl Automation<'_> {
         } else {
             self.durable.phase
         };
-        self.phases().enter(making, rules::WORLD_MOVED, phase, text);
+        self.phases().enter(decision, rules::WORLD_MOVED, phase, text);
         self.triggers.retry_at = self.now;
     }
 
     /// In a steady cluster, starts a switchover if the primary is unhealthy, or a failback if one
     /// is due.
-    fn consider_planned_change(&mut self, making: &mut DecisionBuilder, primary: &NodeId) {
+    fn consider_planned_change(&mut self, decision: &mut DecisionBuilder, primary: &NodeId) {
         if self.nodes[primary].detector.silence(self.now) == detector::Silence::Unknown {
             // Too few samples to call it unhealthy.
             return;
@@ -266,12 +271,12 @@ impl Automation<'_> {
         if class == DecisionClass::None {
             self.last_primary.low_since = None;
         }
-        let by_itself = self.policy.strategy != Strategy::Manual;
+        let is_automatic = self.policy.strategy != Strategy::Manual;
         let home = self
             .failback_due_to(primary)
-            .filter(|_| self.policy.constraints.failback.automatic && by_itself);
+            .filter(|_| self.policy.constraints.failback.automatic && is_automatic);
         if self.redis().should_move_for_redis(primary) {
-            self.move_for_redis(making, primary);
+            self.move_for_redis(decision, primary);
         } else if class != DecisionClass::None {
             let since = *self.last_primary.low_since.get_or_insert(self.now);
             let patience = if class == DecisionClass::Immediate {
@@ -285,13 +290,13 @@ impl Automation<'_> {
                     self.now.since(since),
                     words::score(score)
                 );
-                self.start_automatic_change(making, rules::GRACEFUL, Trigger::Graceful, &reason);
+                self.start_automatic_change(decision, rules::GRACEFUL, Trigger::Graceful, &reason);
             }
         } else if let Some(home) = home.filter(|home| {
             self.ranking().failback_check(home).is_ok() && self.now >= self.triggers.planned_at
         }) {
             self.start_automatic_change(
-                making,
+                decision,
                 rules::FAILS_BACK,
                 Trigger::Failback,
                 &format!("preferred node {home} is healthy"),
@@ -299,10 +304,10 @@ impl Automation<'_> {
         }
     }
 
-    fn move_for_redis(&mut self, making: &mut DecisionBuilder, primary: &NodeId) {
+    fn move_for_redis(&mut self, decision: &mut DecisionBuilder, primary: &NodeId) {
         if self.now >= self.triggers.planned_at {
             let reason = format!("Redis on {primary} accepts no writes");
-            self.start_automatic_change(making, rules::GRACEFUL, Trigger::Graceful, &reason);
+            self.start_automatic_change(decision, rules::GRACEFUL, Trigger::Graceful, &reason);
         }
     }
 
@@ -310,7 +315,7 @@ impl Automation<'_> {
     /// waits for approval.
     fn start_automatic_change(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         rule: RuleId,
         why: Trigger,
         reason: &str,
@@ -318,19 +323,19 @@ impl Automation<'_> {
         self.triggers.planned_at = self.now + RETRY_PLANNED;
         let requested = plan::by_policy(&self.policy.policy_id);
         let (failback, settle) = (why == Trigger::Failback, why == Trigger::Settle);
-        let mut wish = plans::PlanRequest::by_policy(&requested, reason);
-        (wish.what.failback, wish.settle) = (failback, settle);
-        match self.runner().make_plan(&wish) {
+        let mut request = plans::PlanRequest::by_policy(&requested, reason);
+        (request.what.failback, request.settle) = (failback, settle);
+        match self.runner().make_plan(&request) {
             Ok(plan) => {
                 self.triggers.refusal.clear();
                 let (digest, data) = plan.sealed();
                 let text = format!("{reason}: plan {}: {}", digest.short(), plans::summary(&plan));
-                self.evidence().note(making, rule, "plane", "plan", text, data);
+                self.evidence().note(decision, rule, "plane", "plan", text, data);
                 if self.policy.strategy == Strategy::Manual {
                     self.phases().await_approval(plan, digest);
                     self.phases().set_phase(Phase::AwaitingApproval);
                 } else {
-                    self.runner().begin(making, plan, None, None);
+                    self.runner().begin(decision, plan, None, None);
                 }
             }
             Err(refusal) => {
@@ -338,7 +343,7 @@ impl Automation<'_> {
                     let data = serde_json::to_value(&refusal.checks).unwrap_or_default();
                     let text = format!("{reason}, but the role change is blocked: {}", refusal.why);
                     self.evidence().note(
-                        making,
+                        decision,
                         rules::NO_GOOD_TARGET,
                         "plane",
                         "refusal",
@@ -351,7 +356,7 @@ impl Automation<'_> {
         }
     }
 
-    fn consider_failed(&mut self, making: &mut DecisionBuilder, primary: &NodeId) {
+    fn consider_failed(&mut self, decision: &mut DecisionBuilder, primary: &NodeId) {
         // The verdict dates from before this plane stalled. Give the node time to contradict it.
         if !self.evidence().is_released()
             && self.nodes[primary].is_silent_since_stall(self.now, self.plane.started)
@@ -372,7 +377,7 @@ impl Automation<'_> {
             } else {
                 format!("{primary} is reachable but has not resumed as primary: {why}")
             };
-            self.phases().enter(making, rule, Phase::Deciding, text);
+            self.phases().enter(decision, rule, Phase::Deciding, text);
         }
         let decides = matches!(self.durable.phase, Phase::Deciding)
             || (matches!(
@@ -390,9 +395,9 @@ impl Automation<'_> {
         // then does not regard itself as the last primary.
         let asks = self.policy.strategy == Strategy::Manual || self.evidence().is_unwritten();
         if made.is_err() && asks {
-            let mut wish = plans::PlanRequest::by_policy(&requested, &reason);
-            wish.what.resume = true;
-            made = self.runner().make_plan(&wish).or(made);
+            let mut request = plans::PlanRequest::by_policy(&requested, &reason);
+            request.what.resume = true;
+            made = self.runner().make_plan(&request).or(made);
         }
         match made {
             Ok(plan) => {
@@ -401,7 +406,7 @@ impl Automation<'_> {
                 let summary = plans::summary(&plan);
                 if self.policy.strategy == Strategy::Manual {
                     self.evidence().note(
-                        making,
+                        decision,
                         rules::PLAN_WAITS,
                         "plane",
                         "plan",
@@ -416,8 +421,8 @@ impl Automation<'_> {
                     let lost = self.ranking().slot_warnings(primary, &plan.to.node);
                     let lost = lost.map_or(String::new(), |slots| format!("; {slots}"));
                     let text = format!("plan {}: {summary}{lost}", digest.short());
-                    self.evidence().note(making, rules::PLAN_RUNS, "plane", "plan", text, data);
-                    self.runner().begin(making, plan, None, None);
+                    self.evidence().note(decision, rules::PLAN_RUNS, "plane", "plan", text, data);
+                    self.runner().begin(decision, plan, None, None);
                 }
             }
             Err(refusal) => {
@@ -428,7 +433,7 @@ impl Automation<'_> {
                 if news {
                     let data = serde_json::to_value(&refusal.checks).unwrap_or_default();
                     let text = format!("failover is blocked: {}", self.triggers.refusal);
-                    self.evidence().note(making, refusal.rule, "plane", "refusal", text, data);
+                    self.evidence().note(decision, refusal.rule, "plane", "refusal", text, data);
                 }
                 let waits = match self.recovery().comes_back() {
                     Some(_) => Phase::Deciding,
@@ -456,10 +461,10 @@ impl Automation<'_> {
         }
         let primary = self.evidence().primary();
         self.cluster.voting_data_nodes().filter(|n| Some(&n.node_id) != primary.as_ref()).any(|n| {
-            let mind = &self.nodes[&n.node_id];
-            let reachable = mind.verdict <= Verdict::Degraded
-                && mind.age(self.now).is_some_and(|age| age < Span::secs(1));
-            let certain = mind.report.as_ref().is_some_and(|r| {
+            let evidence = &self.nodes[&n.node_id];
+            let reachable = evidence.verdict <= Verdict::Degraded
+                && evidence.age(self.now).is_some_and(|age| age < Span::secs(1));
+            let certain = evidence.report.as_ref().is_some_and(|r| {
                 !r.vote.releases.is_empty() && r.resource.receiving_from.is_none()
             });
             reachable && !certain
@@ -564,7 +569,7 @@ impl Phases<'_> {
         self.triggers.retry_at = self.now + pause;
     }
 
-    pub(crate) fn expire_pending(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn expire_pending(&mut self, decision: &mut DecisionBuilder) {
         let Some(pending) = &self.durable.pending else { return };
         if self.evidence().plan_time_left() == Some(Span::ZERO) {
             let plan = pending.digest.short();
@@ -577,9 +582,9 @@ impl Phases<'_> {
             self.set_plan_notice(format!("{text} and has expired; request a new one"));
             self.durable.pending = None;
             // No operator is needed while clients can write.
-            let well = matches!(*self.state, ClusterState::Healthy | ClusterState::Degraded);
-            let phase = if well { Phase::Steady } else { Phase::NeedsPerson };
-            self.enter(making, rules::APPROVAL_TIMEOUT, phase, text);
+            let healthy = matches!(*self.state, ClusterState::Healthy | ClusterState::Degraded);
+            let phase = if healthy { Phase::Steady } else { Phase::NeedsPerson };
+            self.enter(decision, rules::APPROVAL_TIMEOUT, phase, text);
             self.ask_again_later();
         }
     }

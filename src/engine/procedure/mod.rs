@@ -24,7 +24,7 @@ const NO_LEASE: &str = "the new primary no longer reports that it holds the leas
 
 pub(super) trait Procedure {
     /// The plan that would be made now.
-    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan>;
+    fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan>;
 
     /// The plan in one line.
     fn summary(&self, plan: &Plan) -> String;
@@ -36,7 +36,7 @@ pub(super) trait Procedure {
     fn failed_since(&self, planner: &Planner<'_>, plan: &Plan) -> Timestamp;
 
     /// Called once, before the first step. A restarted plane does not call it again.
-    fn start(&self, runner: &mut Runner<'_>, making: &mut DecisionBuilder, run: &Run);
+    fn start(&self, runner: &mut Runner<'_>, decision: &mut DecisionBuilder, run: &Run);
 
     /// The end of a run that can no longer succeed, whatever its step.
     fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending>;
@@ -51,7 +51,7 @@ pub(super) trait Procedure {
     fn send_commands(
         &self,
         runner: &mut Runner<'_>,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
     );
@@ -81,7 +81,7 @@ pub(super) trait Procedure {
     fn finish(
         &self,
         runner: &mut Runner<'_>,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &Run,
         ending: &Ending,
     );

@@ -35,7 +35,7 @@ impl Engine {
 impl Requests<'_> {
     pub(crate) fn commit_alone(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         order: AloneOrder,
         approvals: Vec<Approval>,
@@ -44,8 +44,8 @@ impl Requests<'_> {
         let by: Vec<&str> = approvals.iter().map(|approval| approval.by.as_str()).collect();
         let text = format!("{} allowed {}: {}", by.join(" and "), order.words(), order.reason);
         let data = serde_json::json!({"order": order, "approvals": approvals});
-        self.evidence().note(making, rules::VOTERS_CHANGE, who, "command", text, data);
+        self.evidence().note(decision, rules::VOTERS_CHANGE, who, "command", text, data);
         let id = format!("{}/{}/alone/{}", order.cluster, order.epoch, self.now.0);
-        making.command(primary, Command { id, order: Order::CommitAlone { order, approvals } });
+        decision.command(primary, Command { id, order: Order::CommitAlone { order, approvals } });
     }
 }

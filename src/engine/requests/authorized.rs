@@ -63,7 +63,7 @@ impl Requests<'_> {
     /// journals of format version 1, whose record keeps its wording so that they replay.
     pub(crate) fn execute(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         plan: &Digest,
         demoted: &str,
         requested_by: Option<String>,
@@ -91,9 +91,9 @@ impl Requests<'_> {
             data["authority"] = serde_json::json!(authority);
             data["approvals"] = serde_json::json!(approvals);
         }
-        self.evidence().note(making, rules::EXECUTED, who, "approval", text, data);
+        self.evidence().note(decision, rules::EXECUTED, who, "approval", text, data);
         self.runner().begin(
-            making,
+            decision,
             pending.plan,
             Some((authority, signatures)),
             Some(pending.since),

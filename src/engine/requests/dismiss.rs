@@ -51,7 +51,7 @@ impl Requests<'_> {
     /// Stops a running automatic plan when a hold is set, unless it is too late to dismiss it.
     pub(crate) fn stop_automatic_run(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         reason: &str,
     ) {
@@ -61,14 +61,14 @@ impl Requests<'_> {
             .filter(|plan| self.admission().would_dismiss(plan).is_ok())
             .cloned();
         if let Some(plan) = own {
-            self.dismiss(making, who, &plan, reason);
+            self.dismiss(decision, who, &plan, reason);
         }
     }
 
     /// Handles an operator's request to dismiss a plan.
     pub(crate) fn dismiss(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         plan: &Digest,
         reason: &str,
@@ -88,7 +88,7 @@ impl Requests<'_> {
                 run.was_sent_to_candidate(),
             );
             self.evidence().note(
-                making,
+                decision,
                 rules::DISMISSED,
                 who,
                 "plan",
@@ -97,16 +97,16 @@ impl Requests<'_> {
             );
             let to = run.plan.to.node.clone();
             let why = format!("stopped by {who} before any change was made");
-            self.runner().end(making, run, Ending::new(rules::DISMISSED, Outcome::Aborted, why));
+            self.runner().end(decision, run, Ending::new(rules::DISMISSED, Outcome::Aborted, why));
             // `disarm` repeats this until the candidate's report confirms it.
             if told {
-                self.runner().send_disarm(making, to, plan.clone());
+                self.runner().send_disarm(decision, to, plan.clone());
             }
         } else {
             self.phases().drop_pending("was dismissed", &format!("by {who}"));
             let text = format!("{who} dismissed plan {}: {reason}", plan.short());
             self.evidence().note(
-                making,
+                decision,
                 rules::DISMISSED,
                 who,
                 "plan",

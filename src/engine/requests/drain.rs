@@ -122,7 +122,7 @@ impl Requests<'_> {
     /// Handles an operator's request to drain a node, or to undrain it if `why` is `None`.
     pub(crate) fn drain(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         node: NodeId,
         why: Option<String>,
@@ -155,14 +155,14 @@ impl Requests<'_> {
             ""
         };
         let text = format!("{who}: {what}{warns}");
-        self.evidence().note(making, rule, who, node.as_str(), text, serde_json::Value::Null);
+        self.evidence().note(decision, rule, who, node.as_str(), text, serde_json::Value::Null);
     }
 
     /// Handles an operator's request to restart a standby's server. The checks are those of a
     /// drain.
     pub(crate) fn restart(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         node: NodeId,
         reason: &str,
@@ -173,9 +173,9 @@ impl Requests<'_> {
         }
         let text = format!("{who} requested a restart of the server on {node}: {reason}");
         let nothing = serde_json::Value::Null;
-        self.evidence().note(making, rules::RESTARTED, who, "command", text, nothing);
+        self.evidence().note(decision, rules::RESTARTED, who, "command", text, nothing);
         let (cluster, epoch) = (&self.cluster.cluster_id, self.durable.epoch);
         let id = format!("{cluster}/{epoch}/restart/{}", self.now.0);
-        making.command(node, Command { id, order: Order::Restart });
+        decision.command(node, Command { id, order: Order::Restart });
     }
 }

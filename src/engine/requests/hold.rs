@@ -57,7 +57,7 @@ impl Requests<'_> {
     /// Handles an operator's request to set or release a hold.
     pub(crate) fn hold(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         lasts: Option<Span>,
         reason: &str,
@@ -83,18 +83,18 @@ impl Requests<'_> {
                 (rules::HOLD_OVER, format!("{who} released the hold: {reason}"))
             }
         };
-        self.evidence().note(making, rule, who, "hold", text, serde_json::Value::Null);
+        self.evidence().note(decision, rule, who, "hold", text, serde_json::Value::Null);
         if lasts.is_some() {
-            self.stop_automatic_run(making, who, reason);
+            self.stop_automatic_run(decision, who, reason);
         }
     }
 
     /// Ends a hold that has expired.
-    pub(crate) fn end_hold(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn end_hold(&mut self, decision: &mut DecisionBuilder) {
         let Some(hold) = self.durable.hold.take_if(|hold| hold.until <= self.wall) else { return };
         let text = format!("the hold by {} expired: {}", hold.owner, hold.reason);
         self.evidence().note(
-            making,
+            decision,
             rules::HOLD_OVER,
             "plane",
             "hold",
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn automatic_role_changes_are_suspended_until_the_hold_ends() {
         let mut world = World::steady(Strategy::Automatic);
-        let off = |world: &World, by_itself| {
+        let off = |world: &World, is_automatic| {
             let checks =
-                world.engine.limits().constraints(&member("n1"), PlanKind::Failover, by_itself);
+                world.engine.limits().constraints(&member("n1"), PlanKind::Failover, is_automatic);
             checks.into_iter().find(|c| c.name.word() == "automation" && !c.passed)
         };
         let order = |world: &mut World, lasts| {

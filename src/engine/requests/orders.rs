@@ -96,14 +96,15 @@ impl Assessor<'_> {
             .map(|r| r.resource.position);
         let is_data = self.evidence().is_data(&node);
         let now = self.now;
-        let Some(mind) = self.nodes.get_mut(&node) else { return false };
+        let Some(evidence) = self.nodes.get_mut(&node) else { return false };
         // A report that was queued during a stall does not show that the node is alive now.
-        let waited = self.plane.stalled && mind.is_from_backlog(&report, now, self.plane.started);
-        let news = mind.receive((!waited).then_some(now), report);
+        let waited =
+            self.plane.stalled && evidence.is_from_backlog(&report, now, self.plane.started);
+        let news = evidence.receive((!waited).then_some(now), report);
         let lag = primary_end
             .filter(|_| is_data)
-            .and_then(|end| mind.report.as_ref()?.resource.lag_behind(end));
-        mind.remember_lag(now, lag);
+            .and_then(|end| evidence.report.as_ref()?.resource.lag_behind(end));
+        evidence.remember_lag(now, lag);
         news
     }
 }
@@ -153,11 +154,13 @@ impl<'a> Admission<'a> {
                 m.report.as_ref().is_some_and(|r| r.member == *add)
                     && m.age(self.now).is_some_and(|a| a < crate::model::Span::secs(2))
             });
-            let promised =
+            let granted =
                 report.holding.as_ref().map_or(0, |h| h.promised_by.len()) + usize::from(answers);
             let majority = voters / 2 + 1;
-            if promised < majority && voters > 2 {
-                return Err(Refusal::TooFewPromise { promised, needed: majority, voters }.into());
+            if granted < majority && voters > 2 {
+                return Err(
+                    Refusal::TooFewPromise { promised: granted, needed: majority, voters }.into()
+                );
             }
         }
         // Only additions must be declared: a voter that is missing from the cluster file can still
@@ -173,8 +176,8 @@ impl<'a> Admission<'a> {
     /// The report of a live lease holder. Failed nodes are skipped, because their last report would
     /// claim the lease forever.
     fn live_lease_holder(&self) -> Option<&'a NodeReport> {
-        let heard = self.nodes.values().filter(|m| m.verdict <= Verdict::Degraded);
-        heard.filter_map(|m| m.report.as_ref()).find(|r| r.holding.is_some())
+        let reported = self.nodes.values().filter(|m| m.verdict <= Verdict::Degraded);
+        reported.filter_map(|m| m.report.as_ref()).find(|r| r.holding.is_some())
     }
 
     pub(crate) fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
@@ -184,15 +187,15 @@ impl<'a> Admission<'a> {
         let fresh = |m: &&crate::engine::evidence::node::NodeEvidence| {
             m.age(self.now).is_some_and(|a| a < crate::model::Span::secs(2))
         };
-        let mut heard = self.nodes.values().filter(fresh).filter_map(|m| m.report.as_ref());
-        if let Some(sound) = heard
+        let mut reported = self.nodes.values().filter(fresh).filter_map(|m| m.report.as_ref());
+        if let Some(sound) = reported
             .clone()
             .find(|r| r.data.system.is_some() && r.data_fault.is_none() && r.member != order.member)
         {
             return Err(Refusal::SoundData { node: sound.member.node.clone() }.into());
         }
         let node = order.member.node.clone();
-        match heard.find(|r| r.member == order.member) {
+        match reported.find(|r| r.member == order.member) {
             Some(r) if r.data.system == Some(order.system) => Ok(()),
             Some(r) => {
                 Err(Refusal::OtherSystem { node, found: r.data.system, signed: order.system }
@@ -216,15 +219,15 @@ impl<'a> Admission<'a> {
             return Err(Refusal::NoNeedToOverride.into());
         }
         // A reinstalled node reports under the same name, but is a different member.
-        let is = |m: &Member, mind: &crate::engine::evidence::node::NodeEvidence| {
-            mind.report.as_ref().is_none_or(|r| r.member == *m)
+        let is = |m: &Member, evidence: &crate::engine::evidence::node::NodeEvidence| {
+            evidence.report.as_ref().is_none_or(|r| r.member == *m)
         };
-        let heard = |m: &&Member| {
+        let reported = |m: &&Member| {
             self.nodes.get(&m.node).is_some_and(|n| {
                 is(m, n) && n.age(self.now).is_some_and(|a| a < crate::model::Span::secs(10))
             })
         };
-        if let Some(alive) = order.remove.iter().find(heard) {
+        if let Some(alive) = order.remove.iter().find(reported) {
             return Err(Refusal::Alive { node: alive.node.clone(), answered: None }.into());
         }
         let fresh = self
@@ -261,7 +264,7 @@ impl Planner<'_> {
 impl Requests<'_> {
     pub(crate) fn handle_request(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         order: PersonOrder,
     ) {
@@ -271,8 +274,8 @@ impl Requests<'_> {
                     self.triggers.refusal = Refusal::Runs { plan: run.digest.clone() }.to_string();
                     return;
                 }
-                let wish = PlanRequest::of(who, what);
-                match self.runner().make_plan(&wish) {
+                let request = PlanRequest::of(who, what);
+                match self.runner().make_plan(&request) {
                     Ok(plan) => {
                         self.triggers.refusal.clear();
                         let (digest, data) = plan.sealed();
@@ -291,7 +294,7 @@ impl Requests<'_> {
                                  review it"
                             ));
                         }
-                        self.evidence().note(making, rules::PROPOSED, who, "plan", text, data);
+                        self.evidence().note(decision, rules::PROPOSED, who, "plan", text, data);
                         self.durable.pending =
                             Some(Pending { plan, digest, since: self.now, expires: None });
                     }
@@ -299,12 +302,12 @@ impl Requests<'_> {
                 }
             }
             PersonOrder::Execute { plan, demoted, approval } => {
-                self.execute(making, &plan, &demoted, None, vec![approval]);
+                self.execute(decision, &plan, &demoted, None, vec![approval]);
             }
             PersonOrder::Verify { reason } if self.evidence().supervisor().is_some() => {
                 let text = format!("{who} requested a verification: {reason}");
                 self.evidence().note(
-                    making,
+                    decision,
                     rules::VERIFY_ASKED,
                     who,
                     "command",
@@ -313,7 +316,7 @@ impl Requests<'_> {
                 );
             }
             PersonOrder::Verify { reason } if self.evidence().shares_traffic() => {
-                self.verify_everywhere(making, who, &reason)
+                self.verify_everywhere(decision, who, &reason)
             }
             PersonOrder::Verify { reason } => {
                 let Some(primary) = self.evidence().primary() else {
@@ -327,14 +330,14 @@ impl Requests<'_> {
                 self.attempts.verify_asked.clone_from(&id);
                 let text = format!("{who} requested a test write on {primary}: {reason}");
                 self.evidence().note(
-                    making,
+                    decision,
                     rules::VERIFY_ASKED,
                     who,
                     "command",
                     text,
                     serde_json::Value::Null,
                 );
-                making.command(primary, Command { id, order: Order::Prove });
+                decision.command(primary, Command { id, order: Order::Prove });
             }
             PersonOrder::Voters { order, approval } => {
                 let Some(primary) = self.evidence().primary() else { return };
@@ -344,8 +347,8 @@ impl Requests<'_> {
                 );
                 let text = format!("{who}: {}: {}", order.words(), order.reason);
                 let data = serde_json::json!({"order": order, "approval": approval});
-                self.evidence().note(making, rules::VOTERS_CHANGE, who, "voters", text, data);
-                making.command(
+                self.evidence().note(decision, rules::VOTERS_CHANGE, who, "voters", text, data);
+                decision.command(
                     primary,
                     Command { id, order: Order::Voters { order, approvals: vec![approval] } },
                 );
@@ -354,7 +357,7 @@ impl Requests<'_> {
                 let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
                 let text = format!("OVERRIDE by {}: {}", by.join(" and "), order.words());
                 let data = serde_json::json!({"order": order, "approvals": approvals});
-                self.evidence().note(making, rules::OVERRIDDEN, who, "override", text, data);
+                self.evidence().note(decision, rules::OVERRIDDEN, who, "override", text, data);
                 let gone = |n: &NodeId| order.remove.iter().any(|m| m.node == *n);
                 for node in self.nodes.keys().filter(|n| !gone(n)) {
                     let id = format!(
@@ -363,14 +366,14 @@ impl Requests<'_> {
                     );
                     let order =
                         Order::Override { order: order.clone(), approvals: approvals.clone() };
-                    making.command(node.clone(), Command { id, order });
+                    decision.command(node.clone(), Command { id, order });
                 }
             }
             PersonOrder::History { order, approvals } => {
                 let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
                 let text = format!("HISTORY by {}: {}", by.join(" and "), order.words());
                 let data = serde_json::json!({"order": order, "approvals": approvals});
-                self.evidence().note(making, rules::HISTORY, who, "history", text, data);
+                self.evidence().note(decision, rules::HISTORY, who, "history", text, data);
                 for node in self.nodes.keys() {
                     let id = format!(
                         "{}/{}/history/{}/{node}",
@@ -378,16 +381,16 @@ impl Requests<'_> {
                     );
                     let order =
                         Order::History { order: order.clone(), approvals: approvals.clone() };
-                    making.command(node.clone(), Command { id, order });
+                    decision.command(node.clone(), Command { id, order });
                 }
             }
             PersonOrder::CommitAlone { order, approvals } => {
-                self.commit_alone(making, who, order, approvals)
+                self.commit_alone(decision, who, order, approvals)
             }
             PersonOrder::Acknowledge { reason } => {
                 self.durable.acknowledged = self.wall;
                 self.evidence().note(
-                    making,
+                    decision,
                     rules::ACKNOWLEDGED,
                     who,
                     "acknowledgement",
@@ -397,15 +400,15 @@ impl Requests<'_> {
                 self.triggers.retry_at = self.now;
             }
             PersonOrder::Backup { task, node } => {
-                self.backup_tasks().start_backup_task(making, who, task, node.as_ref())
+                self.backup_tasks().start_backup_task(decision, who, task, node.as_ref())
             }
             PersonOrder::AbortRollout { reason } => {
-                self.rollouts().roll_back(making, who, &format!("aborted by {who}: {reason}"))
+                self.rollouts().roll_back(decision, who, &format!("aborted by {who}: {reason}"))
             }
-            PersonOrder::Hold { lasts, reason } => self.hold(making, who, lasts, &reason),
-            PersonOrder::Restart { node, reason } => self.restart(making, who, node, &reason),
-            PersonOrder::Drain { node, reason } => self.drain(making, who, node, reason),
-            PersonOrder::Dismiss { plan, reason } => self.dismiss(making, who, &plan, &reason),
+            PersonOrder::Hold { lasts, reason } => self.hold(decision, who, lasts, &reason),
+            PersonOrder::Restart { node, reason } => self.restart(decision, who, node, &reason),
+            PersonOrder::Drain { node, reason } => self.drain(decision, who, node, reason),
+            PersonOrder::Dismiss { plan, reason } => self.dismiss(decision, who, &plan, &reason),
         }
     }
 }

@@ -37,23 +37,23 @@ pub struct Strangers {
 impl Requests<'_> {
     pub(crate) fn request_refused(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         refused: RefusedRequest,
     ) {
         let RefusedRequest { who, stranger, asked, why } = &refused;
         if *stranger {
             self.durable.strangers.count += 1;
             self.durable.strangers.last = format!("{who}, for {asked}");
-            self.record_unknown_identities(making);
+            self.record_unknown_identities(decision);
             return;
         }
         let text = format!("{who} asked for {asked}, refused: {why}");
         let data = serde_json::json!({ "request": refused });
-        self.evidence().note(making, rules::REQUEST_REFUSED, who, "refused", text, data);
+        self.evidence().note(decision, rules::REQUEST_REFUSED, who, "refused", text, data);
     }
 
     /// Records the first refusal at once, and later ones together when the interval has passed.
-    pub(crate) fn record_unknown_identities(&mut self, making: &mut DecisionBuilder) {
+    pub(crate) fn record_unknown_identities(&mut self, decision: &mut DecisionBuilder) {
         let Strangers { count, last, recorded } = &self.durable.strangers;
         let due = recorded.is_none_or(|at| self.wall.0 - at.0 >= UNKNOWN_IDENTITY_INTERVAL_MS);
         if *count == 0 || !due {
@@ -64,7 +64,7 @@ impl Requests<'_> {
             count => format!("unknown identities were refused {count} times, the last: {last}"),
         };
         let data = serde_json::json!({ "strangers": self.durable.strangers });
-        self.evidence().note(making, rules::REQUEST_REFUSED, "plane", "refused", text, data);
+        self.evidence().note(decision, rules::REQUEST_REFUSED, "plane", "refused", text, data);
         self.durable.strangers = Strangers { recorded: Some(self.wall), ..Strangers::default() };
     }
 }

@@ -78,17 +78,21 @@ impl Rollouts<'_> {
         (self.durable.traffic.due, self.triggers.planned_at) = (Some(reason), self.now);
     }
 
-    pub(in crate::engine) fn begin_directed(&mut self, making: &mut DecisionBuilder, plan: &Plan) {
+    pub(in crate::engine) fn begin_directed(
+        &mut self,
+        decision: &mut DecisionBuilder,
+        plan: &Plan,
+    ) {
         if plan.directed {
             self.durable.traffic.due = None;
-            self.start_rollout(making, plan);
+            self.start_rollout(decision, plan);
         }
     }
 
     /// A plan whose shares did not come into force is made again.
     pub(in crate::engine) fn end_directed(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &Run,
         outcome: Outcome,
     ) {
@@ -96,7 +100,7 @@ impl Rollouts<'_> {
             return;
         }
         self.roll_back(
-            making,
+            decision,
             "plane",
             &format!("plan {} ended as \"{}\"", run.digest.short(), outcome.word()),
         );
@@ -158,7 +162,7 @@ impl Automation<'_> {
     }
 
     /// Makes the plan that is due, and starts it unless the strategy is manual.
-    pub(in crate::engine) fn consider_directed(&mut self, making: &mut DecisionBuilder) {
+    pub(in crate::engine) fn consider_directed(&mut self, decision: &mut DecisionBuilder) {
         self.return_shares();
         let is_manual = self.policy.strategy == Strategy::Manual;
         let waits =
@@ -172,12 +176,12 @@ impl Automation<'_> {
                 let (digest, data) = plan.sealed();
                 let text = format!("{reason}: plan {}: {}", digest.short(), summary(&plan));
                 let rule = if is_manual { rules::PLAN_WAITS } else { rules::DIRECTED };
-                self.evidence().note(making, rule, "plane", "plan", text, data);
+                self.evidence().note(decision, rule, "plane", "plan", text, data);
                 if is_manual {
                     self.phases().await_approval(plan, digest);
                     self.phases().set_phase(Phase::AwaitingApproval);
                 } else {
-                    self.runner().begin(making, plan, None, None);
+                    self.runner().begin(decision, plan, None, None);
                 }
             }
             Err(refusal) if matches!(*refusal.why, Refusal::SameShares { .. }) => {
@@ -188,7 +192,7 @@ impl Automation<'_> {
                 if why != self.triggers.refusal {
                     let text = format!("{reason}, but the shares cannot change: {why}");
                     self.evidence().note(
-                        making,
+                        decision,
                         rules::HELD_BACK,
                         "plane",
                         "refusal",
@@ -197,7 +201,7 @@ impl Automation<'_> {
                     );
                 }
                 self.rollouts().roll_back(
-                    making,
+                    decision,
                     "plane",
                     &format!("the shares cannot change: {why}"),
                 );

@@ -62,11 +62,11 @@ impl Evidence<'_> {
     /// Whether the node's agent reports as usual, whatever its server does, so that a command
     /// should reach it.
     pub(super) fn is_reachable(&self, node: &NodeId) -> bool {
-        let heard = |m: &NodeEvidence| {
+        let reported = |m: &NodeEvidence| {
             m.age(self.now).is_some_and(|a| a < Span::secs(2))
                 && m.detector.silence(self.now) <= Silence::None
         };
-        self.nodes.get(node).is_some_and(heard)
+        self.nodes.get(node).is_some_and(reported)
     }
 }
 
@@ -105,24 +105,24 @@ impl<'a> Sharing<'a> {
 
     /// The node's report, if it is fresh and shows that the node accepts writes.
     pub(super) fn accepts(&self, node: &NodeId) -> Option<&'a NodeReport> {
-        let mind = self.nodes.get(node)?;
-        let fresh = mind.verdict <= Verdict::Degraded
-            && mind.age(self.now).is_some_and(|age| age < Span::secs(2));
-        mind.report.as_ref().filter(|r| fresh && r.resource.state == ResourceState::Primary)
+        let evidence = self.nodes.get(node)?;
+        let fresh = evidence.verdict <= Verdict::Degraded
+            && evidence.age(self.now).is_some_and(|age| age < Span::secs(2));
+        evidence.report.as_ref().filter(|r| fresh && r.resource.state == ResourceState::Primary)
     }
 
     /// The least healthy node with a share: failed first, then suspect, then the lowest score.
     pub(super) fn least_healthy(&self) -> Option<NodeId> {
         let shares = self.shares();
         let worry = |node: &NodeId| {
-            let mind = &self.nodes[node];
-            let rank = match mind.verdict {
+            let evidence = &self.nodes[node];
+            let rank = match evidence.verdict {
                 Verdict::Failed => 0,
                 Verdict::Suspect => 1,
                 Verdict::Degraded | Verdict::Healthy => 2,
                 Verdict::Unknown => 3,
             };
-            (rank, health::score(mind, self.policy, self.now), u64::MAX - self.units(node))
+            (rank, health::score(evidence, self.policy, self.now), u64::MAX - self.units(node))
         };
         let serving =
             shares.of.iter().filter(|(node, units)| **units > 0 && self.nodes.contains_key(*node));
@@ -161,21 +161,21 @@ impl Assessor<'_> {
         let same = |m: &NodeEvidence| {
             m.report.as_ref().is_some_and(|r| r.shares.as_ref() == Some(&newest))
         };
-        let heard: Vec<NodeId> =
+        let reported: Vec<NodeId> =
             self.nodes.keys().filter(|n| self.evidence().is_reachable(n)).cloned().collect();
-        for (node, mind) in self.nodes.iter_mut() {
-            if same(mind) || !heard.contains(node) {
-                mind.ordered_since = None;
+        for (node, evidence) in self.nodes.iter_mut() {
+            if same(evidence) || !reported.contains(node) {
+                evidence.ordered_since = None;
             }
         }
         // Peers pass on shares that a majority has. Others spread only by command, so then even an
         // unresponsive node is tried.
         let passed_on =
-            heard.iter().filter(|n| same(&self.nodes[*n])).count() >= self.evidence().quorum();
+            reported.iter().filter(|n| same(&self.nodes[*n])).count() >= self.evidence().quorum();
         let given_up = |n: &NodeId| {
             passed_on && self.sharing().unresponsive_for(n).is_some_and(|(_, again)| !again)
         };
-        let apart = heard.iter().any(|n| !same(&self.nodes[n]) && !given_up(n));
+        let apart = reported.iter().any(|n| !same(&self.nodes[n]) && !given_up(n));
         self.triggers.apart_since =
             if apart { self.triggers.apart_since.or(Some(self.now)) } else { None };
         self.durable.shares = Some(newest);
@@ -206,13 +206,13 @@ impl Health<'_> {
         if carried < demand && !is_starting {
             list.push(Amiss::Load { carried, wanted: demand });
         }
-        let heard = self
+        let reported = self
             .nodes
             .values()
             .filter(|m| m.age(self.now).is_some_and(|a| a < Span::secs(2)))
             .count();
-        if heard < self.evidence().quorum() {
-            list.push(Amiss::FewHeard { heard, agents: self.nodes.len() });
+        if reported < self.evidence().quorum() {
+            list.push(Amiss::FewHeard { heard: reported, agents: self.nodes.len() });
         }
         list.extend(self.unhealthy_nodes());
         if self.shares_disagree() {

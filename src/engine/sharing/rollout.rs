@@ -118,10 +118,10 @@ impl Rollouts<'_> {
             .filter(|rollout| rollout.state == RolloutState::Running)
     }
 
-    fn record_rollout(&self, making: &mut DecisionBuilder, rule: RuleId, who: &str, what: &str) {
+    fn record_rollout(&self, decision: &mut DecisionBuilder, rule: RuleId, who: &str, what: &str) {
         let Some(rollout) = self.sharing().rollout() else { return };
         self.evidence().note(
-            making,
+            decision,
             rule,
             who,
             "rollout",
@@ -130,7 +130,7 @@ impl Rollouts<'_> {
         );
     }
 
-    pub(super) fn start_rollout(&mut self, making: &mut DecisionBuilder, plan: &Plan) {
+    pub(super) fn start_rollout(&mut self, decision: &mut DecisionBuilder, plan: &Plan) {
         let Some(schedule) = plan.rollout.clone() else { return };
         self.durable.drained.retain(|node| !schedule.to.contains(node));
         let text = format!("started with {}", joined(schedule.stages.first(), ""));
@@ -147,13 +147,13 @@ impl Rollouts<'_> {
             started: self.wall,
         });
         self.durable.traffic.file = self.sharing().shares_in_file();
-        self.record_rollout(making, rules::ROLLOUT, &plan.requested_by, &text);
+        self.record_rollout(decision, rules::ROLLOUT, &plan.requested_by, &text);
     }
 
     /// Does nothing unless a rollout is running. Its nodes are no longer used as a reserve.
     pub(in crate::engine) fn roll_back(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         why: &str,
     ) {
@@ -162,7 +162,7 @@ impl Rollouts<'_> {
         let (nodes, reason) =
             (rollout.schedule.to.clone(), format!("rollback of the {}", rollout.schedule));
         self.durable.drained.extend(nodes);
-        self.record_rollout(making, rules::ROLLOUT_FAILED, who, &format!("rolling back: {why}"));
+        self.record_rollout(decision, rules::ROLLOUT_FAILED, who, &format!("rolling back: {why}"));
         self.direct_shares(reason);
     }
 
@@ -171,11 +171,11 @@ impl Rollouts<'_> {
     }
 
     /// Called in every evaluation, also while a plan runs.
-    pub(in crate::engine) fn advance_rollout(&mut self, making: &mut DecisionBuilder) {
+    pub(in crate::engine) fn advance_rollout(&mut self, decision: &mut DecisionBuilder) {
         let Some(mut rollout) = self.sharing().rollout().cloned() else { return };
         if self.durable.traffic.file != self.sharing().shares_in_file() {
             self.record_rollout(
-                making,
+                decision,
                 rules::ROLLOUT,
                 "plane",
                 "the shares in cluster.yaml were changed, and replace its own",
@@ -190,7 +190,7 @@ impl Rollouts<'_> {
         {
             self.durable.traffic.rollout =
                 Some(Rollout { state: RolloutState::RolledBack, ..rollout });
-            return self.record_rollout(making, rules::ROLLOUT, "plane", "rolled back");
+            return self.record_rollout(decision, rules::ROLLOUT, "plane", "rolled back");
         }
         if rollout.state != RolloutState::Running {
             return;
@@ -212,8 +212,8 @@ impl Rollouts<'_> {
             && self.evidence().automation_off().is_none();
         self.durable.traffic.rollout = Some(rollout);
         match failure {
-            Some(why) => self.roll_back(making, "plane", &why),
-            None if advances => self.next_stage(making),
+            Some(why) => self.roll_back(decision, "plane", &why),
+            None if advances => self.next_stage(decision),
             None => {}
         }
     }
@@ -244,17 +244,17 @@ impl Rollouts<'_> {
         }
     }
 
-    fn next_stage(&mut self, making: &mut DecisionBuilder) {
+    fn next_stage(&mut self, decision: &mut DecisionBuilder) {
         let Some(rollout) = self.running_rollout() else { return };
         if rollout.percent() == 100 {
             rollout.state = RolloutState::Promoted;
-            return self.record_rollout(making, rules::ROLLOUT, "plane", "promoted");
+            return self.record_rollout(decision, rules::ROLLOUT, "plane", "promoted");
         }
         (rollout.stage, rollout.held) = (rollout.stage + 1, Span::ZERO);
         let percent = rollout.percent();
         let reason = format!("{} at {percent} %", rollout.schedule);
         self.record_rollout(
-            making,
+            decision,
             rules::ROLLOUT,
             "plane",
             &format!("the probes have held; advancing to {percent} %"),

@@ -72,7 +72,7 @@ impl Requests<'_> {
     /// Handles an operator's request for a test write on every serving node.
     pub(in crate::engine) fn verify_everywhere(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         who: &str,
         reason: &str,
     ) {
@@ -82,7 +82,7 @@ impl Requests<'_> {
         let names: Vec<&str> = serving.iter().map(NodeId::as_str).collect();
         let text = format!("{who} requested test writes on {}: {reason}", names.join(", "));
         self.evidence().note(
-            making,
+            decision,
             rules::VERIFY_ASKED,
             who,
             "command",
@@ -93,7 +93,7 @@ impl Requests<'_> {
             format!("{}/{}/verify/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
         self.attempts.verify_asked.clone_from(&id);
         for node in serving {
-            making.command(node, Command { id: id.clone(), order: Order::Prove });
+            decision.command(node, Command { id: id.clone(), order: Order::Prove });
         }
     }
 }

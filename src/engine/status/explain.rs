@@ -46,7 +46,7 @@ impl Status<'_> {
     /// Whether the former primary could resume without help: it is reachable, was not reinstalled,
     /// and has its data.
     fn can_resume_unaided(&self, last: &NodeId) -> bool {
-        let report = self.nodes.get(last).and_then(|mind| mind.report.as_ref());
+        let report = self.nodes.get(last).and_then(|evidence| evidence.report.as_ref());
         self.evidence().has_fresh_report(last)
             && report.is_some_and(|r| {
                 self.durable.holder.as_ref() == Some(&r.member)
@@ -68,9 +68,9 @@ impl Status<'_> {
             let what = crate::engine::planning::plans::summary(&pending.plan);
             return Answer::Waits { plan: pending.digest.clone(), what };
         }
-        let mind = &self.nodes[&primary];
+        let evidence = &self.nodes[&primary];
         let ready = candidates.iter().filter(|c| c.eligible).count();
-        match (self.durable.phase, mind.verdict) {
+        match (self.durable.phase, evidence.verdict) {
             (_, _)
                 if self.evidence().is_stuck()
                     || failed && self.evidence().reachable_voters() < self.evidence().quorum() =>
@@ -82,8 +82,8 @@ impl Status<'_> {
             (_, _) if failed && !self.triggers.refusal.is_empty() => {
                 Answer::Refused { primary, why: self.triggers.refusal.clone() }
             }
-            (_, Verdict::Failed) => Answer::Failed { why: mind.why.to_string(), primary },
-            (_, Verdict::Suspect) => Answer::Suspect { why: mind.why.to_string(), primary },
+            (_, Verdict::Failed) => Answer::Failed { why: evidence.why.to_string(), primary },
+            (_, Verdict::Suspect) => Answer::Suspect { why: evidence.why.to_string(), primary },
             (_, Verdict::Unknown) => Answer::NotHeard { primary },
             (Phase::Steady | Phase::Stabilising, _) if self.evidence().shares_traffic() => {
                 Answer::Shared { pattern: self.cluster.pattern, why: self.state_why.to_string() }

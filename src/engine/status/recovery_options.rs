@@ -32,9 +32,9 @@ impl Engine {
     ///
     /// # Errors
     /// Why it would be refused.
-    pub fn would_take(&self, way: &WayOut) -> Result<(), String> {
-        let said = |r: Result<(), NotDone>| r.map_err(|refused| refused.to_string());
-        match &way.act {
+    pub fn would_take(&self, option: &WayOut) -> Result<(), String> {
+        let message = |r: Result<(), NotDone>| r.map_err(|refused| refused.to_string());
+        match &option.act {
             Act::Propose(what) => {
                 if self.durable.run.is_some() {
                     return Err("a plan is running".into());
@@ -46,26 +46,26 @@ impl Engine {
                 let moved = self.planner().plan_changes(&plan);
                 if moved.is_empty() { Ok(()) } else { Err(joined(moved, "; ")) }
             }
-            Act::Execute { plan, demoted } => said(self.would_execute(plan, demoted.as_str())),
-            Act::Dismiss { plan } => said(self.would_dismiss(plan)),
+            Act::Execute { plan, demoted } => message(self.would_execute(plan, demoted.as_str())),
+            Act::Dismiss { plan } => message(self.would_dismiss(plan)),
             Act::Readmit { node } => {
                 let report = self.evidence().fresh_reports().find(|r| r.member.node == *node);
                 let order = report
                     .and_then(|r| self.recovery().readmission(r))
                     .ok_or("nothing to readmit")?;
-                said(self.would_change_voters(&order))
+                message(self.would_change_voters(&order))
             }
-            Act::Undrain { node } => said(self.would_drain(node, false)),
+            Act::Undrain { node } => message(self.would_drain(node, false)),
             Act::Override { .. } | Act::History { .. } => {
                 let mut now = vec![];
                 self.recovery().override_option(&mut now);
                 self.recovery().history_options(&mut now);
-                let stands = now.iter().any(|w| w.act == way.act);
+                let stands = now.iter().any(|w| w.act == option.act);
                 if stands { Ok(()) } else { Err("it would be refused now".into()) }
             }
             Act::Start { nodes } => {
-                let well = |n: &&NodeId| self.recovery().reports_normally(n);
-                nodes.iter().find(well).map_or(Ok(()), |n| Err(format!("{n} is reachable")))
+                let healthy = |n: &&NodeId| self.recovery().reports_normally(n);
+                nodes.iter().find(healthy).map_or(Ok(()), |n| Err(format!("{n} is reachable")))
             }
             Act::Acknowledge | Act::Mend { .. } | Act::StartPlane | Act::Wait => Ok(()),
         }
@@ -76,39 +76,39 @@ impl Recovery<'_> {
     /// The recovery options for the current state, best first; empty if nothing needs attention.
     pub(crate) fn recovery_options(&self) -> Vec<WayOut> {
         if let Some(run) = &self.durable.run {
-            let mut ways = vec![WayOut::new(Act::Wait, Ground::Runs { kind: run.plan.kind })];
+            let mut options = vec![WayOut::new(Act::Wait, Ground::Runs { kind: run.plan.kind })];
             if self.admission().would_dismiss(&run.digest).is_ok() {
                 let act = Act::Dismiss { plan: run.digest.clone() };
-                ways.push(WayOut::new(act, Ground::NotBegun));
+                options.push(WayOut::new(act, Ground::NotBegun));
             }
-            return ways;
+            return options;
         }
-        let mut ways = self.pending_plan_options();
+        let mut options = self.pending_plan_options();
         if self.evidence().supervisor().is_some() {
-            return ways;
+            return options;
         }
-        let calm = matches!(
+        let steady = matches!(
             self.durable.phase,
             Phase::Steady | Phase::Stabilising | Phase::Aborted | Phase::RolledBack
         );
-        if *self.state == ClusterState::Healthy && calm {
-            self.redundancy_options(&mut ways);
-            return ways;
+        if *self.state == ClusterState::Healthy && steady {
+            self.redundancy_options(&mut options);
+            return options;
         }
         if self.nodes.values().all(|m| m.report.is_none()) {
             let nodes = self.nodes.keys().cloned().collect();
-            ways.push(WayOut::new(Act::Start { nodes }, Ground::NeverHeard));
+            options.push(WayOut::new(Act::Start { nodes }, Ground::NeverHeard));
         } else if self.evidence().shares_traffic() {
-            ways.extend(self.proposed(Proposal::default()));
-            self.degraded_options(&mut ways);
+            options.extend(self.proposed(Proposal::default()));
+            self.degraded_options(&mut options);
         } else if self.evidence().fresh_reports().all(|r| r.holding.is_none()) {
-            self.no_primary_options(&mut ways);
+            self.no_primary_options(&mut options);
         } else {
-            self.degraded_options(&mut ways);
+            self.degraded_options(&mut options);
         }
         // Options that may lose nothing come first, then those that accept data loss, then those
         // that only prolong an outage.
-        ways.sort_by_key(|w| match &w.act {
+        options.sort_by_key(|w| match &w.act {
             Act::Propose(what) if what.accept_unknown_loss => 1,
             _ if matches!(w.ground, Ground::Alone { .. }) => 1,
             Act::Dismiss { .. } if self.evidence().fresh_reports().all(|r| r.holding.is_none()) => {
@@ -116,28 +116,28 @@ impl Recovery<'_> {
             }
             _ => 0,
         });
-        if ways.is_empty() {
-            ways.push(match self.durable.phase {
+        if options.is_empty() {
+            options.push(match self.durable.phase {
                 Phase::NeedsPerson => WayOut::new(Act::Acknowledge, Ground::OutcomeKnown),
                 _ => WayOut::new(Act::Wait, Ground::Passes),
             });
         }
-        ways
+        options
     }
 
     fn pending_plan_options(&self) -> Vec<WayOut> {
         let Some(pending) = &self.durable.pending else { return vec![] };
         let (plan, digest) = (&pending.plan, pending.digest.clone());
-        let mut ways = vec![];
+        let mut options = vec![];
         if let Some(demoted) = plan.demoted()
             && self.admission().would_execute(&digest, demoted.as_str()).is_ok()
         {
             let act = Act::Execute { plan: digest.clone(), demoted: demoted.clone() };
             let ground = Ground::Plan { what: summary(plan) };
-            ways.push(WayOut { loss: Some(plan.loss.clone()), ..WayOut::new(act, ground) });
+            options.push(WayOut { loss: Some(plan.loss.clone()), ..WayOut::new(act, ground) });
         }
-        ways.push(WayOut::new(Act::Dismiss { plan: digest }, Ground::Dismissed));
-        ways
+        options.push(WayOut::new(Act::Dismiss { plan: digest }, Ground::Dismissed));
+        options
     }
 
     /// The recovery option for a proposal, if it would yield a plan now, either as it is or with
@@ -192,27 +192,27 @@ impl Recovery<'_> {
         let waits = plan.kind == PlanKind::Failover
             && !self.evidence().is_released()
             && !self.evidence().lease_is_over();
-        let promise = crate::lease::Terms::for_duration(self.cluster.lease).promise();
+        let grant_duration = crate::lease::Terms::for_duration(self.cluster.lease).promise();
         Some(Needs {
             quorum: self.evidence().quorum(),
             reachable: self.evidence().reachable_voters(),
-            lease: waits.then_some(promise),
+            lease: waits.then_some(grant_duration),
             holder: plan.demoted().filter(|_| waits).cloned(),
         })
     }
 
     /// Adds the options for a cluster in which no reachable node is primary.
-    fn no_primary_options(&self, ways: &mut Vec<WayOut>) {
+    fn no_primary_options(&self, options: &mut Vec<WayOut>) {
         let Some(holder) = self.durable.holder.clone() else {
-            self.bootstrap_options(ways);
+            self.bootstrap_options(options);
             return;
         };
         if !self.nodes.contains_key(&holder.node) {
-            ways.push(manual_fix(None, Ground::NotInFile { node: holder.node }));
+            options.push(manual_fix(None, Ground::NotInFile { node: holder.node }));
             return;
         }
         if let Some((node, state)) = self.comes_back() {
-            ways.push(WayOut::new(Act::Wait, Ground::ComesBack { node, state }));
+            options.push(WayOut::new(Act::Wait, Ground::ComesBack { node, state }));
         }
         let moves =
             [Proposal::default(), Proposal { resume: true, ..Proposal::default() }].into_iter();
@@ -222,7 +222,7 @@ impl Recovery<'_> {
             Some(LossAccount::AtMost { .. }) => 1,
             _ => 2,
         });
-        ways.extend(moves);
+        options.extend(moves);
         let table = self.ranking().resume_table(&holder);
         let only_crashes = |c: &&crate::model::plan::Candidate| {
             let mut failing = c.failing().peekable();
@@ -230,11 +230,11 @@ impl Recovery<'_> {
         };
         if let Some(candidate) = table.iter().find(only_crashes) {
             let ground = Ground::FailuresKnown { node: candidate.node.clone() };
-            ways.push(WayOut::new(Act::Acknowledge, ground));
+            options.push(WayOut::new(Act::Acknowledge, ground));
         }
-        self.start_node_options(&holder, ways);
-        self.history_options(ways);
-        self.override_option(ways);
+        self.start_node_options(&holder, options);
+        self.history_options(options);
+        self.override_option(options);
         let mut empty = vec![];
         for candidate in table.iter().filter(|c| !c.eligible && self.reports_normally(&c.node)) {
             if self
@@ -258,33 +258,33 @@ impl Recovery<'_> {
                 ResourceState::Starting => r.resource.setback.is_none(),
                 _ => false,
             };
-            if report.is_some_and(comes) && !ways.is_empty() {
+            if report.is_some_and(comes) && !options.is_empty() {
                 continue;
             }
             let failing = candidate.failing().cloned().collect();
-            ways.push(manual_fix(Some(&candidate.node), Ground::Checks { failing }));
+            options.push(manual_fix(Some(&candidate.node), Ground::Checks { failing }));
         }
-        if !empty.is_empty() && !ways.is_empty() {
-            ways.push(WayOut::new(Act::Wait, Ground::Copied { nodes: empty }));
+        if !empty.is_empty() && !options.is_empty() {
+            options.push(WayOut::new(Act::Wait, Ground::Copied { nodes: empty }));
         }
-        self.voter_options(ways);
+        self.voter_options(options);
     }
 
-    fn bootstrap_options(&self, ways: &mut Vec<WayOut>) {
+    fn bootstrap_options(&self, options: &mut Vec<WayOut>) {
         let missing: Vec<NodeId> =
             self.nodes.keys().filter(|n| !self.reports_normally(n)).cloned().collect();
         if !missing.is_empty() {
-            ways.push(WayOut::new(Act::Start { nodes: missing }, Ground::NotMet));
+            options.push(WayOut::new(Act::Start { nodes: missing }, Ground::NotMet));
         }
         if self.evidence().fresh_reports().any(|r| !r.beside.is_empty()) {
-            ways.push(manual_fix(None, Ground::NotAdopted));
+            options.push(manual_fix(None, Ground::NotAdopted));
             return;
         }
         for report in self.evidence().fresh_reports().filter(|r| !r.complaint.is_empty()) {
-            ways.push(manual_fix(Some(&report.member.node), problem_ground(&report.complaint)));
+            options.push(manual_fix(Some(&report.member.node), problem_ground(&report.complaint)));
         }
-        if ways.is_empty() {
-            ways.push(WayOut::new(Act::Wait, Ground::Founds));
+        if options.is_empty() {
+            options.push(WayOut::new(Act::Wait, Ground::Founds));
         }
     }
 
@@ -307,8 +307,8 @@ impl Recovery<'_> {
     fn has_everything(&self, holder: &Member) -> bool {
         let epoch = self.durable.epoch;
         let wrote = |r: &NodeReport| r.vote.history.iter().any(|h| h.epoch == epoch && h.promoted);
-        let mind = self.nodes.get(&holder.node);
-        let same = mind.and_then(|m| m.report.as_ref());
+        let evidence = self.nodes.get(&holder.node);
+        let same = evidence.and_then(|m| m.report.as_ref());
         // A Redis keeps its data in memory, so it may come back with less.
         self.evidence().database().durable_writes
             && !self.evidence().database().has_companion
@@ -319,7 +319,7 @@ impl Recovery<'_> {
 
     /// Adds the options to start unreachable nodes, with what each would restore. The former
     /// primary gets its own option.
-    fn start_node_options(&self, holder: &Member, ways: &mut Vec<WayOut>) {
+    fn start_node_options(&self, holder: &Member, options: &mut Vec<WayOut>) {
         let silent = self.nodes.keys().filter(|n| !self.reports_normally(n)).cloned();
         let (last, others): (Vec<NodeId>, Vec<NodeId>) = silent.partition(|n| *n == holder.node);
         let (reachable, needed) = (self.evidence().reachable_voters(), self.evidence().quorum());
@@ -333,7 +333,7 @@ impl Recovery<'_> {
         if held_last {
             let brings = [Brings::Holder { all }].into_iter().chain(count.clone()).collect();
             let keeps = Some(if all { Keeps::All } else { Keeps::Judged });
-            ways.push(WayOut { keeps, ..self.start(last, brings) });
+            options.push(WayOut { keeps, ..self.start(last, brings) });
         }
         if others.is_empty() {
             return;
@@ -353,11 +353,11 @@ impl Recovery<'_> {
             brings.push(Brings::Vote);
         }
         let keeps = Some(if !held_last && all { Keeps::Heard } else { Keeps::Judged });
-        ways.push(WayOut { keeps, ..self.start(others, brings) });
+        options.push(WayOut { keeps, ..self.start(others, brings) });
     }
 
     /// Adds an option for each node whose data two operators could accept as the history.
-    fn history_options(&self, ways: &mut Vec<WayOut>) {
+    fn history_options(&self, options: &mut Vec<WayOut>) {
         for report in self.evidence().fresh_reports().filter(|r| r.data_fault.is_some()) {
             let timeline = report.data.line.as_ref().map_or(0, |l| l.timeline);
             let Some(system) = report.data.system else { continue };
@@ -373,13 +373,13 @@ impl Recovery<'_> {
             if self.admission().would_take_history(&order).is_ok() {
                 let unknown = Basis::HistoryToSign.unknown();
                 let act = Act::History { member, system, timeline };
-                ways.push(WayOut { loss: Some(unknown), ..WayOut::new(act, Ground::History) });
+                options.push(WayOut { loss: Some(unknown), ..WayOut::new(act, Ground::History) });
             }
         }
     }
 
     /// Adds the option to remove unreachable voters by override, if there is no quorum.
-    fn override_option(&self, ways: &mut Vec<WayOut>) {
+    fn override_option(&self, options: &mut Vec<WayOut>) {
         if self.evidence().reachable_voters() >= self.evidence().quorum() {
             return;
         }
@@ -399,27 +399,27 @@ impl Recovery<'_> {
             return;
         }
         // A removed node that is in fact still running may have acknowledged more commits.
-        let way = WayOut::new(Act::Override { remove }, Ground::OffForGood);
-        ways.push(WayOut { keeps: Some(Keeps::Judged), ..way });
+        let option = WayOut::new(Act::Override { remove }, Ground::OffForGood);
+        options.push(WayOut { keeps: Some(Keeps::Judged), ..option });
     }
 
     /// Adds the options for reachable nodes that cannot vote, if there is no quorum.
-    fn voter_options(&self, ways: &mut Vec<WayOut>) {
+    fn voter_options(&self, options: &mut Vec<WayOut>) {
         if self.evidence().reachable_voters() >= self.evidence().quorum() {
             return;
         }
         for report in self.evidence().fresh_reports().filter(|r| r.cannot_save()) {
             let why = report.complaint.clone();
-            ways.push(manual_fix(Some(&report.member.node), Ground::NoVote { why }));
+            options.push(manual_fix(Some(&report.member.node), Ground::NoVote { why }));
         }
-        if ways.is_empty() {
+        if options.is_empty() {
             let strangers: Vec<NodeId> = self
                 .evidence()
                 .fresh_reports()
                 .filter(|r| !r.vote.votes && !self.cluster.is_non_voting(&r.member.node))
                 .map(|r| r.member.node.clone())
                 .collect();
-            ways.push(manual_fix(
+            options.push(manual_fix(
                 strangers.first(),
                 Ground::StateLost { nodes: strangers.clone() },
             ));
@@ -427,7 +427,7 @@ impl Recovery<'_> {
     }
 
     /// Adds the options that restore redundancy, such as readmitting or undraining a node.
-    fn redundancy_options(&self, ways: &mut Vec<WayOut>) {
+    fn redundancy_options(&self, options: &mut Vec<WayOut>) {
         for report in self.evidence().fresh_reports() {
             let node = &report.member.node;
             if let Some(order) = self.readmission(report)
@@ -435,30 +435,32 @@ impl Recovery<'_> {
             {
                 let back = order.remove.is_some();
                 let ground = if back { Ground::Reinstalled } else { Ground::Removed };
-                ways.push(WayOut::new(Act::Readmit { node: node.clone() }, ground));
+                options.push(WayOut::new(Act::Readmit { node: node.clone() }, ground));
             }
         }
         let primary = self.evidence().primary();
         for node in self.durable.draining.keys().filter(|n| self.evidence().has_fresh_report(n)) {
             let holds = primary.as_ref() == Some(node);
-            ways.push(WayOut::new(Act::Undrain { node: node.clone() }, Ground::Drained { holds }));
+            options
+                .push(WayOut::new(Act::Undrain { node: node.clone() }, Ground::Drained { holds }));
         }
         let mut nodes: Vec<_> = self.nodes.iter().collect();
         nodes.sort_by_key(|(node, _)| primary.as_ref() != Some(node));
-        for (node, mind) in nodes {
-            if let NodeReason::Chores { list } = &mind.why {
-                ways.extend(list.iter().map(|chore| manual_fix(Some(node), problem_ground(chore))));
+        for (node, evidence) in nodes {
+            if let NodeReason::Chores { list } = &evidence.why {
+                options
+                    .extend(list.iter().map(|chore| manual_fix(Some(node), problem_ground(chore))));
             }
         }
     }
 
     /// Adds the options for a cluster that has a primary, or traffic shares, but is not healthy.
-    fn degraded_options(&self, ways: &mut Vec<WayOut>) {
+    fn degraded_options(&self, options: &mut Vec<WayOut>) {
         let primary = self.evidence().primary().filter(|_| !self.evidence().shares_traffic());
         let holds = primary
             .as_ref()
             .and_then(|p| self.evidence().fresh_reports().find(|r| r.member.node == *p));
-        let unwell = |n: &NodeId| self.nodes[n].verdict != Verdict::Healthy;
+        let unhealthy = |n: &NodeId| self.nodes[n].verdict != Verdict::Healthy;
         let misplaced = primary
             .as_ref()
             .and_then(|p| self.cluster.node(p))
@@ -467,7 +469,7 @@ impl Recovery<'_> {
         // The same clients would exhaust the connections of another primary too.
         let full = match holds.and_then(|r| r.resource.blocked.as_ref()) {
             Some(Blocked::Full { limit }) => {
-                ways.push(manual_fix(primary.as_ref(), Ground::Full { limit: *limit }));
+                options.push(manual_fix(primary.as_ref(), Ground::Full { limit: *limit }));
                 primary.as_ref()
             }
             _ => None,
@@ -475,35 +477,40 @@ impl Recovery<'_> {
         let fails = |n: &NodeId| {
             self.redis().hung_redis(n).is_some() || self.redis().redis_fails_locally(n)
         };
-        if primary.as_ref().is_some_and(|n| unwell(n) || fails(n)) || misplaced {
-            ways.extend(self.proposed(Proposal::default()));
+        if primary.as_ref().is_some_and(|n| unhealthy(n) || fails(n)) || misplaced {
+            options.extend(self.proposed(Proposal::default()));
         }
-        let silent: Vec<NodeId> =
-            self.nodes.keys().filter(|n| !self.reports_normally(n) && unwell(n)).cloned().collect();
+        let silent: Vec<NodeId> = self
+            .nodes
+            .keys()
+            .filter(|n| !self.reports_normally(n) && unhealthy(n))
+            .cloned()
+            .collect();
         if !silent.is_empty() {
-            ways.push(self.start(silent, vec![Brings::Rejoins]));
+            options.push(self.start(silent, vec![Brings::Rejoins]));
         }
-        self.redundancy_options(ways);
+        self.redundancy_options(options);
         if let StateReason::CommitsWait { streaming, needed, coming: None, .. } = &self.state_why
             && let Some(node) = primary.clone()
             && streaming < needed
         {
             let ground = Ground::Alone { node, standbys: *streaming };
-            ways.push(manual_fix(None, ground));
+            options.push(manual_fix(None, ground));
         }
         for report in self.evidence().fresh_reports() {
             let node = &report.member.node;
             let state = &self.nodes[node].why;
-            let said = full == Some(node) && matches!(state, NodeReason::TurnsAway { .. });
-            if self.reports_normally(node) && unwell(node) && !said {
-                ways.push(
+            let message = full == Some(node) && matches!(state, NodeReason::TurnsAway { .. });
+            if self.reports_normally(node) && unhealthy(node) && !message {
+                options.push(
                     match (
                         crate::engine::evidence::state::connection_refusal(report),
                         &report.resource.state,
                     ) {
-                        (Some(said), _) => {
-                            let what =
-                                format!("is primary, but its server refuses connections: {said}");
+                        (Some(message), _) => {
+                            let what = format!(
+                                "is primary, but its server refuses connections: {message}"
+                            );
                             manual_fix(Some(node), Ground::LetsNobodyIn { what })
                         }
                         (None, ResourceState::Starting | ResourceState::Rebuilding)
@@ -517,25 +524,25 @@ impl Recovery<'_> {
                 );
             }
         }
-        ways.extend(
+        options.extend(
             self.health().storage_problem().map(|why| manual_fix(None, problem_ground(why))),
         );
-        ways.extend(
+        options.extend(
             self.health().undeclared_voters().map(|why| manual_fix(None, problem_ground(why))),
         );
-        ways.extend(
+        options.extend(
             self.health().expiring_certificate().map(|why| manual_fix(None, problem_ground(why))),
         );
-        let doubt = holds.and_then(|r| r.holding.as_ref()).map(|h| &h.doubt);
-        if let Some((doubt, why)) = doubt.and_then(|d| Some((d, d.why.clone()?))) {
-            ways.push(if doubt.why == doubt.inherited {
+        let warning = holds.and_then(|r| r.holding.as_ref()).map(|h| &h.doubt);
+        if let Some((warning, why)) = warning.and_then(|d| Some((d, d.why.clone()?))) {
+            options.push(if warning.why == warning.inherited {
                 WayOut::new(Act::Wait, Ground::Confirmed { what: why })
             } else {
                 manual_fix(primary.as_ref(), problem_ground(why))
             });
         }
-        if *self.state != ClusterState::Healthy && ways.is_empty() {
-            ways.push(manual_fix(None, problem_ground(&self.state_why)));
+        if *self.state != ClusterState::Healthy && options.is_empty() {
+            options.push(manual_fix(None, problem_ground(&self.state_why)));
         }
     }
 

@@ -113,14 +113,16 @@ impl Status<'_> {
             .any(|r| r.resource.is_simulated());
         view.say(*self.state, self.state_why.clone());
         view.epoch = self.durable.epoch;
-        let promise = crate::lease::Terms::for_duration(self.cluster.lease).promise();
+        let grant_duration = crate::lease::Terms::for_duration(self.cluster.lease).promise();
         let holding = primary
             .as_ref()
             .and_then(|p| self.nodes.get(p))
             .and_then(|m| m.report.as_ref())
             .filter(|r| r.holding.is_some())
             // Without this, the last report of a dead primary would count forever.
-            .filter(|r| self.nodes[&r.member.node].age(self.now).is_some_and(|a| a <= promise));
+            .filter(|r| {
+                self.nodes[&r.member.node].age(self.now).is_some_and(|a| a <= grant_duration)
+            });
         view.last_primary = self.durable.holder.as_ref().map(|h| h.node.clone());
         view.primary = holding.map(|r| r.member.node.clone());
         view.confined_to = self.health().commits_confined_to();
@@ -156,13 +158,13 @@ impl Status<'_> {
     }
 
     fn draw_node(&self, node: &crate::model::topology::Node) -> NodeView {
-        let mind = &self.nodes[&node.node_id];
+        let evidence = &self.nodes[&node.node_id];
         // Only a fresh report describes the current state.
-        let heard = mind.age(self.now).is_some_and(|age| age < Span::secs(2));
+        let reported = evidence.age(self.now).is_some_and(|age| age < Span::secs(2));
         let is_primary = if self.evidence().shares_traffic() {
             self.sharing().accepts(&node.node_id).is_some()
         } else {
-            heard && mind.report.as_ref().is_some_and(|r| r.holding.is_some())
+            reported && evidence.report.as_ref().is_some_and(|r| r.holding.is_some())
         };
         let role = match node.role {
             Role::Witness => Role::Witness,
@@ -170,14 +172,15 @@ impl Status<'_> {
             Role::Primary | Role::Secondary => Role::Secondary,
         };
         // The lag of a server that does not answer is unknown.
-        let state = mind.report.as_ref().map(|r| &r.resource.state);
+        let state = evidence.report.as_ref().map(|r| &r.resource.state);
         let answers = matches!(state, Some(ResourceState::Standby | ResourceState::Primary));
         let follows = answers && role == Role::Secondary;
         let leads = self.evidence().primary().and_then(|p| self.nodes.get(&p));
         // The lag is also unknown if the primary's report is stale.
         let led = leads.is_some_and(|m| m.age(self.now).is_some_and(|age| age < Span::secs(2)));
         let seen = leads.and_then(|m| m.report.as_ref());
-        let replay_lag = seen.zip(mind.report.as_ref()).and_then(|(p, r)| r.replay_lag_behind(p));
+        let replay_lag =
+            seen.zip(evidence.report.as_ref()).and_then(|(p, r)| r.replay_lag_behind(p));
         let lag = seen
             .and_then(|r| r.resource.standbys.iter().find(|s| s.node == node.node_id))
             .and_then(|s| s.lag);
@@ -189,11 +192,11 @@ impl Status<'_> {
             role,
             place: format!("{}/{}", node.region, node.site),
             address: node.address_for(self.cluster.engine),
-            verdict: mind.verdict,
+            verdict: evidence.verdict,
             why: reason.to_string(),
             reason,
-            phi_milli: mind.phi_milli(self.now),
-            heartbeat_age: mind.age(self.now),
+            phi_milli: evidence.phi_milli(self.now),
+            heartbeat_age: evidence.age(self.now),
             votes: crate::engine::evidence::observers::votes(
                 self.cluster,
                 self.nodes,
@@ -201,14 +204,19 @@ impl Status<'_> {
                 self.now,
             ),
             closed: self.evidence().peers_finding_port_closed(&node.node_id),
-            report: mind.report.clone(),
-            lag_bytes: mind.lags.back().copied().flatten().filter(|_| heard && led && follows),
-            replay_lag_bytes: replay_lag.filter(|_| heard && led && follows),
+            report: evidence.report.clone(),
+            lag_bytes: evidence
+                .lags
+                .back()
+                .copied()
+                .flatten()
+                .filter(|_| reported && led && follows),
+            replay_lag_bytes: replay_lag.filter(|_| reported && led && follows),
             lag: lag.filter(|_| role == Role::Secondary),
-            lag_history: mind.lag_history(self.now),
+            lag_history: evidence.lag_history(self.now),
             server: None,
-            interval: mind.detector.interval(),
-            health: Some(crate::engine::evidence::health::view(mind, self.policy, self.now)),
+            interval: evidence.detector.interval(),
+            health: Some(crate::engine::evidence::health::view(evidence, self.policy, self.now)),
             share: self.evidence().shares_traffic().then(|| self.sharing().units(&node.node_id)),
             capacity: self.evidence().shares_traffic().then(|| sharing::units_of(node)),
             drained: self.durable.draining.get(&node.node_id).cloned(),
@@ -372,21 +380,21 @@ impl Status<'_> {
 
     fn next_automatic_action(&self, primary: &NodeId) -> Next {
         let held = self.evidence().automation_off().is_some();
-        let by_itself = self.policy.strategy != Strategy::Manual && !held;
+        let is_automatic = self.policy.strategy != Strategy::Manual && !held;
         let pending = self.durable.pending.as_ref();
         match self.durable.phase {
             Phase::Steady if pending.is_none() => {
                 // While there is a primary that has not failed or scored low, no role change is
                 // considered, whatever else is wrong.
-                let amiss =
+                let problem =
                     *self.state >= ClusterState::Critical && self.evidence().primary().is_none();
                 if held {
                     Next::Nothing
-                } else if amiss
+                } else if problem
                     || self.evidence().has_failed(primary)
                     || self.last_primary.low_since.is_some()
                 {
-                    Next::Judged { by_itself }
+                    Next::Judged { by_itself: is_automatic }
                 } else {
                     Next::Nothing
                 }
@@ -395,10 +403,10 @@ impl Status<'_> {
                 Next::Stuck { primary: primary.clone(), count: self.evidence().count() }
             }
             Phase::Suspecting if held => Next::Person { retry: None },
-            Phase::Suspecting => Next::Suspected { by_itself },
+            Phase::Suspecting => Next::Suspected { by_itself: is_automatic },
             Phase::Deciding => Next::Decided,
             Phase::AwaitingApproval => {
-                Next::Waits { by_itself, left: self.evidence().plan_time_left() }
+                Next::Waits { by_itself: is_automatic, left: self.evidence().plan_time_left() }
             }
             _ if let Some(left) = self.evidence().plan_time_left() => Next::Pending { left },
             Phase::NeedsPerson if self.triggers.refusal.is_empty() => {
@@ -442,14 +450,14 @@ impl Status<'_> {
         if self.evidence().reachable_voters() < self.evidence().quorum() {
             return Then::NoQuorum { count: self.evidence().count() };
         }
-        let by_itself = self.policy.strategy != Strategy::Manual;
+        let is_automatic = self.policy.strategy != Strategy::Manual;
         let mut checks =
-            self.limits().constraints(holder, PlanKind::Failover, by_itself).into_iter();
+            self.limits().constraints(holder, PlanKind::Failover, is_automatic).into_iter();
         if let Some(check) = checks.find(|c| !c.passed) {
             return Then::HeldBack { check: Box::new(check) };
         }
         let loss = self.ranking().loss_of_failure(true, holder, candidates);
-        if by_itself
+        if is_automatic
             && !loss.within(self.policy.max_loss_bytes)
             && !self.evidence().policy_accepts(&loss)
         {
@@ -465,7 +473,7 @@ impl Status<'_> {
         };
         Then::Promotes {
             to: best.node.clone(),
-            asks: !by_itself,
+            asks: !is_automatic,
             held_up: of(true),
             despite: of(false),
             waits_for: self.ranking().commits_would_wait(primary, &best.node).unwrap_or_default(),

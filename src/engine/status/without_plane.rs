@@ -41,12 +41,12 @@ pub fn from_agents(
     cluster: &Cluster,
     policy: &Policy,
     me: &NodeId,
-    heard: &[Heard],
+    reported: &[Heard],
     made: WallTime,
 ) -> ClusterView {
     let fresh =
-        |node: &NodeId| heard.iter().find(|h| h.report.member.node == *node && h.age < STALE);
-    let holder = heard
+        |node: &NodeId| reported.iter().find(|h| h.report.member.node == *node && h.age < STALE);
+    let holder = reported
         .iter()
         .filter(|h| h.age < STALE)
         .filter_map(|h| h.report.holding.as_ref().map(|l| (l.epoch, &h.report)))
@@ -57,7 +57,7 @@ pub fn from_agents(
         .nodes
         .iter()
         .map(|node| {
-            let any = heard.iter().find(|h| h.report.member.node == node.node_id);
+            let any = reported.iter().find(|h| h.report.member.node == node.node_id);
             let report = any.map(|h| h.report.clone());
             let is_primary = primary.is_some_and(|p| p.member.node == node.node_id);
             let role = match node.role {
@@ -107,7 +107,7 @@ pub fn from_agents(
             }
         })
         .collect();
-    let epoch = heard.iter().map(|h| h.report.vote.epoch).max().unwrap_or(Epoch(0));
+    let epoch = reported.iter().map(|h| h.report.vote.epoch).max().unwrap_or(Epoch(0));
     let state = if primary.is_some() { ClusterState::Degraded } else { ClusterState::Unknown };
     let reason = StateReason::NoPlane {
         holder: primary.map(|p| p.member.node.clone()),
@@ -117,7 +117,7 @@ pub fn from_agents(
         cluster: cluster.cluster_id.clone(),
         name: cluster.name.clone(),
         environment: cluster.environment.clone(),
-        simulated: heard.iter().any(|h| h.report.resource.is_simulated()),
+        simulated: reported.iter().any(|h| h.report.resource.is_simulated()),
         engine: cluster.engine,
         supervisor: None,
         source: Maker::Agent(me.clone()),
@@ -127,12 +127,12 @@ pub fn from_agents(
         reason,
         phase: PhaseView {
             owner: Owner::NoPlane,
-            ways_out: recovery_options(primary, heard, cluster, policy.strategy),
+            ways_out: recovery_options(primary, reported, cluster, policy.strategy),
             ..PhaseView::default()
         },
         epoch,
         primary: primary.map(|p| p.member.node.clone()),
-        last_primary: last_holder(heard),
+        last_primary: last_holder(reported),
         nobody_for: None,
         votes: primary.and_then(|p| p.holding.as_ref()).map_or(0, |h| h.promised_by.len()),
         voters: cluster.voters().count(),
@@ -149,7 +149,7 @@ pub fn from_agents(
             next: Next::NoPlane { held: primary.is_some() },
             if_primary_died: primary
                 .map(|p| p.member.node.clone())
-                .or_else(|| last_holder(heard))
+                .or_else(|| last_holder(reported))
                 .map_or(IfDied::NotSaid, |node| {
                     if !cluster.engine.capabilities().durable_writes {
                         return IfDied::Words(
@@ -203,13 +203,13 @@ pub fn explain(view: &mut ClusterView, why: String) {
         view.state,
         StateReason::Plane { trouble: format!("{primary}; failover is unavailable: {why}") },
     );
-    view.phase.ways_out.retain(|way| way.act != Act::StartPlane);
+    view.phase.ways_out.retain(|option| option.act != Act::StartPlane);
     view.failover_unavailable = Some(why);
 }
 
 /// The winner of the newest epoch that a voter saw won.
-fn last_holder(heard: &[Heard]) -> Option<NodeId> {
-    let votes = heard.iter().map(|h| &h.report.vote).filter(|v| v.won);
+fn last_holder(reported: &[Heard]) -> Option<NodeId> {
+    let votes = reported.iter().map(|h| &h.report.vote).filter(|v| v.won);
     let newest = votes.max_by_key(|v| v.epoch)?;
     newest.holder.as_ref().map(|h| h.node.clone())
 }
@@ -217,7 +217,7 @@ fn last_holder(heard: &[Heard]) -> Option<NodeId> {
 /// The manual recovery options when no plane can accept requests.
 fn recovery_options(
     primary: Option<&NodeReport>,
-    heard: &[Heard],
+    reported: &[Heard],
     cluster: &Cluster,
     strategy: Strategy,
 ) -> Vec<WayOut> {
@@ -226,9 +226,9 @@ fn recovery_options(
         return vec![plane];
     }
     // Commits may have been acknowledged elsewhere without this agent knowing.
-    let keeps = last_holder(heard).map(|_| Keeps::Judged);
-    let mut ways = vec![WayOut { keeps, ..plane }];
-    let speaks = |n: &NodeId| heard.iter().any(|h| h.report.member.node == *n && h.age < STALE);
+    let keeps = last_holder(reported).map(|_| Keeps::Judged);
+    let mut options = vec![WayOut { keeps, ..plane }];
+    let speaks = |n: &NodeId| reported.iter().any(|h| h.report.member.node == *n && h.age < STALE);
     let all = cluster.nodes.iter().map(|n| &n.node_id);
     let nodes: Vec<NodeId> = all.filter(|n| !speaks(n)).cloned().collect();
     if !nodes.is_empty() {
@@ -238,9 +238,9 @@ fn recovery_options(
         };
         let (closed, dark, brings) = (vec![], nodes.clone(), vec![then]);
         let start = WayOut::new(Act::Start { nodes }, Ground::Silent { closed, dark, brings });
-        ways.push(WayOut { keeps, ..start });
+        options.push(WayOut { keeps, ..start });
     }
-    ways
+    options
 }
 
 /// The verdict and reason that follow from a node's own report.

@@ -22,35 +22,35 @@ pub(crate) fn member(node: &NodeId) -> Member {
 
 impl Engine {
     /// Takes the place of `judge`.
-    pub(crate) fn judge_supervised(&mut self, making: &mut DecisionBuilder, tool: Tool) {
+    pub(crate) fn judge_supervised(&mut self, decision: &mut DecisionBuilder, tool: Tool) {
         let observation = self.planner().observation().cloned();
         if let Some(observation) = &observation {
             self.assessor().add_undeclared(observation);
             if let Some(leader) = &observation.leader {
                 let before = (self.durable.epoch, self.durable.holder.replace(member(leader)));
                 self.durable.epoch = Epoch(observation.epoch);
-                self.assessor().record_role(making, before);
+                self.assessor().record_role(decision, before);
             }
         }
-        self.assessor().take_verdicts(making, tool, observation.as_ref());
+        self.assessor().take_verdicts(decision, tool, observation.as_ref());
         let (state, why) = self.planner().supervised_state(tool, observation.as_ref());
-        self.assessor().set_cluster_state(making, state, StateReason::Words(why));
-        self.requests().record_unknown_identities(making);
+        self.assessor().set_cluster_state(decision, state, StateReason::Words(why));
+        self.requests().record_unknown_identities(decision);
         if self.durable.run.is_some() {
-            return self.runner().advance(making);
+            return self.runner().advance(decision);
         }
-        self.phases().expire_pending(making);
-        self.assessor().drop_overtaken_plan(making);
+        self.phases().expire_pending(decision);
+        self.assessor().drop_overtaken_plan(decision);
         let has_settled = self.now.since(self.durable.phase_since) >= self.policy.stabilise;
         let serves = matches!(self.state, ClusterState::Healthy | ClusterState::Degraded);
         if self.durable.phase != Phase::Steady && has_settled && serves {
-            self.phases().enter(making, rules::STABLE, Phase::Steady, "stable".into());
+            self.phases().enter(decision, rules::STABLE, Phase::Steady, "stable".into());
         }
     }
 }
 
 impl Assessor<'_> {
-    fn drop_overtaken_plan(&mut self, making: &mut DecisionBuilder) {
+    fn drop_overtaken_plan(&mut self, decision: &mut DecisionBuilder) {
         let is_overtaken =
             |pending: &mut crate::engine::Pending| pending.plan.epoch != self.durable.epoch;
         let mut pending = self.durable.pending.clone();
@@ -62,7 +62,7 @@ impl Assessor<'_> {
             self.durable.pending = None;
             self.phases().set_plan_notice(text.clone());
             let phase = self.durable.phase;
-            self.phases().enter(making, rules::WORLD_MOVED, phase, text);
+            self.phases().enter(decision, rules::WORLD_MOVED, phase, text);
         }
     }
 
@@ -78,7 +78,7 @@ impl Assessor<'_> {
 
     fn take_verdicts(
         &mut self,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         tool: Tool,
         observation: Option<&Observation>,
     ) {
@@ -99,7 +99,7 @@ impl Assessor<'_> {
             let text =
                 format!("{node}: {from} → {to}{}{why}", if why.is_empty() { "" } else { ": " });
             let data = serde_json::json!({"node": node, "from": from, "to": to});
-            self.evidence().note(making, rules::VERDICT, "plane", "verdict", text, data);
+            self.evidence().note(decision, rules::VERDICT, "plane", "verdict", text, data);
         }
     }
 }

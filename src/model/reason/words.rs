@@ -14,8 +14,8 @@ fn clauses(f: &mut fmt::Formatter<'_>, parts: &[String], between: &str) -> fmt::
     f.write_str(&parts.join(between))
 }
 
-fn or<'a>(said: &'a str, default: &'a str) -> &'a str {
-    if said.is_empty() { default } else { said }
+fn or<'a>(message: &'a str, default: &'a str) -> &'a str {
+    if message.is_empty() { default } else { message }
 }
 
 impl fmt::Display for NodeReason {
@@ -65,8 +65,10 @@ impl fmt::Display for NodeReason {
             Self::Data { fault } => fault.fmt(f),
             Self::Empty => f.write_str("no data yet"),
             Self::Stopped { evidence } => f.write_str(&evidence.words()),
-            Self::Hangs { said } if said.is_empty() => f.write_str("the server is not responding"),
-            Self::Hangs { said } => write!(f, "the server is not responding: {said}"),
+            Self::Hangs { said: message } if message.is_empty() => {
+                f.write_str("the server is not responding")
+            }
+            Self::Hangs { said: message } => write!(f, "the server is not responding: {message}"),
             Self::NotLookedAt => f.write_str("not checked yet"),
             Self::Comes { now, before } if before.is_empty() => f.write_str(now),
             Self::Comes { now, before } => write!(f, "{now}; previously: {before}"),
@@ -76,19 +78,23 @@ impl fmt::Display for NodeReason {
                 "the server cannot reload its configuration, so it cannot be detached or pointed \
                  at another upstream: {line}; fix that line, then reload"
             ),
-            Self::HeldUp { held: Held { by, lasts, mend, .. } } => {
-                write!(f, "WAL replay blocked for {lasts} by {by}; hint: {mend}")
+            Self::HeldUp { held: Held { by, lasts, mend: hint, .. } } => {
+                write!(f, "WAL replay blocked for {lasts} by {by}; hint: {hint}")
             }
             Self::WouldRefuse { blocked } => {
                 write!(f, "would reject writes if promoted: {blocked}")
             }
-            Self::Unguarded { said } => {
-                write!(f, "the guard cannot start, so this node could not stay primary: {said}")
+            Self::Unguarded { said: message } => {
+                write!(f, "the guard cannot start, so this node could not stay primary: {message}")
             }
-            Self::FollowsNobody { said } => f.write_str(or(said, "not streaming")),
+            Self::FollowsNobody { said: message } => f.write_str(or(message, "not streaming")),
             Self::NoLease => f.write_str("primary without a confirmed lease"),
-            Self::Lapses { said } | Self::CannotSave { said } => f.write_str(said),
-            Self::TurnsAway { said } => write!(f, "the server rejects new connections: {said}"),
+            Self::Lapses { said: message } | Self::CannotSave { said: message } => {
+                f.write_str(message)
+            }
+            Self::TurnsAway { said: message } => {
+                write!(f, "the server rejects new connections: {message}")
+            }
             Self::Chores { list } => {
                 let list: Vec<String> = list.iter().map(Chore::to_string).collect();
                 clauses(f, &list, "; ")
@@ -185,16 +191,16 @@ impl fmt::Display for Chore {
                 )?;
                 match owed.said.as_str() {
                     "" => f.write_str("; the agent is archiving them"),
-                    said => write!(
+                    message => write!(
                         f,
-                        "; {said}; fix archive_command on this node, or archive and remove them \
+                        "; {message}; fix archive_command on this node, or archive and remove them \
                          manually"
                     ),
                 }
             }
-            Self::NoRebuild { from, said } => write!(
+            Self::NoRebuild { from, said: message } => write!(
                 f,
-                "a rewind or clone from {from} would fail: {said}; allow that user to connect to \
+                "a rewind or clone from {from} would fail: {message}; allow that user to connect to \
                  that database in its pg_hba.conf"
             ),
             Self::Forks { bytes } => write!(
@@ -248,12 +254,16 @@ impl fmt::Display for StateReason {
                 write!(f, "{node} is unreachable: unknown whether it accepts writes")
             }
             Self::Failed { node, lease } => write!(f, "{node} failed: {lease}"),
-            Self::NoLease { node, writes, said } => {
+            Self::NoLease { node, writes, said: message } => {
                 write!(f, "{node} has no confirmed lease: {writes}")?;
-                if said.is_empty() { Ok(()) } else { write!(f, "; its agent reports: {said}") }
+                if message.is_empty() {
+                    Ok(())
+                } else {
+                    write!(f, "; its agent reports: {message}")
+                }
             }
-            Self::LetsNobodyIn { node, said } => {
-                write!(f, "{node} is primary, but its server rejects all connections: {said}")
+            Self::LetsNobodyIn { node, said: message } => {
+                write!(f, "{node} is primary, but its server rejects all connections: {message}")
             }
             Self::NotPromoted { node } => {
                 write!(f, "{node} was elected primary, but its server is not promoted yet")
@@ -268,7 +278,7 @@ impl fmt::Display for StateReason {
                 if let Some((node, does)) = coming {
                     write!(f, "; {node} is {does}")?;
                 }
-                unaccounted.as_ref().map_or(Ok(()), |doubt| write!(f, "; {doubt}"))
+                unaccounted.as_ref().map_or(Ok(()), |warning| write!(f, "; {warning}"))
             }
             Self::FewerConfirm { needed, wanted, node } => write!(
                 f,
@@ -285,11 +295,11 @@ impl fmt::Display for StateReason {
             Self::Misplaced { node, found, allowed } => {
                 write!(f, "primary {node} violates data residency: {found} (allowed: {allowed})")
             }
-            Self::CannotSave { node, said } => write!(f, "{node}: {said}"),
+            Self::CannotSave { node, said: message } => write!(f, "{node}: {message}"),
             Self::ShortOfRoom { node, found, wanted } => {
                 write!(f, "{node} is low on disk space: {found} (needs {wanted})")
             }
-            Self::Unaccounted(doubt) => doubt.fmt(f),
+            Self::Unaccounted(warning) => warning.fmt(f),
             Self::Unwell { list } => {
                 let list: Vec<String> = list.iter().map(Amiss::to_string).collect();
                 clauses(f, &list, ", ")
@@ -381,8 +391,8 @@ impl fmt::Display for Amiss {
             Self::Load { carried, wanted } => {
                 write!(f, "{carried} of {wanted} load units are served")
             }
-            Self::FewHeard { heard, agents } => {
-                write!(f, "{heard} of {agents} agents reachable: shares cannot change")
+            Self::FewHeard { heard: reported, agents } => {
+                write!(f, "{reported} of {agents} agents reachable: shares cannot change")
             }
             Self::SharesApart => f.write_str("agents disagree on the shares"),
             Self::NotAsDeclared { epoch } => {

@@ -33,7 +33,7 @@ impl Choices<'_> {
 }
 
 pub(crate) trait Sample {
-    fn sample(turn: &mut Choices<'_>) -> Self;
+    fn sample(choices: &mut Choices<'_>) -> Self;
 }
 
 /// Every variant, with and without its optional fields. All nodes are called `name`.

@@ -113,14 +113,14 @@ pub(super) async fn simulate(
         request.cluster.as_ref(),
         request.policy.as_ref(),
     )?;
-    let turn = Arc::clone(&caller.api.simulating).try_acquire_owned();
-    let turn = turn.map_err(|_| ApiError::too_many("another simulation is running"))?;
+    let permit = Arc::clone(&caller.api.simulating).try_acquire_owned();
+    let permit = permit.map_err(|_| ApiError::too_many("another simulation is running"))?;
     let (name, seed) =
         (request.scenario.unwrap_or_else(|| "primary_failure".into()), request.seed.unwrap_or(1));
     let (id, began) =
         (format!("sim-{}", digest_of(&(&stage, &name, seed)).short()), Instant::now());
     // The turn lasts as long as the work, even if the caller hangs up.
-    let played = tokio::task::spawn_blocking(move || (play(&stage, &name, seed), drop(turn)).0);
+    let played = tokio::task::spawn_blocking(move || (play(&stage, &name, seed), drop(permit)).0);
     let outcome = played.await.map_err(|_| ApiError::unexpected())??;
     let violations = outcome.violations.iter().map(|v| format!("{}: {}", v.law, v.seen));
     let problems: Vec<String> = violations.chain(outcome.unmet).collect();

@@ -30,9 +30,9 @@ pub(in crate::plane) async fn refresh_certificates(credentials: Credentials) {
 /// Tells the main loop whenever the reported validity of the certificates changes.
 pub(super) async fn watch_certificates(credentials: Credentials, requests: mpsc::Sender<Request>) {
     let mut told = vec![];
-    let mut look = every(CERTIFICATES_INTERVAL);
+    let mut interval = every(CERTIFICATES_INTERVAL);
     loop {
-        look.tick().await;
+        interval.tick().await;
         let found = credentials.certificates(os::wall());
         if found == told {
             continue;
@@ -52,9 +52,9 @@ pub(super) async fn watch_disk_space(
     requests: mpsc::Sender<Request>,
 ) {
     let mut told = None;
-    let mut look = every(DISK_SPACE_INTERVAL);
+    let mut interval = every(DISK_SPACE_INTERVAL);
     loop {
-        look.tick().await;
+        interval.tick().await;
         let asked = state_dir.clone();
         let Ok((free, total)) = tokio::task::spawn_blocking(move || os::disk(&asked)).await else {
             return;

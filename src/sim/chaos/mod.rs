@@ -328,7 +328,7 @@ fn play(
             matches!(f, Fault::ReplaceData(..) | Fault::MoveData(_) | Fault::PromoteByHand(_))
         });
     // After a manual start, the last primary's WAL may contain foreign writes and proves nothing.
-    let by_hand = meddling.iter().any(|(_, f)| matches!(f, Fault::StartByHand(_)));
+    let manually = meddling.iter().any(|(_, f)| matches!(f, Fault::StartByHand(_)));
     events.extend(meddling);
     events.extend(missettings);
     events.extend(numbers);
@@ -387,7 +387,7 @@ fn play(
         && !half_way;
     // With a broken node or manually written WAL, zero loss may be unprovable. An operator's
     // decision must then restore writes.
-    if !writable && owed && (broken.is_some() || by_hand || falls_back) {
+    if !writable && owed && (broken.is_some() || manually || falls_back) {
         world.walked.decisions += 1;
         writable = world.operator_recovers(RECOVERY_MAX);
     }
@@ -572,14 +572,14 @@ impl World {
         let mut text = String::new();
         for host in &self.hosts {
             let agent = host.agent.as_ref();
-            let tenure = agent.map_or("no agent".to_owned(), |a| {
+            let lease_state = agent.map_or("no agent".to_owned(), |a| {
                 let words = format!("{:?}", a.machine.tenure());
                 words.split([' ', '{']).next().unwrap_or_default().to_owned()
             });
             let db = &host.db;
             let _ = write!(
                 text,
-                "{}: voted {} for {}, {tenure}, {}{}{}{} db {} {}; ",
+                "{}: voted {} for {}, {lease_state}, {}{}{}{} db {} {}; ",
                 host.node.node_id,
                 host.record.epoch,
                 host.record.holder.as_ref().map_or("-", |h| h.node.as_str()),

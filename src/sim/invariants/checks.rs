@@ -78,7 +78,7 @@ pub(crate) fn doubt(
 
 impl World {
     /// Checks an acknowledgement at the moment it is given, and reports it to the oracle.
-    pub(crate) fn acknowledge(&mut self, host: usize, commit: Waiting, said: Reported) {
+    pub(crate) fn acknowledge(&mut self, host: usize, commit: Waiting, message: Reported) {
         let name = self.name(host);
         self.note_unfenceable(host);
         self.hosts[host].acked_at = self.now;
@@ -120,8 +120,8 @@ impl World {
             timeline,
             end: commit.end,
             write: commit.write,
-            waited: said.waited,
-            named: said.named,
+            waited: message.waited,
+            named: message.named,
             kept: self.is_kept(timeline, commit),
             loose,
         };
@@ -227,9 +227,9 @@ impl World {
         let mut wrong = vec![];
         for node in view.nodes.iter().filter(|n| n.verdict == Verdict::Healthy) {
             let Some(host) = self.index(&node.node) else { continue };
-            let heard = self.hosts[host].reported_at;
-            if self.now.since(heard) > FRESH {
-                let age = self.now.since(heard);
+            let reported = self.hosts[host].reported_at;
+            if self.now.since(reported) > FRESH {
+                let age = self.now.since(reported);
                 wrong.push(format!("{} is shown healthy; its last report is {age} old", node.node));
             }
         }
@@ -300,13 +300,13 @@ impl World {
         let mut writers = self.hosts.iter().filter(|h| h.up && h.db.running && h.db.primary);
         let writer = writers.next().filter(|_| writers.next().is_none())?;
         let node = view.nodes.iter().find(|n| n.node == writer.node.node_id)?;
-        let heard = node.heartbeat_age.is_some_and(|age| age <= SCREENS + SCREENS);
+        let reported = node.heartbeat_age.is_some_and(|age| age <= SCREENS + SCREENS);
         // CRITICAL is correct in two cases: the primary has no confirmed lease and acknowledges
         // only until the last one expires, or it has a durability warning.
         let holding = node.report.as_ref().and_then(|r| r.holding.as_ref())?;
-        let doubt = holding.doubt.why != holding.doubt.inherited;
+        let warning = holding.doubt.why != holding.doubt.inherited;
         let acks = self.now.since(writer.acked_at) <= SCREENS && !writer.db.is_manual;
-        (heard && acks && !doubt && view.state == ClusterState::Critical).then_some(&node.node)
+        (reported && acks && !warning && view.state == ClusterState::Critical).then_some(&node.node)
     }
 
     /// A write that was acknowledged a while ago and exists only on this primary.

@@ -84,9 +84,9 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    pub(crate) fn broken(&mut self, at: Timestamp, law: &'static str, seen: String) {
+    pub(crate) fn broken(&mut self, at: Timestamp, invariant: &'static str, seen: String) {
         if !self.forgiven && self.violations.len() < 8 {
-            self.violations.push(Violation { at, law, seen });
+            self.violations.push(Violation { at, law: invariant, seen });
         }
     }
 
@@ -104,8 +104,8 @@ impl Oracle {
                 }
             };
         // A setting was changed manually just before the host paused, so no other node knew.
-        let unheard = ack.named && ack.loose;
-        if late && !told && !unheard {
+        let unreported = ack.named && ack.loose;
+        if late && !told && !unreported {
             let seen = format!(
                 "{} acknowledged write {} on timeline {} after {} was promoted on {}",
                 ack.who, ack.write, ack.timeline, self.newest.who, self.newest.timeline
@@ -133,10 +133,10 @@ impl Oracle {
 
     /// Checks the epoch that a starting voter reads from its store.
     pub(crate) fn remembers(&mut self, now: Timestamp, voter: &Member, epoch: Epoch) {
-        let said = self.spoke.get(voter).copied().unwrap_or(Epoch(0));
-        if epoch < said {
+        let message = self.spoke.get(voter).copied().unwrap_or(Epoch(0));
+        if epoch < message {
             let seen =
-                format!("{} voted in epoch {said} but restarted with epoch {epoch}", voter.node);
+                format!("{} voted in epoch {message} but restarted with epoch {epoch}", voter.node);
             self.broken(now, "epochs only rise", seen);
         }
     }
@@ -174,14 +174,14 @@ impl Oracle {
         self.broken(now, "epochs only rise", seen);
     }
 
-    /// Checks a promotion against the `account` and `fence` declared for it. They are `None` if the
+    /// Checks a promotion against the `assessment` and `fence` declared for it. They are `None` if the
     /// node relied only on its own WAL.
     pub(crate) fn promoted(
         &mut self,
         now: Timestamp,
         who: &str,
         db: &Database,
-        account: Option<&LossAccount>,
+        assessment: Option<&LossAccount>,
         fence: Option<FenceRung>,
     ) {
         // This host was paused after it won, and another node won since. The newer primary answers
@@ -200,17 +200,17 @@ impl Oracle {
             }
         }
         let bytes = missing.len() as u64 * crate::sim::node::database::WRITE_BYTES;
-        let covered = match account {
+        let covered = match assessment {
             Some(LossAccount::Unknown { .. }) => true,
             Some(LossAccount::AtMost { bytes: most, .. }) => bytes <= *most,
             Some(LossAccount::None { .. }) | None => missing.is_empty(),
         };
         if !covered {
-            let said = account.map_or("own WAL only".to_owned(), LossAccount::short);
+            let message = assessment.map_or("own WAL only".to_owned(), LossAccount::short);
             let first = missing.first().map_or(0, |a| a.write);
             let seen = format!(
                 "{who} was promoted without {} acknowledged writes (first {first}); data-loss \
-                 assessment: {said}",
+                 assessment: {message}",
                 missing.len()
             );
             self.broken(now, "no acknowledged write is lost that the account did not name", seen);

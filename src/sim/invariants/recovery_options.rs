@@ -56,23 +56,24 @@ impl World {
             self.planes[plane].waits_since = None;
             return;
         }
-        let ways = view.phase.ways_out.clone();
+        let options = view.phase.ways_out.clone();
         self.walked.states += 1;
         let mut wrong = vec![];
-        let only_waits = ways.iter().all(|w| w.act == Act::Wait);
+        let only_waits = options.iter().all(|w| w.act == Act::Wait);
         let since = here.waits_since.filter(|_| only_waits && !runs);
         let waits_since = (only_waits && !runs).then(|| since.unwrap_or(self.now));
-        if ways.is_empty() || since.is_some_and(|since| self.now.since(since) > PASSES) {
-            let what = if ways.is_empty() { "no recovery option" } else { "only waiting" };
-            let named: Vec<String> = ways.iter().map(|w| words(w).to_string()).collect();
+        if options.is_empty() || since.is_some_and(|since| self.now.since(since) > PASSES) {
+            let what = if options.is_empty() { "no recovery option" } else { "only waiting" };
+            let named: Vec<String> = options.iter().map(|w| words(w).to_string()).collect();
             let named = named.join("; ");
             wrong.push(format!("{what}: {}: {}: {named}", view.phase.phase.word(), view.why));
         }
-        for way in &ways {
+        for option in &options {
             self.walked.ways += 1;
-            self.walked.orders += u64::from(way.act.command().is_some());
-            if let Err(why) = tries(&judged, way, wall) {
-                wrong.push(format!("recovery option \"{}\" does not work: {why}", sentence(way)));
+            self.walked.orders += u64::from(option.act.command().is_some());
+            if let Err(why) = tries(&judged, option, wall) {
+                wrong
+                    .push(format!("recovery option \"{}\" does not work: {why}", sentence(option)));
             }
         }
         self.planes[plane].waits_since = waits_since;
@@ -92,11 +93,11 @@ impl World {
                 Act::Propose(_) | Act::Execute { .. } | Act::Acknowledge | Act::Readmit { .. }
             )
         };
-        let ways: Vec<&WayOut> = view.phase.ways_out.iter().filter(takes).collect();
-        let way = (*ways.get(before % ways.len().max(1))?).clone();
-        self.fact(OPERATOR, 0, format!("takes a recovery option: {}", sentence(&way)));
-        let named = words(&way).to_string();
-        match way.act {
+        let options: Vec<&WayOut> = view.phase.ways_out.iter().filter(takes).collect();
+        let option = (*options.get(before % options.len().max(1))?).clone();
+        self.fact(OPERATOR, 0, format!("takes a recovery option: {}", sentence(&option)));
+        let named = words(&option).to_string();
+        match option.act {
             Act::Propose(what) => {
                 self.operator_proposes(what);
                 let pending = self.planes[plane].engine()?.snapshot().pending.as_ref()?;
@@ -129,16 +130,16 @@ impl World {
 
 /// Whether the cluster is healthy and idle, with no pending plan.
 fn is_steady(view: &ClusterView) -> bool {
-    let calm = matches!(
+    let steady = matches!(
         view.phase.phase,
         Phase::Steady | Phase::Stabilising | Phase::Aborted | Phase::RolledBack
     );
-    view.state == ClusterState::Healthy && calm && view.plan.is_none()
+    view.state == ClusterState::Healthy && steady && view.plan.is_none()
 }
 
 /// Checks that the plane would accept this option's request now, and execute its plan.
-fn tries(engine: &Engine, way: &WayOut, wall: WallTime) -> Result<(), String> {
-    let Act::Propose(what) = &way.act else { return engine.would_take(way) };
+fn tries(engine: &Engine, option: &WayOut, wall: WallTime) -> Result<(), String> {
+    let Act::Propose(what) = &option.act else { return engine.would_take(option) };
     let mut copy = engine.clone();
     let order = PersonOrder::Propose(what.clone());
     // Do not advance time: a later state has its own recovery options.

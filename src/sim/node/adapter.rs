@@ -358,15 +358,15 @@ impl World {
     /// WAL that the source has flushed.
     fn rebuild(&mut self, host: usize, source: usize) {
         let from = self.hosts[source].db.clone();
-        let (stray, known) = (self.hosts[host].stray, self.is_known_log(host));
+        let (rogue, known) = (self.hosts[host].stray, self.is_known_log(host));
         let db = &mut self.hosts[host].db;
         // A rogue primary is cloned, because its timeline number may collide with a real one.
-        let shares = db.has_data && !stray && known;
-        let fork = db.divergence_from(&from.history).filter(|_| shares).unwrap_or(Lsn(0));
-        db.cut_log(fork);
+        let shares = db.has_data && !rogue && known;
+        let divergence = db.divergence_from(&from.history).filter(|_| shares).unwrap_or(Lsn(0));
+        db.cut_log(divergence);
         let keep = from.log.partition_point(|e| e.end <= db.end);
         // WAL before the divergence point is identical; a clone copies everything.
-        if fork == Lsn(0)
+        if divergence == Lsn(0)
             || db.log.last().map(|e| e.end) != from.log.get(keep.wrapping_sub(1)).map(|e| e.end)
         {
             db.log.clone_from(&from.log);
@@ -443,16 +443,16 @@ impl World {
             .as_ref()
             .and_then(|a| a.machine.armed())
             .filter(|a| a.epoch.is_some_and(|e| e.0 == u64::from(timeline)));
-        let (account, fence) = armed.map_or((None, None), |a| (a.loss, a.fence));
+        let (assessment, fence) = armed.map_or((None, None), |a| (a.loss, a.fence));
         // A former primary that resumes after an override has an unknown loss, which two operators
         // have accepted.
         let overridden = self.hosts[host].record.unknown_accepted;
-        let account = account.or_else(|| {
+        let assessment = assessment.or_else(|| {
             overridden
                 .then(|| LossAccount::Unknown { why: "voters were removed by override".into() })
         });
         let db = self.hosts[host].db.clone();
-        self.oracle.promoted(self.now, name.as_str(), &db, account.as_ref(), fence);
+        self.oracle.promoted(self.now, name.as_str(), &db, assessment.as_ref(), fence);
         self.check_fenced(host, fence);
         self.clients_ask_again(host);
         self.fact(name, 0, format!("accepts writes on timeline {timeline}"));
@@ -493,7 +493,7 @@ impl World {
             return true;
         };
         here.agent.as_ref().is_some_and(|agent| agent.rebuilt_over == Some(had))
-            || here.db.print(had.at.lsn).is_some_and(|print| print.hash == had.hash)
+            || here.db.print(had.at.lsn).is_some_and(|fingerprint| fingerprint.hash == had.hash)
     }
 
     /// Compares a standby's WAL with the recorded fingerprint, once per server start.
@@ -506,7 +506,7 @@ impl World {
             return;
         }
         here.compared = db.starts;
-        let differs = db.print(had.at.lsn).is_some_and(|print| print.hash != had.hash);
+        let differs = db.print(had.at.lsn).is_some_and(|fingerprint| fingerprint.hash != had.hash);
         let differs = differs || here.unknown_log;
         here.stray |= differs && !here.durable_record.data.pardoned;
     }
@@ -562,8 +562,8 @@ impl World {
             });
         }
         let name = self.name(host);
-        let said = if strange { what } else { "found writable without a lease: stopped" };
-        self.fact(name, 0, said);
+        let message = if strange { what } else { "found writable without a lease: stopped" };
+        self.fact(name, 0, message);
         if matches!(self.hosts[host].agent.as_ref().map(|a| &a.goal.1), Some(Goal::Standby { .. }))
         {
             self.next_step(host, Task::Begin, Span::millis(200));

@@ -68,7 +68,7 @@ impl World {
         let guarded = taken_up.is_some();
         here.manual_change_at =
             here.manual_change_at.max(if here.db.is_manual { self.now } else { Timestamp(0) });
-        let (machine, turn) = Machine::start(
+        let (machine, output) = Machine::start(
             now,
             setup,
             record,
@@ -117,7 +117,7 @@ impl World {
         self.after(beat, Event::Beat { host, born });
         let look = self.random.span(Span::millis(1), HEALTH_CHECK_INTERVAL);
         self.after(look, Event::Look { host, born });
-        self.perform(host, turn);
+        self.perform(host, output);
         self.sync_saved_state(host);
         self.agent_done(host);
     }
@@ -141,8 +141,8 @@ impl World {
             self.schedule_wake(host);
             return;
         }
-        let turn = agent.machine.wakeup(now);
-        self.perform(host, turn);
+        let output = agent.machine.wakeup(now);
+        self.perform(host, output);
         self.agent_done(host);
     }
 
@@ -266,8 +266,8 @@ impl World {
             agent.trouble = "the database does not respond".into();
         }
         let resource = agent.resource.clone();
-        let turn = agent.machine.observed(now, resource);
-        self.perform(host, turn);
+        let output = agent.machine.observed(now, resource);
+        self.perform(host, output);
     }
 
     pub(super) fn agent_asked(
@@ -304,13 +304,13 @@ impl World {
         if votes && !agent.is_saved() {
             return;
         }
-        let (turn, mut reply) = agent.machine.message(now, message.clone(), approved);
+        let (output, mut reply) = agent.machine.message(now, message.clone(), approved);
         if let PeerReply::Hello(hello) = &mut reply
             && !agent.is_saved()
         {
             hello.rest_on(&here.record);
         }
-        let Some(took) = self.perform(to, turn) else { return };
+        let Some(took) = self.perform(to, output) else { return };
         let (PeerReply::Ack(Ack { epoch, .. }) | PeerReply::Grant(Grant { epoch, .. })) = &reply
         else {
             return self.reply(to, from, born, reply, took, sent);
@@ -353,8 +353,8 @@ impl World {
             _ => agent.seen[from].and_then(|s| s.2),
         };
         agent.seen[from] = Some((now, world_now.since(sent), runs));
-        let turn = agent.machine.reply(now, &peer, reply);
-        self.perform(to, turn);
+        let output = agent.machine.reply(now, &peer, reply);
+        self.perform(to, output);
         self.agent_done(to);
     }
 
@@ -369,8 +369,8 @@ impl World {
         let now = here.clock(self.now);
         here.asked.clone_from(&command.id);
         let Some(agent) = &mut here.agent else { return };
-        let (turn, outcome) = agent.machine.order(now, command.order, authority);
-        let Some(took) = self.perform(to, turn) else { return };
+        let (output, outcome) = agent.machine.order(now, command.order, authority);
+        let Some(took) = self.perform(to, output) else { return };
         let place = self.plane_place(plane);
         if let Some(at) = self.net.stream(self.now, &mut self.random, to, place, Carries::Calls) {
             let reply = CommandReply { id: command.id, outcome };
@@ -382,16 +382,16 @@ impl World {
     /// Saves the record, then performs the effects, and returns the time taken. While the record is
     /// unsaved, only effects that do not depend on it are performed. `None` means that the reply
     /// must not be sent.
-    pub(super) fn perform(&mut self, host: usize, turn: Output) -> Option<Span> {
+    pub(super) fn perform(&mut self, host: usize, output: Output) -> Option<Span> {
         let mut took = INPUT_PROCESSING_TIME;
-        let rests = turn.persist.is_some();
-        if let Some(record) = turn.persist {
+        let rests = output.persist.is_some();
+        if let Some(record) = output.persist {
             if let Some(agent) = &mut self.hosts[host].agent {
                 agent.unsaved = Some(record);
             }
             took = took + self.save(host).ok()?;
         }
-        for effect in turn.effects {
+        for effect in output.effects {
             self.act(host, effect, took);
         }
         let agent = self.hosts[host].agent.as_mut()?;
@@ -456,8 +456,8 @@ impl World {
         let Some(agent) = &mut self.hosts[host].agent else { return };
         let saves = agent.is_saved();
         if saves != agent.machine.saves() {
-            let turn = agent.machine.saved(now, saves);
-            self.perform(host, turn);
+            let output = agent.machine.saved(now, saves);
+            self.perform(host, output);
         }
         self.hand_over_goal(host);
     }
@@ -467,8 +467,8 @@ impl World {
         let now = self.hosts[host].clock(self.now);
         let Some(agent) = &mut self.hosts[host].agent else { return };
         if agent.unconfirmed != agent.machine.unguarded() {
-            let turn = agent.machine.guarded(now, agent.unconfirmed);
-            self.perform(host, turn);
+            let output = agent.machine.guarded(now, agent.unconfirmed);
+            self.perform(host, output);
         }
     }
 
@@ -546,9 +546,9 @@ impl World {
                 && running,
             ..Found::default()
         };
-        let (machine, turn) = Machine::start(now, setup, record, &found);
+        let (machine, output) = Machine::start(now, setup, record, &found);
         agent.machine = machine;
-        for effect in turn.effects {
+        for effect in output.effects {
             self.act(host, effect, INPUT_PROCESSING_TIME);
         }
     }

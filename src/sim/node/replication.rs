@@ -158,9 +158,9 @@ impl World {
             return;
         }
         let done = db.confirmed();
-        let said = self.ack_durability(host);
+        let message = self.ack_durability(host);
         for commit in done {
-            self.acknowledge(host, commit, said);
+            self.acknowledge(host, commit, message);
             self.tell_client(host, commit.write, true);
         }
     }
@@ -288,7 +288,7 @@ impl World {
         let now = self.now;
         let Some(agent) = &mut self.hosts[host].agent else { return };
         agent.health_checks += 1;
-        let says = agent.health_checks.is_multiple_of(CHECKS_PER_KEEPALIVE);
+        let reports = agent.health_checks.is_multiple_of(CHECKS_PER_KEEPALIVE);
         let db = &mut self.hosts[host].db;
         if !db.running || db.hung {
             return;
@@ -298,7 +298,7 @@ impl World {
         if db.receiver.as_ref().is_some_and(silent) {
             self.stream_ended(host, Span::millis(5));
         }
-        if says {
+        if reports {
             let standbys: Vec<(usize, Sender)> =
                 self.hosts[host].db.senders.iter().map(|(i, s)| (*i, *s)).collect();
             for (standby, sender) in standbys {

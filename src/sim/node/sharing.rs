@@ -256,14 +256,14 @@ impl World {
             let reached =
                 self.net.passes(place, host) && self.net.passes(host, place) && here.answers();
             let works = reached && here.db.running && !here.db.hung && here.db.primary;
-            let said =
+            let message =
                 here.agent.as_ref().filter(|_| !here.frozen).map(|a| match a.machine.goal() {
                     Goal::Sharing { units, .. } => *units,
                     _ => 0,
                 });
             let router = &mut self.client.router;
             // A working node keeps its previous weight while its agent is down.
-            router.units[host] = if works { said.unwrap_or(router.units[host]) } else { 0 };
+            router.units[host] = if works { message.unwrap_or(router.units[host]) } else { 0 };
         }
         let shares = self
             .hosts

@@ -198,8 +198,8 @@ impl Site {
     /// What the plane's simulation thread does for the pending plan.
     fn simulate(&mut self) {
         let view = self.view();
-        let stand = whatif::stand(&self.0.cluster, &self.0.policy, &view);
-        let result = whatif::rehearse(&stand, view.plan.as_ref().unwrap(), view.made, || {});
+        let warm = whatif::stand(&self.0.cluster, &self.0.policy, &view);
+        let result = whatif::rehearse(&warm, view.plan.as_ref().unwrap(), view.made, || {});
         self.controller().show_simulation(result);
         self.pass(Span::millis(200));
     }

@@ -680,9 +680,9 @@ impl World {
                 db.waiting.iter().copied().filter(|w| w.end <= db.flushed && db.primary).collect();
             db.waiting.retain(|w| w.end > db.flushed);
             db.cancelled += u32::try_from(waiting.len()).unwrap_or(u32::MAX);
-            let said = Reported { waited: false, named: true };
+            let message = Reported { waited: false, named: true };
             for commit in waiting {
-                self.acknowledge(host, commit, said);
+                self.acknowledge(host, commit, message);
                 self.tell_client(host, commit.write, true);
             }
         }

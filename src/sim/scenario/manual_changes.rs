@@ -193,8 +193,9 @@ impl World {
         let here = &self.hosts[host];
         let mark = &here.durable_record.data;
         let at = |lsn| Position { timeline: here.db.history.timeline, lsn };
-        let differs =
-            mark.print.is_some_and(|print| print.at > at(kept) && print.at <= at(here.db.end));
+        let differs = mark.print.is_some_and(|fingerprint| {
+            fingerprint.at > at(kept) && fingerprint.at <= at(here.db.end)
+        });
         if !differs && mark.high.is_none_or(|mark| mark <= at(here.db.end)) {
             self.oracle.excuse(&here.db);
         }

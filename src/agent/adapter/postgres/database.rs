@@ -71,7 +71,7 @@ impl Database for Postgres {
             return Ok(());
         }
         let prepared = self.programs.clone().zip(self.server.clone());
-        let (programs, ours) =
+        let (programs, server) =
             prepared.ok_or(std::io::Error::other("PostgreSQL is not prepared"))?;
         let others = config.cluster.data_nodes().filter(|n| n.node_id != me);
         let setup = super::Setup {
@@ -82,7 +82,7 @@ impl Database for Postgres {
             unsynchronised: config.policy.unsynchronised.clone(),
             default_sync: others.map(|n| n.node_id.clone()).collect(),
             synchronous_standbys: config.cluster.synchronous_standbys,
-            ours,
+            ours: server,
             write_checks: super::WriteChecks::for_lease(config.cluster.lease),
             me,
         };
@@ -119,23 +119,23 @@ fn open_server(
     config: &AgentConfig,
     postgres: &PostgresConfig,
 ) -> Result<ManagedServer, StartError> {
-    let ours = ManagedServer::open(
+    let managed = ManagedServer::open(
         &config.state_dir,
         &postgres.data_dir,
         &postgres.socket_dir,
         postgres.port,
     )
     .map_err(StartError::Other)?;
-    if let Some(server) = ours.server()
-        && ours.moved_away()
-        && !ours.remaining().is_empty()
+    if let Some(server) = managed.server()
+        && managed.moved_away()
+        && !managed.remaining().is_empty()
     {
         tracing::error!(
             pid = server.process.pid,
             "this node's server is running in a directory other than {}: killing it",
             postgres.data_dir.display()
         );
-        let ended = ours.kill(os::now() + Span::secs(10)).map_err(|why| {
+        let ended = managed.kill(os::now() + Span::secs(10)).map_err(|why| {
             StartError::Other(format!(
                 "this node's server (process {}) is running in a directory other than {} and \
                  could not be killed: {why}. Nothing else was changed",
@@ -145,19 +145,19 @@ fn open_server(
         })?;
         tracing::info!("killed the server: {}", ended.looked);
     }
-    Ok(ours)
+    Ok(managed)
 }
 
 /// Kills a writable server whose agent and guard both died, since nothing would stop it when its
 /// lease expires.
-fn kill_unguarded(ours: &ManagedServer, postgres: &PostgresConfig) {
+fn kill_unguarded(managed: &ManagedServer, postgres: &PostgresConfig) {
     let runs = |server: &Server| server.process.still_runs();
-    let Some(server) = ours.server().filter(runs) else { return };
+    let Some(server) = managed.server().filter(runs) else { return };
     if !super::is_in_production(&postgres.data_dir) {
         return;
     }
     let pid = server.process.pid;
-    match ours.kill(os::now() + Span::secs(10)) {
+    match managed.kill(os::now() + Span::secs(10)) {
         Ok(ended) => {
             tracing::warn!(pid, "killed a writable server that had no guard; {}", ended.looked)
         }
@@ -171,7 +171,7 @@ fn kill_unrecorded(postgres: &PostgresConfig) {
     if !super::is_in_production(&postgres.data_dir) {
         return;
     }
-    let folders = os::FolderId::of(&postgres.data_dir).ok().into_iter().collect();
-    let (killed, left) = os::kill_all_in(&folders, None, os::now() + Span::secs(10));
+    let directories = os::FolderId::of(&postgres.data_dir).ok().into_iter().collect();
+    let (killed, left) = os::kill_all_in(&directories, None, os::now() + Span::secs(10));
     tracing::warn!(?left, "the server was writable without a guard: killed {killed} processes");
 }

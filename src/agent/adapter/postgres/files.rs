@@ -88,7 +88,7 @@ pub fn forget_options(data_dir: &Path) -> std::io::Result<()> {
 fn without_agent_options(line: &str) -> Option<String> {
     let (program, arguments) = line.trim_end().split_once(" \"")?;
     let mut arguments = arguments.strip_suffix('"')?.split("\" \"").peekable();
-    let ours = |setting: &str| {
+    let server = |setting: &str| {
         let name = setting.split('=').next().unwrap_or_default();
         // Keep the location of the data directory.
         name != "data_directory"
@@ -96,7 +96,7 @@ fn without_agent_options(line: &str) -> Option<String> {
     };
     let mut plain = program.to_owned();
     while let Some(argument) = arguments.next() {
-        if argument == "-c" && arguments.next_if(|setting| ours(setting)).is_some() {
+        if argument == "-c" && arguments.next_if(|setting| server(setting)).is_some() {
             continue;
         }
         plain.push_str(&format!(" \"{argument}\""));
@@ -388,10 +388,10 @@ const PLACEHOLDER: &str = "# quorate:";
 /// # Errors
 /// If a file cannot be written.
 pub fn place_timelines(data_dir: &Path, current: u32, epoch: u64) -> std::io::Result<()> {
-    let folder = data_dir.join("pg_wal");
+    let directory = data_dir.join("pg_wal");
     let mut placed = false;
     for timeline in u64::from(current) + 1..epoch {
-        let path = folder.join(format!("{timeline:08X}.history"));
+        let path = directory.join(format!("{timeline:08X}.history"));
         if !path.exists() {
             let text = format!("{PLACEHOLDER} nothing was ever written in epoch {timeline}\n");
             std::fs::write(&path, text)?;
@@ -400,7 +400,7 @@ pub fn place_timelines(data_dir: &Path, current: u32, epoch: u64) -> std::io::Re
     }
     // The files hold only comments, so one left empty by a power failure means the same.
     if placed {
-        std::fs::File::open(&folder)?.sync_all()?;
+        std::fs::File::open(&directory)?.sync_all()?;
     }
     Ok(())
 }
@@ -502,8 +502,8 @@ fn is_placeholder(path: &Path) -> bool {
 
 /// The WAL files that are waiting to be archived, in order.
 pub fn unarchived(data_dir: &Path) -> Vec<String> {
-    let folder = data_dir.join("pg_wal/archive_status");
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let directory = data_dir.join("pg_wal/archive_status");
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let names = entries.map(|e| e.file_name().to_string_lossy().into_owned());
     let mut ready: Vec<String> =
         names.filter_map(|n| n.strip_suffix(".ready").map(ToOwned::to_owned)).collect();
@@ -519,32 +519,32 @@ mod tests {
     /// written.
     #[test]
     fn user_configuration_is_written_back_byte_for_byte() {
-        let folder = tempfile::tempdir().unwrap();
-        let auto = folder.path().join(AUTO);
+        let directory = tempfile::tempdir().unwrap();
+        let auto = directory.path().join(AUTO);
         let theirs = b"log_directory = '/var/log/b\xfcro'\n# caf\xc3\xa9 \xe9\n";
         std::fs::write(&auto, theirs).unwrap();
-        write_own(folder.path(), &[("work_mem", Some("7MB"))]).unwrap();
-        assert_eq!(auto_value(folder.path(), "work_mem").as_deref(), Some("7MB"));
-        write_own(folder.path(), &[("work_mem", None)]).unwrap();
+        write_own(directory.path(), &[("work_mem", Some("7MB"))]).unwrap();
+        assert_eq!(auto_value(directory.path(), "work_mem").as_deref(), Some("7MB"));
+        write_own(directory.path(), &[("work_mem", None)]).unwrap();
         assert_eq!(std::fs::read(&auto).unwrap(), theirs);
     }
 
     #[test]
     fn managed_settings_win_and_user_settings_stay_readable() {
-        let folder = tempfile::tempdir().unwrap();
-        let auto = folder.path().join(AUTO);
+        let directory = tempfile::tempdir().unwrap();
+        let auto = directory.path().join(AUTO);
         std::fs::write(&auto, "work_mem = '5MB'\nrestore_command = 'cp ''a'' %p'\n").unwrap();
-        std::fs::write(folder.path().join(INCLUDED), "fsync = on\n").unwrap();
-        assert_eq!(auto_value(folder.path(), "restore_command").unwrap(), "cp 'a' %p");
+        std::fs::write(directory.path().join(INCLUDED), "fsync = on\n").unwrap();
+        assert_eq!(auto_value(directory.path(), "restore_command").unwrap(), "cp 'a' %p");
         let moving = Moving { conninfo: "host=a".into(), ..Moving::default() };
-        write_moving(folder.path(), &moving).unwrap();
-        assert_eq!(auto_value(folder.path(), "primary_conninfo").unwrap(), "host=a");
-        assert_eq!(auto_value(folder.path(), "restore_command").unwrap(), "");
-        uncover_user_values(folder.path()).unwrap();
-        assert_eq!(auto_value(folder.path(), "restore_command"), None);
-        assert_eq!(auto_value(folder.path(), "primary_conninfo").unwrap(), "host=a");
-        assert_eq!(auto_value(folder.path(), "work_mem").unwrap(), "5MB");
-        let included = std::fs::read_to_string(folder.path().join(INCLUDED)).unwrap();
+        write_moving(directory.path(), &moving).unwrap();
+        assert_eq!(auto_value(directory.path(), "primary_conninfo").unwrap(), "host=a");
+        assert_eq!(auto_value(directory.path(), "restore_command").unwrap(), "");
+        uncover_user_values(directory.path()).unwrap();
+        assert_eq!(auto_value(directory.path(), "restore_command"), None);
+        assert_eq!(auto_value(directory.path(), "primary_conninfo").unwrap(), "host=a");
+        assert_eq!(auto_value(directory.path(), "work_mem").unwrap(), "5MB");
+        let included = std::fs::read_to_string(directory.path().join(INCLUDED)).unwrap();
         assert!(included.lines().all(|l| l.starts_with('#')), "{included}");
     }
 
@@ -594,48 +594,51 @@ mod tests {
 
     #[test]
     fn placeholders_fill_the_gap_and_no_more() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join("pg_wal")).unwrap();
-        place_timelines(folder.path(), 2, 5).unwrap();
-        let mut names: Vec<_> = std::fs::read_dir(folder.path().join("pg_wal"))
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("pg_wal")).unwrap();
+        place_timelines(directory.path(), 2, 5).unwrap();
+        let mut names: Vec<_> = std::fs::read_dir(directory.path().join("pg_wal"))
             .unwrap()
             .map(|e| e.unwrap().file_name())
             .collect();
         names.sort();
         assert_eq!(names, ["00000003.history", "00000004.history"]);
         // The promotion never happened: the next start would choose timeline 4 as its target.
-        std::fs::write(folder.path().join("pg_wal/00000003.history"), "2\t0/1000000\tpromoted\n")
+        std::fs::write(
+            directory.path().join("pg_wal/00000003.history"),
+            "2\t0/1000000\tpromoted\n",
+        )
+        .unwrap();
+        remove_loose_placeholders(directory.path()).unwrap();
+        assert!(directory.path().join("pg_wal/00000003.history").exists());
+        assert!(!directory.path().join("pg_wal/00000004.history").exists());
+        std::fs::write(directory.path().join("pg_wal/00000003.history"), "# quorate: nothing\n")
             .unwrap();
-        remove_loose_placeholders(folder.path()).unwrap();
-        assert!(folder.path().join("pg_wal/00000003.history").exists());
-        assert!(!folder.path().join("pg_wal/00000004.history").exists());
-        std::fs::write(folder.path().join("pg_wal/00000003.history"), "# quorate: nothing\n")
-            .unwrap();
-        assert!(history(folder.path(), 3).left.is_empty());
+        assert!(history(directory.path(), 3).left.is_empty());
     }
 
     /// At epoch 100,000, a pending promotion creates one file per unused timeline, and an abandoned
     /// promotion leaves none.
     #[test]
     fn an_unfinished_promotion_leaves_no_file_however_high_its_epoch() {
-        let folder = tempfile::tempdir().unwrap();
-        let wal = folder.path().join("pg_wal");
+        let directory = tempfile::tempdir().unwrap();
+        let wal = directory.path().join("pg_wal");
         std::fs::create_dir(&wal).unwrap();
         let count = || std::fs::read_dir(&wal).unwrap().count();
-        place_timelines(folder.path(), 2, 100_000).unwrap();
+        place_timelines(directory.path(), 2, 100_000).unwrap();
         assert_eq!(count(), 99_997);
         // A second attempt reuses them.
-        place_timelines(folder.path(), 2, 100_001).unwrap();
+        place_timelines(directory.path(), 2, 100_001).unwrap();
         assert_eq!(count(), 99_998);
-        remove_loose_placeholders(folder.path()).unwrap();
+        remove_loose_placeholders(directory.path()).unwrap();
         assert_eq!(count(), 0);
     }
 
     /// A history file fetched by an interrupted rewind must not prevent the standby from starting.
     #[test]
     fn an_abandoned_history_file_is_dropped_if_none_of_its_wal_is_present() {
-        let folder = tempfile::tempdir().unwrap();
-        let wal = folder.path().join("pg_wal");
+        let directory = tempfile::tempdir().unwrap();
+        let wal = directory.path().join("pg_wal");
         std::fs::create_dir(&wal).unwrap();
         for (name, text) in [
             ("00000003.history", "1\t0/100\tx\n2\t0/900\tx\n"),
@@ -648,10 +651,10 @@ mod tests {
         }
         let at = |lsn| Position { timeline: 2, lsn: Lsn(lsn) };
         let here = [at(0x300), at(0x600)];
-        assert_eq!(drop_histories(folder.path(), here).unwrap(), [4]);
+        assert_eq!(drop_histories(directory.path(), here).unwrap(), [4]);
         assert!(wal.join("00000003.history").exists(), "the WAL follows that history");
         assert!(wal.join("00000005.history").exists(), "WAL of that timeline exists");
         assert!(wal.join("00000006.history").exists(), "a placeholder describes no history");
-        assert_eq!(newest_history(folder.path()).map(|h| h.timeline), Some(5));
+        assert_eq!(newest_history(directory.path()).map(|h| h.timeline), Some(5));
     }
 }

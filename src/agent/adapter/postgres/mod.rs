@@ -309,12 +309,12 @@ impl Driver {
                             proving = Some(Proving::begin(&mut self.facts, epoch, asked, write));
                         }
                     }
-                    said = Proving::end(&mut proving) => {
+                    message = Proving::end(&mut proving) => {
                         if let Some(proof) = proving.take() {
-                            if let Err(why) = &said {
+                            if let Err(why) = &message {
                                 self.note(format!("the test write failed: {why}"));
                             }
-                            proof.note(&mut self.facts, said);
+                            proof.note(&mut self.facts, message);
                             self.tell().await;
                         }
                     }
@@ -383,8 +383,8 @@ impl Driver {
 
     async fn tell(&mut self) {
         for what in self.setup.ours.take_ended() {
-            let mend = "to inspect the data, start a copy of it or create standby.signal first";
-            self.note_found(what, mend.into());
+            let hint = "to inspect the data, start a copy of it or create standby.signal first";
+            self.note_found(what, hint.into());
         }
         self.resource.has_data = files::has_data(&self.setup.config.data_dir);
         self.resource.write_ok = self.checks.liveness.write_ok();

@@ -60,8 +60,8 @@ impl UnmanagedServer {
             return Ok((waits.exists() && !begun).then(|| Self::new(state_dir, data_dir, role)));
         };
         let standby = data_dir.join("standby.signal").exists();
-        let founder = role == Role::Primary;
-        if founder == standby {
+        let bootstrap_node = role == Role::Primary;
+        if bootstrap_node == standby {
             let is = if standby { "a standby" } else { "a primary" };
             return Err(format!(
                 "the PostgreSQL server in {} (process {pid}) is {is}, but cluster.yaml says role: \
@@ -125,10 +125,10 @@ impl UnmanagedServer {
         self.state_dir.join(BEGUN).exists()
     }
 
-    /// Whether the server has stopped and the agent may take over. If `is_founded`, the cluster is
+    /// Whether the server has stopped and the agent may take over. If `is_bootstrapped`, the cluster is
     /// bootstrapped, and a standby is stopped cleanly. `without_us` means that the peers report an
     /// existing cluster.
-    pub(crate) fn is_gone(&mut self, is_founded: bool, without_us: bool) -> bool {
+    pub(crate) fn is_gone(&mut self, is_bootstrapped: bool, without_us: bool) -> bool {
         let server = os::postmaster(&self.data_dir);
         if server.is_some() && server != self.server {
             self.server = server;
@@ -140,7 +140,7 @@ impl UnmanagedServer {
             let ended = crate::agent::fencing::guard::evidence(&self.state_dir).exists();
             self.is_begun() || without_us && ended && server.is_none()
         } else {
-            is_founded
+            is_bootstrapped
         };
         if !begun || !self.is_bootstrap_node && self.takes_writes() {
             // If an operator stopped the server meanwhile, the agent does not restart it.
@@ -162,7 +162,7 @@ impl UnmanagedServer {
         }
         // The service's stop action (on Debian, `pg_ctlcluster stop`) would stop the next server.
         let ended = *self.ended.get_or_insert_with(os::now);
-        if self.service.as_ref().is_some_and(|folder| folder.exists())
+        if self.service.as_ref().is_some_and(|directory| directory.exists())
             && os::now().since(ended) < SERVICE_MAX
         {
             return false;

@@ -98,14 +98,14 @@ impl Setup {
     pub fn new(
         agent: &AgentConfig,
         config: &RedisConfig,
-        ours: ManagedServer,
+        server: ManagedServer,
     ) -> Result<Self, String> {
         let peer = |node: &crate::model::topology::Node| {
             let route = agent.routes.get(&node.node_id)?.redis.clone();
             let announced = (node.hostname.clone(), node.redis_port?);
             Some((node.node_id.clone(), Peer { route, announced }))
         };
-        if ours.missing_volume().is_none() {
+        if server.missing_volume().is_none() {
             server::create_data_dir(&config.data_dir)
                 .map_err(|e| format!("cannot create {}: {e}", config.data_dir.display()))?;
         }
@@ -118,7 +118,7 @@ impl Setup {
             marker: format!("quorate:{}", agent.cluster.cluster_id),
             lease: agent.cluster.lease,
             state_dir: agent.state_dir.clone(),
-            managed: ours,
+            managed: server,
         })
     }
 
@@ -139,8 +139,8 @@ pub fn was_managed(config: &RedisConfig) -> bool {
 
 /// Makes this node's server read-only, after its agent and guard both died. It is killed only if it
 /// does not respond, because its data is in memory.
-pub async fn demote_unguarded(config: &RedisConfig, ours: &ManagedServer) {
-    demote_in(config, ours.folders(), ours.server().map(|server| server.process)).await;
+pub async fn demote_unguarded(config: &RedisConfig, managed: &ManagedServer) {
+    demote_in(config, managed.folders(), managed.server().map(|server| server.process)).await;
 }
 
 /// The same for any server in the data directory, when the record is unreadable.
@@ -148,8 +148,8 @@ pub(crate) async fn demote_unrecorded(config: &RedisConfig) {
     demote_in(config, os::FolderId::of(&config.data_dir).ok().into_iter().collect(), None).await;
 }
 
-async fn demote_in(config: &RedisConfig, folders: os::Folders, process: Option<os::Process>) {
-    let is_unrecorded = || was_managed(config) && !os::processes_in(&folders).is_empty();
+async fn demote_in(config: &RedisConfig, directories: os::Folders, process: Option<os::Process>) {
+    let is_unrecorded = || was_managed(config) && !os::processes_in(&directories).is_empty();
     if !process.is_some_and(|process| process.still_runs()) && !is_unrecorded() {
         return;
     }
@@ -162,7 +162,7 @@ async fn demote_in(config: &RedisConfig, folders: os::Folders, process: Option<o
         Ok::<(), String>(())
     };
     if let Err(why) = demote.await {
-        let (killed, left) = os::kill_all_in(&folders, process, os::now() + KILL_MAX);
+        let (killed, left) = os::kill_all_in(&directories, process, os::now() + KILL_MAX);
         tracing::warn!(killed, ?left, "cannot check the role of a Redis that has no guard: {why}");
     }
 }

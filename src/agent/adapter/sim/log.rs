@@ -56,21 +56,21 @@ pub struct Log {
     file: File,
 }
 
-/// Whether `folder` contains a simulated database.
-pub fn has_data(folder: &Path) -> bool {
-    folder.join(STATE).exists()
+/// Whether `directory` contains a simulated database.
+pub fn has_data(directory: &Path) -> bool {
+    directory.join(STATE).exists()
 }
 
 /// Reads the identity and end position of a stopped database; `None` if there is no readable one.
-pub fn at_rest(folder: &Path) -> Option<(Origin, Position)> {
-    let (origin, writes) = read(folder)?;
+pub fn at_rest(directory: &Path) -> Option<(Origin, Position)> {
+    let (origin, writes) = read(directory)?;
     let position = Position { timeline: origin.history.timeline, lsn: end(&writes) };
     Some((origin, position))
 }
 
-fn read(folder: &Path) -> Option<(Origin, Vec<(Lsn, Write)>)> {
-    let state = std::fs::read_to_string(folder.join(STATE)).ok()?;
-    let text = std::fs::read_to_string(folder.join(LOG)).unwrap_or_default();
+fn read(directory: &Path) -> Option<(Origin, Vec<(Lsn, Write)>)> {
+    let state = std::fs::read_to_string(directory.join(STATE)).ok()?;
+    let text = std::fs::read_to_string(directory.join(LOG)).unwrap_or_default();
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
     let writes = whole.lines().map_while(|line| serde_json::from_str(line).ok()).collect();
     Some((serde_json::from_str(&state).ok()?, writes))
@@ -81,18 +81,18 @@ fn end(writes: &[(Lsn, Write)]) -> Lsn {
 }
 
 impl Log {
-    /// Opens the WAL in `folder`, creating an empty one if there is none.
+    /// Opens the WAL in `directory`, creating an empty one if there is none.
     ///
     /// # Errors
     /// If the files cannot be written.
-    pub fn open(folder: &Path) -> std::io::Result<Self> {
+    pub fn open(directory: &Path) -> std::io::Result<Self> {
         let new = || {
             let history = TimelineHistory { timeline: 1, left: vec![] };
             (Origin { system: None, history }, vec![])
         };
-        let (origin, writes) = read(folder).unwrap_or_else(new);
-        let file = OpenOptions::new().create(true).append(true).open(folder.join(LOG))?;
-        let mut log = Self { directory: folder.to_owned(), origin, writes, file };
+        let (origin, writes) = read(directory).unwrap_or_else(new);
+        let file = OpenOptions::new().create(true).append(true).open(directory.join(LOG))?;
+        let mut log = Self { directory: directory.to_owned(), origin, writes, file };
         log.save_origin()?;
         log.rewrite()?;
         Ok(log)
@@ -236,10 +236,10 @@ mod tests {
     }
 
     /// A bootstrapped WAL with three rows, and a copy of it.
-    fn pair(folder: &Path) -> (Log, Log) {
+    fn pair(directory: &Path) -> (Log, Log) {
         let open = |name: &str| {
-            std::fs::create_dir(folder.join(name)).unwrap();
-            Log::open(&folder.join(name)).unwrap()
+            std::fs::create_dir(directory.join(name)).unwrap();
+            Log::open(&directory.join(name)).unwrap()
         };
         let (mut one, mut two) = (open("one"), open("two"));
         one.found(7).unwrap();
@@ -252,8 +252,8 @@ mod tests {
 
     #[test]
     fn copied_and_recovered_wal_match_the_original() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut one, two) = pair(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let (mut one, two) = pair(directory.path());
         assert_eq!(
             (two.position(), two.rows(), two.origin()),
             (at(1, 3), vec![1, 2, 3], one.origin())
@@ -261,18 +261,18 @@ mod tests {
         one.append(Write::Clear).unwrap();
         one.append(Write::Row(9)).unwrap();
         drop(one);
-        let torn = folder.path().join("one").join(LOG);
+        let torn = directory.path().join("one").join(LOG);
         let text = std::fs::read_to_string(&torn).unwrap() + "[16777";
         std::fs::write(&torn, text).unwrap();
-        let again = Log::open(&folder.path().join("one")).unwrap();
+        let again = Log::open(&directory.path().join("one")).unwrap();
         assert_eq!((again.position(), again.rows()), (at(1, 5), vec![9]));
-        assert_eq!(at_rest(&folder.path().join("one")).unwrap().1, at(1, 5));
+        assert_eq!(at_rest(&directory.path().join("one")).unwrap().1, at(1, 5));
     }
 
     #[test]
     fn a_former_primary_discards_wal_that_its_successor_lacks() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut one, mut two) = pair(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let (mut one, mut two) = pair(directory.path());
         one.append(Write::Row(4)).unwrap();
         two.branch(2).unwrap();
         two.append(Write::Row(5)).unwrap();
@@ -286,8 +286,8 @@ mod tests {
 
     #[test]
     fn no_wal_is_taken_from_a_source_that_is_behind_or_foreign() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut one, mut two) = pair(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let (mut one, mut two) = pair(directory.path());
         two.append(Write::Row(4)).unwrap();
         assert!(!two.take(&one.piece(two.position().lsn)).unwrap());
         one.found(8).unwrap();

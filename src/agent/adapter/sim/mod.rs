@@ -166,8 +166,8 @@ impl Driver {
                     let write = prove_on(self.config.port);
                     proving = Some(Proving::begin(&mut self.facts, *epoch, asked, write));
                 },
-                said = Proving::end(&mut proving) => if let Some(proof) = proving.take() {
-                    proof.note(&mut self.facts, said);
+                message = Proving::end(&mut proving) => if let Some(proof) = proving.take() {
+                    proof.note(&mut self.facts, message);
                 },
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }

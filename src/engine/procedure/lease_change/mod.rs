@@ -21,8 +21,8 @@ use crate::model::{NodeId, Span, Timestamp};
 pub(super) struct LeaseChange;
 
 impl Procedure for LeaseChange {
-    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        plan::draft(planner, wish)
+    fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft(planner, request)
     }
 
     fn summary(&self, plan: &Plan) -> String {
@@ -77,13 +77,13 @@ impl Procedure for LeaseChange {
     fn send_commands(
         &self,
         runner: &mut Runner<'_>,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
     ) {
         if kind == StepKind::Pause {
             run.count_attempt(runner.now);
-            return runner.routing().send_pause(making, run);
+            return runner.routing().send_pause(decision, run);
         }
         let plan = Box::new(run.plan.clone());
         let approvals = run.approvals.clone();
@@ -100,7 +100,7 @@ impl Procedure for LeaseChange {
             (StepKind::Verify, _, _) => (run.plan.to.node.clone(), Order::Prove),
             _ => return,
         };
-        runner.send_step_command(making, run, kind, node, order);
+        runner.send_step_command(decision, run, kind, node, order);
     }
 
     fn outcome_of_failure(&self, planner: &Planner<'_>, run: &Run, kind: StepKind) -> Outcome {

@@ -11,8 +11,8 @@ use crate::model::view::Verdict;
 use crate::model::words::{CheckName, Moved, Refusal};
 use crate::model::{Member, NodeId, plan};
 
-pub(super) fn draft(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-    let what = &wish.what;
+pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+    let what = &request.what;
     if let Some(away) =
         what.away.iter().find(|away| planner.evidence().primary().as_ref() != Some(away))
     {
@@ -22,8 +22,8 @@ pub(super) fn draft(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Pla
     if !planner.nodes.contains_key(&from.node) {
         return Err(NoPlan::new(Refusal::HolderUndeclared { node: from.node }));
     }
-    let kind = kind_of(planner, wish, &from)?;
-    let constraints = planner.limits().permitted(wish, &from, kind)?;
+    let kind = kind_of(planner, request, &from)?;
+    let constraints = planner.limits().permitted(request, &from, kind)?;
     let overruled = |c: &Check| {
         what.accept_unknown_loss && planner.ranking().is_waived_by_accepted_loss(c)
             || what.free_replay && c.name == CheckName::Replays
@@ -50,7 +50,7 @@ pub(super) fn draft(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Pla
     let loss = planner.ranking().expected_loss(&from, &member, kind);
     let accept_unknown_loss = what.accept_unknown_loss
         || matches!(kind, PlanKind::Failover | PlanKind::Switchover)
-            && plan::is_policy(wish.requested_by)
+            && plan::is_policy(request.requested_by)
             && planner.evidence().policy_accepts(&loss);
     if !accept_unknown_loss && !loss.within(planner.policy.max_loss_bytes) {
         return Err(NoPlan::new(Refusal::TooMuchLoss {
@@ -86,7 +86,7 @@ pub(super) fn draft(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Pla
         from: Some(from),
         to: member,
         made: planner.wall,
-        requested_by: wish.requested_by.to_owned(),
+        requested_by: request.requested_by.to_owned(),
         reason: what.reason.clone(),
         least_fence: if planner.evidence().database().durable_writes {
             FenceRung::SyncFenced
@@ -115,27 +115,27 @@ pub(super) fn draft(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Pla
 /// The kind of role change that fits the request, given the state of the last primary.
 fn kind_of(
     planner: &Planner<'_>,
-    wish: &PlanRequest<'_>,
+    request: &PlanRequest<'_>,
     from: &Member,
 ) -> Result<PlanKind, NoPlan> {
-    let what = &wish.what;
+    let what = &request.what;
     if what.resume && what.to.as_ref().is_some_and(|to| *to != from.node) {
         return Err(NoPlan::new(Refusal::OnlyFormerHolder { node: from.node.clone() }));
     }
-    let mind = &planner.nodes[&from.node];
+    let evidence = &planner.nodes[&from.node];
     // An unreachable primary cannot be told to stop.
     let holds = planner.evidence().has_fresh_report(&from.node)
-        && mind.report.as_ref().is_some_and(|r| r.holding.is_some());
+        && evidence.report.as_ref().is_some_and(|r| r.holding.is_some());
     if what.resume || what.to.as_ref() == Some(&from.node) {
         let already = || NoPlan::new(Refusal::AlreadyPrimary { node: from.node.clone() });
         return if holds { Err(already()) } else { Ok(PlanKind::Resume) };
     }
-    match mind.verdict {
+    match evidence.verdict {
         Verdict::Failed => Ok(PlanKind::Failover),
         // The node reports that it is not primary, so an operator need not wait for a verdict.
         _ if !holds
             && planner.evidence().has_fresh_report(&from.node)
-            && (!plan::is_policy(wish.requested_by) || planner.lease_recheck_elapsed()) =>
+            && (!plan::is_policy(request.requested_by) || planner.lease_recheck_elapsed()) =>
         {
             Ok(PlanKind::Failover)
         }

@@ -45,13 +45,13 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
         return StepStatus::Failed(Progress::GaveUp { node: to.clone(), said: armed.why.clone() });
     }
     // A failed candidate will not report any more progress.
-    let mind = &planner.nodes[to];
+    let evidence = &planner.nodes[to];
     // A former primary that resumes keeps the verdict failed until it has won.
     let resumes = run.plan.kind == PlanKind::Resume && planner.evidence().has_fresh_report(to);
-    if mind.verdict == Verdict::Failed && mind.report.is_some() && !resumes {
+    if evidence.verdict == Verdict::Failed && evidence.report.is_some() && !resumes {
         return StepStatus::Failed(Progress::Failed {
             node: to.clone(),
-            why: mind.why.to_string(),
+            why: evidence.why.to_string(),
         });
     }
     match kind {
@@ -146,15 +146,15 @@ fn checkpoint_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
     let Some(from) = run.plan.demoted() else {
         return StepStatus::Done(Progress::NotNeeded);
     };
-    let mind = &planner.nodes[from];
-    if mind.verdict == Verdict::Failed {
+    let evidence = &planner.nodes[from];
+    if evidence.verdict == Verdict::Failed {
         return StepStatus::Failed(Progress::FailedBefore {
             node: from.clone(),
-            why: mind.why.to_string(),
+            why: evidence.why.to_string(),
         });
     }
     let asked = step_id(run, StepKind::Checkpoint);
-    let checkpoint = mind.report.as_ref().and_then(|r| r.resource.checkpoint.as_ref());
+    let checkpoint = evidence.report.as_ref().and_then(|r| r.resource.checkpoint.as_ref());
     let checkpoint = checkpoint.filter(|c| c.asked == asked);
     // The standbys have tested their connection to the target again by now.
     let to = &run.plan.to.node;
@@ -178,9 +178,9 @@ fn checkpoint_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
         }
         Some(_) => StepStatus::Running(Progress::WritesPages),
         None if planner.now.since(run.step_since) >= CHECKPOINT_START_MAX => {
-            let trouble = mind.report.as_ref().map(|r| r.resource.trouble.clone());
-            let said = trouble.filter(|trouble| !trouble.is_empty());
-            StepStatus::Failed(Progress::CheckpointNotStarted { node: from.clone(), said })
+            let trouble = evidence.report.as_ref().map(|r| r.resource.trouble.clone());
+            let message = trouble.filter(|trouble| !trouble.is_empty());
+            StepStatus::Failed(Progress::CheckpointNotStarted { node: from.clone(), said: message })
         }
         None => StepStatus::Running(Progress::WaitsForAgent),
     }

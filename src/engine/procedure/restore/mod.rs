@@ -20,8 +20,8 @@ pub(in crate::engine) use progress::cancel_restores;
 pub(super) struct PointInTimeRestore;
 
 impl Procedure for PointInTimeRestore {
-    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        plan::draft_restore(planner, wish).map_err(|why| NoPlan::new(Refusal::Restore { why }))
+    fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft_restore(planner, request).map_err(|why| NoPlan::new(Refusal::Restore { why }))
     }
 
     fn summary(&self, plan: &Plan) -> String {
@@ -71,18 +71,22 @@ impl Procedure for PointInTimeRestore {
     fn send_commands(
         &self,
         runner: &mut Runner<'_>,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
     ) {
         match kind {
             StepKind::Check | StepKind::Recover | StepKind::Fence => {
                 run.count_attempt(runner.now);
-                progress::send_restore_commands(&runner.planner(), making, run, kind);
+                progress::send_restore_commands(&runner.planner(), decision, run, kind);
             }
-            StepKind::Verify => {
-                runner.send_step_command(making, run, kind, run.plan.to.node.clone(), Order::Prove)
-            }
+            StepKind::Verify => runner.send_step_command(
+                decision,
+                run,
+                kind,
+                run.plan.to.node.clone(),
+                Order::Prove,
+            ),
             _ => {}
         }
     }
@@ -129,7 +133,7 @@ impl Procedure for PointInTimeRestore {
     fn finish(
         &self,
         runner: &mut Runner<'_>,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &Run,
         ending: &Ending,
     ) {
@@ -138,7 +142,7 @@ impl Procedure for PointInTimeRestore {
         }
         if ending.verification.is_some() {
             // The newest backups are of the history that was discarded.
-            runner.backup_tasks().start_backup_task(making, "plane", BackupTask::Full, None);
+            runner.backup_tasks().start_backup_task(decision, "plane", BackupTask::Full, None);
         }
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn new_primary<'a>(planner: &Planner<'a>, run: &Run) -> Option<&'a No
 }
 
 pub(super) fn restore_step(planner: &Planner<'_>, run: &Run, kind: StepKind) -> StepStatus {
-    let (to, say) = (&run.plan.to.node, |said: String| Progress::Doing { said });
+    let (to, say) = (&run.plan.to.node, |message: String| Progress::Doing { said: message });
     let stage = |node: &NodeId| restore_stage(planner, node, &run.digest);
     let before =
         |least| Vec::from_iter(planner.nodes.keys().filter(|node| stage(node) < Some(least)));
@@ -106,7 +106,7 @@ pub(super) fn restore_step(planner: &Planner<'_>, run: &Run, kind: StepKind) -> 
 /// that it cannot go on.
 pub(super) fn send_restore_commands(
     planner: &Planner<'_>,
-    making: &mut DecisionBuilder,
+    decision: &mut DecisionBuilder,
     run: &Run,
     kind: StepKind,
 ) {
@@ -125,7 +125,7 @@ pub(super) fn send_restore_commands(
             approvals: run.approvals.clone(),
             step,
         };
-        making.repeat(
+        decision.repeat(
             node.clone(),
             Command { id: format!("{}/{}", step_id(run, kind), run.attempts), order },
         );
@@ -133,7 +133,7 @@ pub(super) fn send_restore_commands(
 }
 
 /// Has the agents discard a restore that was aborted.
-pub(in crate::engine) fn cancel_restores(planner: &Planner<'_>, making: &mut DecisionBuilder) {
+pub(in crate::engine) fn cancel_restores(planner: &Planner<'_>, decision: &mut DecisionBuilder) {
     let aborted = planner.durable.last_run.as_ref().filter(|run| run.body.restore.is_some());
     let Some(run) = aborted.filter(|run| run.outcome == Some(crate::model::view::Outcome::Aborted))
     else {
@@ -149,7 +149,7 @@ pub(in crate::engine) fn cancel_restores(planner: &Planner<'_>, making: &mut Dec
                 planner.durable.epoch,
                 run.plan.short()
             );
-            making.repeat(
+            decision.repeat(
                 node.clone(),
                 Command { id, order: Order::CancelRestore { plan: run.plan.clone() } },
             );

@@ -18,8 +18,8 @@ use crate::model::{Span, Timestamp};
 pub(super) struct SupervisedSwitchover(pub(super) Tool);
 
 impl Procedure for SupervisedSwitchover {
-    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        plan::draft_supervised(planner, wish, self.0)
+    fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft_supervised(planner, request, self.0)
     }
 
     fn summary(&self, plan: &Plan) -> String {
@@ -51,13 +51,13 @@ impl Procedure for SupervisedSwitchover {
         planner.now
     }
 
-    fn start(&self, runner: &mut Runner<'_>, making: &mut DecisionBuilder, run: &Run) {
+    fn start(&self, runner: &mut Runner<'_>, decision: &mut DecisionBuilder, run: &Run) {
         let Self(tool) = *self;
         let Run { plan, digest, .. } = run.clone();
         let text =
             format!("{} is asked to make {} the {}", tool.name(), plan.to.node, tool.leader());
         runner.evidence().note(
-            making,
+            decision,
             rules::COMMANDED,
             "plane",
             "command",
@@ -65,7 +65,7 @@ impl Procedure for SupervisedSwitchover {
             serde_json::json!({"plan": digest}),
         );
         runner.supervision.sent = Some((digest, None));
-        making.effect(Effect::SwitchOver(Box::new(plan)));
+        decision.effect(Effect::SwitchOver(Box::new(plan)));
     }
 
     fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending> {
@@ -92,7 +92,7 @@ impl Procedure for SupervisedSwitchover {
 
     fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
         let Self(tool) = *self;
-        let doing = |said: String| Progress::Doing { said };
+        let doing = |message: String| Progress::Doing { said: message };
         let Some(observation) = planner.observation() else {
             return StepStatus::Running(doing(planner.state_why.to_string()));
         };
@@ -197,7 +197,7 @@ impl Procedure for SupervisedSwitchover {
     fn finish(
         &self,
         runner: &mut Runner<'_>,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &Run,
         ending: &Ending,
     ) {
@@ -209,9 +209,9 @@ impl Procedure for SupervisedSwitchover {
         if let Some(before) =
             run.plan.supervised.as_ref().filter(|p| !has_ended && !p.restore.is_empty())
         {
-            making.effect(Effect::Restore(before.restore.clone()));
+            decision.effect(Effect::Restore(before.restore.clone()));
         }
-        LeaseChange.finish(runner, making, run, ending);
+        LeaseChange.finish(runner, decision, run, ending);
     }
 }
 

@@ -16,10 +16,10 @@ fn unsupported(why: String) -> NoPlan {
 
 pub(super) fn draft_supervised(
     planner: &Planner<'_>,
-    wish: &PlanRequest<'_>,
+    request: &PlanRequest<'_>,
     tool: Tool,
 ) -> Result<Plan, NoPlan> {
-    let (what, name) = (&wish.what, tool.name());
+    let (what, name) = (&request.what, tool.name());
     let observation =
         planner.observation().ok_or_else(|| unsupported(planner.state_why.to_string()))?;
     let serving = observation
@@ -70,7 +70,7 @@ pub(super) fn draft_supervised(
         from: Some(member(from)),
         to: member(&to),
         made: planner.wall,
-        requested_by: wish.requested_by.to_owned(),
+        requested_by: request.requested_by.to_owned(),
         reason: what.reason.clone(),
         least_fence: FenceRung::LeaseExpired,
         max_loss_bytes: planner.policy.max_loss_bytes,

@@ -16,8 +16,8 @@ use crate::model::{NodeId, Span, Timestamp};
 pub(super) struct TrafficShift;
 
 impl Procedure for TrafficShift {
-    fn draft(&self, planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-        plan::draft_shares(planner, wish)
+    fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        plan::draft_shares(planner, request)
     }
 
     fn summary(&self, plan: &Plan) -> String {
@@ -59,8 +59,8 @@ impl Procedure for TrafficShift {
         source.and_then(|source| source.stuck_since.or(source.heard)).unwrap_or(planner.now)
     }
 
-    fn start(&self, runner: &mut Runner<'_>, making: &mut DecisionBuilder, run: &Run) {
-        runner.rollouts().begin_directed(making, &run.plan);
+    fn start(&self, runner: &mut Runner<'_>, decision: &mut DecisionBuilder, run: &Run) {
+        runner.rollouts().begin_directed(decision, &run.plan);
     }
 
     fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending> {
@@ -73,8 +73,9 @@ impl Procedure for TrafficShift {
             ));
         }
         let in_force = planner.durable.shares.as_ref()?;
-        let ours = in_force.epoch <= run.plan.epoch || in_force.plan.as_ref() == Some(&run.digest);
-        (!ours).then(|| {
+        let is_own =
+            in_force.epoch <= run.plan.epoch || in_force.plan.as_ref() == Some(&run.digest);
+        (!is_own).then(|| {
             Ending::new(
                 rules::OVERTAKEN,
                 Outcome::Aborted,
@@ -94,12 +95,12 @@ impl Procedure for TrafficShift {
     fn send_commands(
         &self,
         runner: &mut Runner<'_>,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &mut Run,
         kind: StepKind,
     ) {
         run.count_attempt(runner.now);
-        progress::send_share_commands(runner, making, run, kind);
+        progress::send_share_commands(runner, decision, run, kind);
     }
 
     fn outcome_of_failure(&self, _: &Planner<'_>, _: &Run, kind: StepKind) -> Outcome {
@@ -142,13 +143,13 @@ impl Procedure for TrafficShift {
     fn finish(
         &self,
         runner: &mut Runner<'_>,
-        making: &mut DecisionBuilder,
+        decision: &mut DecisionBuilder,
         run: &Run,
         ending: &Ending,
     ) {
         let (plan, is_promoted) = (&run.plan, ending.outcome.is_promoted());
         if plan.directed {
-            return runner.rollouts().end_directed(making, run, ending.outcome);
+            return runner.rollouts().end_directed(decision, run, ending.outcome);
         }
         match plan.kind {
             // The policy does not return to a node that an operator switched over from.

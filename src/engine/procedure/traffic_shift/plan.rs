@@ -16,8 +16,11 @@ use crate::model::{Member, NodeId, Span};
 ///
 /// # Errors
 /// The failed check with its hint, and the rule to record it under.
-pub(super) fn draft_shares(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-    let what = &wish.what;
+pub(super) fn draft_shares(
+    planner: &Planner<'_>,
+    request: &PlanRequest<'_>,
+) -> Result<Plan, NoPlan> {
+    let what = &request.what;
     if what.resume {
         return Err(NoPlan::new(Refusal::NoSingleRole));
     }
@@ -29,7 +32,7 @@ pub(super) fn draft_shares(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Res
     if let Some(stranger) = what.away.iter().find(|n| !planner.evidence().is_data(n)) {
         return Err(NoPlan::new(Refusal::CannotShare { node: stranger.clone() }));
     }
-    let directed = match wish.directed {
+    let directed = match request.directed {
         true => Some(
             planner
                 .sharing()
@@ -57,19 +60,19 @@ pub(super) fn draft_shares(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Res
         }
         None => subject,
     };
-    let mind = &planner.nodes[&away];
-    let kind = match mind.verdict {
+    let evidence = &planner.nodes[&away];
+    let kind = match evidence.verdict {
         _ if what.failback => PlanKind::Failback,
         Verdict::Failed => PlanKind::Failover,
         _ => PlanKind::Switchover,
     };
     // The incarnation of a node that never reported to this plane is unknown.
-    let from = mind
+    let from = evidence
         .report
         .as_ref()
         .map_or_else(|| Member::new(away.clone(), "unknown"), |r| r.member.clone());
-    let constraints = planner.limits().permitted(wish, &from, kind)?;
-    let table = planner.ranking().candidates(if what.failback || wish.directed {
+    let constraints = planner.limits().permitted(request, &from, kind)?;
+    let table = planner.ranking().candidates(if what.failback || request.directed {
         None
     } else {
         Some(&away)
@@ -85,7 +88,7 @@ pub(super) fn draft_shares(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Res
             },
             |n| planner.sharing().declared(n),
         ),
-        _ if wish.settle => planner.without(&[]),
+        _ if request.settle => planner.without(&[]),
         [] => planner.without(std::slice::from_ref(&away)),
         several => planner.without(several),
     });
@@ -97,7 +100,7 @@ pub(super) fn draft_shares(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Res
         capacity: units_of(n),
     };
     let shares: Vec<ShareChange> = planner.cluster.data_nodes().map(change).collect();
-    if shares.iter().all(|s| s.before == s.after) && !wish.settle {
+    if shares.iter().all(|s| s.before == s.after) && !request.settle {
         return Err(NoPlan::new(Refusal::SameShares { shares }));
     }
     if let Some(back) = shares
@@ -122,7 +125,7 @@ pub(super) fn draft_shares(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Res
         .filter_map(|s| planner.cluster.node(&s.node));
     let transfers = transfers.flat_map(|n| planner.limits().residency(n).1).collect();
     let mut plan = Plan {
-        directed: wish.directed,
+        directed: request.directed,
         restore: None,
         rollout: what.rollout.clone(),
         redis_loss: None,
@@ -140,7 +143,7 @@ pub(super) fn draft_shares(planner: &Planner<'_>, wish: &PlanRequest<'_>) -> Res
         from: Some(from),
         to,
         made: planner.wall,
-        requested_by: wish.requested_by.to_owned(),
+        requested_by: request.requested_by.to_owned(),
         reason: what.reason.clone(),
         least_fence: FenceRung::LeaseExpired,
         loss,
@@ -183,14 +186,14 @@ fn share_loss(
     if kind.is_planned() && shares.iter().all(|s| s.before == 0 || s.after > 0) {
         return Basis::AllGoOn.proves(vec![], &[Excluded::Conflicts]);
     }
-    let (node, mind) = (from.node.clone(), &planner.nodes[&from.node]);
+    let (node, evidence) = (from.node.clone(), &planner.nodes[&from.node]);
     if kind.is_planned() {
         let by = vec![node.clone()];
         return Basis::ServesUntilCopied { node }.proves(by, &[Excluded::Conflicts]);
     }
-    let copies = mind.report.iter().flat_map(|r| &r.resource.standbys);
+    let copies = evidence.report.iter().flat_map(|r| &r.resource.standbys);
     let behind = copies.map(|s| s.lag_bytes).min();
-    Basis::NotCopied { node, last: behind.zip(mind.age(planner.now)) }.unknown()
+    Basis::NotCopied { node, last: behind.zip(evidence.age(planner.now)) }.unknown()
 }
 
 fn conflicts(planner: &Planner<'_>, kind: PlanKind, from: &NodeId) -> Conflicts {

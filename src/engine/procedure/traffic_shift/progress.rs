@@ -34,14 +34,14 @@ pub(super) fn share_step_status(planner: &Planner<'_>, run: &Run, kind: StepKind
     }
     match kind {
         StepKind::Shift => {
-            let keepers: Vec<&NodeId> = planner.verifier().agents_with_shares(&sets).collect();
-            let (have, of) = (keepers.len(), planner.nodes.len());
+            let stored_by: Vec<&NodeId> = planner.verifier().agents_with_shares(&sets).collect();
+            let (have, of) = (stored_by.len(), planner.nodes.len());
             let reachable = |n: &NodeId| {
                 planner.evidence().is_reachable(n)
                     && planner.sharing().unresponsive_for(n).is_none()
             };
             let missing: Vec<NodeId> = after(&|s| {
-                s.before != s.after && reachable(&s.node) && !keepers.contains(&&s.node)
+                s.before != s.after && reachable(&s.node) && !stored_by.contains(&&s.node)
             })
             .iter()
             .map(|s| s.node.clone())
@@ -209,13 +209,13 @@ fn service_drained(planner: &Planner<'_>, run: &Run, leaving: &[&ShareChange]) -
 /// Sends the commands that a step needs.
 pub(super) fn send_share_commands(
     runner: &mut Runner<'_>,
-    making: &mut DecisionBuilder,
+    decision: &mut DecisionBuilder,
     run: &Run,
     kind: StepKind,
 ) {
     let sets = run.plan.sets();
     let (plan, approvals) = (&run.plan, &run.approvals);
-    let keepers: Vec<&NodeId> = runner.verifier().agents_with_shares(&sets).collect();
+    let stored_by: Vec<&NodeId> = runner.verifier().agents_with_shares(&sets).collect();
     let to: Vec<(NodeId, Order)> = match kind {
         StepKind::Verify => plan
             .shares
@@ -230,7 +230,7 @@ pub(super) fn send_share_commands(
             runner
                 .nodes
                 .keys()
-                .filter(|n| !keepers.contains(n) && runner.evidence().is_reachable(n))
+                .filter(|n| !stored_by.contains(n) && runner.evidence().is_reachable(n))
                 .map(|n| (n.clone(), order()))
                 .collect()
         }
@@ -243,7 +243,7 @@ pub(super) fn send_share_commands(
     let id = format!("{}/{}", step_id(run, kind), run.attempts);
     let text = format!("command {id} to {}", names.join(", "));
     runner.evidence().note(
-        making,
+        decision,
         rules::COMMANDED,
         "plane",
         "command",
@@ -251,10 +251,10 @@ pub(super) fn send_share_commands(
         serde_json::json!({"plan": run.digest.as_str()}),
     );
     for (node, order) in to {
-        if let Some(mind) = runner.nodes.get_mut(&node).filter(|_| kind == StepKind::Shift) {
-            mind.ordered_since = mind.ordered_since.or(Some(runner.now));
+        if let Some(evidence) = runner.nodes.get_mut(&node).filter(|_| kind == StepKind::Shift) {
+            evidence.ordered_since = evidence.ordered_since.or(Some(runner.now));
         }
-        making.command(node, Command { id: id.clone(), order });
+        decision.command(node, Command { id: id.clone(), order });
     }
 }
 

@@ -53,8 +53,8 @@ impl Driver {
             fails.said = self.archiver_error().await;
         }
         match (&self.archiving.failure, &fails) {
-            (None, Some(ArchiveFails { said, .. })) => {
-                let why = if said.is_empty() { String::new() } else { format!(" ({said})") };
+            (None, Some(ArchiveFails { said: message, .. })) => {
+                let why = if message.is_empty() { String::new() } else { format!(" ({message})") };
                 let what = format!("WAL archiving is failing{why}");
                 self.note_found_once(
                     what,

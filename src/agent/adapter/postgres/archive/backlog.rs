@@ -78,12 +78,12 @@ fn is_part_of(history: &TimelineHistory, own: u32, name: &str, segment_bytes: u6
     name.ends_with(".history") || ends.is_some_and(|ends| ends <= left.0)
 }
 
-fn log(folder: &Path, name: &str) -> PathBuf {
-    folder.join("pg_wal").join(name)
+fn log(directory: &Path, name: &str) -> PathBuf {
+    directory.join("pg_wal").join(name)
 }
 
-fn status(folder: &Path, name: &str, word: &str) -> PathBuf {
-    log(folder, "archive_status").join(format!("{name}.{word}"))
+fn status(directory: &Path, name: &str, word: &str) -> PathBuf {
+    log(directory, "archive_status").join(format!("{name}.{word}"))
 }
 
 /// Copies a WAL file to `aside` if the server still needs it, and otherwise moves it. A hard link
@@ -105,8 +105,8 @@ fn set_aside(data_dir: &Path, aside: &Path, name: &str, needed: bool) -> io::Res
         let _ = std::fs::remove_file(status(aside, name, "ready"));
     })?;
     // Sync every directory that may be new, up to the first that already existed.
-    for folder in marks.ancestors().take(5) {
-        std::fs::File::open(folder)?.sync_all()?;
+    for directory in marks.ancestors().take(5) {
+        std::fs::File::open(directory)?.sync_all()?;
     }
     let ready = status(data_dir, name, "ready");
     if needed { std::fs::rename(ready, status(data_dir, name, "done")) } else { remove(&ready) }
@@ -115,8 +115,8 @@ fn set_aside(data_dir: &Path, aside: &Path, name: &str, needed: bool) -> io::Res
 /// The directory and name of each file that is set aside and not archived yet, oldest first.
 fn owed(state_dir: &Path, data_dir: &Path) -> Vec<(PathBuf, String)> {
     let mut owed = vec![];
-    for forks in diverged_wal::directories(state_dir, data_dir) {
-        let aside = forks.join(DIRECTORY);
+    for diverged in diverged_wal::directories(state_dir, data_dir) {
+        let aside = diverged.join(DIRECTORY);
         // An operator may have archived and removed a file manually.
         let names = files::unarchived(&aside).into_iter().filter(|n| log(&aside, n).exists());
         owed.extend(names.map(|name| (aside.clone(), name)));
@@ -182,8 +182,9 @@ impl Driver {
             // The server does not need a file that the last checkpoint would have removed once
             // archived.
             let old = files::begins(name, size).is_some_and(|at| at + size + KEPT_ANYWAY <= redo.0);
-            let moved =
-                |forks: &PathBuf| set_aside(&data_dir, &forks.join(DIRECTORY), name, false).is_ok();
+            let moved = |diverged: &PathBuf| {
+                set_aside(&data_dir, &diverged.join(DIRECTORY), name, false).is_ok()
+            };
             if !(old && places.iter().any(moved)) {
                 set_aside(
                     &data_dir,
@@ -258,27 +259,27 @@ async fn round(setup: Setup, command: String, owed: Vec<(PathBuf, String)>) -> O
 
 async fn offer(setup: &Setup, command: &str, aside: &Path, name: &str) -> io::Result<()> {
     let file = log(aside, name);
-    let folder = &setup.config.data_dir;
-    remove(&folder.join(LINK))?;
-    std::os::unix::fs::symlink(aside.canonicalize()?, folder.join(LINK))?;
+    let directory = &setup.config.data_dir;
+    remove(&directory.join(LINK))?;
+    std::os::unix::fs::symlink(aside.canonicalize()?, directory.join(LINK))?;
     let path = format!("{LINK}/pg_wal/{name}");
     // Use a file, because background processes of the command would keep a pipe open.
     let words = aside.join("said");
-    let said = std::fs::File::create(&words)?;
+    let message = std::fs::File::create(&words)?;
     let line = archive::filled(command, name, &path, "%r");
     let mut shell = Command::from(ServerEnvironment::of(&setup.config).shell(&line));
     setup.programs.mark(&mut shell);
-    shell.process_group(0).stdout(Stdio::null()).stderr(said);
+    shell.process_group(0).stdout(Stdio::null()).stderr(message);
     let mut group = Group(shell.spawn()?);
     let Ok(ended) = tokio::time::timeout(COMMAND_MAX, group.0.wait()).await else {
         return Err(io::Error::other(format!("timed out after {} s", COMMAND_MAX.as_secs())));
     };
     let ended = ended?;
-    remove(&folder.join(LINK))?;
+    remove(&directory.join(LINK))?;
     if !ended.success() {
-        let said = os::end_of(&words, 0);
-        let said = said.lines().next().unwrap_or("archive_command printed no message");
-        return Err(io::Error::other(format!("{said} ({ended})")));
+        let message = os::end_of(&words, 0);
+        let message = message.lines().next().unwrap_or("archive_command printed no message");
+        return Err(io::Error::other(format!("{message} ({ended})")));
     }
     std::fs::remove_file(file)?;
     // Some archivers remove the status file themselves.
@@ -317,9 +318,9 @@ mod tests {
         }
         assert!(files::unarchived(&data).is_empty());
         assert_eq!(files::unarchived(&aside), ["1", "2"]);
-        let said = left_to_its_owner(top.path(), &data).unwrap();
-        assert!(said.starts_with("2 WAL files"), "{said}");
-        assert!(said.contains("unarchived/pg_wal/1: "), "{said}");
+        let message = left_to_its_owner(top.path(), &data).unwrap();
+        assert!(message.starts_with("2 WAL files"), "{message}");
+        assert!(message.contains("unarchived/pg_wal/1: "), "{message}");
     }
 
     #[test]

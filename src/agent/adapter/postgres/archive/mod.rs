@@ -276,15 +276,15 @@ mod tests {
         TimelineHistory::parse(5, "1\t0/3000000\tx\n3\t0/5800000\tx\n")
     }
     fn archive(command: &str) -> (tempfile::TempDir, Archive) {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let archive = Archive {
             file: command.into(),
             accepts: Some(history()),
             segment_bytes: 16 << 20,
             ..Archive::default()
         };
-        archive.save(folder.path()).unwrap();
-        (folder, archive)
+        archive.save(directory.path()).unwrap();
+        (directory, archive)
     }
 
     #[test]
@@ -319,30 +319,30 @@ mod tests {
         let text = "1\t0/3000000\tno recovery target specified\n";
         assert!(is_same_history(&history(), 3, text));
         assert!(!is_same_history(&history(), 3, "1\t0/3000500\tpromoted by hand\n"));
-        let (folder, _) = archive("echo '1 0/4 by hand' > %p");
-        let path = folder.path().join("out").display().to_string();
-        assert!(!fetch(folder.path(), "00000005.history", &path, ""));
+        let (directory, _) = archive("echo '1 0/4 by hand' > %p");
+        let path = directory.path().join("out").display().to_string();
+        assert!(!fetch(directory.path(), "00000005.history", &path, ""));
         assert!(!Path::new(&path).exists());
     }
 
     #[test]
     fn nothing_is_restored_while_detached() {
-        let (folder, open) = archive("echo %f of %r, 100%% > %p");
-        let path = folder.path().join("out").display().to_string();
-        assert!(fetch(folder.path(), "000000050000000000000009", &path, "R"));
+        let (directory, open) = archive("echo %f of %r, 100%% > %p");
+        let path = directory.path().join("out").display().to_string();
+        assert!(fetch(directory.path(), "000000050000000000000009", &path, "R"));
         let text = std::fs::read_to_string(&path).unwrap();
         assert_eq!(text, "000000050000000000000009 of R, 100%\n");
         let over = Fetching { running: false, last: "000000050000000000000009".into() };
-        assert_eq!(Fetching::look(folder.path()), over);
-        Archive { accepts: None, ..open }.save(folder.path()).unwrap();
-        assert!(!fetch(folder.path(), "000000050000000000000009", &path, "R"));
+        assert_eq!(Fetching::look(directory.path()), over);
+        Archive { accepts: None, ..open }.save(directory.path()).unwrap();
+        assert!(!fetch(directory.path(), "000000050000000000000009", &path, "R"));
     }
 
     #[test]
     fn a_running_restore_command_is_stopped_on_detach() {
-        let (folder, open) = archive("echo $$ > started; sleep 600");
-        let state = folder.path().to_owned();
-        let started = folder.path().join("started");
+        let (directory, open) = archive("echo $$ > started; sleep 600");
+        let state = directory.path().to_owned();
+        let started = directory.path().join("started");
         let command = format!("echo $$ > {}; sleep 600", started.display());
         let open = Archive { file: command, ..open };
         open.save(&state).unwrap();

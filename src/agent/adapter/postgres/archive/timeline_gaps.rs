@@ -98,8 +98,8 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let [data, state, store] = ["data", "state", "store"].map(|n| top.path().join(n));
         let status = data.join("pg_wal/archive_status");
-        for folder in [&status, &state, &store] {
-            std::fs::create_dir_all(folder).unwrap();
+        for directory in [&status, &state, &store] {
+            std::fs::create_dir_all(directory).unwrap();
         }
         // The command runs with the server's environment.
         let main = top.path().join("postgresql.conf");

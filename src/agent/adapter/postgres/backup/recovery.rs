@@ -59,8 +59,8 @@ fn tablespaces(data_dir: &Path, marker: &Marker) -> PathBuf {
 }
 
 fn remove(directory: &Path) {
-    let Ok(folder) = os::FolderId::of(directory) else { return };
-    os::kill_all_in(&[folder].into_iter().collect(), None, os::now() + Span::secs(10));
+    let Ok(dir) = os::FolderId::of(directory) else { return };
+    os::kill_all_in(&[dir].into_iter().collect(), None, os::now() + Span::secs(10));
     if let Err(error) = std::fs::remove_dir_all(directory) {
         tracing::warn!("cannot remove {}: {error}", directory.display());
     }

@@ -277,8 +277,8 @@ impl Driver {
 
     /// Stops a standby that was promoted manually. Regular polling does not run until the goal is
     /// reached, so the loops that work toward it call this.
-    pub(crate) async fn stop_if_promoted(&mut self, look: &StandbyLook) -> Done {
-        if look.recovery {
+    pub(crate) async fn stop_if_promoted(&mut self, poll: &StandbyLook) -> Done {
+        if poll.recovery {
             return Ok(());
         }
         let why = "the server accepted writes without a lease (promoted manually during a state \

@@ -111,16 +111,16 @@ mod tests {
         let (data_dir, main) = (top.path().join("data"), top.path().join("postgresql.conf"));
         std::fs::create_dir(&data_dir).unwrap();
         let its = ServerEnvironment::at(&data_dir, Some(main));
-        let says =
+        let reports =
             |line: &str| String::from_utf8(its.shell(line).output().unwrap().stdout).unwrap();
-        assert_eq!(says("echo $PGDATA $PWD"), format!("{0} {0}\n", data_dir.display()));
+        assert_eq!(reports("echo $PGDATA $PWD"), format!("{0} {0}\n", data_dir.display()));
         let text = "# environment variables for postgres processes\n# FOO = 'x'\n\n\
             KRB5_KTNAME='/etc/krb5.keytab'  # the host's\nTOKEN = 'o''er=1'\nplain=7 # seven\n";
         std::fs::write(top.path().join("environment"), text).unwrap();
-        assert_eq!(says("echo $FOO $KRB5_KTNAME $TOKEN $plain"), "/etc/krb5.keytab o'er=1 7\n");
+        assert_eq!(reports("echo $FOO $KRB5_KTNAME $TOKEN $plain"), "/etc/krb5.keytab o'er=1 7\n");
         for (mode, mask) in [(0o700, "0077\n"), (0o750, "0027\n")] {
             std::fs::set_permissions(&data_dir, std::fs::Permissions::from_mode(mode)).unwrap();
-            assert_eq!(says("umask"), mask);
+            assert_eq!(reports("umask"), mask);
         }
     }
 

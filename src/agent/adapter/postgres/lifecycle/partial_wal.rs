@@ -47,9 +47,9 @@ pub(crate) fn partial_first_segment(
     let last = left.0.checked_sub(1)?;
     let first =
         all.iter().find(|s| s.timeline == line.timeline && s.begins == last - last % size)?;
-    let said = hashes(size, &all, left.0);
-    let says = |timeline| said.iter().find(|(t, _)| *t == timeline).map(|(_, hash)| *hash);
-    let differs = says(before).is_some() && says(before) != says(line.timeline);
+    let message = hashes(size, &all, left.0);
+    let reports = |timeline| message.iter().find(|(t, _)| *t == timeline).map(|(_, hash)| *hash);
+    let differs = reports(before).is_some() && reports(before) != reports(line.timeline);
     // The archive may have supplied only the newer segment, so the parent's must be complete.
     let whole = || reaches(data_dir, Position { timeline: before, lsn: from.lsn }, left);
     (differs && whole()).then(|| first.path.clone())

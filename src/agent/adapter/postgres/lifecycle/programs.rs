@@ -71,17 +71,17 @@ pub enum ProgramError {
 }
 
 /// Extracts the version number from "postgres (PostgreSQL) 15.14 (Debian …)".
-fn version_in(said: &str) -> Option<&str> {
-    said.split_whitespace().nth(2)
+fn version_in(message: &str) -> Option<&str> {
+    message.split_whitespace().nth(2)
 }
 
 impl Programs {
-    /// Looks in `folder` if given; else on PATH, then where Debian and RPM put it, newest first.
+    /// Looks in `directory` if given; else on PATH, then where Debian and RPM put it, newest first.
     ///
     /// # Errors
     /// [`ProgramError::Missing`] or [`ProgramError::Unsupported`].
-    pub fn find(folder: Option<&Path>) -> Result<Self, ProgramError> {
-        Self::search(folder, None)
+    pub fn find(directory: Option<&Path>) -> Result<Self, ProgramError> {
+        Self::search(directory, None)
     }
 
     /// Like `find`, for this node's database. If no directory is configured, prefers the major
@@ -94,15 +94,15 @@ impl Programs {
         Ok(Self { surroundings: Some(ServerEnvironment::of(config)), ..found })
     }
 
-    fn search(folder: Option<&Path>, made_by: Option<u32>) -> Result<Self, ProgramError> {
-        if let Some(folder) = folder {
-            return Self::at(folder).unwrap_or_else(|| {
-                Err(ProgramError::Missing(format!(" in {}", folder.display())))
+    fn search(directory: Option<&Path>, made_by: Option<u32>) -> Result<Self, ProgramError> {
+        if let Some(directory) = directory {
+            return Self::at(directory).unwrap_or_else(|| {
+                Err(ProgramError::Missing(format!(" in {}", directory.display())))
             });
         }
         let (mut unsupported, mut other) = (None, None);
-        for folder in places() {
-            match Self::at(&folder) {
+        for directory in places() {
+            match Self::at(&directory) {
                 Some(Ok(found)) if made_by.is_some_and(|major| major != found.major) => {
                     other.get_or_insert(found);
                 }
@@ -134,30 +134,33 @@ impl Programs {
         ))
     }
 
-    /// `None` when there is no complete installation in `folder`.
-    fn at(folder: &Path) -> Option<Result<Self, ProgramError>> {
+    /// `None` when there is no complete installation in `directory`.
+    fn at(directory: &Path) -> Option<Result<Self, ProgramError>> {
         // Follow a symlink on PATH to the directory that has the other programs.
-        let postgres = folder.join("postgres").canonicalize().ok()?;
-        let folder = postgres.parent()?.to_owned();
+        let postgres = directory.join("postgres").canonicalize().ok()?;
+        let directory = postgres.parent()?.to_owned();
         let missing: Vec<&str> =
             ["initdb", "pg_controldata", "pg_rewind", "pg_basebackup", "psql", "pg_isready"]
                 .into_iter()
-                .filter(|p| !folder.join(p).exists())
+                .filter(|p| !directory.join(p).exists())
                 .collect();
         if !missing.is_empty() {
             return Some(Err(ProgramError::Incomplete {
-                folder: folder.display().to_string(),
+                folder: directory.display().to_string(),
                 missing: missing.join(", "),
             }));
         }
         let output = std::process::Command::new(&postgres).arg("--version").output().ok()?;
-        let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        let version = version_in(&said)?.to_owned();
+        let message = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        let version = version_in(&message)?.to_owned();
         let major = version.split('.').next()?.parse().ok()?;
         Some(if SUPPORTED.contains(&major) {
-            Ok(Self { directory: folder, mark: None, surroundings: None, major, version })
+            Ok(Self { directory, mark: None, surroundings: None, major, version })
         } else {
-            Err(ProgramError::Unsupported { found: said, folder: folder.display().to_string() })
+            Err(ProgramError::Unsupported {
+                found: message,
+                folder: directory.display().to_string(),
+            })
         })
     }
 
@@ -166,8 +169,8 @@ impl Programs {
         // Not marked: it writes nothing, so a concurrent start need not kill it.
         let asked = self.command("postgres").env_remove(MARK).arg("--version").output();
         let output = tokio::time::timeout(VERSION_TIMEOUT, asked).await.ok()?.ok()?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        version_in(&said).filter(|_| output.status.success()).map(str::to_owned)
+        let message = String::from_utf8_lossy(&output.stdout).into_owned();
+        version_in(&message).filter(|_| output.status.success()).map(str::to_owned)
     }
 
     /// The path of one program.
@@ -244,31 +247,31 @@ impl Programs {
             }
         };
         let read_err = async {
-            let mut said = Vec::new();
-            let Some(mut err) = err else { return Ok(said) };
+            let mut message = Vec::new();
+            let Some(mut err) = err else { return Ok(message) };
             let mut piece = [0; 4096];
             loop {
                 let read = err.read(&mut piece).await?;
                 if read == 0 {
-                    return Ok::<_, std::io::Error>(said);
+                    return Ok::<_, std::io::Error>(message);
                 }
-                said.extend_from_slice(&piece[..read]);
-                if let (Some(progress), Some(line)) = (&progress, last_line(&said)) {
+                message.extend_from_slice(&piece[..read]);
+                if let (Some(progress), Some(line)) = (&progress, last_line(&message)) {
                     progress.send_replace(line);
                 }
             }
         };
-        let (read, said) = tokio::join!(read_out, read_err);
+        let (read, message) = tokio::join!(read_out, read_err);
         let status = child.wait().await.map_err(io)?;
         read.map_err(io)?;
         if status.success() {
             return Ok(String::from_utf8_lossy(&stdout).into_owned());
         }
-        let said = said.map_err(io)?;
-        let said = String::from_utf8_lossy(&said);
+        let message = message.map_err(io)?;
+        let message = String::from_utf8_lossy(&message);
         // The error already names the program.
         let own = format!("{program}: error: ");
-        let lines = said.split(['\n', '\r']).map(str::trim);
+        let lines = message.split(['\n', '\r']).map(str::trim);
         let lines = lines.map(|line| line.strip_prefix(&own).unwrap_or(line));
         let tail: Vec<&str> = lines.filter(|l| !l.is_empty() && !is_progress(l)).collect();
         let tail = tail[tail.len().saturating_sub(4)..].join("; ");
@@ -315,10 +318,11 @@ impl Programs {
 }
 
 /// The last whole line; progress is overwritten in place on a terminal.
-fn last_line(said: &[u8]) -> Option<String> {
-    let end = said.iter().rposition(|b| matches!(b, b'\n' | b'\r'))?;
-    let begin = said[..end].iter().rposition(|b| matches!(b, b'\n' | b'\r')).map_or(0, |at| at + 1);
-    Some(String::from_utf8_lossy(&said[begin..end]).trim().to_owned()).filter(|l| !l.is_empty())
+fn last_line(message: &[u8]) -> Option<String> {
+    let end = message.iter().rposition(|b| matches!(b, b'\n' | b'\r'))?;
+    let begin =
+        message[..end].iter().rposition(|b| matches!(b, b'\n' | b'\r')).map_or(0, |at| at + 1);
+    Some(String::from_utf8_lossy(&message[begin..end]).trim().to_owned()).filter(|l| !l.is_empty())
 }
 
 /// Whether the line only reports progress: `1234/5678 kB (21%), 0/1 tablespace`.

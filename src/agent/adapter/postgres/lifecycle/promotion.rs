@@ -129,36 +129,36 @@ impl Driver {
             self.archiving.promoted = os::now();
             self.begin_watch(epoch).await;
         }
-        let Look::Primary(look) = sql::look(self.client().await?).await? else {
+        let Look::Primary(poll) = sql::look(self.client().await?).await? else {
             return failed("the server is in recovery again");
         };
-        if recovery && u64::from(look.timeline) != epoch.0 {
+        if recovery && u64::from(poll.timeline) != epoch.0 {
             return failed(format!(
                 "the promotion created timeline {} instead of {epoch}: a history file is missing \
                  or foreign",
-                look.timeline
+                poll.timeline
             ));
         }
         let own = self.data.expected.borrow().own;
-        if !recovery && own.is_some_and(|own| own != look.timeline) {
+        if !recovery && own.is_some_and(|own| own != poll.timeline) {
             let why = format!(
                 "the server accepts writes on timeline {}, which this node did not open (promoted \
                  manually)",
-                look.timeline
+                poll.timeline
             );
             self.stop_rogue_primary(&why).await;
             return failed(why);
         }
-        let history = files::history(&data_dir, look.timeline);
+        let history = files::history(&data_dir, poll.timeline);
         if recovery
             && let Some(why) = promoted_before_wal_end(&history, self.data.fingerprints.ends)
         {
             self.stop_rogue_primary(&why).await;
             return failed(why);
         }
-        self.note_primary(&look);
+        self.note_primary(&poll);
         if recovery {
-            self.check_after_promotion(&look);
+            self.check_after_promotion(&poll);
         }
         self.resource.history = Some(history);
         self.checks.liveness.expect_writes(true);
@@ -263,7 +263,7 @@ mod tests {
     fn a_timeline_that_begins_before_the_end_of_wal_is_not_a_promotion() {
         let history = TimelineHistory { timeline: 5, left: vec![(2, Lsn(50)), (4, Lsn(9_000))] };
         let known = |timeline, lsn| Some(Position { timeline, lsn: Lsn(lsn) });
-        for (ends, well) in [
+        for (ends, healthy) in [
             (None, true),
             (known(4, 9_000), true),
             (known(4, 9_024), true),
@@ -271,7 +271,7 @@ mod tests {
             (known(4, 9_100), false),
             (known(2, 60), true),
         ] {
-            assert_eq!(promoted_before_wal_end(&history, ends).is_none(), well, "{ends:?}");
+            assert_eq!(promoted_before_wal_end(&history, ends).is_none(), healthy, "{ends:?}");
         }
     }
 }

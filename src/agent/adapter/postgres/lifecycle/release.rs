@@ -165,8 +165,8 @@ async fn missing_upstream_slot(
         c.env_remove("HOME").args(["-X", "-A", "-t", "-w", "-d", &way]);
         c.args(crate::agent::adapter::postgres::session::PSQL_SEARCH_PATH).args(["-c", question]);
     });
-    let said = tokio::time::timeout(QUERY_TIMEOUT, asked).await.ok()?.ok()?;
-    said.lines().all(|name| name.trim() != slot).then_some(slot)
+    let message = tokio::time::timeout(QUERY_TIMEOUT, asked).await.ok()?.ok()?;
+    message.lines().all(|name| name.trim() != slot).then_some(slot)
 }
 
 /// Drops quorate's slots. Nothing advances them any more, so they would fill the disk with WAL.

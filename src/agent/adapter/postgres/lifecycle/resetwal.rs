@@ -85,12 +85,12 @@ mod tests {
             ("to be used again", "000000040000000000000009", segment(4, begins, 0, 114), None),
         ];
         for (what, name, head, found) in cases {
-            let folder = tempfile::tempdir().unwrap();
-            std::fs::create_dir(folder.path().join("pg_wal")).unwrap();
-            std::fs::write(folder.path().join("pg_wal").join(name), head).unwrap();
-            assert_eq!(reset_lsn(folder.path()), found, "{what}");
+            let directory = tempfile::tempdir().unwrap();
+            std::fs::create_dir(directory.path().join("pg_wal")).unwrap();
+            std::fs::write(directory.path().join("pg_wal").join(name), head).unwrap();
+            assert_eq!(reset_lsn(directory.path()), found, "{what}");
         }
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(reset_lsn(folder.path()), None, "no WAL at all");
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(reset_lsn(directory.path()), None, "no WAL at all");
     }
 }

@@ -307,17 +307,17 @@ impl Driver {
         let mut written = began;
         loop {
             let client = self.client().await?;
-            let look = sql::look_standby(client).await?;
-            self.stop_if_promoted(&look).await?;
+            let poll = sql::look_standby(client).await?;
+            self.stop_if_promoted(&poll).await?;
             // Once this session sees the empty setting, the postmaster has signalled every process.
             // A receiver that was just starting appears within a moment, and exits. WAL from the
             // archive counts as received once it is replayed. The file must be checked too: a
             // concurrent ALTER SYSTEM may have written the old value back.
             let named = || files::auto_value(&self.setup.config.data_dir, "primary_conninfo");
-            let cut = look.moving.conninfo.is_empty() && named().is_none_or(|v| v.is_empty());
+            let cut = poll.moving.conninfo.is_empty() && named().is_none_or(|v| v.is_empty());
             let quiet = cut
-                && look.receiver.is_none()
-                && (look.exhausted || (look.received.is_some() && !tail));
+                && poll.receiver.is_none()
+                && (poll.exhausted || (poll.received.is_some() && !tail));
             let now = os::now();
             let since = now.since(began);
             if !cut && now.since(written) >= Span::millis(300) {
@@ -325,7 +325,7 @@ impl Driver {
                 written = now;
                 self.reload(self.settings(None))?;
             }
-            if look.receiver.is_some() && cut && now.since(began) >= RECEIVER_ENDS_MAX {
+            if poll.receiver.is_some() && cut && now.since(began) >= RECEIVER_ENDS_MAX {
                 // The receiver is suspended or stuck on disk I/O. Restart the whole server without
                 // an upstream.
                 self.kill("its receiver of log did not end").await?;
@@ -335,7 +335,7 @@ impl Driver {
                 );
             }
             if let Some(receiver) =
-                look.receiver.filter(|_| cut && now.since(began) >= Span::millis(10))
+                poll.receiver.filter(|_| cut && now.since(began) >= Span::millis(10))
             {
                 // The startup process may be too busy to terminate it.
                 os::signal(receiver, Signal::TERM);
@@ -351,26 +351,26 @@ impl Driver {
                     "{line}; the server was killed, and starts again once that is fixed"
                 ));
             }
-            if cut && look.receiver.is_none() && !self.resource.deaf && since > DETACH_TIMEOUT {
+            if cut && poll.receiver.is_none() && !self.resource.deaf && since > DETACH_TIMEOUT {
                 // The end of WAL is unknown until replay finishes, which may be blocked. But the
                 // standby certainly acknowledges no commits.
                 self.resource.deaf = true;
                 self.note(format!(
                     "the end of WAL is unknown until replay finishes (now at {})",
-                    look.replayed
+                    poll.replayed
                 ));
                 self.tell().await;
             }
             if !quiet {
                 quiet_since = None;
-                self.let_recovery_sleep(&look, since);
+                self.let_recovery_sleep(&poll, since);
             } else if now.since(*quiet_since.get_or_insert(now)) >= Span::millis(8) {
-                self.discard_partial_segment(look.replayed).await?;
-                if self.note_standby(&look, true).is_some() {
+                self.discard_partial_segment(poll.replayed).await?;
+                if self.note_standby(&poll, true).is_some() {
                     self.archive_is_quiet();
                     if self.server.recovering.is_none() {
                         // This node may claim an epoch before the first poll.
-                        self.track_sessions(&look).await;
+                        self.track_sessions(&poll).await;
                     }
                     return Ok(());
                 }
@@ -382,8 +382,8 @@ impl Driver {
     /// The end of WAL shows only while the startup process sleeps between two attempts. PostgreSQL 13
     /// keeps its `restore_command` until a restart, and never sleeps if running that takes longer than
     /// the retry interval.
-    fn let_recovery_sleep(&mut self, look: &sql::StandbyLook, waited: Span) {
-        if waited >= RESTORE_LOOP_MAX && !look.moving.restore.is_empty() {
+    fn let_recovery_sleep(&mut self, poll: &sql::StandbyLook, waited: Span) {
+        if waited >= RESTORE_LOOP_MAX && !poll.moving.restore.is_empty() {
             self.raise_retry_interval();
         }
     }
@@ -423,8 +423,8 @@ impl Driver {
         self.upstream.following = Some(upstream.clone());
         self.reload_if_new(self.settings(Some(upstream)))?;
         if joined {
-            let look = sql::look_standby(self.client().await?).await?;
-            self.upstream.joining = look.receiver.map(|receiver| (receiver, os::now()));
+            let poll = sql::look_standby(self.client().await?).await?;
+            self.upstream.joining = poll.receiver.map(|receiver| (receiver, os::now()));
         }
         Ok(())
     }
@@ -435,19 +435,19 @@ impl Driver {
         loop {
             let tail = self.archive_may_run();
             let client = self.client().await?;
-            let look = sql::look_standby(client).await?;
-            self.stop_if_promoted(&look).await?;
-            if (look.exhausted || (look.received.is_some() && !tail))
-                && let Some(end) = self.note_standby(&look, true)
+            let poll = sql::look_standby(client).await?;
+            self.stop_if_promoted(&poll).await?;
+            if (poll.exhausted || (poll.received.is_some() && !tail))
+                && let Some(end) = self.note_standby(&poll, true)
             {
                 return Ok(end);
             }
-            self.let_recovery_sleep(&look, os::now().since(began));
+            self.let_recovery_sleep(&poll, os::now().since(began));
             if os::now().since(began) > WAL_END_TIMEOUT {
                 return failed(format!(
                     "the end of WAL is not known yet: the server is still replaying local WAL (at \
                      {}; is replay paused, or blocked by a query?)",
-                    look.replayed
+                    poll.replayed
                 ));
             }
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -107,10 +107,10 @@ impl Driver {
         self.upstream.without_upstream = upstream.is_none().then_some(pid);
         self.tell().await;
         self.server.starting.reset_stall_timer();
-        let mut looked = tokio::time::interval(POLL_INTERVAL);
+        let mut checked = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
-                _ = looked.tick() => self.check_startup_stall(upstream).await?,
+                _ = checked.tick() => self.check_startup_stall(upstream).await?,
                 () = self.exited() => {
                     self.server.exit = None;
                     let last = self.last_words().await;
@@ -134,8 +134,8 @@ impl Driver {
     /// start.
     async fn create_stats_directory(&self) -> Done {
         if self.setup.programs.major < 15 {
-            let folder = self.users_value("stats_temp_directory").await?;
-            std::fs::create_dir_all(self.setup.config.data_dir.join(folder))?;
+            let directory = self.users_value("stats_temp_directory").await?;
+            std::fs::create_dir_all(self.setup.config.data_dir.join(directory))?;
         }
         Ok(())
     }

@@ -132,13 +132,13 @@ impl Driver {
 
     /// Before a start, kills any process of an earlier server that remains or still holds its port.
     pub(crate) async fn kill_previous_server(&mut self) -> Done {
-        let ours = self.setup.ours.clone();
+        let server = self.setup.ours.clone();
         let until = os::now() + Span::secs(5);
         let running = os::postmaster(&self.setup.config.data_dir);
-        let stranger = running.filter(|pid| !ours.is_recorded(*pid));
-        let ended = tokio::task::spawn_blocking(move || ours.kill(until)).await?;
+        let foreign = running.filter(|pid| !server.is_recorded(*pid));
+        let ended = tokio::task::spawn_blocking(move || server.kill(until)).await?;
         ended.map_err(Failed)?;
-        if stranger.is_some() {
+        if foreign.is_some() {
             self.note_found(
                 STARTED_BY_OTHERS.into(),
                 "killed before the agent started its own server".into(),
@@ -221,9 +221,9 @@ impl Driver {
     }
 
     async fn end_bystanders(&self) {
-        let (ours, until) = (self.setup.ours.clone(), os::now() + BYSTANDERS_MAX);
+        let (server, until) = (self.setup.ours.clone(), os::now() + BYSTANDERS_MAX);
         // The next check finds any survivors.
-        let _ = tokio::task::spawn_blocking(move || ours.end_bystanders(until)).await;
+        let _ = tokio::task::spawn_blocking(move || server.end_bystanders(until)).await;
     }
 
     /// Records the end of WAL from the control file after a clean shutdown from outside (`pg_ctl
@@ -278,9 +278,9 @@ impl Driver {
         if started {
             self.note_running(STARTED_BY_OTHERS);
         }
-        let ours = self.setup.ours.clone();
+        let server = self.setup.ours.clone();
         let until = os::now() + Span::secs(5);
-        let ended = tokio::task::spawn_blocking(move || ours.kill(until)).await?;
+        let ended = tokio::task::spawn_blocking(move || server.kill(until)).await?;
         self.forget_server();
         if started {
             self.note_ended(ended.as_ref().err());
@@ -339,8 +339,8 @@ impl Driver {
         let Some(pid) = self.server.exit.as_ref().map(|(pid, _)| *pid) else {
             return self.kill("kill").await;
         };
-        let folder = self.setup.config.data_dir.clone();
-        let (programs, data_dir) = (self.setup.programs.clone(), folder.clone());
+        let directory = self.setup.config.data_dir.clone();
+        let (programs, data_dir) = (self.setup.programs.clone(), directory.clone());
         // The task is aborted with this stop, even if the stop is cancelled.
         let mut consumers = JoinSet::new();
         consumers.spawn(async move {
@@ -358,7 +358,7 @@ impl Driver {
         let fast = async {
             tokio::select! {
                 () = self.exited() => return,
-                () = has_sent_all(all_senders, &folder, pid) => {}
+                () = has_sent_all(all_senders, &directory, pid) => {}
             }
             // Report early, so the standbys are detached while the server frees its memory.
             self.resource.ended = self.resource.writable;
@@ -368,7 +368,7 @@ impl Driver {
         let (ended, cut_short) = tokio::select! {
             ended = tokio::time::timeout(FAST_STOP_MAX.std(), fast) => (ended.is_ok(), false),
             // All its WAL is on disk and on its standbys.
-            () = waits_for_its_archiver(&programs, &folder, pid, ARCHIVES_MAX) => (false, true),
+            () = waits_for_its_archiver(&programs, &directory, pid, ARCHIVES_MAX) => (false, true),
         };
         let mut how = "fast";
         if !ended {
@@ -386,10 +386,10 @@ impl Driver {
         }
         let Some(found) = gone else { return self.kill(how).await };
         self.forget_server();
-        let end = clean_end(&folder);
+        let end = clean_end(&directory);
         if cut_short {
             how = "fast; its archiver was not waited for";
-            let ready = files::unarchived(&folder);
+            let ready = files::unarchived(&directory);
             self.note_found(
                 format!("archive_command hung during shutdown: {} files not archived", ready.len()),
                 format!(

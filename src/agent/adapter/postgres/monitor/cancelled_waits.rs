@@ -239,8 +239,8 @@ mod tests {
 
     #[test]
     fn a_log_is_read_from_its_end_and_a_new_file_from_its_beginning() {
-        let folder = tempfile::tempdir().unwrap();
-        let (a, b) = (folder.path().join("a"), folder.path().join("b"));
+        let directory = tempfile::tempdir().unwrap();
+        let (a, b) = (directory.path().join("a"), directory.path().join("b"));
         let line = "WARNING:  canceling wait for synchronous replication due to user request\n";
         std::fs::write(&a, line).unwrap();
         let mut log = ServerLog::default();
@@ -255,8 +255,8 @@ mod tests {
     /// A logged statement longer than 1 MiB must not hide the warnings after it.
     #[test]
     fn a_log_line_longer_than_one_read_hides_no_later_lines() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("log");
         std::fs::write(&path, "").unwrap();
         let mut log = ServerLog::default();
         log.point_at(Some((path.clone(), Form::Text)));

@@ -66,8 +66,8 @@ impl Events {
     /// `None` if inotify is unavailable or at its limit; the server is then always polled quickly.
     fn of(files: &[PathBuf; 3], data_dir: &Path) -> Option<Self> {
         let global = data_dir.join("global");
-        let folders = files.iter().filter_map(|f| f.parent()).chain([global.as_path()]);
-        let notify = sys::watch_directories(folders).ok()?;
+        let directories = files.iter().filter_map(|f| f.parent()).chain([global.as_path()]);
+        let notify = sys::watch_directories(directories).ok()?;
         Some(Self { told: pipe::Receiver::from_owned_fd_unchecked(notify).ok()?, log: None })
     }
 
@@ -203,22 +203,22 @@ impl Driver {
     /// Waits until the next poll is due.
     pub(crate) async fn until_due(&self) {
         let events = self.checks.schedule.events.as_ref().filter(|_| self.checks.schedule.steady);
-        if let Some((events, looked)) =
+        if let Some((events, checked)) =
             events.zip(self.checks.schedule.polled_at).filter(|_| self.rest.is_on())
         {
             let missed =
-                looked + self.checks.schedule.idle_interval_max(self.setup.write_checks).std();
+                checked + self.checks.schedule.idle_interval_max(self.setup.write_checks).std();
             tokio::select! {
                 () = tokio::time::sleep_until(missed) => {}
                 () = events.next() => {}
                 // The write finished after the last poll, and lease renewal needs it reported.
                 () = self.checks.liveness.has_written_since(self.resource.write_ok) => {}
             }
-            tokio::time::sleep(SETTLES.max(POLL_INTERVAL.saturating_sub(looked.elapsed()))).await;
+            tokio::time::sleep(SETTLES.max(POLL_INTERVAL.saturating_sub(checked.elapsed()))).await;
             return events.forget();
         }
-        let calm = self.setup.write_checks.usual.min(STEADY_INTERVAL_MAX).std();
-        let pause = if events.is_some() { calm } else { POLL_INTERVAL };
+        let steady = self.setup.write_checks.usual.min(STEADY_INTERVAL_MAX).std();
+        let pause = if events.is_some() { steady } else { POLL_INTERVAL };
         let due =
             self.checks.schedule.polled_at.map_or_else(tokio::time::Instant::now, |at| at + pause);
         let news = async {
@@ -316,20 +316,20 @@ mod tests {
         let promoted = FileState { production: true, ..FileState::default() };
         assert!(!pace.files_changed(at(200), FileState::default()) && pace.steady);
         assert!(pace.files_changed(at(200), promoted.clone()) && !pace.steady);
-        for (ms, calm) in [(300, false), (2_000, false), (3_100, false), (3_200, true)] {
+        for (ms, steady) in [(300, false), (2_000, false), (3_100, false), (3_200, true)] {
             assert!(!pace.files_changed(at(ms), promoted.clone()));
             pace.record_poll(at(ms), Lsn(7_100), true);
-            assert_eq!(pace.steady, calm, "what follows comes later: {ms}");
+            assert_eq!(pace.steady, steady, "what follows comes later: {ms}");
         }
     }
 
     #[test]
     fn a_busy_or_unhealthy_server_is_polled_every_time() {
-        for (moved, quiet, calm) in [(200, true, true), (5_000, true, false), (0, false, false)] {
+        for (moved, quiet, steady) in [(200, true, true), (5_000, true, false), (0, false, false)] {
             let mut pace = PollSchedule::default();
             pace.record_poll(at(0), Lsn(9_000), true);
             pace.record_poll(at(100), Lsn(9_000 + moved), quiet);
-            assert_eq!(pace.steady, calm, "{moved} bytes, quiet {quiet}");
+            assert_eq!(pace.steady, steady, "{moved} bytes, quiet {quiet}");
         }
     }
 
@@ -365,17 +365,17 @@ mod tests {
             assert_eq!(pace.idle_interval_max(checks), Span::millis(next), "at {ms}");
         }
         let checked = (4_080..12_000).step_by(2_040).zip((300..).step_by(100));
-        let mut looked = 0;
+        let mut polled = 0;
         for (ms, end) in checked {
             pace.has_checks_only(at(ms), Lsn(end), checks);
             pace.record_poll(at(ms), Lsn(end), true);
             let again = ms + pace.idle_interval_max(checks).as_millis() + 20;
             if again < ms + 2_040 {
                 pace.has_checks_only(at(again), Lsn(end), checks);
-                looked += 1;
+                polled += 1;
             }
         }
-        assert_eq!(looked, 1, "the write checks alone need no polls in between");
+        assert_eq!(polled, 1, "the write checks alone need no polls in between");
     }
 
     #[test]

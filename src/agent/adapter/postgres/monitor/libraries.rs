@@ -104,8 +104,10 @@ struct Search {
 impl Search {
     fn places(&self, name: &str) -> Vec<PathBuf> {
         let name_alone = simple(name);
-        let folders = self.path.split(':').filter(|_| !name_alone.contains('/'));
-        let named = folders.map(|folder| format!("{folder}/{name_alone}")).chain([name.to_owned()]);
+        let directories = self.path.split(':').filter(|_| !name_alone.contains('/'));
+        let named = directories
+            .map(|directory| format!("{directory}/{name_alone}"))
+            .chain([name.to_owned()]);
         named
             .map(|place| place.replace("$libdir", &self.own))
             .flat_map(|place| [PathBuf::from(format!("{place}.so")), PathBuf::from(place)])

@@ -117,17 +117,18 @@ impl Liveness {
         now: Timestamp,
         began: Timestamp,
         asked: bool,
-        doors: (&ConnectResult, &ConnectResult),
+        probes: (&ConnectResult, &ConnectResult),
         write: &Write,
     ) {
-        let (socket, tcp) = doors;
-        let answers =
-            |door: &ConnectResult| matches!(door, ConnectResult::Open | ConnectResult::Refuses(_));
+        let (socket, tcp) = probes;
+        let answers = |endpoint: &ConnectResult| {
+            matches!(endpoint, ConnectResult::Open | ConnectResult::Refuses(_))
+        };
         // If one endpoint is closed, the other may still respond.
         self.broken = matches!(socket, ConnectResult::Broken(_));
         let reached = !self.broken && (answers(socket) || answers(tcp));
         self.silent_since = if reached { None } else { Some(self.silent_since.unwrap_or(began)) };
-        let words = |name: &str, door: &ConnectResult| match door {
+        let words = |name: &str, endpoint: &ConnectResult| match endpoint {
             ConnectResult::Open => None,
             ConnectResult::Refuses(why)
             | ConnectResult::Broken(why)
@@ -208,9 +209,9 @@ impl LivenessMonitor {
         self.writes = Arc::clone(&writes);
         self.signs = Some(signs);
         self.steady = Arc::default();
-        let (config, calm) = (config.clone(), Arc::clone(&self.steady));
+        let (config, steady) = (config.clone(), Arc::clone(&self.steady));
         self.task = Some(tokio::spawn(async move {
-            let mut doors = Probes {
+            let mut probes = Probes {
                 session: None,
                 socket: ConnectResult::Open,
                 tcp: ConnectResult::Open,
@@ -218,11 +219,11 @@ impl LivenessMonitor {
                 tcp_is_next: false,
             };
             while !out.is_closed() {
-                let is_calm = calm.is.load(Ordering::Relaxed);
+                let is_calm = steady.is.load(Ordering::Relaxed);
                 let every = if rest.is_on() { IDLE_INTERVAL } else { STEADY_INTERVAL };
                 let began = tokio::time::Instant::now();
                 let writes = writes.load(Ordering::Relaxed);
-                round(&config, &mut doors, writes, is_calm.then_some(every), &out).await;
+                round(&config, &mut probes, writes, is_calm.then_some(every), &out).await;
                 let rests = rest.is_on();
                 let pause = if rests { checks.at_rest } else { checks.usual };
                 out.send_modify(|signs| signs.pause = pause);
@@ -237,15 +238,15 @@ impl LivenessMonitor {
                 };
                 tokio::select! {
                     () = tokio::time::sleep(pause) => {}
-                    () = calm.over.notified(), if is_calm => {}
+                    () = steady.over.notified(), if is_calm => {}
                 }
             }
         }));
     }
 
     /// Sets whether the server is steady. A server that stops being steady is probed immediately.
-    pub(crate) fn set_steady(&self, calm: bool) {
-        if self.steady.is.swap(calm, Ordering::Relaxed) && !calm {
+    pub(crate) fn set_steady(&self, steady: bool) {
+        if self.steady.is.swap(steady, Ordering::Relaxed) && !steady {
             self.steady.over.notify_one();
         }
     }
@@ -300,48 +301,49 @@ impl LivenessMonitor {
     }
 }
 
-/// Runs one round of checks. `calm`: the probe interval of a steady server; `None` probes both
+/// Runs one round of checks. `steady`: the probe interval of a steady server; `None` probes both
 /// endpoints in every round.
 async fn round(
     config: &PostgresConfig,
-    doors: &mut Probes,
+    probes: &mut Probes,
     writes: bool,
-    calm: Option<Span>,
+    steady: Option<Span>,
     out: &watch::Sender<Liveness>,
 ) {
     let began = os::now();
-    let opened = doors.session.as_ref().is_some_and(|s| !s.is_closed());
-    let well = opened && doors.socket == ConnectResult::Open && doors.tcp == ConnectResult::Open;
-    let asked = !well || calm.is_none_or(|every| began.since(doors.asked) >= every);
-    if asked && calm.is_some() && well {
+    let opened = probes.session.as_ref().is_some_and(|s| !s.is_closed());
+    let healthy =
+        opened && probes.socket == ConnectResult::Open && probes.tcp == ConnectResult::Open;
+    let asked = !healthy || steady.is_none_or(|every| began.since(probes.asked) >= every);
+    if asked && steady.is_some() && healthy {
         // If one endpoint fails, probe the other too instead of trusting its earlier result.
-        let tcp_first = doors.tcp_is_next;
-        doors.tcp_is_next = !tcp_first;
+        let tcp_first = probes.tcp_is_next;
+        probes.tcp_is_next = !tcp_first;
         if tcp_first {
-            doors.tcp = by_tcp(config).await;
+            probes.tcp = by_tcp(config).await;
         }
-        if !tcp_first || doors.tcp != ConnectResult::Open {
-            doors.socket = by_socket(config, &mut doors.session).await;
+        if !tcp_first || probes.tcp != ConnectResult::Open {
+            probes.socket = by_socket(config, &mut probes.session).await;
         }
-        if !tcp_first && doors.socket != ConnectResult::Open {
-            doors.tcp = by_tcp(config).await;
+        if !tcp_first && probes.socket != ConnectResult::Open {
+            probes.tcp = by_tcp(config).await;
         }
     } else if asked {
-        (doors.socket, doors.tcp) =
-            tokio::join!(by_socket(config, &mut doors.session), by_tcp(config));
+        (probes.socket, probes.tcp) =
+            tokio::join!(by_socket(config, &mut probes.session), by_tcp(config));
     }
     if asked {
-        doors.asked = os::now();
+        probes.asked = os::now();
     }
-    let write = match doors.session.as_ref().filter(|s| writes && !s.is_closed()) {
-        Some(session) if doors.socket != ConnectResult::Silent => write(session).await,
+    let write = match probes.session.as_ref().filter(|s| writes && !s.is_closed()) {
+        Some(session) if probes.socket != ConnectResult::Silent => write(session).await,
         _ => Write::NotTried,
     };
     if let Write::Failed(why) = &write {
         tracing::warn!("write-path check: {why}");
-        doors.session = None;
+        probes.session = None;
     }
-    let answers = (&doors.socket, &doors.tcp);
+    let answers = (&probes.socket, &probes.tcp);
     out.send_modify(|signs| signs.record_round(os::now(), began, asked, answers, &write));
 }
 
@@ -490,8 +492,8 @@ mod tests {
             &Write::NotTried,
         );
         assert_eq!(signs.silent_since, Some(at(1)));
-        let door = ConnectResult::Refuses("the database system is starting up (57P03)".into());
-        signs.record_round(at(7), at(6), true, (&door, &ConnectResult::Open), &Write::NotTried);
+        let endpoint = ConnectResult::Refuses("the database system is starting up (57P03)".into());
+        signs.record_round(at(7), at(6), true, (&endpoint, &ConnectResult::Open), &Write::NotTried);
         assert_eq!(signs.silent_since, None);
         assert!(signs.refuses.contains("57P03"), "{}", signs.refuses);
         // The refusal is obsolete once a later connection has succeeded.

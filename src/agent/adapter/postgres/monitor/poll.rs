@@ -19,22 +19,22 @@ impl Driver {
     /// Records a poll of a standby and returns the end of its WAL. `certain`: only a WAL receiver
     /// could add more, so this poll shows the end. `None` if the end is not certain, or needs a
     /// second poll.
-    pub(crate) fn note_standby(&mut self, look: &StandbyLook, certain: bool) -> Option<Position> {
-        let lsn = look.received.unwrap_or_default().max(look.replayed);
+    pub(crate) fn note_standby(&mut self, poll: &StandbyLook, certain: bool) -> Option<Position> {
+        let lsn = poll.received.unwrap_or_default().max(poll.replayed);
         self.find_data();
         let line = self.resource.data.line.clone().unwrap_or_default();
         let place = |lsn| Position { timeline: line.timeline_at(lsn), lsn };
         let mut position = certain.then_some(place(lsn));
         // Replayed WAL has been flushed, and ends at a record boundary.
-        if look.replayed > Lsn(0) {
-            let replayed = place(look.replayed);
+        if poll.replayed > Lsn(0) {
+            let replayed = place(poll.replayed);
             let here = &self.setup.config.data_dir;
             let gap = certain.then(|| wal_records::gap(here, replayed, lsn)).flatten();
             let missed = std::mem::replace(&mut self.data.fingerprints.gap, gap);
             if gap.is_some() {
                 // Replay may have advanced and recycled segments since this poll. WAL is lost only
                 // if it was already missing before replay reached it.
-                let gone = missed.filter(|at| *at >= look.replayed);
+                let gone = missed.filter(|at| *at >= poll.replayed);
                 position = gone.map(|at| wal_records::last_end(here, replayed, at));
                 if let Some((at, end)) = gone.zip(position) {
                     self.note(format!(
@@ -49,7 +49,7 @@ impl Driver {
                 .ends
                 .filter(|e| e.timeline == replayed.timeline && *e > replayed);
             let from = seen.unwrap_or(replayed);
-            let flushed = look.received.filter(|_| look.syncs).unwrap_or_default();
+            let flushed = poll.received.filter(|_| poll.syncs).unwrap_or_default();
             let ends = wal_records::last_end(&self.setup.config.data_dir, from, flushed);
             self.data.fingerprints.ends = Some(ends);
             self.resource.data.flushed = Some(ends);
@@ -60,37 +60,37 @@ impl Driver {
             self.take_fingerprint();
         }
         if certain {
-            self.resource.position = position.filter(|_| look.syncs);
+            self.resource.position = position.filter(|_| poll.syncs);
         }
-        self.facts.unsynced = !look.syncs;
+        self.facts.unsynced = !poll.syncs;
         self.facts.position = position.unwrap_or(place(lsn));
         self.facts.flushed = lsn;
-        self.facts.replayed = look.replayed;
-        self.facts.upstream_age = look.upstream_age;
-        self.facts.sessions = look.sessions;
-        let streams = self.upstream.stall.sees(look.receiver.filter(|_| look.streaming), os::now())
+        self.facts.replayed = poll.replayed;
+        self.facts.upstream_age = poll.upstream_age;
+        self.facts.sessions = poll.sessions;
+        let streams = self.upstream.stall.sees(poll.receiver.filter(|_| poll.streaming), os::now())
             || self.is_renaming_receiver();
         self.facts.receiving_from =
             self.upstream.following.as_ref().filter(|_| streams).map(|u| u.node.clone());
         self.facts.standbys.clear();
         // Streaming is covered by the lag check. A detached standby that knows its end of WAL is
         // ready for promotion.
-        let ready = look.streaming || look.received.is_some() || look.exhausted;
-        let (live, ready) = (Some(look.took), ready.then_some(look.took));
+        let ready = poll.streaming || poll.received.is_some() || poll.exhausted;
+        let (live, ready) = (Some(poll.took), ready.then_some(poll.took));
         self.facts.check = CheckTimes { live, ready, deep: None };
         self.state(ResourceState::Standby);
         position
     }
 
-    pub(crate) fn note_primary(&mut self, look: &PrimaryLook) {
-        let position = Position { timeline: look.timeline, lsn: look.written };
+    pub(crate) fn note_primary(&mut self, poll: &PrimaryLook) {
+        let position = Position { timeline: poll.timeline, lsn: poll.written };
         self.find_data();
-        self.note_flushed(look.timeline, look.inserted, look.flushed);
+        self.note_flushed(poll.timeline, poll.inserted, poll.flushed);
         self.facts.position = position;
-        (self.facts.flushed, self.facts.replayed) = (look.flushed, look.written);
-        self.facts.sync_setting.clone_from(&look.moving.sync);
-        self.facts.sessions = look.sessions;
-        self.facts.standbys.clone_from(&look.standbys);
+        (self.facts.flushed, self.facts.replayed) = (poll.flushed, poll.written);
+        self.facts.sync_setting.clone_from(&poll.moving.sync);
+        self.facts.sessions = poll.sessions;
+        self.facts.standbys.clone_from(&poll.standbys);
         self.facts.unsynced = false;
         self.facts.receiving_from = None;
         self.facts.upstream_age = None;
@@ -122,31 +122,31 @@ impl Driver {
             return;
         }
         let started = os::now();
-        let look = self.poll_now().await;
+        let poll = self.poll_now().await;
         let took = os::now().since(started);
         self.facts.check =
-            CheckTimes { live: look.is_ok().then_some(took), ..CheckTimes::default() };
+            CheckTimes { live: poll.is_ok().then_some(took), ..CheckTimes::default() };
         // A starting server has not written its state to the control file yet.
         let admits = matches!(
-            &look,
+            &poll,
             Err(LookError::Answered { code, .. }) if code != CANNOT_CONNECT_NOW
         );
-        let failed = look.is_err();
-        match look {
-            Ok(Look::Standby(look)) => {
-                self.checks.schedule.note_loaded(started, look.loaded);
-                let received = look.received.is_some() && !self.archive_may_run();
-                self.note_standby(&look, look.exhausted || received);
+        let failed = poll.is_err();
+        match poll {
+            Ok(Look::Standby(poll)) => {
+                self.checks.schedule.note_loaded(started, poll.loaded);
+                let received = poll.received.is_some() && !self.archive_may_run();
+                self.note_standby(&poll, poll.exhausted || received);
                 self.resource.writable = false;
                 self.server.recovering = self.server.exit.as_ref().map(|(pid, _)| *pid);
-                self.check_standby(&look).await;
+                self.check_standby(&poll).await;
             }
-            Ok(Look::Primary(look)) => {
-                self.checks.schedule.note_loaded(started, look.loaded);
-                self.note_primary(&look);
+            Ok(Look::Primary(poll)) => {
+                self.checks.schedule.note_loaded(started, poll.loaded);
+                self.note_primary(&poll);
                 self.facts.check.ready = Some(took);
                 self.facts.check.deep = self.write_latency();
-                self.check_primary(&look).await;
+                self.check_primary(&poll).await;
             }
             // The server responds, so it is not hung. Keep the last state until it accepts
             // connections again.

@@ -169,9 +169,10 @@ impl Driver {
                     let let_in = refused.as_deref() == Some("");
                     let mut no_session = String::new();
                     if let_in && (times > 0 || began >= session_at) {
-                        let said = replicates(&programs, &database).await;
-                        session_at = if said.is_some() { began + SESSION_INTERVAL } else { began };
-                        no_session = said.unwrap_or_default();
+                        let message = replicates(&programs, &database).await;
+                        session_at =
+                            if message.is_some() { began + SESSION_INTERVAL } else { began };
+                        no_session = message.unwrap_or_default();
                     }
                     times = if let_in && no_session.is_empty() { 0 } else { times + 1 };
                     out.send_modify(|tried| {
@@ -371,8 +372,8 @@ impl Driver {
     }
 
     /// Updates the replay block from a poll of a standby.
-    pub(crate) async fn update_replay_block(&mut self, look: &StandbyLook) {
-        if !look.paused && !look.conflicts && look.delay.is_empty() {
+    pub(crate) async fn update_replay_block(&mut self, poll: &StandbyLook) {
+        if !poll.paused && !poll.conflicts && poll.delay.is_empty() {
             self.upstream.replay_block = ReplayBlock {
                 restarted: self.upstream.replay_block.restarted,
                 ..ReplayBlock::default()
@@ -381,13 +382,13 @@ impl Driver {
         }
         let now = os::now();
         self.upstream.replay_block.since.get_or_insert(now);
-        self.upstream.replay_block.paused = look.paused;
-        self.upstream.replay_block.delay.clone_from(&look.delay);
+        self.upstream.replay_block.paused = poll.paused;
+        self.upstream.replay_block.delay.clone_from(&poll.delay);
         if self.upstream.replay_block.asked.is_some_and(|at| now.since(at) < ASK_INTERVAL) {
             return;
         }
         self.upstream.replay_block.asked = Some(now);
-        let found = self.find_replay_blocker(look).await.unwrap_or_else(|failure| {
+        let found = self.find_replay_blocker(poll).await.unwrap_or_else(|failure| {
             (format!("an unknown cause (lookup failed): {}", failure.0), String::new(), false)
         });
         (
@@ -401,10 +402,10 @@ impl Driver {
     /// server exit.
     async fn find_replay_blocker(
         &mut self,
-        look: &StandbyLook,
+        poll: &StandbyLook,
     ) -> Result<(String, String, bool), crate::agent::adapter::postgres::Failed> {
         let me = self.setup.me.clone();
-        if look.paused {
+        if poll.paused {
             let control = Control::read(&self.setup.programs, &self.setup.config.data_dir).await?;
             let here = sql::numbers(self.client().await?, &DEMANDED).await?;
             let short: Vec<String> = DEMANDED
@@ -418,12 +419,12 @@ impl Driver {
                 let by = format!("settings lower than the primary's: {}", short.join(", "));
                 return Ok((by, format!("a restart of {me}'s database by its agent"), true));
             }
-            let mend = format!(
+            let hint = format!(
                 "SELECT pg_wal_replay_resume() on {me}, once the pause is no longer needed"
             );
-            return Ok(("a manual pause (pg_wal_replay_pause)".into(), mend, false));
+            return Ok(("a manual pause (pg_wal_replay_pause)".into(), hint, false));
         }
-        if look.conflicts {
+        if poll.conflicts {
             let holders = sql::holders(self.client().await?).await?;
             let who: Vec<&str> = holders.iter().take(3).map(|h| h.who.as_str()).collect();
             if who.is_empty() {
@@ -435,14 +436,14 @@ impl Driver {
             }
             let by = format!("{} sessions ({})", holders.len(), who.join("; "));
             let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
-            let mend = format!("SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {me}");
-            return Ok((by, mend, false));
+            let hint = format!("SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {me}");
+            return Ok((by, hint, false));
         }
-        let by = format!("recovery_min_apply_delay = {}", look.delay);
-        let mend = format!(
+        let by = format!("recovery_min_apply_delay = {}", poll.delay);
+        let hint = format!(
             "ALTER SYSTEM SET recovery_min_apply_delay = 0; SELECT pg_reload_conf() on {me}"
         );
-        Ok((by, mend, false))
+        Ok((by, hint, false))
     }
 
     /// Restarts a standby that paused replay because its settings are lower than the primary's, and
@@ -526,7 +527,7 @@ async fn identify_system(
         c.args(["-X", "-A", "-t", "-w", "-c", "IDENTIFY_SYSTEM", "-d"]).arg(way);
     });
     match tokio::time::timeout(TRY_MAX, asked).await {
-        Ok(said) => said.map(|_| ()).map_err(|e| e.to_string()),
+        Ok(message) => message.map(|_| ()).map_err(|e| e.to_string()),
         Err(_) => Err(format!("no answer within {} s", TRY_MAX.as_secs())),
     }
 }

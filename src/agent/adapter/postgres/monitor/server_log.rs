@@ -34,29 +34,29 @@ impl Driver {
     }
 
     fn log_since(&self, ends: &LogEnds) -> String {
-        let mut said = os::end_of(&self.log_path(), ends.own);
+        let mut message = os::end_of(&self.log_path(), ends.own);
         // The collector takes over after the first lines, possibly in a new file.
         if let Some(file) = collected(&self.setup.config.data_dir) {
             let before = ends.collected.as_ref().filter(|(path, _)| *path == file);
             let end = os::end_of(&file, before.map_or(0, |(_, size)| *size));
             if file.extension().is_some_and(|form| form == "csv" || form == "json") {
-                said.extend(end.lines().filter_map(as_text).map(|line| line + "\n"));
+                message.extend(end.lines().filter_map(as_text).map(|line| line + "\n"));
             } else {
-                said.push_str(&end);
+                message.push_str(&end);
             }
         }
-        said
+        message
     }
 
     /// Why the server failed to start or is stalled, according to its log since the start.
     pub(crate) async fn last_words(&self) -> String {
         let log = self.log_since(&self.server.starting.log);
-        if let Some(said) = translated(&log) {
-            return without_secrets(&said);
+        if let Some(message) = translated(&log) {
+            return without_secrets(&message);
         }
-        if let Some(said) = reason(&log) {
+        if let Some(message) = reason(&log) {
             let where_ = config_file_error(&log).map_or(String::new(), |line| format!(" ({line})"));
-            return without_secrets(&format!("{said}{where_}"));
+            return without_secrets(&format!("{message}{where_}"));
         }
         if self.logs_only_to_syslog().await { ELSEWHERE } else { "no log output" }.into()
     }
@@ -71,10 +71,12 @@ impl Driver {
     pub(crate) fn save_server_logs(&mut self) {
         let (data_dir, state_dir) = (&self.setup.config.data_dir, &self.setup.state_dir);
         let newest = collected(data_dir).filter(|_| !unfinished::is_here(&self.setup));
-        let inside = |folder: &&Path| folder.starts_with(data_dir) && folder != data_dir;
-        let Some(folder) = newest.as_deref().and_then(Path::parent).filter(inside) else { return };
+        let inside = |directory: &&Path| directory.starts_with(data_dir) && directory != data_dir;
+        let Some(directory) = newest.as_deref().and_then(Path::parent).filter(inside) else {
+            return;
+        };
         let (kept, most) = (state_dir.join(KEPT), KEPT_MAX.min(os::disk(state_dir).0 / 4));
-        let done = match copy_newest(folder, &kept, most) {
+        let done = match copy_newest(directory, &kept, most) {
             Ok(()) => format!(
                 "up to {} MiB of the newest logs were saved in {}",
                 most >> 20,
@@ -83,7 +85,7 @@ impl Driver {
             Err(error) => format!("could not save them in {}: {error}", kept.display()),
         };
         self.note_found(
-            format!("a rebuild replaces the server logs in {}", folder.display()),
+            format!("a rebuild replaces the server logs in {}", directory.display()),
             done,
         );
     }
@@ -97,16 +99,24 @@ impl Driver {
 
     /// Why the WAL receiver last exited after `since`; empty if the log does not show it.
     pub(crate) async fn receiver_error(&self, since: &LogEnds) -> String {
-        let said = without_secrets(receivers(&self.log_since(since)));
-        if said.is_empty() && self.logs_only_to_syslog().await { ELSEWHERE.into() } else { said }
+        let message = without_secrets(receivers(&self.log_since(since)));
+        if message.is_empty() && self.logs_only_to_syslog().await {
+            ELSEWHERE.into()
+        } else {
+            message
+        }
     }
 
     /// Why archiving last failed; empty if the log does not show it.
     pub(crate) async fn archiver_error(&self) -> String {
-        let mut said = os::end_of(&self.log_path(), 0);
-        said.extend(collected(&self.setup.config.data_dir).map(|file| os::end_of(&file, 0)));
-        let said = without_secrets(&archivers(&said));
-        if said.is_empty() && self.logs_only_to_syslog().await { ELSEWHERE.into() } else { said }
+        let mut message = os::end_of(&self.log_path(), 0);
+        message.extend(collected(&self.setup.config.data_dir).map(|file| os::end_of(&file, 0)));
+        let message = without_secrets(&archivers(&message));
+        if message.is_empty() && self.logs_only_to_syslog().await {
+            ELSEWHERE.into()
+        } else {
+            message
+        }
     }
 }
 
@@ -138,24 +148,25 @@ fn copy_newest(from: &Path, to: &Path, mut most: u64) -> std::io::Result<()> {
 /// for any other line. Each line is parsed alone, because the tail of a file can start anywhere.
 fn as_text(line: &str) -> Option<String> {
     if let Ok(entry) = serde_json::from_str::<serde_json::Value>(line) {
-        let (severity, said) = (entry["error_severity"].as_str()?, entry["message"].as_str()?);
-        return Some(format!("[{}] {severity}:  {}", entry["pid"], said.replace('\n', " ")));
+        let (severity, message) = (entry["error_severity"].as_str()?, entry["message"].as_str()?);
+        return Some(format!("[{}] {severity}:  {}", entry["pid"], message.replace('\n', " ")));
     }
     ["PANIC", "FATAL", "ERROR", "LOG"].iter().find_map(|severity| {
         let (before, rest) = line.split_once(&format!(",{severity},"))?;
         // The message follows the SQLSTATE; quotes in it are doubled.
-        let said = rest.get(5..)?.strip_prefix(",\"")?.replace("\"\"", "\0");
-        let said = said.split('"').next()?.replace('\0', "\"");
-        Some(format!("[{}] {severity}:  {said}", before.split(',').nth(3)?))
+        let message = rest.get(5..)?.strip_prefix(",\"")?.replace("\"\"", "\0");
+        let message = message.split('"').next()?.replace('\0', "\"");
+        Some(format!("[{}] {severity}:  {message}", before.split(',').nth(3)?))
     })
 }
 
 /// The WAL receiver's last error, recognized by the wording in `walreceiver.c`.
 fn receivers(log: &str) -> &str {
     let its = |line: &&str| line.contains("the primary") || line.contains("WAL stream");
-    let mut said = log.lines().rev().filter(its);
-    said.find_map(|line| ["FATAL:", "ERROR:"].iter().find_map(|grave| line.split_once(grave)))
-        .map_or("", |(_, said)| said.trim())
+    let mut message = log.lines().rev().filter(its);
+    message
+        .find_map(|line| ["FATAL:", "ERROR:"].iter().find_map(|grave| line.split_once(grave)))
+        .map_or("", |(_, message)| message.trim())
 }
 
 /// The last archiving error. The server logs only the exit code; the command prints the cause on
@@ -190,8 +201,8 @@ fn archivers(log: &str) -> String {
     // pgBackRest and WAL-G print severities too, with one space, and more lines after the error.
     let grave = own.clone().find(|line| line.contains("ERROR:"));
     let own = grave.or_else(|| own.take(1).find(|line| !line.trim().is_empty()));
-    let said = lines[at][begins..].split('"').next().unwrap_or_default();
-    own.filter(|_| is_text).unwrap_or(said).trim().to_owned()
+    let message = lines[at][begins..].split('"').next().unwrap_or_default();
+    own.filter(|_| is_text).unwrap_or(message).trim().to_owned()
 }
 
 /// The log collector's current file, from `current_logfiles`. Prefers the text format.
@@ -215,9 +226,9 @@ fn died(log: &str) -> Option<&str> {
 
 /// The message of a PANIC line.
 fn panic_message<'a>(line: &&'a str) -> Option<&'a str> {
-    let (before, said) = line.split_once("PANIC:  ")?;
+    let (before, message) = line.split_once("PANIC:  ")?;
     let first = !["LOG:", "ERROR:", "FATAL:", "WARNING:"].iter().any(|s| before.contains(s));
-    first.then_some(said)
+    first.then_some(message)
 }
 
 /// The message of a line that reports a process exit.
@@ -225,9 +236,9 @@ fn ended<'a>(line: &&'a str) -> Option<&'a str> {
     let at = line.find("(PID ")?;
     // The message starts after the severity, or after a quote in CSV and JSON.
     let begins = line[..at].rfind([':', '"']).map_or(0, |i| i + 1);
-    let said = line[begins..].split('"').next()?.trim();
+    let message = line[begins..].split('"').next()?.trim();
     let how = [" was terminated by ", " exited with exit code "];
-    how.iter().any(|how| said.contains(how)).then_some(said)
+    how.iter().any(|how| message.contains(how)).then_some(message)
 }
 
 /// The invalid configuration line that the server logs before it exits.
@@ -237,8 +248,8 @@ fn config_file_error(log: &str) -> Option<String> {
         .iter()
         .rposition(|l| l.contains("CONTEXT:  line ") && l.contains(" of configuration file "))?;
     let place = lines[at].split_once("CONTEXT:  ")?.1;
-    let said = lines.get(at.checked_sub(1)?)?.split_once("LOG:  ")?.1;
-    Some(format!("{said}, {place}"))
+    let message = lines.get(at.checked_sub(1)?)?.split_once("LOG:  ")?.1;
+    Some(format!("{message}, {place}"))
 }
 
 /// The end of a log that is not in English, where the cause cannot be picked by its severity. The
@@ -268,10 +279,10 @@ fn reason(log: &str) -> Option<&str> {
     let its = log.lines().rev().find_map(pid).map(|pid| format!("[{pid}]"));
     let of_it = |line: &&str| its.as_ref().is_some_and(|its| line.contains(its));
     let to_clients = |line: &&str| line.contains("the database system is ");
-    let said = || log.lines().rev().filter(grave);
-    said()
+    let message = || log.lines().rev().filter(grave);
+    message()
         .find(of_it)
-        .or_else(|| said().find(|line| !to_clients(line)))
+        .or_else(|| message().find(|line| !to_clients(line)))
         .or_else(|| log.lines().last())
 }
 
@@ -306,17 +317,17 @@ mod tests {
             t [1] LOG:  terminating any other active server processes\n\
             t [9] FATAL:  the database system is in recovery mode\n\
             t [1] LOG:  shutting down because restart_after_crash is off\n";
-        let said = "server process (PID 7) was terminated by signal 9: Killed";
-        assert_eq!(died(killed), Some(said));
+        let message = "server process (PID 7) was terminated by signal 9: Killed";
+        assert_eq!(died(killed), Some(message));
         let panic = "t [8] PANIC:  could not write to file: No space left on device\n";
         let full = "could not write to file: No space left on device";
         assert_eq!(died(&[panic, killed].concat()), Some(full));
         let client = "t [8] STATEMENT:  UPDATE alerts SET level = 'PANIC:  a secret'\n";
-        assert_eq!(died(&[client, killed].concat()), Some(said));
+        assert_eq!(died(&[client, killed].concat()), Some(message));
         let csv = "t,,1,,LOG,00000,\"server process (PID 7) was terminated by signal 9: Killed\",\"Failed \
             process was running: SELECT 'a secret'\",,\nt,,1,,LOG,00000,\"terminating any other active \
             server processes\",,\n";
-        assert_eq!(died(csv), Some(said));
+        assert_eq!(died(csv), Some(message));
         // Every shutdown of a primary logs this.
         let stop = "t [1] LOG:  received fast shutdown request\nt [1] LOG:  background worker \
             \"logical replication launcher\" (PID 5) exited with exit code 1\n";
@@ -328,8 +339,8 @@ mod tests {
         let log = "t [1] LOG:  invalid connection type \"syntax\"\n\
             t [1] CONTEXT:  line 99 of configuration file \"/data/pg_hba.conf\"\n\
             t [1] FATAL:  could not load pg_hba.conf\n";
-        let said = "invalid connection type \"syntax\", line 99 of configuration file \"/data/pg_hba.conf\"";
-        assert_eq!(config_file_error(log).as_deref(), Some(said));
+        let message = "invalid connection type \"syntax\", line 99 of configuration file \"/data/pg_hba.conf\"";
+        assert_eq!(config_file_error(log).as_deref(), Some(message));
         assert_eq!(config_file_error("t [1] FATAL:  could not load pg_hba.conf\n"), None);
     }
 
@@ -367,10 +378,10 @@ mod tests {
         let other = "t [8] FATAL:  terminating connection due to administrator command\n";
         let slot =
             "t [9] FATAL:  could not start WAL streaming: ERROR:  slot \"s\" does not exist\n";
-        let said = "could not connect to the primary server: no pg_hba.conf entry";
-        assert_eq!(receivers(&[slot, refused, other].concat()), said);
-        let said = "could not start WAL streaming: ERROR:  slot \"s\" does not exist";
-        assert_eq!(receivers(&[refused, slot].concat()), said);
+        let message = "could not connect to the primary server: no pg_hba.conf entry";
+        assert_eq!(receivers(&[slot, refused, other].concat()), message);
+        let message = "could not start WAL streaming: ERROR:  slot \"s\" does not exist";
+        assert_eq!(receivers(&[refused, slot].concat()), message);
         assert_eq!(receivers(other), "");
     }
 
@@ -400,8 +411,8 @@ mod tests {
         let tool = "ERROR: [103]: unable to find a valid repository\n       HINT: does it exist?\n";
         assert_eq!(Some(&*archivers(&[tool, failed].concat())), tool.lines().next());
         for statement in ["t STATEMENT:  INSERT INTO salaries VALUES (1)\n", "\tVALUES (1)\n"] {
-            let said = archivers(&[statement, failed].concat());
-            assert_eq!(said, "archive command failed with exit code 1");
+            let message = archivers(&[statement, failed].concat());
+            assert_eq!(message, "archive command failed with exit code 1");
         }
         let csv = "t,\"a\",LOG,00000,\"statement: INSERT INTO salaries VALUES (1)\",,\n\
             t,,LOG,00000,\"archive command failed with exit code 1\",\"The failed one was: cp\",\n";

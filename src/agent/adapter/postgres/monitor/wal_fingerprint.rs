@@ -107,17 +107,17 @@ pub(crate) fn hashes(size: u64, all: &[Segment], end: u64) -> Vec<(u32, u64)> {
 /// that wrote it is used, because the next timeline's segment may not be filled yet.
 fn take(data_dir: &Path, at: Position) -> Option<LogPrint> {
     let (size, all) = segments(data_dir)?;
-    let said = hashes(size, &all, at.lsn.0);
-    said.iter().find(|(t, _)| *t == at.timeline).map(|(_, hash)| LogPrint { at, hash: *hash })
+    let message = hashes(size, &all, at.lsn.0);
+    message.iter().find(|(t, _)| *t == at.timeline).map(|(_, hash)| LogPrint { at, hash: *hash })
 }
 
 /// Whether the local WAL matches the fingerprint; `None` if that WAL is gone. At a timeline switch
 /// the segment exists on several timelines, and the newest may not be filled yet, so one match is
 /// enough.
-fn matches(data_dir: &Path, print: &LogPrint) -> Option<bool> {
+fn matches(data_dir: &Path, fingerprint: &LogPrint) -> Option<bool> {
     let (size, all) = segments(data_dir)?;
-    let said = hashes(size, &all, print.at.lsn.0);
-    (!said.is_empty()).then(|| said.iter().any(|(_, hash)| *hash == print.hash))
+    let message = hashes(size, &all, fingerprint.at.lsn.0);
+    (!message.is_empty()).then(|| message.iter().any(|(_, hash)| *hash == fingerprint.hash))
 }
 
 impl Driver {
@@ -126,12 +126,12 @@ impl Driver {
         let now = os::now();
         let data = &self.resource.data;
         if let Some(flushed) = data.flushed
-            && data.print.is_none_or(|print| print.at != flushed)
+            && data.print.is_none_or(|fingerprint| fingerprint.at != flushed)
             && now.since(self.data.fingerprints.taken) >= INTERVAL
         {
             self.data.fingerprints.taken = now;
-            let print = take(&self.setup.config.data_dir, flushed);
-            self.resource.data.print = print.or(self.resource.data.print);
+            let fingerprint = take(&self.setup.config.data_dir, flushed);
+            self.resource.data.print = fingerprint.or(self.resource.data.print);
         }
     }
 
@@ -188,10 +188,10 @@ impl Driver {
             control_file(copy).or(control_file(&self.setup.config.data_dir));
     }
 
-    /// Fails if the checked files were replaced. `folder`: the data directory as seen by the
+    /// Fails if the checked files were replaced. `directory`: the data directory as seen by the
     /// process that uses it.
-    pub(crate) fn require_same_files(&self, folder: &Path) -> Done {
-        match (self.data.fingerprints.judged, control_file(folder)) {
+    pub(crate) fn require_same_files(&self, directory: &Path) -> Done {
+        match (self.data.fingerprints.judged, control_file(directory)) {
             (Some(judged), Some(used)) if judged != used => failed(EXCHANGED),
             _ => Ok(()),
         }
@@ -260,17 +260,17 @@ mod tests {
         write(dir.path(), "000000020000000000000002", pattern);
         // In the middle of a segment, at its beginning, and at its end.
         for lsn in [2 * SIZE + 60_000, 2 * SIZE + 100, 3 * SIZE] {
-            let print = take(dir.path(), at(2, lsn)).unwrap();
-            assert_eq!(matches(dir.path(), &print), Some(true));
+            let fingerprint = take(dir.path(), at(2, lsn)).unwrap();
+            assert_eq!(matches(dir.path(), &fingerprint), Some(true));
             // WAL after the position does not affect the fingerprint.
             write(dir.path(), "000000020000000000000002", |i| {
                 if i + 2 * SIZE < lsn { pattern(i) } else { 1 }
             });
-            assert_eq!(matches(dir.path(), &print), Some(true));
+            assert_eq!(matches(dir.path(), &fingerprint), Some(true));
             write(dir.path(), "000000020000000000000002", |i| {
                 if i + 2 * SIZE < lsn - 20 { pattern(i) } else { 1 }
             });
-            assert_eq!(matches(dir.path(), &print), Some(false), "{lsn}");
+            assert_eq!(matches(dir.path(), &fingerprint), Some(false), "{lsn}");
             write(dir.path(), "000000020000000000000002", pattern);
         }
     }
@@ -280,11 +280,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         write(dir.path(), "000000020000000000000001", pattern);
         let switch = SIZE + 60_000;
-        let print = take(dir.path(), at(2, switch)).unwrap();
+        let fingerprint = take(dir.path(), at(2, switch)).unwrap();
         // A standby follows a new primary, and receives its first segment from the start.
         write(dir.path(), "000000030000000000000001", |i| if i < 100 { pattern(i) } else { 0 });
-        assert_eq!(matches(dir.path(), &print), Some(true));
-        assert_eq!(take(dir.path(), at(2, switch)), Some(print));
+        assert_eq!(matches(dir.path(), &fingerprint), Some(true));
+        assert_eq!(take(dir.path(), at(2, switch)), Some(fingerprint));
     }
 
     #[test]
@@ -293,9 +293,9 @@ mod tests {
         write(dir.path(), "000000020000000000000002", pattern);
         std::fs::write(dir.path().join("pg_wal/000000020000000000000003"), [1; 3]).unwrap();
         assert_eq!(take(dir.path(), at(2, 3 * SIZE + 60_000)), None, "it was cut short");
-        let print = take(dir.path(), at(2, 2 * SIZE + 100));
-        let print = print.expect("the segment before is not asked");
+        let fingerprint = take(dir.path(), at(2, 2 * SIZE + 100));
+        let fingerprint = fingerprint.expect("the segment before is not asked");
         std::fs::remove_file(dir.path().join("pg_wal/000000020000000000000002")).unwrap();
-        assert_eq!(matches(dir.path(), &print), None);
+        assert_eq!(matches(dir.path(), &fingerprint), None);
     }
 }

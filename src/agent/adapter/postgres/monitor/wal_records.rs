@@ -59,9 +59,9 @@ impl Log {
         }
         let mut bytes = vec![0; PAGE as usize];
         self.file.as_ref()?.1.read_exact_at(&mut bytes, page - begins).ok()?;
-        let says = u64::from_ne_bytes(number(&bytes, 8)?);
+        let reports = u64::from_ne_bytes(number(&bytes, 8)?);
         let blocks = u32::from_ne_bytes(number(&bytes, 36)?);
-        if says != page || (page == begins && u64::from(blocks) != PAGE) {
+        if reports != page || (page == begins && u64::from(blocks) != PAGE) {
             return None;
         }
         self.page = (page, bytes);
@@ -72,13 +72,13 @@ impl Log {
     fn record(&mut self, at: u64, bytes: u64) -> Option<Vec<u8>> {
         let page = at - at % PAGE;
         self.load(page)?;
-        let room = (PAGE - at % PAGE).min(bytes);
+        let space = (PAGE - at % PAGE).min(bytes);
         let from = (at - page) as usize;
-        let mut head = self.page.1.get(from..from + room as usize)?.to_vec();
-        if room < bytes {
+        let mut head = self.page.1.get(from..from + space as usize)?.to_vec();
+        if space < bytes {
             self.load(page + PAGE)?;
             let from = self.header(page + PAGE) as usize;
-            head.extend(self.page.1.get(from..from + (bytes - room) as usize)?);
+            head.extend(self.page.1.get(from..from + (bytes - space) as usize)?);
         }
         Some(head)
     }
@@ -222,9 +222,9 @@ pub(crate) mod tests {
             record[..4].copy_from_slice(&(*length as u32).to_ne_bytes());
             let mut rest = &record[..];
             while !rest.is_empty() {
-                let room = (8_192 - at % 8_192).min(rest.len());
-                bytes[at..at + room].copy_from_slice(&rest[..room]);
-                (at, rest) = (at + room, &rest[room..]);
+                let space = (8_192 - at % 8_192).min(rest.len());
+                bytes[at..at + space].copy_from_slice(&rest[..space]);
+                (at, rest) = (at + space, &rest[space..]);
                 if at.is_multiple_of(8_192) && !rest.is_empty() {
                     at = header(&mut bytes, at, rest.len());
                 }

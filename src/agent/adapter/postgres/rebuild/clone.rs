@@ -68,22 +68,22 @@ impl Driver {
         let doing = format!("cloning from {}: estimating the size", upstream.node);
         let question = self.question(upstream, &[SPACES])?;
         let asked = self.run_shown("psql", &doing, |c| _ = c.args(question));
-        let Ok(said) = tokio::time::timeout(SIZES_MAX, asked).await else {
+        let Ok(message) = tokio::time::timeout(SIZES_MAX, asked).await else {
             return failed(format!(
                 "{} did not report its size within {} s",
                 upstream.node,
                 SIZES_MAX.as_secs()
             ));
         };
-        let said = said?;
-        let theirs =
-            spaces(&said).ok_or_else(|| Failed(format!("{} answered {said:?}", upstream.node)))?;
+        let message = message?;
+        let theirs = spaces(&message)
+            .ok_or_else(|| Failed(format!("{} answered {message:?}", upstream.node)))?;
         let mut places = destinations::places(&data_dir, &theirs)?;
-        let folders = places.directories(&data_dir);
-        nothing_mounted(&folders)?;
-        sweep(&folders)?;
+        let directories = places.directories(&data_dir);
+        nothing_mounted(&directories)?;
+        sweep(&directories)?;
         has_space(&data_dir, &places, &theirs)?;
-        let disks = Disks::of(&folders)?;
+        let disks = Disks::of(&directories)?;
         let Some(source) = self.conninfo(&upstream.node, rebuild::TOOL) else {
             return failed("no route to the upstream is configured");
         };
@@ -124,8 +124,8 @@ impl Driver {
         }
         let stays = places.wal.iter().map(|_| "pg_wal".to_owned()).collect();
         let copy = control_file(&data_dir.join(NEXT));
-        let folders = places.directories(&data_dir);
-        let exchange = Exchange { out: true, copy, folders, stays };
+        let directories = places.directories(&data_dir);
+        let exchange = Exchange { out: true, copy, folders: directories, stays };
         unfinished::write(&self.setup, &Unfinished::Exchange(exchange.clone()))?;
         self.exchange(exchange)?;
         tracing::info!("cloned {}", upstream.node);
@@ -195,16 +195,16 @@ impl Driver {
                     away.display()
                 ));
             }
-            for folder in &exchange.folders {
-                let alone = *folder == self.setup.config.data_dir;
-                move_out(folder, &exchange.stays, alone)?;
+            for directory in &exchange.folders {
+                let alone = *directory == self.setup.config.data_dir;
+                move_out(directory, &exchange.stays, alone)?;
             }
             disks.flush()?;
             exchange.out = false;
             unfinished::write(&self.setup, &Unfinished::Exchange(exchange.clone()))?;
         }
-        for folder in &exchange.folders {
-            move_in(folder)?;
+        for directory in &exchange.folders {
+            move_in(directory)?;
         }
         configuration::put_back(&self.setup.config.data_dir, &self.setup.state_dir)?;
         disks.flush()?;
@@ -295,11 +295,11 @@ pub(crate) fn is_mount_point(path: &Path) -> bool {
 }
 
 /// Fails if a mount point is in the way. A clone cannot replace a mounted volume, and a volume
-/// below a replaced directory would be moved with it and emptied. The first of `folders` is the
+/// below a replaced directory would be moved with it and emptied. The first of `directories` is the
 /// data directory, in which everything is replaced except top-level mount points.
-fn nothing_mounted(folders: &[PathBuf]) -> Done {
-    for (i, folder) in folders.iter().enumerate() {
-        for mount in os::mounts::below(folder) {
+fn nothing_mounted(directories: &[PathBuf]) -> Done {
+    for (i, directory) in directories.iter().enumerate() {
+        for mount in os::mounts::below(directory) {
             let mut parts = mount.iter();
             let Some(first) = parts.next() else { continue };
             let (name, top) = (first.to_string_lossy(), parts.next().is_none());
@@ -309,8 +309,8 @@ fn nothing_mounted(folders: &[PathBuf]) -> Done {
                 0 if top => SERVERS.contains(&&*name),
                 // A directory owned by another user is not replaced either.
                 0 => {
-                    let above = folder.join(first);
-                    !is_mount_point(&above) && owner(&above) == owner(folder)
+                    let above = directory.join(first);
+                    !is_mount_point(&above) && owner(&above) == owner(directory)
                 }
                 _ => name.starts_with("PG_") || files::is_of_the_log(&name),
             };
@@ -319,8 +319,8 @@ fn nothing_mounted(folders: &[PathBuf]) -> Done {
                     "{} is a mount point in a directory that the clone replaces: nothing was \
                      changed. Mount that volume outside {} (as a tablespace if it holds \
                      database files), or unmount it during the clone",
-                    folder.join(&mount).display(),
-                    folder.display()
+                    directory.join(&mount).display(),
+                    directory.display()
                 ));
             }
         }
@@ -346,8 +346,8 @@ pub(crate) fn is_left_alone(name: &str) -> bool {
 }
 
 /// Removes the leftovers of earlier clones.
-fn sweep(folders: &[PathBuf]) -> std::io::Result<()> {
-    for leftover in folders.iter().flat_map(|f| [f.join(NEXT), f.join(OLD)]) {
+fn sweep(directories: &[PathBuf]) -> std::io::Result<()> {
+    for leftover in directories.iter().flat_map(|f| [f.join(NEXT), f.join(OLD)]) {
         // A volume may have been mounted since the earlier check, and would be emptied.
         if let Some(mount) = os::mounts::below(&leftover).first() {
             let mount = leftover.join(mount);
@@ -369,18 +369,18 @@ fn sweep(folders: &[PathBuf]) -> std::io::Result<()> {
 struct Disks(Vec<(PathBuf, std::fs::File)>);
 
 impl Disks {
-    fn of(folders: &[PathBuf]) -> std::io::Result<Self> {
+    fn of(directories: &[PathBuf]) -> std::io::Result<Self> {
         let open = |f: &PathBuf| Ok((f.clone(), std::fs::File::open(f)?));
-        folders.iter().map(open).collect::<std::io::Result<_>>().map(Self)
+        directories.iter().map(open).collect::<std::io::Result<_>>().map(Self)
     }
 
     fn flush(&self) -> Done {
-        for (folder, file) in &self.0 {
+        for (directory, file) in &self.0 {
             crate::os::sys::sync_file_system(file).map_err(|error| {
                 Failed(format!(
                     "could not flush the clone to {} ({error}): the old data is kept; check that \
                      disk",
-                    folder.display()
+                    directory.display()
                 ))
             })?;
         }
@@ -388,19 +388,19 @@ impl Disks {
     }
 }
 
-/// Moves the old data in `folder` to `OLD`. `alone` means that the directory holds only the
+/// Moves the old data in `directory` to `OLD`. `alone` means that the directory holds only the
 /// database and its configuration. In other directories only WAL and entries that the clone
 /// replaces are moved, so files of other versions or users stay.
-fn move_out(folder: &Path, stays: &[String], alone: bool) -> std::io::Result<()> {
-    let (old, next) = (folder.join(OLD), folder.join(NEXT));
+fn move_out(directory: &Path, stays: &[String], alone: bool) -> std::io::Result<()> {
+    let (old, next) = (directory.join(OLD), directory.join(NEXT));
     std::fs::create_dir_all(&old)?;
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name();
         let text = name.to_string_lossy();
-        let ours = text == NEXT || text == OLD || stays.iter().any(|s| *s == text);
+        let server = text == NEXT || text == OLD || stays.iter().any(|s| *s == text);
         let goes = alone || files::is_of_the_log(&text) || next.join(&name).exists();
-        if goes && !ours && !is_left_alone(&text) && !is_mount_point(&entry.path()) {
+        if goes && !server && !is_left_alone(&text) && !is_mount_point(&entry.path()) {
             match std::fs::rename(entry.path(), old.join(&name)) {
                 Err(e) if is_other_users_directory(&entry, &e) => {
                     tracing::info!(
@@ -431,20 +431,20 @@ fn at(path: &Path, error: &std::io::Error) -> std::io::Error {
     std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-fn move_in(folder: &Path) -> std::io::Result<()> {
-    let next = folder.join(NEXT);
+fn move_in(directory: &Path) -> std::io::Result<()> {
+    let next = directory.join(NEXT);
     if !next.exists() {
-        let mut found = std::fs::read_dir(folder)?.flatten();
+        let mut found = std::fs::read_dir(directory)?.flatten();
         // Either the clone was already moved in, or the volume is not mounted.
         if found.all(|e| is_left_alone(&e.file_name().to_string_lossy())) {
-            let why = format!("{} is empty: is its volume mounted?", folder.display());
+            let why = format!("{} is empty: is its volume mounted?", directory.display());
             return Err(std::io::Error::other(why));
         }
         return Ok(());
     }
     for entry in std::fs::read_dir(&next)? {
         let entry = entry?;
-        let to = folder.join(entry.file_name());
+        let to = directory.join(entry.file_name());
         if is_mount_point(&to) {
             tracing::info!("{}: keeping the local version", to.display());
             remove(&entry.path())?;
@@ -479,8 +479,8 @@ mod tests {
     #[test]
     fn a_clone_reports_its_progress_and_remaining_time() {
         let line = "  2097152/8388608 kB (25%), 0/1 tablespace";
-        let said = progress(line, Span::secs(20)).unwrap();
-        assert_eq!(said, "2048 of 8192 MiB (25 %), 102 MiB/s, about 1 min 00 s left");
+        let message = progress(line, Span::secs(20)).unwrap();
+        assert_eq!(message, "2048 of 8192 MiB (25 %), 102 MiB/s, about 1 min 00 s left");
         assert_eq!(progress(line, Span::ZERO).unwrap(), "2048 of 8192 MiB (25 %)");
         assert_eq!(progress("waiting for checkpoint", Span::secs(1)), None);
     }

@@ -51,13 +51,13 @@ fn own(data_dir: &Path, config_file: Option<&Path>) -> BTreeSet<PathBuf> {
             if included || name == "ssl_crl_dir" {
                 let place = if included { beside.join(value) } else { data_dir.join(value) };
                 let place = plain(&place);
-                let folder = fs::read_dir(&place).into_iter().flatten().flatten();
+                let directory = fs::read_dir(&place).into_iter().flatten().flatten();
                 // Only `.conf` files are included from a directory, which may be the data directory
                 // itself.
                 let counts =
                     |path: &PathBuf| !included || path.extension().is_some_and(|end| end == "conf");
                 let inside: Vec<PathBuf> =
-                    folder.map(|entry| entry.path()).filter(counts).collect();
+                    directory.map(|entry| entry.path()).filter(counts).collect();
                 left.extend(inside.iter().chain([&place]).filter(|_| included).cloned());
                 named.extend(inside.into_iter().chain([place]));
             } else if name.ends_with("file") {
@@ -73,10 +73,11 @@ fn own(data_dir: &Path, config_file: Option<&Path>) -> BTreeSet<PathBuf> {
         named.extend(lists.map(|list| plain(&beside.join(list.trim_matches('"')))));
     }
     // Restoring a directory removes `.conf` files that were not saved, so save all local ones.
-    let folders = named.iter().flat_map(|path| path.ancestors().skip(1));
-    let folders: BTreeSet<&Path> =
-        folders.filter(|f| f.starts_with(data_dir) && f != data_dir).collect();
-    let beside = folders.into_iter().flat_map(fs::read_dir).flatten().flatten().map(|e| e.path());
+    let directories = named.iter().flat_map(|path| path.ancestors().skip(1));
+    let directories: BTreeSet<&Path> =
+        directories.filter(|f| f.starts_with(data_dir) && f != data_dir).collect();
+    let beside =
+        directories.into_iter().flat_map(fs::read_dir).flatten().flatten().map(|e| e.path());
     let beside: Vec<PathBuf> =
         beside.filter(|path| path.extension().is_some_and(|end| end == "conf")).collect();
     named.extend(beside);
@@ -98,8 +99,8 @@ fn is_script(path: &Path) -> bool {
     path.metadata().is_ok_and(|m| m.is_file() && m.len() <= SCRIPT_MAX) && (named || runs())
 }
 
-fn scripts(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let all = fs::read_dir(folder).into_iter().flatten().flatten();
+fn scripts(directory: &Path) -> impl Iterator<Item = PathBuf> {
+    let all = fs::read_dir(directory).into_iter().flatten().flatten();
     all.map(|entry| entry.path()).filter(|path| is_script(path))
 }
 
@@ -107,8 +108,8 @@ fn is_of_the_database(path: &Path) -> bool {
     let mut parts = path.components();
     let Some(Component::Normal(first)) = parts.next() else { return true };
     let first = first.to_string_lossy();
-    let folders = ["base", "global"].contains(&&*first) || first.starts_with("pg_");
-    folders && parts.next().is_some() || first.starts_with("postmaster.")
+    let directories = ["base", "global"].contains(&&*first) || first.starts_with("pg_");
+    directories && parts.next().is_some() || first.starts_with("postmaster.")
 }
 
 /// Truncates `path` at its first symbolic link, since preserving the link preserves its target.
@@ -143,15 +144,15 @@ pub(crate) fn keep(
     state_dir: &Path,
     cut_short: bool,
 ) -> io::Result<()> {
-    let folder = directory(state_dir);
-    if folder.exists() {
+    let dir = directory(state_dir);
+    if dir.exists() {
         if cut_short {
             return Ok(());
         }
         // The earlier rebuild overwrote nothing, and its copy may be months old.
-        fs::remove_dir_all(&folder)?;
+        fs::remove_dir_all(&dir)?;
     }
-    let next = folder.with_extension("next");
+    let next = dir.with_extension("next");
     if next.exists() {
         fs::remove_dir_all(&next)?;
     }
@@ -179,7 +180,7 @@ pub(crate) fn keep(
         }
     }
     fs::write(next.join(ABSENT), absent)?;
-    fs::rename(&next, &folder)
+    fs::rename(&next, &dir)
 }
 
 /// Restores the saved configuration to the data directory.
@@ -187,16 +188,16 @@ pub(crate) fn keep(
 /// # Errors
 /// On an I/O error.
 pub(crate) fn put_back(data_dir: &Path, state_dir: &Path) -> io::Result<()> {
-    let folder = directory(state_dir);
-    if !folder.exists() {
+    let dir = directory(state_dir);
+    if !dir.exists() {
         return Ok(());
     }
-    let absent = fs::read_to_string(folder.join(ABSENT)).unwrap_or_default();
-    put_into(data_dir, &folder)?;
+    let absent = fs::read_to_string(dir.join(ABSENT)).unwrap_or_default();
+    put_into(data_dir, &dir)?;
     for path in absent.lines().map(|path| data_dir.join(path)) {
         remove(&path)?;
     }
-    fs::remove_dir_all(folder)
+    fs::remove_dir_all(dir)
 }
 
 fn put_into(to: &Path, from: &Path) -> io::Result<()> {
@@ -235,8 +236,8 @@ fn put_into(to: &Path, from: &Path) -> io::Result<()> {
 }
 
 /// Removes the `.conf` files that came from the upstream and that this node did not have.
-fn remove_upstream_conf_files(folder: &Path, own: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn remove_upstream_conf_files(directory: &Path, own: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let path = entry.path();
         let included = path.extension().is_some_and(|end| end == "conf");

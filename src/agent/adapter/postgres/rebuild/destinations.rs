@@ -28,14 +28,14 @@ pub(crate) struct Space {
 pub(crate) const SPACES: &str = "SELECT oid, pg_tablespace_size(oid), pg_tablespace_location(oid) \
     FROM pg_tablespace";
 
-pub(crate) fn spaces(said: &str) -> Option<Vec<Space>> {
+pub(crate) fn spaces(message: &str) -> Option<Vec<Space>> {
     let space = |line: &str| {
         let mut parts = line.splitn(3, '|');
         let (oid, bytes, place) = (parts.next()?, parts.next()?.parse().ok()?, parts.next()?);
         let theirs = Some(PathBuf::from(place)).filter(|p| p.is_absolute());
         Some(Space { oid: oid.to_owned(), bytes, theirs })
     };
-    said.lines().filter(|l| !l.is_empty()).map(space).collect()
+    message.lines().filter(|l| !l.is_empty()).map(space).collect()
 }
 
 /// The local directories for the parts of a clone.
@@ -115,11 +115,11 @@ pub(crate) fn places(data_dir: &Path, theirs: &[Space]) -> Result<Destinations, 
 fn wal_elsewhere(data_dir: &Path) -> Result<Option<PathBuf>, Failed> {
     let wal = data_dir.join("pg_wal");
     if let Ok(target) = std::fs::read_link(&wal) {
-        let folder = data_dir.join(target);
-        std::fs::create_dir_all(&folder).map_err(|e| {
-            Failed(format!("could not create WAL directory {}: {e}", folder.display()))
+        let directory = data_dir.join(target);
+        std::fs::create_dir_all(&directory).map_err(|e| {
+            Failed(format!("could not create WAL directory {}: {e}", directory.display()))
         })?;
-        return Ok(Some(folder));
+        return Ok(Some(directory));
     }
     Ok(is_mount_point(&wal).then_some(wal))
 }
@@ -151,11 +151,11 @@ fn home(data_dir: &Path, oid: &str, there: &Path) -> Result<Home, Failed> {
     Ok(at(place))
 }
 
-/// The path of `folder` relative to the data directory. `None` if it is outside, or on a volume
+/// The path of `directory` relative to the data directory. `None` if it is outside, or on a volume
 /// mounted there, which stays when the rest is replaced.
-fn inside(data_dir: &Path, folder: &Path) -> Option<PathBuf> {
-    let (data, folder) = (data_dir.canonicalize().ok()?, real(folder));
-    let inside = folder.strip_prefix(data).ok()?.to_owned();
+fn inside(data_dir: &Path, directory: &Path) -> Option<PathBuf> {
+    let (data, directory) = (data_dir.canonicalize().ok()?, real(directory));
+    let inside = directory.strip_prefix(data).ok()?.to_owned();
     let first = data_dir.join(inside.components().next()?);
     (!is_mount_point(&first)).then_some(inside)
 }
@@ -185,9 +185,9 @@ pub(crate) fn would_lose_by_a_rewind(data_dir: &Path) -> bool {
     places.any(|place| real(&place).starts_with(real(data_dir))) || mounts.any(of_owner)
 }
 
-/// Whether a server on this host with another data directory has a tablespace in `folder`.
-fn of_another_server(data_dir: &Path, folder: &Path) -> bool {
-    let (Ok(own), Ok(folder)) = (FolderId::of(data_dir), FolderId::of(folder)) else {
+/// Whether a server on this host with another data directory has a tablespace in `directory`.
+fn of_another_server(data_dir: &Path, directory: &Path) -> bool {
+    let (Ok(own), Ok(directory)) = (FolderId::of(data_dir), FolderId::of(directory)) else {
         return false;
     };
     processes::all().any(|pid| {
@@ -200,7 +200,7 @@ fn of_another_server(data_dir: &Path, folder: &Path) -> bool {
         spaces.filter_map(|entry| std::fs::read_link(entry.path()).ok()).any(|target| {
             // Resolve the path as that process sees it, since it may have its own mount namespace.
             let seen = process.join("root").join(target.strip_prefix("/").unwrap_or(&target));
-            FolderId::of(&seen).is_ok_and(|id| id == folder)
+            FolderId::of(&seen).is_ok_and(|id| id == directory)
         })
     })
 }
@@ -215,15 +215,15 @@ pub(crate) fn has_space(data_dir: &Path, places: &Destinations, theirs: &[Space]
         let device = std::fs::metadata(own)?.dev();
         needed.entry(device).or_insert_with(|| (RESERVE, own.to_owned())).0 += space.bytes;
     }
-    for (bytes, folder) in needed.values() {
-        let (free, total) = os::disk(folder);
+    for (bytes, directory) in needed.values() {
+        let (free, total) = os::disk(directory);
         if total > 0 && free < *bytes {
             return failed(format!(
                 "{} has {} MiB free, but the clone needs {} MiB in addition to the existing data: \
                  nothing was changed. Free disk space; or, if the existing data may be \
                  discarded before the clone is complete, stop the agent, empty {}, and start \
                  the agent again",
-                folder.display(),
+                directory.display(),
                 free >> 20,
                 bytes >> 20,
                 data_dir.display()
@@ -301,8 +301,8 @@ pub(crate) mod tests {
 
     #[test]
     fn the_upstreams_tablespace_list_is_parsed() {
-        let said = "1663|7340032|\n1664|600000|\n16384|1000|/a=b\n16385|10|pg_tblspc/16385\n";
-        let found = spaces(said).unwrap();
+        let message = "1663|7340032|\n1664|600000|\n16384|1000|/a=b\n16385|10|pg_tblspc/16385\n";
+        let found = spaces(message).unwrap();
         assert_eq!(found.len(), 4);
         assert_eq!(found[2].theirs.as_deref(), Some(Path::new("/a=b")));
         assert_eq!(found[3].theirs, None, "it lies in the data directory");

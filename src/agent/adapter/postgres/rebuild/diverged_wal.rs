@@ -42,18 +42,18 @@ pub struct Fork {
 /// # Errors
 /// If a directory exists but cannot be read.
 pub fn all(state_dir: &Path, data_dir: &Path) -> std::io::Result<Vec<Fork>> {
-    let mut forks = vec![];
+    let mut saved = vec![];
     for place in directories(state_dir, data_dir).into_iter().chain(older(data_dir)) {
         match std::fs::read_dir(&place) {
-            Ok(entries) => forks.extend(entries.flatten().filter_map(|e| inspect(&e.path()))),
+            Ok(entries) => saved.extend(entries.flatten().filter_map(|e| inspect(&e.path()))),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             Err(e) => {
                 return Err(std::io::Error::new(e.kind(), format!("{}: {e}", place.display())));
             }
         }
     }
-    forks.sort_by_key(|fork| fork.kept);
-    Ok(forks)
+    saved.sort_by_key(|diverged| diverged.kept);
+    Ok(saved)
 }
 
 /// The directories for diverged WAL. The first is used if it has enough free space.
@@ -67,10 +67,10 @@ fn older(data_dir: &Path) -> Option<PathBuf> {
     (older != data_dir.with_added_extension("forks")).then_some(older)
 }
 
-fn inspect(folder: &Path) -> Option<Fork> {
-    let name = folder.file_name()?.to_str()?;
+fn inspect(directory: &Path) -> Option<Fork> {
+    let name = directory.file_name()?.to_str()?;
     let (timeline, from) = begins(name)?;
-    let files = std::fs::read_dir(folder).ok()?.flatten().filter_map(|e| e.metadata().ok());
+    let files = std::fs::read_dir(directory).ok()?.flatten().filter_map(|e| e.metadata().ok());
     let (mut segments, mut bytes, mut kept) = (0, 0, SystemTime::UNIX_EPOCH);
     for file in files {
         segments += 1;
@@ -78,12 +78,12 @@ fn inspect(folder: &Path) -> Option<Fork> {
         kept = kept.max(file.modified().unwrap_or(kept));
     }
     if segments == 0 {
-        kept = folder.metadata().and_then(|m| m.modified()).unwrap_or(kept);
+        kept = directory.metadata().and_then(|m| m.modified()).unwrap_or(kept);
     }
     let since = kept.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let kept = WallTime(i64::try_from(since.as_millis()).unwrap_or(i64::MAX));
-    let (name, folder) = (name.to_owned(), folder.to_owned());
-    Some(Fork { name, folder, timeline, from, segments, bytes, kept })
+    let (name, directory) = (name.to_owned(), directory.to_owned());
+    Some(Fork { name, folder: directory, timeline, from, segments, bytes, kept })
 }
 
 /// Parses the timeline and start LSN from the directory name of a saved copy.
@@ -94,18 +94,18 @@ fn begins(name: &str) -> Option<(u32, Lsn)> {
 
 /// The oldest copies that must be removed for the rest to fit in `limit` bytes. Never includes one
 /// saved less than [`KEPT_MIN`] before `now`.
-fn surplus(forks: &[Fork], limit: u64, now: WallTime) -> &[Fork] {
-    let mut left: u64 = forks.iter().map(|fork| fork.bytes).sum();
+fn surplus(saved: &[Fork], limit: u64, now: WallTime) -> &[Fork] {
+    let mut left: u64 = saved.iter().map(|diverged| diverged.bytes).sum();
     let mut goes = 0;
-    for fork in forks {
-        let age = u64::try_from(now.0 - fork.kept.0).unwrap_or(0);
+    for diverged in saved {
+        let age = u64::try_from(now.0 - diverged.kept.0).unwrap_or(0);
         if left <= limit || Span::millis(age) < KEPT_MIN {
             break;
         }
-        left -= fork.bytes;
+        left -= diverged.bytes;
         goes += 1;
     }
-    &forks[..goes]
+    &saved[..goes]
 }
 
 impl Driver {
@@ -113,12 +113,14 @@ impl Driver {
     /// one copy in each call.
     pub(crate) fn prune_diverged_wal(&mut self) -> u64 {
         let config = &self.setup.config;
-        let forks = all(&self.setup.state_dir, &config.data_dir).unwrap_or_default();
+        let saved = all(&self.setup.state_dir, &config.data_dir).unwrap_or_default();
         let limit = config.forks_max_mb.saturating_mul(1 << 20);
-        if let Some(Fork { name, folder, kept, .. }) = surplus(&forks, limit, os::wall()).first() {
+        if let Some(Fork { name, folder: directory, kept, .. }) =
+            surplus(&saved, limit, os::wall()).first()
+        {
             // Rename first, because a rebuild may save the same WAL again during the removal.
-            let gone = folder.with_file_name("removed");
-            if std::fs::rename(folder, &gone).is_ok() {
+            let gone = directory.with_file_name("removed");
+            if std::fs::rename(directory, &gone).is_ok() {
                 let limit = limit >> 20;
                 self.note_found(
                     format!("saved diverged WAL exceeded forks_max_mb ({limit} MiB)"),
@@ -132,7 +134,7 @@ impl Driver {
                 }
             });
         }
-        forks.iter().map(|fork| fork.bytes).sum()
+        saved.iter().map(|diverged| diverged.bytes).sum()
     }
 
     /// Saves the WAL of each local timeline from the point where it diverges from `history`. A
@@ -149,15 +151,15 @@ impl Driver {
             let segment_bytes = control.segment_bytes;
             let bytes = bytes_of(data_dir, timeline, from, segment_bytes);
             let into = self.diverged_wal_directory(bytes)?;
-            let (folder, count) = keep(data_dir, &into, timeline, from, segment_bytes)?;
+            let (directory, count) = keep(data_dir, &into, timeline, from, segment_bytes)?;
             tracing::warn!(
                 "saved {count} WAL segments of timeline {timeline}, starting at {from}, in {}",
-                folder.display()
+                directory.display()
             );
             let line = self.resource.data.line.as_ref();
             let end = end_of(timeline, line, self.resource.position);
             if end.is_none_or(|end| end > from) {
-                self.note_diverged_wal(timeline, from, end, &folder, count);
+                self.note_diverged_wal(timeline, from, end, &directory, count);
             }
         }
         Ok(())
@@ -170,7 +172,7 @@ impl Driver {
         timeline: u32,
         from: Lsn,
         end: Option<Lsn>,
-        folder: &Path,
+        directory: &Path,
         segments: usize,
     ) {
         let range = end.map_or_else(
@@ -182,7 +184,7 @@ impl Driver {
             "it contains any writes that only this node had; see the role change's data-loss \
              assessment for whether any were acknowledged (timeline {timeline} from {from} \
              {range}; {segments} WAL file(s) in {}, quorate fork show)",
-            folder.display()
+            directory.display()
         );
         self.note_found_once(what, done.clone());
         let start = crate::model::Position { timeline, lsn: from };
@@ -200,7 +202,7 @@ impl Driver {
     pub(crate) fn diverged_wal_directory(&self, log: u64) -> Result<PathBuf, Failed> {
         let data_dir = &self.setup.config.data_dir;
         let [own, beside] = directories(&self.setup.state_dir, data_dir);
-        let has_space = |folder: &Path| os::disk(folder).0 > log + FREE_SPACE_RESERVE;
+        let has_space = |directory: &Path| os::disk(directory).0 > log + FREE_SPACE_RESERVE;
         let (state, parent) = (&self.setup.state_dir, beside.parent().unwrap_or(data_dir));
         if has_space(state) {
             return Ok(own);
@@ -223,12 +225,12 @@ impl Driver {
         let Some(line) = self.resource.data.line.clone() else { return Ok(()) };
         let from = line.left.last().map_or(Lsn(0), |(_, at)| *at);
         let (dir, segment_bytes) = (&self.setup.config.data_dir, control.segment_bytes);
-        let forks =
+        let diverged =
             self.diverged_wal_directory(bytes_of(dir, line.timeline, from, segment_bytes))?;
-        let (folder, count) = keep(dir, &forks, line.timeline, from, segment_bytes)?;
-        tracing::warn!("saved {count} WAL segments of a rogue timeline in {}", folder.display());
+        let (directory, count) = keep(dir, &diverged, line.timeline, from, segment_bytes)?;
+        tracing::warn!("saved {count} WAL segments of a rogue timeline in {}", directory.display());
         let end = self.resource.position.filter(|p| p.timeline == line.timeline).map(|p| p.lsn);
-        self.note_diverged_wal(line.timeline, from, end, &folder, count);
+        self.note_diverged_wal(line.timeline, from, end, &directory, count);
         Ok(())
     }
 }
@@ -275,15 +277,15 @@ fn keep(
     from: Lsn,
     segment_bytes: u64,
 ) -> std::io::Result<(PathBuf, usize)> {
-    let folder = into.join(format!(
+    let directory = into.join(format!(
         "fork-timeline-{timeline}-from-{:X}-{:X}",
         from.0 >> 32,
         from.0 & 0xFFFF_FFFF
     ));
-    std::fs::create_dir_all(&folder)?;
+    std::fs::create_dir_all(&directory)?;
     let mut kept = 0;
     for (path, name) in forked(data_dir, timeline, from, segment_bytes) {
-        let copy = folder.join(&name);
+        let copy = directory.join(&name);
         // A retried rebuild finds its earlier copies.
         if !are_alike(&path, &copy)? {
             std::fs::copy(&path, &copy)?;
@@ -294,10 +296,10 @@ fn keep(
         file.sync_all()?;
         kept += 1;
     }
-    for made in [folder.as_path(), into].into_iter().chain(into.parent()) {
+    for made in [directory.as_path(), into].into_iter().chain(into.parent()) {
         std::fs::File::open(made)?.sync_all()?;
     }
-    Ok((folder, kept))
+    Ok((directory, kept))
 }
 
 /// Whether two files have the same contents. False if `b` does not exist.
@@ -342,7 +344,7 @@ mod tests {
     #[test]
     fn the_oldest_are_pruned_over_the_size_limit_but_not_within_a_week() {
         let day = 86_400_000;
-        let fork = |days: i64| Fork {
+        let diverged = |days: i64| Fork {
             name: format!("{days} days old"),
             folder: PathBuf::new(),
             timeline: 1,
@@ -351,15 +353,15 @@ mod tests {
             bytes: 100,
             kept: WallTime((50 - days) * day),
         };
-        let forks = [fork(30), fork(20), fork(8), fork(6), fork(0)];
-        let go = |limit| surplus(&forks, limit, WallTime(50 * day)).len();
+        let saved = [diverged(30), diverged(20), diverged(8), diverged(6), diverged(0)];
+        let go = |limit| surplus(&saved, limit, WallTime(50 * day)).len();
         assert_eq!((go(500), go(499), go(300), go(250), go(0)), (0, 1, 2, 3, 3));
     }
 
     #[test]
     fn only_diverged_segments_are_saved() {
-        let folder = tempfile::tempdir().unwrap();
-        let wal = folder.path().join("pg_wal");
+        let directory = tempfile::tempdir().unwrap();
+        let wal = directory.path().join("pg_wal");
         std::fs::create_dir(&wal).unwrap();
         for name in [
             "000000020000000000000003",
@@ -370,7 +372,8 @@ mod tests {
             std::fs::write(wal.join(name), "x").unwrap();
         }
         let (kept, count) =
-            keep(folder.path(), &folder.path().join("forks"), 2, Lsn(0x4000010), 16 << 20).unwrap();
+            keep(directory.path(), &directory.path().join("forks"), 2, Lsn(0x4000010), 16 << 20)
+                .unwrap();
         assert_eq!(count, 1);
         assert!(kept.join("000000020000000000000004").exists());
     }

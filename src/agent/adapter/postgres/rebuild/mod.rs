@@ -262,8 +262,8 @@ impl Driver {
     /// Fails while the backoff after a failed rebuild lasts. Each attempt costs the upstream a
     /// checkpoint and a copy.
     fn check_backoff(&self, upstream: &Upstream) -> Done {
-        let thirst = &self.upstream.stall;
-        match &thirst.failed {
+        let stall = &self.upstream.stall;
+        match &stall.failed {
             Some((node, until, why)) if *node == upstream.node && os::now() < *until => {
                 failed(format!("{why} (retrying in {})", os::now().until(*until)))
             }

@@ -67,8 +67,8 @@ impl Driver {
                     let passed = os::now().since(rewinding.began);
                     let line = clone::progress(&line, passed).unwrap_or(line);
                     let doing = format!("rewinding to follow {}", rewinding.from);
-                    let said = if line.is_empty() { doing } else { format!("{doing}: {line}") };
-                    self.facts.trouble = said;
+                    let message = if line.is_empty() { doing } else { format!("{doing}: {line}") };
+                    self.facts.trouble = message;
                     self.tell().await;
                     let running = self.setup.programs.running();
                     if still.look(&running, 1, os::now()) > STALL_TIMEOUT {

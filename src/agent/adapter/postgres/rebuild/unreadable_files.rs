@@ -12,7 +12,7 @@ use super::clone::is_mount_point;
 
 /// The files and directories that are not part of the database. Symbolic links are not followed.
 fn entries(data_dir: &Path) -> Vec<PathBuf> {
-    let inside = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten();
+    let inside = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let is_servers = |entry: &fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();
         let named = ["base", "global"].contains(&&*name) || name.starts_with("pg_");

@@ -190,9 +190,9 @@ impl Driver {
         self.downstream.own_slots.carries = carries;
         let active = found.iter().filter(|s| s.active && self.resource.writable);
         let active: Vec<&str> = active.map(|s| s.name.as_str()).collect();
-        let ours = are_ours(&waited_for);
+        let server = are_ours(&waited_for);
         self.downstream.own_slots.receiving = active.len();
-        self.downstream.own_slots.waited_for = (carries || ours).then(|| active.join(","));
+        self.downstream.own_slots.waited_for = (carries || server).then(|| active.join(","));
         if active.is_empty() && self.peers_streaming() == 0 {
             self.hold_consumers();
         }
@@ -203,7 +203,7 @@ impl Driver {
         if upstream.is_some() || self.resource.writable {
             let mut moving = self.settings(upstream.as_ref());
             moving.retry = self.settings.monitor.retry().or(moving.retry);
-            if (carries || ours) && !self.settings.monitor.is_ordered(&moving) {
+            if (carries || server) && !self.settings.monitor.is_ordered(&moving) {
                 self.reload(moving)?;
             }
         }

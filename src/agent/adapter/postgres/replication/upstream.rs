@@ -172,7 +172,7 @@ pub async fn try_login(
             c.env_remove("HOME").args(["-X", "-A", "-t", "-w", "-d", &way, "-c", command]);
         });
         match tokio::time::timeout(ANSWER_MAX, asked).await {
-            Ok(said) => said.map_err(|e| e.to_string())?,
+            Ok(message) => message.map_err(|e| e.to_string())?,
             Err(_) => return Err("the server does not respond".into()),
         };
     }
@@ -229,12 +229,12 @@ impl Driver {
         match gone {
             // The upstream is reachable and has the WAL, so the cause is something else.
             Ok(false) => {
-                let said = match self.foreign_history(upstream) {
+                let message = match self.foreign_history(upstream) {
                     Some(cause) => cause,
                     None => self.receiver_error(&self.upstream.stall.log).await,
                 };
-                if !said.is_empty() {
-                    self.note(format!("not streaming from {}: {said}", upstream.node));
+                if !message.is_empty() {
+                    self.note(format!("not streaming from {}: {message}", upstream.node));
                 }
                 false
             }
@@ -326,8 +326,9 @@ impl Driver {
     ) -> Result<Answer, Failed> {
         let history = upstream.history.clone().unwrap_or_default();
         let question = segment_query(&history, needs, segment_bytes);
-        let said = self.psql(upstream, ANSWER_MAX, &["IDENTIFY_SYSTEM", &question]).await?;
-        Answer::parse(&said).ok_or_else(|| Failed(format!("{} answered {said:?}", upstream.node)))
+        let message = self.psql(upstream, ANSWER_MAX, &["IDENTIFY_SYSTEM", &question]).await?;
+        Answer::parse(&message)
+            .ok_or_else(|| Failed(format!("{} answered {message:?}", upstream.node)))
     }
 
     /// Fails if `upstream` has another system identifier. A rewind or clone must never replace the
@@ -355,9 +356,9 @@ impl Driver {
     pub(crate) async fn checkpoint_at(&self, upstream: &Upstream) -> Done {
         // A checkpoint that timed out in the previous attempt may have completed by now.
         let line = "SELECT timeline_id FROM pg_control_checkpoint()";
-        let said = self.psql(upstream, ANSWER_MAX, &[line]).await?;
+        let message = self.psql(upstream, ANSWER_MAX, &[line]).await?;
         let wanted = upstream.history.as_ref().map(|h| h.timeline);
-        if said.trim().parse().ok().is_some_and(|line| Some(line) == wanted) {
+        if message.trim().parse().ok().is_some_and(|line| Some(line) == wanted) {
             return Ok(());
         }
         self.psql(upstream, CHECKPOINT_MAX, &["CHECKPOINT"]).await.map(|_| ())
@@ -389,7 +390,7 @@ impl Driver {
         let question = self.question(upstream, commands)?;
         let asked = self.setup.programs.run("psql", |c| _ = c.args(question));
         match tokio::time::timeout(limit, asked).await {
-            Ok(said) => Ok(said?),
+            Ok(message) => Ok(message?),
             Err(_) => failed(format!(
                 "{} did not respond within {}",
                 upstream.node,
@@ -408,38 +409,38 @@ mod tests {
     #[test]
     fn a_receiver_that_connected_in_time_is_not_suspected_later() {
         let at = |ms| Timestamp(Span::millis(ms).0);
-        let mut thirst = StreamingStall { since: Some(at(0)), ..StreamingStall::default() };
-        assert!(thirst.sees(Some(7), at(100)) && thirst.sees(Some(7), at(1_050)));
-        assert!(!thirst.sees(Some(8), at(1_060)), "its successor has to last");
+        let mut stall = StreamingStall { since: Some(at(0)), ..StreamingStall::default() };
+        assert!(stall.sees(Some(7), at(100)) && stall.sees(Some(7), at(1_050)));
+        assert!(!stall.sees(Some(8), at(1_060)), "its successor has to last");
     }
 
     #[test]
     fn a_receiver_that_is_refused_again_and_again_does_not_stream() {
         let at = |ms: u64| Timestamp(Span::millis(ms).0);
-        let mut thirst = StreamingStall::default();
-        assert!(thirst.sees(Some(1), at(0)), "at once, where nothing was dry");
-        thirst.since = Some(at(100));
+        let mut stall = StreamingStall::default();
+        assert!(stall.sees(Some(1), at(0)), "at once, where nothing was dry");
+        stall.since = Some(at(100));
         for n in 2..40 {
-            let said = thirst.sees((n % 2 == 0).then_some(n), at(u64::from(n) * 100));
-            assert!(n < 11 || !said, "receiver {n}");
-            assert!(!thirst.streams(at(u64::from(n) * 100)));
+            let message = stall.sees((n % 2 == 0).then_some(n), at(u64::from(n) * 100));
+            assert!(n < 11 || !message, "receiver {n}");
+            assert!(!stall.streams(at(u64::from(n) * 100)));
         }
-        assert!(!thirst.sees(Some(50), at(5_000)) && thirst.sees(Some(50), at(6_000)));
+        assert!(!stall.sees(Some(50), at(5_000)) && stall.sees(Some(50), at(6_000)));
     }
 
     #[test]
     fn a_restore_in_progress_is_waited_for_up_to_a_limit() {
         let at = |s: u64| Timestamp(Span::secs(s).0);
         let (idle, busy) = (Fetching::default(), Fetching { running: true, last: String::new() });
-        let mut thirst = StreamingStall::default();
-        assert!(thirst.waits_for_archive(at(0), Lsn(5), &idle), "asked for the first time");
-        assert!(thirst.waits_for_archive(at(10), Lsn(5), &busy), "its first file takes long");
-        assert!(thirst.waits_for_archive(at(60), Lsn(5), &busy));
-        assert!(!thirst.waits_for_archive(at(70), Lsn(5), &busy), "it hangs");
+        let mut stall = StreamingStall::default();
+        assert!(stall.waits_for_archive(at(0), Lsn(5), &idle), "asked for the first time");
+        assert!(stall.waits_for_archive(at(10), Lsn(5), &busy), "its first file takes long");
+        assert!(stall.waits_for_archive(at(60), Lsn(5), &busy));
+        assert!(!stall.waits_for_archive(at(70), Lsn(5), &busy), "it hangs");
         let came = Fetching { running: false, last: "000000050000000000000009".into() };
-        assert!(thirst.waits_for_archive(at(71), Lsn(5), &came));
-        assert!(thirst.waits_for_archive(at(80), Lsn(6), &came), "replay went on");
-        assert!(!thirst.waits_for_archive(at(90), Lsn(6), &came), "it has no more");
+        assert!(stall.waits_for_archive(at(71), Lsn(5), &came));
+        assert!(stall.waits_for_archive(at(80), Lsn(6), &came), "replay went on");
+        assert!(!stall.waits_for_archive(at(90), Lsn(6), &came), "it has no more");
     }
 
     #[test]

@@ -261,12 +261,12 @@ mod tests {
 
     #[test]
     fn a_bad_setting_raises_a_warning_that_one_good_sample_does_not_clear() {
-        let mut doubt = Doubt::none(Epoch(3));
-        assert!(!doubt.see(&at(1)) && doubt.why().is_none());
-        assert!(doubt.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) }));
-        assert_eq!(doubt.why().unwrap(), "synchronous_commit=off");
-        doubt.see(&at(3));
-        assert!(doubt.why().unwrap().contains("older transactions are still running"));
+        let mut warning = Doubt::none(Epoch(3));
+        assert!(!warning.see(&at(1)) && warning.why().is_none());
+        assert!(warning.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) }));
+        assert_eq!(warning.why().unwrap(), "synchronous_commit=off");
+        warning.see(&at(3));
+        assert!(warning.why().unwrap().contains("older transactions are still running"));
     }
 
     #[test]
@@ -281,60 +281,60 @@ mod tests {
             standing
         };
         for (corrected, newer) in [(false, 8), (true, 6)] {
-            let mut doubt = Doubt::none(Epoch(7));
-            doubt.inherit(&standing(corrected));
-            assert!(doubt.why().is_some() && doubt.epoch == Epoch(7));
-            doubt.see(&Sample { oldest_session: Some(SECOND), ..at(6) });
-            assert!(doubt.why().unwrap().contains("older sessions are still running"));
+            let mut warning = Doubt::none(Epoch(7));
+            warning.inherit(&standing(corrected));
+            assert!(warning.why().is_some() && warning.epoch == Epoch(7));
+            warning.see(&Sample { oldest_session: Some(SECOND), ..at(6) });
+            assert!(warning.why().unwrap().contains("older sessions are still running"));
             for now in [9, 10] {
-                doubt.see(&Sample { oldest_session: Some(newer * SECOND), ..at(now) });
+                warning.see(&Sample { oldest_session: Some(newer * SECOND), ..at(now) });
             }
-            assert_eq!(doubt.why(), None, "corrected before the promotion: {corrected}");
+            assert_eq!(warning.why(), None, "corrected before the promotion: {corrected}");
         }
-        let mut doubt = Doubt::none(Epoch(7));
-        doubt.inherit(&Doubt::default());
-        assert_eq!(doubt.why(), None);
-        doubt.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
-        doubt.inherit(&standing(true));
-        doubt.see(&at(3));
-        assert!(doubt.why().unwrap().contains("sessions"), "the wider of the two");
+        let mut warning = Doubt::none(Epoch(7));
+        warning.inherit(&Doubt::default());
+        assert_eq!(warning.why(), None);
+        warning.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
+        warning.inherit(&standing(true));
+        warning.see(&at(3));
+        assert!(warning.why().unwrap().contains("sessions"), "the wider of the two");
     }
 
     #[test]
     fn the_warning_clears_when_old_sessions_end_and_their_wal_is_flushed() {
-        let mut doubt = Doubt::none(Epoch(3));
-        doubt.see(&Sample { wrong: wrong(Scope::Sessions), ..at(2) });
+        let mut warning = Doubt::none(Epoch(3));
+        warning.see(&Sample { wrong: wrong(Scope::Sessions), ..at(2) });
         let old = Some(SECOND);
-        doubt.see(&Sample { oldest_session: old, ..at(3) });
-        doubt.see(&Sample { oldest_session: old, ..at(900) });
-        assert!(doubt.why().unwrap().contains("older sessions"), "{doubt:?}");
-        doubt.see(&Sample { oldest_session: Some(5 * SECOND), confirmed: Lsn(99), ..at(901) });
+        warning.see(&Sample { oldest_session: old, ..at(3) });
+        warning.see(&Sample { oldest_session: old, ..at(900) });
+        assert!(warning.why().unwrap().contains("older sessions"), "{warning:?}");
+        warning.see(&Sample { oldest_session: Some(5 * SECOND), confirmed: Lsn(99), ..at(901) });
         // WAL keeps growing; only its end at the time the sessions ended matters.
         let later = Sample { end: Lsn(500), confirmed: Lsn(99), ..at(902) };
-        doubt.see(&later);
-        assert!(doubt.why().unwrap().contains("0/64"), "{doubt:?}");
-        assert!(doubt.see(&Sample { confirmed: Lsn(100), ..later }));
-        assert_eq!(doubt, Doubt::none(Epoch(3)));
+        warning.see(&later);
+        assert!(warning.why().unwrap().contains("0/64"), "{warning:?}");
+        assert!(warning.see(&Sample { confirmed: Lsn(100), ..later }));
+        assert_eq!(warning, Doubt::none(Epoch(3)));
     }
 
     /// A long-lived session of an unaffected role, such as monitoring, must not keep the warning
     /// active.
     #[test]
     fn only_sessions_that_may_have_the_bad_setting_are_waited_for() {
-        let mut doubt = Doubt::none(Epoch(3));
-        doubt.see(&Sample { wrong: wrong(Scope::Sessions), ..at(2) });
-        assert_eq!(doubt.waits_for(), None, "it is wrong now");
+        let mut warning = Doubt::none(Epoch(3));
+        warning.see(&Sample { wrong: wrong(Scope::Sessions), ..at(2) });
+        assert_eq!(warning.waits_for(), None, "it is wrong now");
         let which = "pid 17".to_owned();
         let old = Sample { oldest_session: Some(SECOND), oldest_is: which, ..at(3) };
-        doubt.see(&old);
-        assert_eq!(doubt.waits_for(), Some(vec![(7, 0)]));
-        assert!(doubt.why().unwrap().contains("still running (pid 17)"), "{doubt:?}");
+        warning.see(&old);
+        assert_eq!(warning.waits_for(), Some(vec![(7, 0)]));
+        assert!(warning.why().unwrap().contains("still running (pid 17)"), "{warning:?}");
         let mut older: Doubt = serde_json::from_str(
             r#"{"epoch":3,"state":{"Leaving":{"corrected":5}},"scope":"Sessions","what":[]}"#,
         )
         .unwrap();
         assert_eq!(older.waits_for(), Some(vec![(0, 0)]), "of an older agent");
-        older.inherit(&doubt);
+        older.inherit(&warning);
         older.see(&at(4));
         assert_eq!(older.waits_for(), Some(vec![(0, 0), (7, 0)]));
     }
@@ -343,42 +343,42 @@ mod tests {
     /// still count as older.
     #[test]
     fn a_clock_that_is_set_back_makes_no_session_younger() {
-        let mut doubt = Doubt::none(Epoch(3));
+        let mut warning = Doubt::none(Epoch(3));
         let old = Some(100 * SECOND);
         let beside = |now| Sample { oldest_session: old, newest: old, ..at(now) };
-        doubt.see(&Sample { wrong: wrong(Scope::Sessions), ..beside(100) });
+        warning.see(&Sample { wrong: wrong(Scope::Sessions), ..beside(100) });
         for now in [50, 55, 99, 101, 130] {
-            doubt.see(&beside(now));
+            warning.see(&beside(now));
         }
-        assert!(doubt.why().unwrap().contains("older sessions"), "{doubt:?}");
+        assert!(warning.why().unwrap().contains("older sessions"), "{warning:?}");
         for now in [131, 132] {
-            doubt.see(&Sample { oldest_session: Some(102 * SECOND), ..at(now) });
+            warning.see(&Sample { oldest_session: Some(102 * SECOND), ..at(now) });
         }
-        assert_eq!(doubt.why(), None);
+        assert_eq!(warning.why(), None);
     }
 
     #[test]
     fn a_session_without_a_transaction_does_not_hold_a_reloaded_setting_up() {
-        let mut doubt = Doubt::none(Epoch(1));
-        doubt.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
+        let mut warning = Doubt::none(Epoch(1));
+        warning.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
         let idle = |now| Sample { oldest_session: Some(0), ..at(now) };
-        doubt.see(&idle(3));
-        doubt.see(&Sample { oldest_transaction: Some(2 * SECOND), ..idle(9) });
-        assert!(doubt.why().is_some());
-        doubt.see(&idle(10));
-        doubt.see(&idle(11));
-        assert_eq!(doubt.why(), None);
+        warning.see(&idle(3));
+        warning.see(&Sample { oldest_transaction: Some(2 * SECOND), ..idle(9) });
+        assert!(warning.why().is_some());
+        warning.see(&idle(10));
+        warning.see(&idle(11));
+        assert_eq!(warning.why(), None);
     }
 
     #[test]
     fn a_recurring_bad_setting_raises_the_warning_again() {
-        let mut doubt = Doubt::none(Epoch(1));
-        doubt.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
-        doubt.see(&at(3));
-        doubt.see(&at(9));
-        doubt.see(&Sample { wrong: wrong(Scope::Sessions), ..at(9) });
-        assert_eq!(doubt.why().unwrap(), "synchronous_commit=off");
-        doubt.see(&Sample { oldest_session: Some(9 * SECOND), ..at(10) });
-        assert!(doubt.why().unwrap().contains("older sessions"), "the wider scope counts");
+        let mut warning = Doubt::none(Epoch(1));
+        warning.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
+        warning.see(&at(3));
+        warning.see(&at(9));
+        warning.see(&Sample { wrong: wrong(Scope::Sessions), ..at(9) });
+        assert_eq!(warning.why().unwrap(), "synchronous_commit=off");
+        warning.see(&Sample { oldest_session: Some(9 * SECOND), ..at(10) });
+        assert!(warning.why().unwrap().contains("older sessions"), "the wider scope counts");
     }
 }

@@ -20,16 +20,16 @@ impl ExemptRoles {
         for name in listed {
             self.0.entry(name.clone()).or_default();
         }
-        for (name, doubt) in &mut self.0 {
+        for (name, warning) in &mut self.0 {
             let now = listed.contains(name).then(|| Wrong {
                 what: name.clone(),
                 scope: Scope::Sessions,
                 own_log: true,
                 ..Wrong::default()
             });
-            doubt.see(&Sample { wrong: now.into_iter().collect(), ..sight.clone() });
+            warning.see(&Sample { wrong: now.into_iter().collect(), ..sight.clone() });
         }
-        self.0.retain(|_, doubt| doubt.why().is_some());
+        self.0.retain(|_, warning| warning.why().is_some());
         *self != before
     }
 
@@ -49,21 +49,21 @@ mod tests {
         const S: i64 = 1_000_000;
         let mut outside = ExemptRoles::default();
         let listed = ["commits of role etl".to_owned()];
-        let look = |now: i64, oldest: i64, confirmed: u64| Sample {
+        let poll = |now: i64, oldest: i64, confirmed: u64| Sample {
             now: now * S,
             oldest_session: Some(oldest * S),
             end: Lsn(100),
             confirmed: Lsn(confirmed),
             ..Sample::default()
         };
-        assert!(outside.see(&listed, &look(10, 5, 100)));
-        assert!(!outside.see(&listed, &look(11, 5, 100)), "nothing new");
-        outside.see(&[], &look(12, 5, 100));
-        outside.see(&[], &look(60, 5, 100));
+        assert!(outside.see(&listed, &poll(10, 5, 100)));
+        assert!(!outside.see(&listed, &poll(11, 5, 100)), "nothing new");
+        outside.see(&[], &poll(12, 5, 100));
+        outside.see(&[], &poll(60, 5, 100));
         assert_eq!(outside.names(), listed, "an old session still writes");
-        outside.see(&[], &look(61, 60, 90));
+        outside.see(&[], &poll(61, 60, 90));
         assert_eq!(outside.names(), listed, "what it wrote is here only");
-        assert!(outside.see(&[], &look(62, 60, 100)));
+        assert!(outside.see(&[], &poll(62, 60, 100)));
         assert!(outside.names().is_empty());
     }
 }

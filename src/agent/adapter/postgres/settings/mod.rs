@@ -223,9 +223,10 @@ impl Setting {
             Want::Port => config.port.to_string(),
             Want::SocketDir => {
                 // Keep the user's other directories after ours: postmaster.pid names the first.
-                let (ours, others): (Vec<&str>, Vec<&str>) =
-                    directories(user).partition(|folder| config.is_socket_dir(folder));
-                let others = others.into_iter().filter(|f| !ours.is_empty() && can_hold_sockets(f));
+                let (server, others): (Vec<&str>, Vec<&str>) =
+                    directories(user).partition(|directory| config.is_socket_dir(directory));
+                let others =
+                    others.into_iter().filter(|f| !server.is_empty() && can_hold_sockets(f));
                 let all = std::iter::once(config.socket_dir.display().to_string());
                 all.chain(others.map(ToOwned::to_owned)).collect::<Vec<_>>().join(", ")
             }
@@ -240,7 +241,7 @@ impl Setting {
             Want::Is(value) => value == found || base_unit(value).as_deref() == Some(found),
             Want::OneOf(allowed) => allowed.contains(&found),
             Want::AtLeast(least) => amount(found).is_some_and(|have| have >= least),
-            Want::SocketDir => directories(found).any(|folder| config.is_socket_dir(folder)),
+            Want::SocketDir => directories(found).any(|directory| config.is_socket_dir(directory)),
             Want::Port | Want::DataDir => {
                 self.value(config, found).is_some_and(|wanted| wanted == found)
             }
@@ -253,12 +254,13 @@ impl Setting {
         matches!(self.want, Want::AtLeast(_)) && amount(one) == amount(other)
     }
 
-    /// Explains why the running value `found` exceeds the configured value `wish`. `None` if it
+    /// Explains why the running value `found` exceeds the configured value `change`. `None` if it
     /// does not, or if quorate's own minimum is the cause.
-    pub fn cannot_be_lower(&self, wish: &str, found: &str) -> Option<&'static str> {
+    pub fn cannot_be_lower(&self, change: &str, found: &str) -> Option<&'static str> {
         let Want::AtLeast(floor) = self.want else { return None };
-        let wish = amount(wish).filter(|wish| *wish >= floor && self.must_match_primary())?;
-        let lower = amount(found).is_some_and(|found| wish < found);
+        let change =
+            amount(change).filter(|change| *change >= floor && self.must_match_primary())?;
+        let lower = amount(found).is_some_and(|found| change < found);
         lower.then_some(
             "the WAL records the primary's value, and a standby cannot run with less. To lower \
              it, see docs/operations.md, \"Lowering max_connections and similar settings\"",
@@ -297,17 +299,17 @@ impl Setting {
     }
 }
 
-/// Whether the server can create a socket in `folder`. It fails to start if a socket directory is
+/// Whether the server can create a socket in `directory`. It fails to start if a socket directory is
 /// missing, for example because a now disabled service used to create it. A name that starts with
 /// `@` is an abstract socket, not a directory.
-fn can_hold_sockets(folder: &str) -> bool {
-    let writable = || rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok();
-    !folder.contains([',', '"']) && (folder.starts_with('@') || writable())
+fn can_hold_sockets(directory: &str) -> bool {
+    let writable = || rustix::fs::access(directory, rustix::fs::Access::WRITE_OK).is_ok();
+    !directory.contains([',', '"']) && (directory.starts_with('@') || writable())
 }
 
 /// Splits a comma-separated list of directories.
 fn directories(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(|folder| folder.trim().trim_matches('"')).filter(|f| !f.is_empty())
+    list.split(',').map(|directory| directory.trim().trim_matches('"')).filter(|f| !f.is_empty())
 }
 
 /// Parses a plain number, or a size, which is converted to megabytes.
@@ -419,7 +421,7 @@ impl Moving {
 /// values. A value of `None` removes the setting. Other lines are kept.
 pub fn with(text: &str, settings: &[(&str, Option<&str>)]) -> String {
     let text = text.replace(UNFILLED, "");
-    let mut out = without(&text, |name| settings.iter().any(|(ours, _)| *ours == name));
+    let mut out = without(&text, |name| settings.iter().any(|(server, _)| *server == name));
     for (name, value) in settings {
         if let Some(value) = value {
             out.push_str(&format!("{name} = '{}'\n", quoted(value)));

@@ -77,14 +77,14 @@ pub(crate) fn own_settings(
 /// Checks all monitored settings of a primary. Returns the durability problems, and descriptions of
 /// the commits that the policy excludes.
 pub(crate) fn guarded(
-    look: &PrimaryLook,
+    poll: &PrimaryLook,
     sync: &SyncSet,
     listed: &Unsynchronised,
     agent: &(String, String),
 ) -> (Vec<Wrong>, Vec<String>) {
     let (mut wrong, mut excluded) = (vec![], vec![]);
     let fine = |value: &str| is_safe_commit_level(value, sync.k);
-    let [fsync, pages, commits] = &look.guarded.server;
+    let [fsync, pages, commits] = &poll.guarded.server;
     for (name, value) in [("fsync", fsync), ("full_page_writes", pages)] {
         if value != "on" {
             let what = format!(
@@ -104,7 +104,7 @@ pub(crate) fn guarded(
             && own.role.as_ref().is_none_or(|r| *r == agent.0)
             && own.database.as_ref().is_none_or(|d| *d == agent.1)
     };
-    if !fine(commits) && !look.guarded.own.iter().any(mine) {
+    if !fine(commits) && !poll.guarded.own.iter().any(mine) {
         let what = format!(
             "synchronous_commit = {commits} is in effect for the server: commits are acknowledged \
              before a standby has them; hint: run ALTER SYSTEM RESET synchronous_commit, remove \
@@ -113,10 +113,10 @@ pub(crate) fn guarded(
         let own_log = !FLUSHING.contains(&commits.as_str());
         wrong.push(Wrong { what, scope: Scope::Transactions, own_log, ..Wrong::default() });
     }
-    let (own, listed_ones) = own_settings(&look.guarded.own, sync.k, listed);
+    let (own, listed_ones) = own_settings(&poll.guarded.own, sync.k, listed);
     wrong.extend(own);
     excluded.extend(listed_ones);
-    for name in look
+    for name in poll
         .guarded
         .twice
         .iter()
@@ -179,27 +179,27 @@ mod tests {
             value: "off".into(),
         };
         let on = || "on".to_owned();
-        let mut look = PrimaryLook::default();
-        look.guarded.server = [on(), on(), on()];
-        look.guarded.own = vec![own(Some("etl"), None), own(Some("app"), Some("logs"))];
+        let mut poll = PrimaryLook::default();
+        poll.guarded.server = [on(), on(), on()];
+        poll.guarded.own = vec![own(Some("etl"), None), own(Some("app"), Some("logs"))];
         let listed = Unsynchronised { roles: vec!["etl".into()], databases: vec!["logs".into()] };
         let agent = ("postgres".to_owned(), "postgres".to_owned());
-        let (wrong, excluded) = guarded(&look, &set(1), &listed, &agent);
+        let (wrong, excluded) = guarded(&poll, &set(1), &listed, &agent);
         assert!(wrong.is_empty() && excluded.len() == 2, "{wrong:?} {excluded:?}");
         assert!(excluded[0].contains("role etl"), "{excluded:?}");
-        let (wrong, excluded) = guarded(&look, &set(1), &Unsynchronised::default(), &agent);
+        let (wrong, excluded) = guarded(&poll, &set(1), &Unsynchronised::default(), &agent);
         assert!(excluded.is_empty());
         assert!(
             wrong[0].what.contains("ALTER ROLE \"etl\" RESET synchronous_commit")
                 && wrong[1].what.contains("IN DATABASE \"logs\""),
             "{wrong:?}"
         );
-        look.guarded.own.clear();
-        look.guarded.server = [on(), on(), "local".into()];
-        assert_eq!(guarded(&look, &set(1), &listed, &agent).0.len(), 1);
-        assert!(guarded(&look, &set(0), &listed, &agent).0.is_empty(), "no standby is waited for");
-        look.guarded.server = ["off".into(), on(), on()];
-        look.guarded.twice = vec!["a".into(), "tool".into()];
-        assert_eq!(guarded(&look, &set(1), &listed, &agent).0.len(), 2);
+        poll.guarded.own.clear();
+        poll.guarded.server = [on(), on(), "local".into()];
+        assert_eq!(guarded(&poll, &set(1), &listed, &agent).0.len(), 1);
+        assert!(guarded(&poll, &set(0), &listed, &agent).0.is_empty(), "no standby is waited for");
+        poll.guarded.server = ["off".into(), on(), on()];
+        poll.guarded.twice = vec!["a".into(), "tool".into()];
+        assert_eq!(guarded(&poll, &set(1), &listed, &agent).0.len(), 2);
     }
 }

@@ -53,10 +53,10 @@ pub(crate) async fn inspect(
         settings::known(major).filter(|s| s.asks_user()).map(|s| s.name).collect();
     let mut restart = vec![];
     for row in client.query(sql, &[&owners]).await? {
-        let [name, found, wish] =
+        let [name, found, change] =
             ["name", "found", "wish"].map(|column| row.get::<_, String>(column));
-        let wish = with_own_slots(&name, wish, peers);
-        if changes_on_restart(config, major, &name, &found, &wish) {
+        let change = with_own_slots(&name, change, peers);
+        if changes_on_restart(config, major, &name, &found, &change) {
             restart.push(name);
         }
     }
@@ -64,9 +64,9 @@ pub(crate) async fn inspect(
 }
 
 /// The agent adds its own slots to the user's `max_replication_slots`.
-fn with_own_slots(name: &str, wish: String, peers: usize) -> String {
-    let own = wish.parse::<usize>().ok().filter(|_| name == "max_replication_slots");
-    own.map_or(wish, |own| (own + slots::needed(peers)).to_string())
+fn with_own_slots(name: &str, change: String, peers: usize) -> String {
+    let own = change.parse::<usize>().ok().filter(|_| name == "max_replication_slots");
+    own.map_or(change, |own| (own + slots::needed(peers)).to_string())
 }
 
 /// Whether the next start will change the setting, given that the agent's command line overrides
@@ -76,13 +76,13 @@ fn changes_on_restart(
     major: u32,
     name: &str,
     found: &str,
-    wish: &str,
+    change: &str,
 ) -> bool {
     let fixed = settings::known(major).find(|s| s.kind == Kind::Fixed && s.name == name);
     fixed.is_none_or(|setting| {
-        let next = setting.value(config, wish);
+        let next = setting.value(config, change);
         next.is_some_and(|next| next != found && !setting.is_same(&next, found))
-            && setting.cannot_be_lower(wish, found).is_none()
+            && setting.cannot_be_lower(change, found).is_none()
     })
 }
 
@@ -105,8 +105,8 @@ mod tests {
 
     #[test]
     fn a_changed_file_is_reported_if_it_is_not_reloaded_for_a_while() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("pg_hba.conf");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("pg_hba.conf");
         std::fs::write(&file, "").unwrap();
         let changed = std::fs::metadata(&file).unwrap().modified().unwrap();
         let (before, after) = (changed - RELOADED_WITHIN, changed + Duration::from_secs(1));

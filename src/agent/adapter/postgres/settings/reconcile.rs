@@ -214,9 +214,9 @@ impl Driver {
 
     /// Checks the overrides right after a promotion, whose final replay may have added one. The
     /// first lease renewal as primary closes the previous epoch and must carry the warning.
-    pub(crate) fn check_after_promotion(&mut self, look: &PrimaryLook) {
+    pub(crate) fn check_after_promotion(&mut self, poll: &PrimaryLook) {
         let (wrong, _) =
-            own_settings(&look.guarded.own, self.downstream.sync.k, &self.unsynchronised());
+            own_settings(&poll.guarded.own, self.downstream.sync.k, &self.unsynchronised());
         if !wrong.is_empty()
             && self.settings.monitor.doubt.see(&Sample { wrong, ..Sample::default() })
         {
@@ -238,7 +238,7 @@ impl Driver {
 
     /// Tracks whether this standby's sessions may have started with an unsafe role or database
     /// override.
-    pub(crate) async fn track_sessions(&mut self, look: &StandbyLook) {
+    pub(crate) async fn track_sessions(&mut self, poll: &StandbyLook) {
         // The saved state applies even if the query fails.
         self.publish_standby_warning();
         let Ok(client) = self.client().await else { return };
@@ -246,7 +246,7 @@ impl Driver {
         let (wrong, listed) =
             own_settings(&own, self.setup.synchronous_standbys, &self.unsynchronised());
         let wrong = wrong.into_iter().filter(|w| w.scope == Scope::Sessions).collect();
-        let (now, oldest_session, newest) = (look.clock, look.oldest, look.newest);
+        let (now, oldest_session, newest) = (poll.clock, poll.oldest, poll.newest);
         let sight = Sample { now, wrong, oldest_session, newest, ..Sample::default() };
         let waited_for = self.waited_for(self.settings.monitor.standing.waits_for(), &sight).await;
         if self.settings.monitor.standing.see(&waited_for) {
@@ -345,23 +345,23 @@ impl Driver {
         self.resource.excluded = excluded;
     }
 
-    pub(crate) async fn check_standby(&mut self, look: &StandbyLook) {
-        self.revert_managed_settings(&look.moving).await;
-        self.check_commits_wait(&look.moving.sync).await;
-        self.check_receiver_rename(look.receiver, look.streaming).await;
+    pub(crate) async fn check_standby(&mut self, poll: &StandbyLook) {
+        self.revert_managed_settings(&poll.moving).await;
+        self.check_commits_wait(&poll.moving.sync).await;
+        self.check_receiver_rename(poll.receiver, poll.streaming).await;
         let of_a_primary = self.upstream.following.as_ref().is_some_and(|u| u.history.is_some());
-        if look.streaming && of_a_primary && self.settings.monitor.doubt.why().is_some() {
+        if poll.streaming && of_a_primary && self.settings.monitor.doubt.why().is_some() {
             // The standby now streams from a primary, so WAL that only this node had is either on
             // that primary or discarded. This is not known while the upstream is still unpromoted.
             self.settings.monitor.doubt = Doubt::default();
             self.publish_durability_warning(vec![]);
         }
-        let read_only = look.read_only.clone();
+        let read_only = poll.read_only.clone();
         self.settings.monitor.blocked = read_only.map(|source| Blocked::ReadOnly { source });
-        self.track_sessions(look).await;
-        self.update_replay_block(look).await;
+        self.track_sessions(poll).await;
+        self.update_replay_block(poll).await;
         self.run_periodic_checks().await;
-        if !look.syncs {
+        if !poll.syncs {
             self.note(
                 "fsync is off: the flush position of this server cannot be trusted; restart it \
                  through the agent"
@@ -395,44 +395,44 @@ impl Driver {
         }
     }
 
-    pub(crate) async fn check_primary(&mut self, look: &PrimaryLook) {
+    pub(crate) async fn check_primary(&mut self, poll: &PrimaryLook) {
         self.settings.monitor.unseen = None;
         let ordered = self.settings.monitor.ordered.as_ref().map(|o| o.sync.clone());
         let (mut wrong, listed) = guarded(
-            look,
+            poll,
             &self.downstream.sync,
             &self.unsynchronised(),
             &self.agent_role_and_database(),
         );
-        wrong.extend(self.unverified_connections(look).await.iter().map(strange));
-        if let Some(ordered) = ordered.filter(|o| *o != look.moving.sync) {
+        wrong.extend(self.unverified_connections(poll).await.iter().map(strange));
+        if let Some(ordered) = ordered.filter(|o| *o != poll.moving.sync) {
             wrong.push(Wrong {
                 what: format!(
                     "synchronous_standby_names was {:?} instead of {ordered:?}: reverted, but \
                      commits acknowledged in the meantime may exist only on this node",
-                    look.moving.sync
+                    poll.moving.sync
                 ),
                 scope: Scope::Transactions,
                 own_log: false,
                 ..Wrong::default()
             });
         }
-        self.revert_managed_settings(&look.moving).await;
-        self.check_commits_wait(&look.moving.sync).await;
+        self.revert_managed_settings(&poll.moving).await;
+        self.check_commits_wait(&poll.moving.sync).await;
         let open = self.is_open();
         if let Some(first) = wrong.first() {
             self.note(first.what.clone());
         }
         let sight = Sample {
-            now: look.clock,
+            now: poll.clock,
             wrong,
             open,
-            oldest_session: look.oldest.0,
+            oldest_session: poll.oldest.0,
             oldest_is: String::new(),
-            oldest_transaction: look.oldest.1,
-            newest: look.newest,
-            end: look.end,
-            confirmed: confirmed(&self.downstream.sync, &look.standbys, look.flushed),
+            oldest_transaction: poll.oldest.1,
+            newest: poll.newest,
+            end: poll.end,
+            confirmed: confirmed(&self.downstream.sync, &poll.standbys, poll.flushed),
         };
         if self.settings.monitor.outside.see(&listed, &sight) {
             self.keep(OUTSIDE, &self.settings.monitor.outside);
@@ -444,37 +444,37 @@ impl Driver {
         }
         // A set that is not in effect has not acknowledged anything yet.
         self.resource.backed = !open
-            && look.moving.sync == sync_setting(&self.downstream.sync)
+            && poll.moving.sync == sync_setting(&self.downstream.sync)
             && self.settings.monitor.backing.see(
                 os::now(),
                 &self.downstream.sync,
-                &look.standbys,
-                look.end,
+                &poll.standbys,
+                poll.end,
             );
-        self.resource.followers = followers(&look.standbys);
+        self.resource.followers = followers(&poll.standbys);
         let members = self.downstream.sync.members.iter().map(|member| member.node.clone());
         self.resource.stalls = self.settings.monitor.stalls.see(
             os::now(),
             members,
-            streaming(&look.standbys),
-            look.flushed,
+            streaming(&poll.standbys),
+            poll.flushed,
         );
-        self.check_blocked_writes(look);
-        self.count_cancelled(look).await;
+        self.check_blocked_writes(poll);
+        self.count_cancelled(poll).await;
         self.run_periodic_checks().await;
         self.forget_note();
     }
 
     /// The connections that could acknowledge commits under a member's name but are not verified as
     /// that member.
-    async fn unverified_connections(&mut self, look: &PrimaryLook) -> Vec<Connection> {
+    async fn unverified_connections(&mut self, poll: &PrimaryLook) -> Vec<Connection> {
         let now = os::now();
         let words = self.downstream.peer_receivers.borrow().clone();
-        self.downstream.receivers.flushed = look.flushed;
+        self.downstream.receivers.flushed = poll.flushed;
         let strange = self.downstream.receivers.see(
             now,
             &self.downstream.sync,
-            &look.guarded.receivers,
+            &poll.guarded.receivers,
             &words,
         );
         for node in self.downstream.receivers.whom_to_ask(now, &self.downstream.sync) {
@@ -675,19 +675,19 @@ impl Driver {
     }
 
     /// Determines whether client writes are blocked, and why.
-    fn check_blocked_writes(&mut self, look: &PrimaryLook) {
+    fn check_blocked_writes(&mut self, poll: &PrimaryLook) {
         let now = os::now();
         let before = std::mem::take(&mut self.settings.monitor.waiting);
         let since = |pid| before.get(pid).copied().unwrap_or(now);
-        self.settings.monitor.waiting = look.waiters.iter().map(|pid| (*pid, since(pid))).collect();
+        self.settings.monitor.waiting = poll.waiters.iter().map(|pid| (*pid, since(pid))).collect();
         let longest = self.settings.monitor.waiting.values().map(|since| now.since(*since)).max();
-        let sessions = u32::try_from(look.waiters.len()).unwrap_or(u32::MAX);
+        let sessions = u32::try_from(poll.waiters.len()).unwrap_or(u32::MAX);
         let for_all = self.settings.monitor.read_only.iter().any(String::is_empty);
         let for_all = for_all.then(|| Blocked::FOR_ALL_ROLES.to_owned());
-        let read_only = look.guarded.read_only.clone().or(for_all);
+        let read_only = poll.guarded.read_only.clone().or(for_all);
         self.settings.monitor.blocked = match longest.filter(|longest| *longest >= WAIT_MAX) {
             _ if read_only.is_some() => read_only.map(|source| Blocked::ReadOnly { source }),
-            _ if look.full.is_some() => look.full.map(|limit| Blocked::Full { limit }),
+            _ if poll.full.is_some() => poll.full.map(|limit| Blocked::Full { limit }),
             Some(longest) => {
                 // Round to whole seconds, because every change makes the report count as new.
                 let longest = Span::secs(longest.0 / 1_000_000_000);
@@ -710,7 +710,7 @@ impl Driver {
         self.settings.monitor.waiting.is_empty() && !held_up && !self.upstream.replay_block.is_any()
     }
 
-    async fn count_cancelled(&mut self, look: &PrimaryLook) {
+    async fn count_cancelled(&mut self, poll: &PrimaryLook) {
         // While idle this can be skipped: a reload or a log rotation ends the idle state.
         let asked = self.settings.monitor.logging_at;
         if os::now().since(asked) >= LOGGING_INTERVAL && !self.rest.is_on()
@@ -720,13 +720,13 @@ impl Driver {
         }
         let logged = u32::try_from(self.settings.monitor.log.count()).unwrap_or(u32::MAX);
         let reached = |of: fn(&StandbyFacts) -> Lsn| {
-            nth(&self.downstream.sync, &look.standbys, self.downstream.sync.k, of)
+            nth(&self.downstream.sync, &poll.standbys, self.downstream.sync.k, of)
         };
         let confirmed = Confirmed {
-            setting: look.moving.sync.clone(),
+            setting: poll.moving.sync.clone(),
             reached: (reached(|s| s.flushed), reached(|s| s.replayed)),
         };
-        let sampled = self.settings.monitor.sampled.see(confirmed, look.waiters.clone());
+        let sampled = self.settings.monitor.sampled.see(confirmed, poll.waiters.clone());
         // The log and the sampling may both see the same wait, possibly in different polls.
         self.settings.monitor.counted =
             self.settings.monitor.counted.saturating_add(logged.max(sampled));

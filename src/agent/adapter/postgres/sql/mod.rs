@@ -66,9 +66,9 @@ fn remedy(code: &str, message: &str) -> &'static str {
 
 impl From<tokio_postgres::Error> for LookError {
     fn from(error: tokio_postgres::Error) -> Self {
-        if let Some(said) = error.as_db_error() {
-            let code = said.code().code().to_owned();
-            return Self::Answered { code, message: said.message().to_owned() };
+        if let Some(message) = error.as_db_error() {
+            let code = message.code().code().to_owned();
+            return Self::Answered { code, message: message.message().to_owned() };
         }
         let source = std::error::Error::source(&error).map(ToString::to_string);
         Self::Said(source.unwrap_or_else(|| error.to_string()))

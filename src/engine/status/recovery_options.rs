@@ -542,7 +542,7 @@ impl Recovery<'_> {
             });
         }
         if *self.state != ClusterState::Healthy && options.is_empty() {
-            options.push(manual_fix(None, problem_ground(&self.state_why)));
+            options.push(manual_fix(None, problem_ground(self.state_why)));
         }
     }
 

@@ -252,6 +252,21 @@ fn a_file_that_breaks_reloads_is_reported_in_advance() {
     cluster.steady();
 }
 
+#[test]
+fn a_primary_that_dies_while_its_synchronous_set_changes_is_found_dead() {
+    let mut cluster = Cluster::start(quick());
+    cluster.steady_at("node-1");
+    // The invalid line keeps the change from completing.
+    cluster.append("node-1", "data/postgresql.conf", "max_conections = 300");
+    cluster.lab().kill("node-3", What::Host).unwrap();
+    let is_stuck = |report: &NodeReport| report.resource.setback.is_some();
+    cluster.until("the change", 60, |view| view.nodes[0].report.as_ref().is_some_and(is_stuck));
+    cluster.lab().kill("node-1", What::Postgres).unwrap();
+    cluster.until("the exit to be noticed", 30, |view| {
+        view.records.iter().any(|entry| entry.record.text.contains("was found dead"))
+    });
+}
+
 /// Voters persist a durability warning, so a failover reports *unknown* data loss unless no commit
 /// is missing.
 #[test]

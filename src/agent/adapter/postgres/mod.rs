@@ -355,6 +355,10 @@ impl Driver {
 
     /// Keeps polling and reporting while the goal cannot be reached.
     async fn poll_while_failing(&mut self, goal: &Goal) {
+        // Nothing else waits for the exit of a primary whose synchronous set is being changed.
+        if matches!(goal, Goal::Primary { .. }) && self.resource.writable && !self.adopt() {
+            self.note_death(goal).await;
+        }
         self.inspect().await;
         self.fill_again();
         if matches!(goal, Goal::Standby { .. }) && self.resource.writable {

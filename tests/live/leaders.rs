@@ -152,7 +152,9 @@ fn the_store_is_encrypted_and_moved_and_outlives_etcd() {
     // From etcd to the embedded store.
     assert!(cluster.store("plane", "migrate --to sqlite").unwrap_err().contains("stop the plane"));
     cluster.stop_planes();
-    comes_true("the migration", 60, || cluster.store("plane", "migrate --to sqlite").is_ok());
+    comes_true("the migration", 60, || {
+        cluster.store("plane", "migrate --to sqlite").inspect_err(|why| eprintln!("{why}")).is_ok()
+    });
     let shared = std::fs::read_to_string(dir.join("plane/plane.yaml")).unwrap();
     let (alone, etcd) = shared.split_once("store:\n").unwrap();
     let configure = |store: &str| {

@@ -238,6 +238,13 @@ impl Overview {
 
     /// Every plane that has ever run and was not forgotten.
     pub fn planes(&self) -> Vec<PlaneStatus> {
+        // After etcd was lost, a new leader has records that etcd does not know of yet.
+        let leader = self.leader.as_ref().and_then(|(name, _)| self.planes.get(name));
+        let mut newest = leader.map(|progress| progress.copied.clone()).unwrap_or_default();
+        for id in self.heads.keys() {
+            let count = newest.entry(id.clone()).or_default();
+            *count = self.count(id).max(*count);
+        }
         let status = |(name, progress): (&String, &Progress)| PlaneStatus {
             name: name.clone(),
             role: match &self.leader {
@@ -245,11 +252,7 @@ impl Overview {
                 _ if self.alive.contains(name) => PlaneRole::Standby,
                 _ => PlaneRole::Down,
             },
-            behind: self
-                .heads
-                .keys()
-                .map(|id| self.count(id).saturating_sub(progress.of(id)))
-                .sum(),
+            behind: newest.iter().map(|(id, count)| count.saturating_sub(progress.of(id))).sum(),
             problem: progress.problem.clone(),
             region: progress.region.clone(),
         };

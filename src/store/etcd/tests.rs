@@ -209,7 +209,10 @@ fn after_etcd_is_lost_the_longest_copy_leads_with_a_higher_token_and_another_log
     let (mut a, mut b) = (server.standby("a"), server.standby("b"));
     a.step(WallTime(0)).unwrap();
     assert!(matches!(b.step(WallTime(0)), Ok(Step::Defers(why)) if why.contains("the copy on a")));
-    let (second, _) = server.open("a", a.take_over(WallTime(0)).unwrap());
+    let term = a.take_over(WallTime(0)).unwrap();
+    let planes = Upkeep::new(term.clone(), server.state("a")).step().unwrap();
+    assert_eq!((&*planes[1].name, planes[1].behind), ("b", 1), "while etcd is still empty");
+    let (second, _) = server.open("a", term);
     assert!(second.token().generation > first.token().generation);
     second.resign();
     let refused = server.standby("other").step(WallTime(0)).err().unwrap().to_string();

@@ -27,7 +27,7 @@ fn asynchronous() -> Options {
 }
 
 /// Waits for a condition of this host.
-pub(crate) fn comes_true(what: &str, seconds: u64, holds: impl Fn() -> bool) {
+pub(crate) fn comes_true(what: &str, seconds: u64, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + Duration::from_secs(seconds);
     while !holds() {
         assert!(Instant::now() < end, "waited {seconds} s for: {what}");

@@ -398,7 +398,13 @@ fn a_full_or_busy_primary_is_killed_only_by_a_plan_that_accepts_the_loss() {
     let fill = || (0..12).map(|_| std::net::TcpStream::connect(&address).unwrap());
     let mut clients: Vec<_> = fill().collect();
     let is_named = |view: &ClusterView| view.nodes[0].why.contains("raise maxclients");
-    cluster.until("the limit to be named", 30, is_named);
+    // A short connection of an agent may hold a place that then becomes free.
+    crate::fencing::comes_true("the limit is named", 30, || {
+        // Redis writes only to the clients that it rejects.
+        clients.retain(|client| client.set_nonblocking(true).and(client.peek(&mut [0])).is_err());
+        clients.extend(fill().take(1));
+        is_named(&cluster.until("a view", 30, |_| true))
+    });
     cluster.lab().kill("node-1", What::Agent).unwrap();
     clients.extend(fill());
     cluster.lab().heal("node-1").unwrap();

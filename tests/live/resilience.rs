@@ -156,7 +156,12 @@ fn postgresql_with_redis_loses_a_region() {
 
 #[test]
 fn two_databases_and_a_witness_lose_and_regain_each_database() {
-    let mut cluster = Cluster::start(Options { regions: 1, ..lab("2+w", usual()) });
+    let mut cluster = Cluster::prepared(Options { regions: 1, ..lab("2+w", usual()) }, |lab| {
+        // The witness's file began as a copy of a data node's.
+        let file = lab.join("node-3/agent.yaml");
+        let section = "postgres: {data_dir: data, socket_dir: socket}\n";
+        std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + section).unwrap();
+    });
     cluster.steady_at("node-1");
     let load = cluster.load();
     for node in ["node-2", "node-1"] {

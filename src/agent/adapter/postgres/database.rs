@@ -9,15 +9,15 @@ use crate::agent::adapter::database::Database;
 use crate::agent::fencing::managed_server::{ManagedServer, Server};
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
+use crate::config::agent::{PostgresConfig, ResourceKind};
 use crate::model::Span;
 use crate::model::drift::Settings;
 use crate::os;
 
 pub(in crate::agent) struct Postgres {
     config: PostgresConfig,
-    /// The simulated database has the same data directory, and is fenced in the same way.
-    is_simulated: bool,
+    /// The simulated database is fenced in the same way, and so is a server that a witness's file names.
+    resource: ResourceKind,
     /// Set by `open`.
     server: Option<ManagedServer>,
     /// Set by `prepare`.
@@ -26,8 +26,8 @@ pub(in crate::agent) struct Postgres {
 
 impl Postgres {
     pub(in crate::agent) fn of(config: &AgentConfig) -> Option<Self> {
-        let is_simulated = !config.resource.has_postgres();
-        Some(Self { config: config.postgres.clone()?, is_simulated, server: None, programs: None })
+        let resource = config.resource;
+        Some(Self { config: config.postgres.clone()?, resource, server: None, programs: None })
     }
 }
 
@@ -50,7 +50,7 @@ impl Database for Postgres {
     }
 
     fn prepare(&mut self, config: &AgentConfig) -> Result<(), StartError> {
-        if !self.is_simulated {
+        if self.resource.has_postgres() {
             self.programs = Some(super::Programs::of(&self.config)?.of_agent(&config.state_dir));
         }
         Ok(())
@@ -66,7 +66,11 @@ impl Database for Postgres {
 
     fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()> {
         let me = config.node.node_id.clone();
-        if self.is_simulated {
+        if self.resource == ResourceKind::None {
+            tokio::spawn(adapter::none::run(port));
+            return Ok(());
+        }
+        if self.resource == ResourceKind::Sim {
             tokio::spawn(adapter::sim::run(me, self.config.clone(), config.routes.clone(), port));
             return Ok(());
         }
@@ -95,7 +99,7 @@ impl Database for Postgres {
 
     fn add_settings<'a>(&'a self, settings: &'a mut Settings) -> BoxFuture<'a, ()> {
         Box::pin(async {
-            if !self.is_simulated {
+            if self.resource.has_postgres() {
                 super::settings::running::add(&self.config, settings).await;
             }
         })

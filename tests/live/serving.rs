@@ -54,9 +54,9 @@ impl Cluster {
     }
     /// Why a switchover to `node` is refused, or `None` if a plan is created.
     pub fn refusal(&self, node: &str) -> Option<String> {
-        let wish =
+        let request =
             Proposal { to: Some(node.into()), reason: "tried".into(), ..Proposal::default() };
-        let order = CallRequest::Order(PersonOrder::Propose(wish));
+        let order = CallRequest::Order(PersonOrder::Propose(request));
         match self.runtime.block_on(self.client.call(&order)) {
             Ok(CallReply::Plan { .. }) => None,
             other => Some(format!("{other:?}")),

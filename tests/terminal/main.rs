@@ -7,8 +7,8 @@
     reason = "a failed expectation is a failed test"
 )]
 
+mod exits;
 mod files;
-mod given_back;
 #[allow(dead_code, reason = "the benchmarks use the rest")]
 mod pty;
 mod server;

@@ -689,8 +689,8 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
 /// until the agent stops it. `etc` is the host's `/etc`.
 fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
     let same = |directory: &str| {
-        let ours = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned());
-        Path::new(directory).canonicalize().is_ok_and(|f| f == ours)
+        let own = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned());
+        Path::new(directory).canonicalize().is_ok_and(|f| f == own)
     };
     let mut found = vec![];
     // Debian: each cluster in /etc/postgresql/VERSION/NAME.
@@ -732,10 +732,10 @@ fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
             let mut directories = given
                 .flat_map(|given| given.split_whitespace())
                 .filter_map(|given| given.trim_matches('"').strip_prefix("PGDATA="));
-            let ours = units.contains(&name)
+            let is_own = units.contains(&name)
                 || name.starts_with("postgresql")
                     && directories.any(|directory| same(directory.trim().trim_end_matches('/')));
-            if ours {
+            if is_own {
                 found.push((
                     entry.path().display().to_string(),
                     "run systemctl disable on the unit, without --now, which would stop the server",

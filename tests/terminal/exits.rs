@@ -159,7 +159,7 @@ fn a_panic_restores_the_terminal_and_is_readable() {
     terminal.wait(PROMPT);
     let before = terminal.state();
     let own = std::env::current_exe().unwrap();
-    let name = "given_back::panics_while_holding_the_terminal";
+    let name = "exits::panics_while_holding_the_terminal";
     terminal.write(format!("{PANICS}=1 {} --exact {name} --nocapture\n", own.display()));
     terminal.wait("planted");
     terminal.until("the shell's prompt, at the end", |screen| {

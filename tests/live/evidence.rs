@@ -21,7 +21,7 @@ fn a_truncated_or_rechained_store_is_detected_until_the_loss_is_accepted() {
         }
         cluster.steady();
         cluster.until("three witnesses", 60, is_witnessed);
-        assert!(cluster.runs(&["audit", "verify"]).contains("by node-1, node-2, node-3"));
+        assert!(cluster.runs(&["audit", "verify"]).contains("on node-1, node-2, node-3"));
         cluster.lab().kill_plane().unwrap();
         let mut records: Vec<_> = Sqlite::open(&path)
             .unwrap()

@@ -69,7 +69,7 @@ impl Planner<'_> {
     /// The plan that would be made now; nothing changes.
     ///
     /// # Errors
-    /// As [`Engine::make_plan`].
+    /// As `Engine::make_plan`.
     pub(crate) fn draft(&self, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         let what = &request.what;
         if what.rollout.is_some() && what.restore.is_none() && !self.evidence().is_service() {

@@ -138,6 +138,13 @@ pub struct Server {
     pub settings: Vec<Setting>,
 }
 
+impl Server {
+    /// Whether there is evidence that it runs. A tool also lists its dead members.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.position.is_some() || matches!(self.verdict, Verdict::Healthy | Verdict::Degraded)
+    }
+}
+
 /// The cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {

@@ -103,7 +103,7 @@ pub fn sync_state<'a>(view: &'a ClusterView, node: &NodeView, since: Span) -> Op
 
 /// What a supervised cluster's tool reports about the node, if that is recent.
 fn served(node: &NodeView, since: Span) -> Option<&Server> {
-    node.server.as_ref().filter(|_| heard(node, since))
+    node.server.as_ref().filter(|server| heard(node, since) || !server.has_answered())
 }
 
 fn is_etcd(view: &ClusterView) -> bool {

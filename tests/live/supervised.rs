@@ -212,4 +212,8 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
     console.wait("Shard 1 (slots 0-5460) is down");
     console.wait("Applications cannot write");
     console.wait("10923 of 16384");
+    console.wait("s!");
+
+    servers.remove(0);
+    console.wait("needs 2 of 3 masters");
 }

@@ -227,7 +227,8 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeVi
     page.foot = Said::new().say(
         Ink::Muted,
         node.heartbeat_age.map_or("never seen".into(), |a| {
-            format!("agent last seen {} ago", number::age(a + model.since()))
+            let who = if view.supervisor.is_some() { "" } else { "agent " };
+            format!("{who}last seen {} ago", number::age(a + model.since()))
         }),
     );
     page.keys =

@@ -7,12 +7,14 @@
 mod checks;
 pub(super) mod state;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::engine::Engine;
 use crate::engine::handlers::{Assessor, Evidence, Planner};
 use crate::model::supervised::{Attempt, Event, Observation, Tool};
-use crate::model::{Digest, Span, Timestamp};
+use crate::model::{Digest, NodeId, Span, Timestamp};
 
 /// An older observation does not describe the present.
 const FRESH: Span = Span::secs(5);
@@ -21,6 +23,9 @@ const FRESH: Span = Span::secs(5);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Supervision {
     observed: Option<(Observation, Timestamp)>,
+    /// When each listed member last answered. Only the view uses it, so the journal leaves it out.
+    #[serde(skip)]
+    answered: BTreeMap<NodeId, Timestamp>,
     /// Why the last poll failed; empty if it did not.
     trouble: String,
     /// The plan that this process has sent to the tool, and the result once there is one.
@@ -51,6 +56,9 @@ impl Assessor<'_> {
         let known = &mut self.supervision;
         match event {
             Event::Observed(Ok(observation)) => {
+                known.answered.retain(|node, _| observation.server(node).is_some());
+                let answering = observation.servers.iter().filter(|server| server.has_answered());
+                known.answered.extend(answering.map(|server| (server.node.clone(), self.now)));
                 (known.observed, known.trouble) = (Some((*observation, self.now)), String::new());
             }
             Event::Observed(Err(why)) => known.trouble = why,

@@ -180,7 +180,8 @@ impl Status<'_> {
                 Role::Secondary
             };
             (node.health, node.votes) = (None, vec![]);
-            node.heartbeat_age = age.filter(|_| server.is_some() || observation.is_none());
+            node.heartbeat_age =
+                self.supervision.answered.get(&node.node).map(|at| self.now.since(*at));
             node.lag_bytes = server.and_then(|server| server.lag).filter(|_| tool != Tool::Etcd);
             node.address =
                 server.map_or_else(|| node.address.clone(), |server| server.address.clone());
@@ -191,7 +192,16 @@ impl Status<'_> {
         } else {
             "asks it only for switchovers"
         };
-        let waits = format!("{} handles failures; quorate {part}", tool.name());
+        let waits = match observation {
+            Some(Observation { votes, voters, quorum, .. }) if votes < quorum && *voters > 0 => {
+                format!(
+                    "{} needs {quorum} of {voters} {} for a failover; quorate reaches {votes}",
+                    tool.name(),
+                    tool.voters()
+                )
+            }
+            _ => format!("{} handles failures; quorate {part}", tool.name()),
+        };
         let next = match self.evidence().plan_time_left() {
             Some(left) => Next::Pending { left },
             None => Next::Words(waits.clone()),

@@ -1,6 +1,7 @@
 //! A supervised switchover is sent once, and judged by what the cluster shows afterwards.
 
 use crate::engine::{Effect, Engine, Input, PersonOrder};
+use crate::model::outlook::Next;
 use crate::model::plan::{Approval, Proposal};
 use crate::model::supervised::{Attempt, Event, Observation, Server, Setting};
 use crate::model::view::{ClusterState, Outcome, Verdict};
@@ -140,4 +141,21 @@ fn a_switchover_in_a_standby_cluster_needs_no_new_timeline() {
         plane.sees(leader, STANDBY_TIMELINE);
         assert_eq!(plane.outcome(), outcome, "{leader}");
     }
+}
+
+#[test]
+fn members_that_stop_answering_are_not_seen_and_leave_no_quorum() {
+    let mut plane = Plane::new();
+    let mut observation = plane.0.planner().observation().unwrap().clone();
+    for server in &mut observation.servers[1..] {
+        (server.verdict, server.state) = (Verdict::Failed, "crashed".into());
+    }
+    (observation.votes, observation.voters, observation.quorum) = (1, 3, 2);
+    plane.feed(Span::secs(4), Input::Supervisor(Event::Observed(Ok(observation.into()))));
+    let view = plane.0.view();
+    let ages = Vec::from_iter(view.nodes.iter().map(|node| node.heartbeat_age));
+    assert_eq!(ages, [0, 4, 4].map(|age| Some(Span::secs(age))));
+    assert_eq!(crate::presentation::nodes::state(&view.nodes[1], Span::ZERO), "crashed");
+    let expected = "Patroni needs 2 of 3 members for a failover; quorate reaches 1";
+    assert_eq!(view.outlook.next, Next::Words(expected.into()));
 }

@@ -276,6 +276,19 @@ fn repeats_are_folded() {
 }
 
 #[test]
+fn events_of_nodes_that_are_named_by_address_are_not_folded() {
+    let mut view = fixtures::orders_eu();
+    view.records.retain(|one| one.record.text.contains("nothing is done"));
+    for (number, one) in view.records.iter_mut().enumerate() {
+        let node = format!("10.0.0.{number}:6379");
+        one.record.text = format!("{node}: it does not answer");
+        one.record.data = serde_json::json!({ "node": node });
+    }
+    let shown = text(&model((120, 40), &[view]));
+    assert_eq!(shown.matches("6379: it does not answer").count(), 3, "{shown}");
+}
+
+#[test]
 fn outcomes_are_done_refused_or_unknown() {
     use crate::model::NotDone;
     use crate::wire::message::CallReply;

@@ -5,7 +5,7 @@ use ratatui::text::Line;
 use super::super::model::Model;
 use super::page::{Panel, beginning, left};
 use super::{parts, piece};
-use crate::model::record::{ChainVerdict, ChainedRecord, shape};
+use crate::model::record::{ChainVerdict, ChainedRecord};
 use crate::model::text::counted;
 use crate::model::view::{ClusterView, Maker};
 use crate::presentation::events::{event, is_routine};
@@ -19,9 +19,7 @@ pub(super) fn folded(view: &ClusterView, most: usize) -> Vec<(&ChainedRecord, us
     let alike =
         |a: &ChainedRecord, b: &ChainedRecord| match (is_routine(&a.record), is_routine(&b.record))
         {
-            (false, false) => {
-                a.record.rule == b.record.rule && shape(&a.record.text) == shape(&b.record.text)
-            }
+            (false, false) => parts::same(a, b),
             (first, second) => first && second,
         };
     let runs = view.records.chunk_by(alike).rev().take(most);

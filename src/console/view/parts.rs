@@ -245,10 +245,12 @@ pub(super) fn facts<'a>(
     (lines, marks)
 }
 
-/// Whether two records have the same rule and the same text, apart from measured values.
-fn same(a: &ChainedRecord, b: &ChainedRecord) -> bool {
+/// Whether two records have the same rule, node and text, apart from measured values. In the text, a
+/// node that is named by its address looks like a measurement.
+pub(super) fn same(a: &ChainedRecord, b: &ChainedRecord) -> bool {
     use crate::model::record::shape;
     (a.record.rule, &a.record.cluster) == (b.record.rule, &b.record.cluster)
+        && a.record.data["node"] == b.record.data["node"]
         && shape(&a.record.text) == shape(&b.record.text)
 }
 

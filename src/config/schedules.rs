@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use croner::errors::CronError;
 use croner::parser::{CronParser, FixedTimeRule, Year};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -153,7 +154,15 @@ pub(crate) fn parse(
         };
         let timetable = Timetable {
             cron: parser.parse(&fields.join(" ")).map_err(|error| {
-                invalid(format!("{error} Expected minute, hour, day, month and weekday"))
+                let why = match error {
+                    CronError::InvalidPattern(why) | CronError::ComponentError(why) => why,
+                    CronError::EmptyPattern => "it is empty".into(),
+                    _ => "it has an unknown name or character".into(),
+                };
+                invalid(format!(
+                    "{}; expected minute, hour, day, month and weekday",
+                    why.trim_end_matches('.')
+                ))
             })?,
             zone: entry.time_zone.as_ref().map_or(Ok(usual), |name| zone(path, name))?,
             delay: if matches!(entry.run, Kind::Runbook | Kind::KeyRotation) {
@@ -289,7 +298,7 @@ mod tests {
     #[test]
     fn a_bad_job_is_refused_with_its_line_and_cause() {
         for (keys, cause) in [
-            ("run: backup, cron: '61 * * * *'", "cron \"61"),
+            ("run: backup, cron: '61 * * * *'", "*\": Number out of bounds; expected minute"),
             ("run: backup, cron: '0 0 30 2 *'", "no date matches"),
             ("run: backup, cron: '@daily', time_zone: Europe/Berln", "did you mean"),
             ("run: runbook, cron: '@daily'", "runbook is missing"),

@@ -80,6 +80,7 @@ impl Cluster {
 fn certificates_are_read_again_and_told_of_before_they_end() {
     let mut cluster = Cluster::start(quick());
     let before = cluster.steady();
+    let webhook = cluster.webhook();
     let lab = cluster.directory.path().join("lab");
     let next = Authority::new();
     let in_days = |days: u32| SystemTime::now() + days * DAY;
@@ -112,6 +113,8 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     }
     cluster.reconnect("node-2");
     cluster.steady();
+    let due = webhook.event("key_rotation_due", false);
+    assert!(due["summary"].as_str().unwrap().contains("is 365 days old"), "{due}");
 
     // A refused connection is distinguished from a host that does not respond.
     let free = format!("127.0.0.1:{}", crate::free_port());

@@ -45,7 +45,7 @@ impl Drop for Server {
 
 /// The head and body of each HTTP request so far.
 #[derive(Clone, Default)]
-struct Requests(Arc<Mutex<Vec<(String, Value)>>>);
+pub(crate) struct Requests(Arc<Mutex<Vec<(String, Value)>>>);
 
 impl Requests {
     fn listen(port: u16) -> Self {
@@ -68,9 +68,32 @@ impl Requests {
         requests
     }
 
+    /// Waits until the webhook `/hook` has an event of this type, and returns it.
+    pub(crate) fn event(&self, kind: &str, is_resolved: bool) -> Value {
+        let find = || {
+            let mut events = self.to("/hook").into_iter().map(|(_, event)| event);
+            events.find(|event| event["type"] == kind && event["resolved"] == is_resolved)
+        };
+        comes_true(kind, 60, || find().is_some());
+        find().unwrap()
+    }
+
     fn to(&self, path: &str) -> Vec<(String, Value)> {
         let all = self.0.lock().unwrap();
         all.iter().filter(|(head, _)| head.contains(&format!(" {path} "))).cloned().collect()
+    }
+}
+
+impl Cluster {
+    /// Sends the plane's events to a new webhook.
+    pub(crate) fn webhook(&mut self) -> Requests {
+        let port = free_port();
+        let requests = Requests::listen(port);
+        let channels =
+            format!("channels: [{{name: hook, webhook: {{url: 'http://127.0.0.1:{port}/hook'}}}}]");
+        self.edit_file("plane/notifications.yaml", "", &channels);
+        self.runs(&["reload", "--reason", "a webhook"]);
+        requests
     }
 }
 
@@ -164,6 +187,20 @@ error_budget: {{availability_percent: 99.99999, window_days: 1}}
     let output =
         cluster.runs(&["audit"]) + &cluster.runs(&["status"]) + &text_in(cluster.lab().dir());
     assert!(!output.contains("s3cret"));
+}
+
+#[test]
+fn a_probe_that_gets_no_answer_spends_its_latency_budget() {
+    let mut cluster = Cluster::start(quick());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let probes = format!(
+        "probes: [{{name: shop, http: {{url: 'http://{}'}}, interval_ms: 100, timeout_ms: 100, \
+         latency_budget: {{p95_ms: 50, window_s: 60}}}}]",
+        silent.local_addr().unwrap()
+    );
+    cluster.edit_file("plane/probes.yaml", "", &probes);
+    let event = cluster.webhook().event("latency_budget_exhausted", false);
+    assert_eq!(event["key"], "quorate/lab/latency_budget_exhausted/shop");
 }
 
 #[test]

@@ -133,3 +133,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A backup or verification of {{ $labels.cluster }} has failed. Run quorate backup list."
+      - alert: QuorateJobFailing
+        expr: quorate_job_failing == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The scheduled job {{ $labels.name }} of {{ $labels.cluster }} has not succeeded. Run quorate schedule list."

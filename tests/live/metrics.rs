@@ -36,8 +36,9 @@ impl Cluster {
     }
 }
 
-/// Metrics of alert rules that a plain lab lacks. `leaders`, `traffic` and `backups` check them.
-const OPTIONAL: [&str; 8] = [
+/// Metrics of alert rules that a plain lab lacks. The tests of their features check them.
+const OPTIONAL: [&str; 9] = [
+    "quorate_job_failing",
     "quorate_link_up",
     "quorate_rpo_estimate_seconds",
     "quorate_rpo_target_seconds",

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::console::Terminal;
 use crate::fencing::{comes_true, edit};
+use crate::metrics::get;
 use crate::store::SmallDisk;
 use crate::{Cluster, quick};
 
@@ -159,6 +160,12 @@ fn a_standby_is_rebuilt_from_the_repository_and_a_dropped_table_is_read_from_a_c
 fn a_job_whose_agent_restarts_or_whose_repository_is_gone_is_not_green() {
     let mut cluster = with_backups(quick());
     let (primary, repository) = (cluster.primary(), cluster.lab().dir().join("backups"));
+    let (webhook, plane) = (cluster.webhook(), cluster.lab().plane_http_address().unwrap());
+    let failing = || {
+        let page = get(&plane, "/metrics").unwrap().1;
+        page.lines().find(|line| line.starts_with("quorate_job_failing"))?.chars().last()
+    };
+    assert_eq!(failing(), None, "it has never run");
     let _ = std::fs::remove_dir_all(&repository);
     std::fs::write(&repository, "").unwrap();
     assert_eq!(
@@ -166,6 +173,13 @@ fn a_job_whose_agent_restarts_or_whose_repository_is_gone_is_not_green() {
         [5, 6]
     );
     std::fs::remove_file(repository).unwrap();
+    let failed = webhook.event("job_failed", false);
+    cluster.exports(&["quorate_job_failing"]);
+    assert_eq!(failing(), Some('1'));
+    cluster.runs(&["schedule", "run", "b"]);
+    assert_eq!(webhook.event("job_failed", true)["key"], failed["key"]);
+    comes_true("the metric is cleared", 30, || failing() == Some('0'));
+
     let request = quorate::wire::message::CallRequest::RunJob { job: "b".into() };
     cluster.runtime.block_on(cluster.client.call(&request)).unwrap();
     cluster.lab().kill(&primary, What::Agent).unwrap();

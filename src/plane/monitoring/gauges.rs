@@ -13,6 +13,7 @@ pub(super) fn write(view: &ClusterView, page: &mut Metrics) {
     nodes(view, page);
     applications(view, page);
     links(view, page);
+    jobs(view, page);
     if !view.channels.is_empty() {
         let help = "1 if the channel's last delivery failed.";
         page.family("quorate_notification_channel_failing", "gauge", help);
@@ -98,6 +99,21 @@ fn links(view: &ClusterView, page: &mut Metrics) {
     each("quorate_link_conflicts_total", "counter", "Changes that met a conflict.", |link| {
         Some(link.conflicts? as f64)
     });
+}
+
+fn jobs(view: &ClusterView, page: &mut Metrics) {
+    if !view.jobs.is_empty() {
+        let help =
+            "1 if the job is overdue, or its last run failed, was missed or was interrupted.";
+        page.family("quorate_job_failing", "gauge", help);
+    }
+    for job in view.jobs.iter().filter(|job| job.schedule.is_some()) {
+        let is_failing = job.problem().is_some();
+        if is_failing || job.last.is_some() {
+            // Prometheus sets the label `job` itself.
+            page.sample(&[("name", &job.name)], u8::from(is_failing));
+        }
+    }
 }
 
 fn applications(view: &ClusterView, page: &mut Metrics) {

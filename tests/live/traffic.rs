@@ -112,10 +112,18 @@ fn traffic_follows_a_drain_a_canary_that_fails_a_rollout_and_a_failure() {
 
     cluster.runs(&["node", "drain", "node-2"]);
     cluster.shares_are(proxy, [100, 0, 0]);
-    let given = std::fs::read(directory.join("admin.sock.shares")).unwrap();
+    let file = directory.join("admin.sock.shares");
+    let given = std::fs::read(&file).unwrap();
     let given: Vec<serde_json::Value> = serde_json::from_slice(&given).unwrap();
     assert_eq!(Vec::from_iter(given.iter().map(|node| &node["share"])), [100, 0, 0]);
+
+    // The command cannot write its file for a while, although requests through its route succeed.
+    std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).unwrap();
     cluster.runs(&["node", "undrain", "node-2"]);
+    cluster.until("the command's failure", 30, |view| {
+        view.routes[1].state == RouteState::Failed && view.state != ClusterState::Healthy
+    });
+    std::fs::remove_dir(&file).unwrap();
     cluster.shares_are(proxy, [60, 40, 0]);
 
     // A restarted node gets its share back.

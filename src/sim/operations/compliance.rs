@@ -62,6 +62,26 @@ fn each_kind_of_copy_can_break_a_country_rule() {
 }
 
 #[test]
+fn a_link_is_judged_by_every_region_of_its_subscriber() {
+    let link = "links: [{name: a, peer: far, direction: publish, database: d, tables: [t]}]";
+    let (cluster, policy) = configured(link, "classes: {pii: {regions: [eu-west-1]}}").unwrap();
+    let steady = Site::manual().view();
+    let judged = |regions: &[&str]| {
+        let mut links = crate::engine::links::assess(&cluster, &policy, &[]);
+        links[0].to_regions = regions.iter().map(ToString::to_string).collect();
+        let mut flows =
+            Survey { cluster: &cluster, policy: &policy, view: &steady, links: &links }.flows();
+        flows.retain(|flow| flow.kind == "link");
+        let forbidden =
+            flows.iter().flat_map(|flow| &flow.violations).map(|one| one.region.clone());
+        (String::from_iter(forbidden), flows[0].not_measured.contains("region"))
+    };
+    assert_eq!(judged(&["eu-west-1"]), (String::new(), false));
+    assert_eq!(judged(&["eu-west-1", "us"]), ("us".into(), false));
+    assert_eq!(judged(&[]), (String::new(), true), "the subscriber is not running");
+}
+
+#[test]
 fn an_exception_cannot_lift_no_transfer_or_move_a_localised_primary() {
     let with = |rule: &str| {
         let exception =

@@ -138,9 +138,7 @@ impl<'a> PgBackRest<'a> {
             None => output.await,
         };
         output.map_err(|error| match error {
-            ProgramError::Failed { why, .. } => {
-                format!("pgbackrest {command} failed: {}", visible(&without_secrets(&why)))
-            }
+            ProgramError::Failed { why, .. } => failure(command, &why),
             other => other.to_string(),
         })
     }
@@ -279,5 +277,25 @@ impl<'a> PgBackRest<'a> {
         let committed = async { Session::connect(self.postgres).await?.execute(COMMIT).await };
         committed.await.map_err(|error| error.to_string())?;
         self.run("check", &self.server()).await.map(drop)
+    }
+}
+
+fn failure(command: &str, why: &str) -> String {
+    // pgBackRest reports any server that it cannot use as a missing primary.
+    let why = why.replace(
+        "are all available clusters in recovery?",
+        "check that the server is still primary, and that pgBackRest supports its version and can log in",
+    );
+    format!("pgbackrest {command} failed: {}", visible(&without_secrets(&why)))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_missing_primary_may_be_an_unsupported_version() {
+        // From pgBackRest 2.45, beside a running PostgreSQL 18.
+        let why = "ERROR: [056]: unable to find primary cluster - cannot proceed; \
+                   HINT: are all available clusters in recovery?";
+        assert!(super::failure("backup", why).contains("supports its version"));
     }
 }

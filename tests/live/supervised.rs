@@ -215,5 +215,5 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
     console.wait("s!");
 
     servers.remove(0);
-    console.wait("needs 2 of 3 masters");
+    console.wait("1 of 3 masters reachable, and a failover needs 2");
 }

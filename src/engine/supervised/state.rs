@@ -195,8 +195,7 @@ impl Status<'_> {
         let waits = match observation {
             Some(Observation { votes, voters, quorum, .. }) if votes < quorum && *voters > 0 => {
                 format!(
-                    "{} needs {quorum} of {voters} {} for a failover; quorate reaches {votes}",
-                    tool.name(),
+                    "{votes} of {voters} {} reachable, and a failover needs {quorum}",
                     tool.voters()
                 )
             }

@@ -156,6 +156,6 @@ fn members_that_stop_answering_are_not_seen_and_leave_no_quorum() {
     let ages = Vec::from_iter(view.nodes.iter().map(|node| node.heartbeat_age));
     assert_eq!(ages, [0, 4, 4].map(|age| Some(Span::secs(age))));
     assert_eq!(crate::presentation::nodes::state(&view.nodes[1], Span::ZERO), "crashed");
-    let expected = "Patroni needs 2 of 3 members for a failover; quorate reaches 1";
+    let expected = "1 of 3 members reachable, and a failover needs 2";
     assert_eq!(view.outlook.next, Next::Words(expected.into()));
 }

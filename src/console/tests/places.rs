@@ -289,6 +289,19 @@ fn events_of_nodes_that_are_named_by_address_are_not_folded() {
 }
 
 #[test]
+fn a_dead_member_keeps_the_state_that_its_tool_reports() {
+    use crate::model::{Span, supervised::Server, view::Verdict};
+    let mut node = fixtures::orders_eu().nodes.remove(0);
+    node.heartbeat_age = Some(Span::secs(60));
+    for (verdict, state, is_shown) in
+        [(Verdict::Failed, "crashed", true), (Verdict::Healthy, "running", false)]
+    {
+        node.server = Some(Server { verdict, state: state.into(), ..Server::default() });
+        assert_eq!(crate::presentation::nodes::state(&node, Span::ZERO) == state, is_shown);
+    }
+}
+
+#[test]
 fn outcomes_are_done_refused_or_unknown() {
     use crate::model::NotDone;
     use crate::wire::message::CallReply;

@@ -148,14 +148,13 @@ fn members_that_stop_answering_are_not_seen_and_leave_no_quorum() {
     let mut plane = Plane::new();
     let mut observation = plane.0.planner().observation().unwrap().clone();
     for server in &mut observation.servers[1..] {
-        (server.verdict, server.state) = (Verdict::Failed, "crashed".into());
+        server.verdict = Verdict::Failed;
     }
     (observation.votes, observation.voters, observation.quorum) = (1, 3, 2);
     plane.feed(Span::secs(4), Input::Supervisor(Event::Observed(Ok(observation.into()))));
     let view = plane.0.view();
     let ages = Vec::from_iter(view.nodes.iter().map(|node| node.heartbeat_age));
     assert_eq!(ages, [0, 4, 4].map(|age| Some(Span::secs(age))));
-    assert_eq!(crate::presentation::nodes::state(&view.nodes[1], Span::ZERO), "crashed");
     let expected = "1 of 3 members reachable, and a failover needs 2";
     assert_eq!(view.outlook.next, Next::Words(expected.into()));
 }

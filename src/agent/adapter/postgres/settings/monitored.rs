@@ -76,14 +76,18 @@ pub(crate) fn own_settings(
 
 /// Checks all monitored settings of a primary. Returns the durability problems, and descriptions of
 /// the commits that the policy excludes.
+///
+/// `wanted` is `synchronous_standbys`. It counts even while `sync` is a fallback, because a session keeps
+/// its setting after the standbys have returned.
 pub(crate) fn guarded(
     poll: &PrimaryLook,
-    sync: &SyncSet,
+    (sync, wanted): (&SyncSet, usize),
     listed: &Unsynchronised,
     agent: &(String, String),
 ) -> (Vec<Wrong>, Vec<String>) {
     let (mut wrong, mut excluded) = (vec![], vec![]);
-    let fine = |value: &str| is_safe_commit_level(value, sync.k);
+    let k = sync.k.max(wanted);
+    let fine = |value: &str| is_safe_commit_level(value, k);
     let [fsync, pages, commits] = &poll.guarded.server;
     for (name, value) in [("fsync", fsync), ("full_page_writes", pages)] {
         if value != "on" {
@@ -113,7 +117,7 @@ pub(crate) fn guarded(
         let own_log = !FLUSHING.contains(&commits.as_str());
         wrong.push(Wrong { what, scope: Scope::Transactions, own_log, ..Wrong::default() });
     }
-    let (own, listed_ones) = own_settings(&poll.guarded.own, sync.k, listed);
+    let (own, listed_ones) = own_settings(&poll.guarded.own, k, listed);
     wrong.extend(own);
     excluded.extend(listed_ones);
     for name in poll
@@ -184,10 +188,10 @@ mod tests {
         poll.guarded.own = vec![own(Some("etl"), None), own(Some("app"), Some("logs"))];
         let listed = Unsynchronised { roles: vec!["etl".into()], databases: vec!["logs".into()] };
         let agent = ("postgres".to_owned(), "postgres".to_owned());
-        let (wrong, excluded) = guarded(&poll, &set(1), &listed, &agent);
+        let (wrong, excluded) = guarded(&poll, (&set(1), 1), &listed, &agent);
         assert!(wrong.is_empty() && excluded.len() == 2, "{wrong:?} {excluded:?}");
         assert!(excluded[0].contains("role etl"), "{excluded:?}");
-        let (wrong, excluded) = guarded(&poll, &set(1), &Unsynchronised::default(), &agent);
+        let (wrong, excluded) = guarded(&poll, (&set(1), 1), &Unsynchronised::default(), &agent);
         assert!(excluded.is_empty());
         assert!(
             wrong[0].what.contains("ALTER ROLE \"etl\" RESET synchronous_commit")
@@ -196,10 +200,34 @@ mod tests {
         );
         poll.guarded.own.clear();
         poll.guarded.server = [on(), on(), "local".into()];
-        assert_eq!(guarded(&poll, &set(1), &listed, &agent).0.len(), 1);
-        assert!(guarded(&poll, &set(0), &listed, &agent).0.is_empty(), "no standby is waited for");
+        assert_eq!(guarded(&poll, (&set(1), 1), &listed, &agent).0.len(), 1);
+        assert!(
+            guarded(&poll, (&set(0), 0), &listed, &agent).0.is_empty(),
+            "no standby is waited for"
+        );
         poll.guarded.server = ["off".into(), on(), on()];
         poll.guarded.twice = vec!["a".into(), "tool".into()];
-        assert_eq!(guarded(&poll, &set(1), &listed, &agent).0.len(), 2);
+        assert_eq!(guarded(&poll, (&set(1), 1), &listed, &agent).0.len(), 2);
+    }
+
+    #[test]
+    fn sessions_that_would_not_wait_for_a_standby_are_tracked_during_a_fallback() {
+        let agent = ("postgres".to_owned(), "postgres".to_owned());
+        let listed = Unsynchronised { roles: vec!["etl".into()], databases: vec![] };
+        for value in ["local", "remote_write"] {
+            let own = |role: &str| OwnSetting {
+                subscription: None,
+                ids: (7, 0),
+                role: Some(role.into()),
+                database: None,
+                value: value.into(),
+            };
+            let mut poll = PrimaryLook::default();
+            poll.guarded.server = ["on"; 3].map(Into::into);
+            poll.guarded.own = vec![own("app"), own("etl")];
+            let (wrong, excluded) = guarded(&poll, (&SyncSet::default(), 1), &listed, &agent);
+            let scopes = Vec::from_iter(wrong.iter().map(|wrong| wrong.scope));
+            assert_eq!((scopes, excluded.len()), (vec![Scope::Sessions], 1), "{value}");
+        }
     }
 }

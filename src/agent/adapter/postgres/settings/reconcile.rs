@@ -215,8 +215,8 @@ impl Driver {
     /// Checks the overrides right after a promotion, whose final replay may have added one. The
     /// first lease renewal as primary closes the previous epoch and must carry the warning.
     pub(crate) fn check_after_promotion(&mut self, poll: &PrimaryLook) {
-        let (wrong, _) =
-            own_settings(&poll.guarded.own, self.downstream.sync.k, &self.unsynchronised());
+        let k = self.downstream.sync.k.max(self.setup.synchronous_standbys);
+        let (wrong, _) = own_settings(&poll.guarded.own, k, &self.unsynchronised());
         if !wrong.is_empty()
             && self.settings.monitor.doubt.see(&Sample { wrong, ..Sample::default() })
         {
@@ -400,7 +400,7 @@ impl Driver {
         let ordered = self.settings.monitor.ordered.as_ref().map(|o| o.sync.clone());
         let (mut wrong, listed) = guarded(
             poll,
-            &self.downstream.sync,
+            (&self.downstream.sync, self.setup.synchronous_standbys),
             &self.unsynchronised(),
             &self.agent_role_and_database(),
         );

@@ -53,14 +53,37 @@ impl Engine {
 impl Ranking<'_> {
     /// The highest WAL position reported by any node except `from`.
     pub(crate) fn furthest(&self, from: Option<&NodeId>) -> Option<Position> {
+        self.standby_reports(from).map(|r| r.resource.position).max()
+    }
+
+    fn standby_reports(&self, from: Option<&NodeId>) -> impl Iterator<Item = &NodeReport> {
         self.cluster
             .voting_data_nodes()
-            .filter(|n| Some(&n.node_id) != from)
+            .filter(move |n| Some(&n.node_id) != from)
             .filter_map(|n| self.nodes[&n.node_id].report.as_ref())
             .filter(|r| !matches!(r.resource.state, ResourceState::Stopped(_)))
             .filter(|r| r.data_fault.is_none())
-            .map(|r| r.resource.position)
-            .max()
+    }
+
+    /// The position that a candidate's lag and timeline are measured against. If the loss is proved
+    /// none, a standby that is dead, hung or cut off has nothing that the candidate needs.
+    fn end_for(
+        &self,
+        candidate: &NodeReport,
+        from: Option<&NodeId>,
+        furthest: Option<Position>,
+    ) -> Option<Position> {
+        let own = candidate.resource.position;
+        let is_behind = |end: Position| {
+            end.timeline != own.timeline || end.lsn.bytes_since(own.lsn) > self.policy.max_lag_bytes
+        };
+        if !furthest.is_some_and(is_behind)
+            || !self.loss_without_nodes(&[], &candidate.member).within(0)
+        {
+            return furthest;
+        }
+        let sources = self.standby_reports(from).filter(|other| self.can_fetch(candidate, other));
+        sources.map(|other| other.resource.position).max().max(Some(own))
     }
 
     /// The candidates for a role change away from `from`.
@@ -214,7 +237,7 @@ impl Ranking<'_> {
         let Some(report) = report.filter(|_| node.role != Role::Witness && !node.non_voting) else {
             return checks;
         };
-        let resource = &report.resource;
+        let (resource, furthest) = (&report.resource, self.end_for(report, from, furthest));
         let mut measured = |check: Check| checks.push(check.reported(age));
         let shares = self.evidence().shares_traffic();
         let runs = resource.state == ResourceState::Standby
@@ -347,7 +370,7 @@ pub(crate) fn votes_check(report: &NodeReport) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report, stepped_down};
+    use crate::engine::tests::{World, member, report, stepped_down};
     use crate::model::Lsn;
     use crate::model::topology::Strategy;
 
@@ -372,5 +395,41 @@ mod tests {
         world.receive(at("n3", 5_000));
         world.receive(at("n1", 0));
         assert_eq!(first(&world), Some("n3".into()));
+    }
+
+    /// n1 has failed, and n3 was last seen far ahead of n2. Only n2 could acknowledge commits if
+    /// `is_proved`.
+    fn failed_checks_of_n2(is_proved: bool, n3: Option<ResourceState>) -> Vec<CheckName> {
+        let mut world = World::steady(Strategy::Manual);
+        let report = |node: &str| {
+            let mut report = stepped_down(node);
+            if is_proved {
+                let members = [member("n2")].into_iter().collect();
+                report.vote.history[0].sync = crate::model::SyncSet { members, k: 1 }.into();
+            }
+            report
+        };
+        let mut ahead = report("n3");
+        ahead.resource.position.lsn = Lsn(1 << 30);
+        world.receive(ahead.clone());
+        for _ in 0..30 {
+            ["n1", "n2"].into_iter().for_each(|node| world.receive(report(node)));
+            if let Some(state) = &n3 {
+                ahead.resource.state = state.clone();
+                world.receive(ahead.clone());
+            }
+            world.pass(100);
+        }
+        let checks =
+            world.engine.failover_candidates().into_iter().find(|c| c.node.as_str() == "n2");
+        checks.unwrap().checks.into_iter().filter(|c| !c.passed).map(|c| c.name).collect()
+    }
+
+    #[test]
+    fn lag_behind_a_dead_or_hung_standby_counts_only_without_a_proof() {
+        assert_eq!(failed_checks_of_n2(true, None), []);
+        assert_eq!(failed_checks_of_n2(true, Some(ResourceState::Hung)), []);
+        assert_eq!(failed_checks_of_n2(true, Some(ResourceState::Standby)), [CheckName::Lag]);
+        assert_eq!(failed_checks_of_n2(false, None), [CheckName::Lag]);
     }
 }

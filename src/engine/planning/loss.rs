@@ -125,6 +125,15 @@ impl Ranking<'_> {
         Some(assessment)
     }
 
+    /// Whether `candidate` could fetch WAL from `source` after an election now.
+    pub(super) fn can_fetch(&self, candidate: &NodeReport, source: &NodeReport) -> bool {
+        let node = &source.member.node;
+        self.could_grant(&self.nodes[node], self.evidence().voter_set().0)
+            && testimony(source).position.is_some()
+            && !self.withholds(node)
+            && candidate.unreached().all(|unreached| unreached != node)
+    }
+
     /// The last primary's epoch, as this plane knows it.
     fn last_known(&self) -> Option<EpochSync> {
         Some(EpochSync {

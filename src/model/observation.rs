@@ -447,6 +447,9 @@ pub struct ResourceFacts {
     /// Why clients' writes do not go through although the database accepts writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
+    /// While commits are blocked: the standbys that acknowledge nothing, although they may be streaming.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stalled: Vec<NodeId>,
     /// Whether it could serve as primary; `None` if this is not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<Serving>,

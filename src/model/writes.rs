@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use super::DatabaseKind;
+use super::observation::Blocked;
 use super::reason::{Amiss, LastLease, StateReason};
 use super::route::{RouteState, RouteStatus};
 use super::view::{ClusterState, ClusterView, Verdict};
@@ -89,6 +90,7 @@ impl ClusterView {
             ) => Writes::Unknown,
             (_, StateReason::CommitsWait { unaccounted: Some(_), .. }) => Writes::Partly,
             (ClusterState::Critical, _) => Writes::No,
+            (_, StateReason::Blocked { blocked: Blocked::Waiting { .. }, .. }) => Writes::Partly,
             (_, StateReason::Unwell { list }) if list.iter().any(sheds) => Writes::Partly,
             _ if is_in_doubt && self.engine != DatabaseKind::Service => Writes::Unknown,
             _ => Writes::Yes,

@@ -198,6 +198,7 @@ fn of_states(name: &str) -> Vec<StateReason> {
     let waits = |coming: Option<&str>, unaccounted| StateReason::CommitsWait {
         streaming: 0,
         needed: 1,
+        stalled: vec![],
         coming: coming.map(|does| (node(), does.to_owned())),
         unaccounted,
     };

@@ -53,7 +53,7 @@ impl Machine {
         let met = self.met.get(&member.node);
         met.is_some_and(|met| met.member == *member && now.since(met.at) <= REACHABLE_WITHIN)
             && self.resource.followers.contains(&member.node)
-            && !(self.falls_back() && self.is_stalled(now, member))
+            && !self.is_stalled(now, member)
     }
 
     /// How many members of `set` are streaming from this node.

@@ -461,8 +461,11 @@ impl Assessor<'_> {
         let sync = report.holding.as_ref().map(|h| h.sync.clone()).unwrap_or_default();
         let in_force = sync.k;
         let confirms = |node: &NodeId| sync.members.iter().any(|m| m.node == *node);
-        let standbys = report.resource.standbys.iter();
-        let confirming = standbys.filter(|s| s.streams() && confirms(&s.node)).count();
+        let streaming =
+            report.resource.standbys.iter().filter(|s| s.streams() && confirms(&s.node));
+        let (stalled, confirming): (Vec<_>, Vec<_>) =
+            streaming.map(|s| &s.node).partition(|node| report.resource.stalled.contains(node));
+        let confirming = confirming.len();
         let doubts = report.holding.as_ref().map(|h| &h.doubt);
         let warning = doubts.and_then(|d| d.why.as_ref());
         let unaccounted = |why: &String| Unaccounted { node: primary.clone(), why: why.clone() };
@@ -478,6 +481,7 @@ impl Assessor<'_> {
             let why = StateReason::CommitsWait {
                 streaming: confirming,
                 needed: in_force,
+                stalled: stalled.into_iter().cloned().collect(),
                 coming: coming.map(|r| (r.member.node.clone(), r.resource.state.word().to_owned())),
                 unaccounted: own.map(unaccounted),
             };

@@ -49,3 +49,37 @@ impl Requests<'_> {
         decision.command(primary, Command { id, order: Order::CommitAlone { order, approvals } });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{World, report};
+    use crate::model::observation::Blocked;
+    use crate::model::topology::Strategy;
+    use crate::model::writes::Writes;
+    use crate::model::{Epoch, NodeId, Span};
+
+    #[test]
+    fn standbys_that_stream_but_acknowledge_nothing_block_commits() {
+        let mut world = World::steady(Strategy::Manual);
+        let mut with_stalled = |nodes: &[&str]| {
+            for node in ["n2", "n3", "n1"] {
+                let mut report = report(node);
+                report.vote.protocol = crate::model::protection::PROTOCOL;
+                if node == "n1" {
+                    let waiting = Blocked::Waiting { sessions: 1, longest: Span::secs(2) };
+                    report.resource.blocked = Some(waiting);
+                    report.resource.stalled = nodes.iter().copied().map(NodeId::from).collect();
+                }
+                world.receive(report);
+            }
+            world.pass(100);
+            let cluster = world.engine.cluster().cluster_id.clone();
+            let stage = report("n1").sync_stage().unwrap().number;
+            let order = AloneOrder { cluster, epoch: Epoch(2), stage, reason: "test".into() };
+            (world.engine.view().writes(), world.engine.would_commit_alone(&order).is_ok())
+        };
+        assert_eq!(with_stalled(&["n2"]), (Writes::Partly, false));
+        assert_eq!(with_stalled(&["n2", "n3"]), (Writes::No, true));
+    }
+}

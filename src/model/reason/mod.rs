@@ -321,6 +321,9 @@ pub enum StateReason {
         streaming: usize,
         /// Number that must acknowledge a commit.
         needed: usize,
+        /// The standbys that do not count, because they stream but acknowledge nothing.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        stalled: Vec<NodeId>,
         /// A standby that is about to join, and its current activity.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         coming: Option<(NodeId, String)>,

@@ -268,13 +268,18 @@ impl fmt::Display for StateReason {
             Self::NotPromoted { node } => {
                 write!(f, "{node} was elected primary, but its server is not promoted yet")
             }
-            Self::CommitsWait { streaming, needed, coming, unaccounted } => {
+            Self::CommitsWait { streaming, needed, stalled, coming, unaccounted } => {
                 let or_not = if unaccounted.is_some() { "some " } else { "" };
+                let doing = if stalled.is_empty() { "streaming" } else { "acknowledging" };
                 write!(
                     f,
                     "{or_not}commits are blocked: {streaming} of {needed} synchronous standbys \
-                     streaming"
+                     {doing}"
                 )?;
+                if !stalled.is_empty() {
+                    let nodes = crate::model::words::joined(stalled, ", ");
+                    write!(f, "; replay or the disk has stalled on {nodes}")?;
+                }
                 if let Some((node, does)) = coming {
                     write!(f, "; {node} is {does}")?;
                 }

@@ -715,6 +715,7 @@ impl World {
             unsynchronised_sessions: Some(db.cancelled),
             unsynced: !db.primary && db.wrong.fsync.is_some(),
             blocked: None,
+            stalled: vec![],
             disk_free: if here.disk.full { 0 } else { DISK_FREE },
             disk_total: if witness { 0 } else { DISK_FREE * 2 },
             check: CheckTimes {

@@ -405,6 +405,7 @@ impl Driver {
         let (writes, runs) = (self.resource.writable, self.server.exit.is_some());
         let told = |b: &Blocked| writes || runs && matches!(b, Blocked::ReadOnly { .. });
         self.facts.blocked = self.settings.monitor.blocked.clone().filter(told);
+        self.facts.stalled = self.stalled_standbys();
         self.facts.serving = Some(self.serving());
         let postmaster = self.server.exit.as_ref().map(|(pid, _)| *pid);
         // Sending fails only if the runtime is gone, and then the process is exiting.

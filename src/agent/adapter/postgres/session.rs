@@ -78,7 +78,7 @@ macro_rules! plain {
         }
     )*};
 }
-plain!(bool, i32, i64, Option<bool>, Option<i32>, Option<i64>, Option<Vec<i32>>);
+plain!(bool, i32, i64, Option<bool>, Option<i32>, Option<i64>, Option<Vec<i32>>, Option<Vec<i64>>);
 
 impl Column for String {
     fn of<I: RowIndex + Display>(row: &tokio_postgres::Row, at: I) -> Result<Self, Error> {

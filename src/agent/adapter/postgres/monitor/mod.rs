@@ -6,10 +6,11 @@
 //! `libraries` check whether a standby could take over.
 //!
 //! `WalFingerprints` and `wal_records` read `pg_wal` to verify that it is this node's WAL and to
-//! find where it ends. `write_proof` commits a synchronous test write. `server_log` and
-//! `cancelled_waits` only supply information for operators.
+//! find where it ends. `write_proof` commits a synchronous test write, and `commit_waits` follows
+//! those of clients. `server_log` and `cancelled_waits` only supply information for operators.
 
 pub(super) mod cancelled_waits;
+pub(super) mod commit_waits;
 pub(super) mod intervals;
 pub(super) mod libraries;
 pub(super) mod liveness;

@@ -2,8 +2,6 @@
 //! reverted immediately, and unsafe monitored settings are reported. A primary has a durability
 //! warning from the first poll that finds a problem.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,16 +13,17 @@ use super::{Moving, RETRY_LATER, overrides, sync_setting};
 use crate::agent::adapter::catch_up::{CatchUp, followers, nth};
 use crate::agent::adapter::postgres::archive::Archive;
 use crate::agent::adapter::postgres::monitor::cancelled_waits::{Confirmed, Sampled, ServerLog};
+use crate::agent::adapter::postgres::monitor::commit_waits::CommitWaits;
 use crate::agent::adapter::postgres::replication::receivers::Connection;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{PrimaryLook, StandbyLook};
 use crate::agent::adapter::postgres::{Done, Driver, archive, files, sql};
-use crate::agent::adapter::stalls::{Stalls, streaming};
+use crate::agent::adapter::stalls::Stalls;
 use crate::agent::machine::{Goal, Upstream};
 use crate::model::loss::Suspicion;
 use crate::model::observation::{Blocked, StandbyFacts};
-use crate::model::{Epoch, Lsn, Span, Timestamp};
+use crate::model::{Epoch, Lsn, NodeId, Span, Timestamp};
 use crate::os;
 
 const WARNING_FILE: &str = "doubt.json";
@@ -78,8 +77,7 @@ pub(crate) struct SettingsMonitor {
     /// The commits that the policy excludes from the data-loss assessment.
     outside: ExemptRoles,
     sampled: Sampled,
-    /// The PIDs of sessions waiting for a standby, and when each was first seen waiting.
-    waiting: BTreeMap<i32, Timestamp>,
+    waits: CommitWaits,
     pub(crate) blocked: Option<Blocked>,
     log: ServerLog,
     logging_at: Timestamp,
@@ -199,6 +197,7 @@ impl Driver {
         self.settings.monitor.sampled = Sampled::default();
         self.settings.monitor.backing = CatchUp::default();
         self.settings.monitor.stalls = Stalls::default();
+        self.settings.monitor.waits = CommitWaits::default();
         self.resource.backed = false;
         self.settings.monitor.log = ServerLog::default();
         (self.settings.monitor.counted, self.settings.monitor.whole) = (0, true);
@@ -453,12 +452,10 @@ impl Driver {
             );
         self.resource.followers = followers(&poll.standbys);
         let members = self.downstream.sync.members.iter().map(|member| member.node.clone());
-        self.resource.stalls = self.settings.monitor.stalls.see(
-            os::now(),
-            members,
-            streaming(&poll.standbys),
-            poll.flushed,
-        );
+        let (SettingsMonitor { waits, stalls, .. }, now) = (&mut self.settings.monitor, os::now());
+        waits.see(now, poll, &self.downstream.sync);
+        self.resource.stalls =
+            stalls.see(now, members, waits.acknowledged(&poll.standbys), poll.flushed);
         self.check_blocked_writes(poll);
         self.count_cancelled(poll).await;
         self.run_periodic_checks().await;
@@ -676,11 +673,7 @@ impl Driver {
 
     /// Determines whether client writes are blocked, and why.
     fn check_blocked_writes(&mut self, poll: &PrimaryLook) {
-        let now = os::now();
-        let before = std::mem::take(&mut self.settings.monitor.waiting);
-        let since = |pid| before.get(pid).copied().unwrap_or(now);
-        self.settings.monitor.waiting = poll.waiters.iter().map(|pid| (*pid, since(pid))).collect();
-        let longest = self.settings.monitor.waiting.values().map(|since| now.since(*since)).max();
+        let longest = self.settings.monitor.waits.longest(os::now());
         let sessions = u32::try_from(poll.waiters.len()).unwrap_or(u32::MAX);
         let for_all = self.settings.monitor.read_only.iter().any(String::is_empty);
         let for_all = for_all.then(|| Blocked::FOR_ALL_ROLES.to_owned());
@@ -700,6 +693,14 @@ impl Driver {
         };
     }
 
+    /// The standbys that have acknowledged nothing for as long as blocked commits have waited.
+    pub(crate) fn stalled_standbys(&self) -> Vec<NodeId> {
+        let is_blocked = matches!(self.facts.blocked, Some(Blocked::Waiting { .. }));
+        let stalled =
+            self.resource.stalls.iter().filter(|(_, stall)| is_blocked && *stall >= WAIT_MAX);
+        stalled.map(|(node, _)| node.clone()).collect()
+    }
+
     /// Whether the server is not read-only by default, no commit is waiting for a standby, and
     /// nothing blocks replay.
     pub(crate) fn is_unhindered(&self) -> bool {
@@ -707,7 +708,8 @@ impl Driver {
             self.settings.monitor.blocked,
             Some(Blocked::ReadOnly { .. } | Blocked::Waiting { .. })
         );
-        self.settings.monitor.waiting.is_empty() && !held_up && !self.upstream.replay_block.is_any()
+        let waits = self.settings.monitor.waits.longest(os::now()).is_some();
+        !waits && !held_up && !self.upstream.replay_block.is_any()
     }
 
     async fn count_cancelled(&mut self, poll: &PrimaryLook) {

@@ -82,6 +82,8 @@ pub struct PrimaryLook {
     pub full: Option<u32>,
     /// The PIDs of the sessions that are waiting for a synchronous standby.
     pub waiters: Vec<i32>,
+    /// When the transaction of each of those began, on `clock`; 0 if unknown.
+    pub waiters_began: Vec<i64>,
     /// The number of client sessions.
     pub sessions: u32,
     /// The rows of `pg_stat_replication`.
@@ -173,7 +175,9 @@ const PRIMARY: &str = "\
         (extract(epoch FROM min(xact_start)) * 1000000)::bigint AS transaction, \
         (extract(epoch FROM greatest(max(backend_start), max(xact_start))) * 1000000)::bigint \
             AS newest, \
-        array_agg(pid) FILTER (WHERE wait_event = 'SyncRep') AS waiters \
+        array_agg(pid) FILTER (WHERE wait_event = 'SyncRep') AS waiters, \
+        array_agg(coalesce((extract(epoch FROM xact_start) * 1000000)::bigint, 0)) \
+            FILTER (WHERE wait_event = 'SyncRep') AS waiters_began \
         FROM pg_stat_activity WHERE datid IS NOT NULL \
         AND backend_type NOT IN ('autovacuum worker', 'parallel worker') \
         AND NOT (application_name = 'quorate' AND usename = current_user \
@@ -255,6 +259,7 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
         newest: row.get("newest"),
         full,
         waiters: row.get::<_, Option<Vec<i32>>>("waiters").unwrap_or_default(),
+        waiters_began: row.get::<_, Option<Vec<i64>>>("waiters_began").unwrap_or_default(),
         sessions: sessions(&row),
         standbys,
     }))

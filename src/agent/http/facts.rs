@@ -26,6 +26,8 @@ pub struct RouterFacts {
     pub epoch: Epoch,
     /// Until when this node may acknowledge writes; `None` if it may not, or is about to stop.
     pub held_until: Option<Timestamp>,
+    /// The agent has restarted beside a primary, and has not confirmed its lease and its server yet.
+    pub is_resuming: bool,
     /// The database was writable at the last health check.
     pub writable: bool,
     /// The database refuses every write, by a setting or for a cause on this host.
@@ -73,6 +75,7 @@ impl RouterFacts {
             node: config.node.node_id.as_str().into(),
             cluster: config.cluster.cluster_id.as_str().into(),
             turns_within: Span::secs(5).max(Span(HeartbeatSchedule::of(config).every.0 * 3)),
+            is_resuming: true,
             ..Self::default()
         }
     }
@@ -100,6 +103,8 @@ impl RouterFacts {
         let held = machine.tenure().held(now).filter(|_| may_write);
         self.held_until = held.and_then(Holder::held_until);
         self.writable = found.state == ResourceState::Primary;
+        let is_confirmed = self.held_until.is_some() && found.state != ResourceState::Unknown;
+        self.is_resuming &= may_write && !is_confirmed;
         self.read_only = matches!(
             found.blocked,
             Some(Blocked::ReadOnly { .. } | Blocked::Rejected { is_local: true, .. })

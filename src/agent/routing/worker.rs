@@ -137,6 +137,10 @@ impl Worker {
             let _ = pgbouncer::resume_abandoned(pooler).await;
         }
         let Some(target) = target else {
+            // A virtual IP outlasts a restart of the agent, and expires if the lease is not resumed.
+            if self.route.nodes.is_empty() && self.facts.borrow().is_resuming {
+                return false;
+            }
             self.updated = None;
             self.report.diversion = self.facts.borrow().diversion.clone();
             // The last result is no evidence any more.

@@ -166,10 +166,10 @@ impl Driver {
             |server: &Server| server.logged("recovery stopping at restore point").is_some();
         loop {
             if let Ok(status) = tokio::time::timeout(SHOWN_EVERY, server.process.wait()).await {
-                return match status?.success() && has_arrived(&server) {
-                    true => Ok(server.remove_own_files()?),
-                    false => failed(server.failure()),
-                };
+                if status?.success() && has_arrived(&server) {
+                    return Ok(server.remove_own_files()?);
+                }
+                server.resume(tool, (&staged[0], &writable), &target).await.map_err(Failed)?;
             }
             if let Some(segment) =
                 Server::last_segment(&server.log).filter(|segment| *segment != reached)

@@ -74,6 +74,14 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, Problem> 
     })
 }
 
+/// Reads a JSON file that a process has saved; `None` only if it does not exist.
+pub(crate) fn read_state<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Problem> {
+    match std::fs::symlink_metadata(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        _ => read_json(path).map(Some),
+    }
+}
+
 /// Reads a UTF-8 file of at most `limit` bytes, without a byte order mark.
 pub(crate) fn read_limited(path: &Path, limit: u64) -> Result<String, Problem> {
     use std::io::Read as _;

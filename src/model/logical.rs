@@ -33,6 +33,9 @@ pub struct LogicalReport {
     /// This cluster's end of each link, on a primary.
     pub(crate) links: BTreeMap<String, LinkReport>,
     pub(crate) diversion: Diversion,
+    /// Why `diversion` is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) diversion_problem: Option<String>,
     /// The last plan for which it waited for the links, and the result once there is one.
     pub(crate) drain: Option<(Digest, Option<Result<(), String>>)>,
 }

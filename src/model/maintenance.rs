@@ -118,6 +118,9 @@ pub struct MaintenanceReport {
     /// Why its last attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<String>,
+    /// Its stored settings cannot be read, so `version` says nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unreadable: bool,
 }
 
 /// An agent's answer about its server's settings.

@@ -182,7 +182,20 @@ pub(crate) const MANAGED: &str = "managed";
 
 /// The contents of [`MANAGED`].
 pub(crate) fn managed(store: &dyn Store) -> Result<Option<crate::model::WallTime>, StoreError> {
-    Ok(store.document(MANAGED)?.and_then(|text| serde_json::from_str(&text).ok()))
+    Ok(parsed(store, MANAGED)?.flatten())
+}
+
+/// A JSON document; `None` only if the store has none of that name.
+pub(crate) fn parsed<T: serde::de::DeserializeOwned>(
+    store: &dyn Store,
+    name: &'static str,
+) -> Result<Option<T>, StoreError> {
+    let parsed = store.document(name)?.map(|text| serde_json::from_str(&text)).transpose();
+    parsed.map_err(|error| StoreError::Damaged {
+        place: format!("the document {name}"),
+        what: "JSON",
+        why: error.to_string(),
+    })
 }
 
 /// What one decision writes, in one transaction.

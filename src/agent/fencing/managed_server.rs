@@ -240,7 +240,10 @@ impl ManagedServer {
         let former = state_dir.join(format!("{}folders.json", kind.prefix));
         // Without this file, a server in a renamed data directory counts as a copy: it is reported
         // but not killed.
-        let directories = os::read_text(&former).ok().and_then(|t| serde_json::from_str(&t).ok());
+        let directories = crate::config::read_state(&former).unwrap_or_else(|problem| {
+            tracing::error!("{problem}");
+            None
+        });
         let known = Known {
             saved: server.is_some(),
             server,

@@ -55,6 +55,8 @@ pub struct RouterFacts {
     pub unmanaged: Option<UnmanagedFacts>,
     /// Where the poolers lead.
     pub diversion: crate::model::link::Diversion,
+    /// Why that is unknown.
+    pub diversion_problem: Option<String>,
     /// An active-active link, which has the servers that a diversion leads to.
     pub peer: Option<Arc<crate::model::link::Link>>,
 }

@@ -145,7 +145,8 @@ impl Worker {
             self.report.diversion = self.facts.borrow().diversion.clone();
             // The last result is no evidence any more.
             let is_cut_off = !self.route.nodes.is_empty() && self.report.to.is_some();
-            self.report.result = is_cut_off.then(|| Err(CUT_OFF.into()));
+            let unknown = unknown_diversion(&self.route, &self.facts.borrow()).cloned();
+            self.report.result = unknown.or(is_cut_off.then(|| CUT_OFF.into())).map(Err);
             self.publish();
             let removed = match &self.route.method {
                 Method::VirtualIp(address) => limited(limit, virtual_ip::remove(address)).await,
@@ -330,8 +331,16 @@ pub(super) async fn limited<T>(
     timeout(limit.std(), work).await.unwrap_or_else(|_| Err(format!("no result within {limit}")))
 }
 
+/// Why it is unknown which cluster a pooler should lead to.
+fn unknown_diversion<'a>(route: &Route, facts: &'a RouterFacts) -> Option<&'a String> {
+    facts.diversion_problem.as_ref().filter(|_| route.pooler().is_some() && facts.peer.is_some())
+}
+
 /// Where this agent should point the route; `None` if it should leave it alone.
 fn target_of(cluster: &Cluster, me: &NodeId, route: &Route, facts: &RouterFacts) -> Option<Target> {
+    if unknown_diversion(route, facts).is_some() {
+        return None;
+    }
     if let Some(target) = peer::unresolved(&facts.diversion) {
         return Some(target);
     }

@@ -232,11 +232,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         logical.clone(),
     )?;
     let unmanaged = beside.as_ref().map(UnmanagedServer::facts);
-    let routers = watch::Sender::new(RouterFacts {
-        unmanaged,
-        diversion: logical.diversion(),
-        ..RouterFacts::new(&config)
-    });
+    let routers = watch::Sender::new(RouterFacts { unmanaged, ..RouterFacts::new(&config) });
+    routers.send_modify(|facts| logical.update(facts));
     if let Some(endpoint) = endpoint {
         endpoint.serve(routers.subscribe(), |listener, facts| {
             http::start(listener, facts).map_err(|e| format!("cannot start the HTTP endpoint: {e}"))
@@ -370,7 +367,7 @@ async fn serve(
             Ok(()) = agent.restoring.backups.changes.changed() => agent.report_due = true,
             Ok(()) = agent.maintainer.report.changed() => agent.report_due = true,
             () = agent.logical.news() => {
-                agent.routers.send_modify(|facts| facts.diversion = agent.logical.diversion());
+                agent.routers.send_modify(|facts| agent.logical.update(facts));
                 agent.report_due = true;
             }
             Some(answered) = answers.recv() => agent.answered(answered),

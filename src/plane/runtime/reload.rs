@@ -116,7 +116,7 @@ pub(super) fn applied(
     alone_since: Option<WallTime>,
 ) -> Result<Option<(WallTime, Texts)>, StoreError> {
     let is_own = |at: &WallTime| alone_since.is_none_or(|since| (since..=os::wall()).contains(at));
-    let texts = store.document(APPLIED)?.and_then(|text| serde_json::from_str(&text).ok());
+    let texts = store::parsed(store, APPLIED)?;
     Ok(store::managed(store)?.filter(is_own).zip(texts))
 }
 
@@ -159,7 +159,7 @@ impl Plane {
         let new = running.after(&change, new);
         Archive::in_directory(&self.config.state_dir).keep(chain).map_err(invalid)?;
         let mut used: Vec<Approval> =
-            self.stored(USED_SIGN_OFFS).map_err(invalid)?.unwrap_or_default();
+            store::parsed(self.store.local(), USED_SIGN_OFFS).map_err(invalid)?.unwrap_or_default();
         check_unused(&applied, &used)?;
         used.retain(|signature| signature.expires >= wall);
         used.extend(applied.sign_off.iter().cloned());
@@ -184,11 +184,18 @@ impl Plane {
         Ok(change)
     }
 
+    /// A document that the plane can do without. A damaged one is reported, and begun anew.
     pub(super) fn stored<T: serde::de::DeserializeOwned>(
         &self,
-        name: &str,
+        name: &'static str,
     ) -> Result<Option<T>, StoreError> {
-        Ok(self.store.document(name)?.and_then(|text| serde_json::from_str(&text).ok()))
+        match store::parsed(self.store.local(), name) {
+            Err(error @ StoreError::Damaged { .. }) => {
+                tracing::error!("{error}");
+                Ok(None)
+            }
+            found => found,
+        }
     }
 
     /// Stores a document of the plane's own, without a decision.

@@ -68,8 +68,9 @@ impl Plane {
                 .iter()
                 .filter_map(|node| Some((&node.node, node.report.as_ref()?.maintenance.as_ref()?)))
         };
-        let newest = reports().map(|(_, own)| own.version).max().filter(|(count, _)| *count > 0)?;
-        let problem = reports().filter(|(_, own)| own.version < newest).find_map(|(node, own)| {
+        let newest = reports().map(|(_, own)| own.version).max()?;
+        let mut lacking = reports().filter(|(_, own)| own.version < newest || own.is_unreadable);
+        let problem = lacking.find_map(|(node, own)| {
             Some(format!("{node} lacks the cluster's settings: {}", own.problem.as_ref()?))
         });
         Some(Condition { kind: EventKind::ConfigurationDrift, subject: "settings".into(), problem })

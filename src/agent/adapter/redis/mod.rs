@@ -219,12 +219,12 @@ struct Driver {
 /// Runs the adapter until the runtime closes its channels.
 pub async fn run(setup: Setup, mut port: Port) {
     // Without the file the data has no position, so it is saved and replaced, and never promoted.
-    let saved = os::read_text(lineage_file(&setup.config)).ok();
-    let lineage: Lineage =
-        saved.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+    let saved = crate::config::read_state::<Lineage>(&lineage_file(&setup.config));
+    let is_unknown = saved.as_ref().inspect_err(|problem| tracing::error!("{problem}")).is_err();
+    let lineage = saved.ok().flatten().unwrap_or_default();
     let recorded = setup.managed.server().map(|server| server.process).filter(|p| p.still_runs());
     // Until it answers, a server that the last agent promoted counts as writable.
-    let writable = recorded.is_some() && lineage.is_in_term();
+    let writable = recorded.is_some() && (is_unknown || lineage.is_in_term());
     let resource = Resource { writable, ..Resource::default() };
     let mut driver = Driver {
         process: recorded.and_then(|process| Some((process.pid, os::watch_exit(process.pid)?))),

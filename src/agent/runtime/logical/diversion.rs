@@ -6,20 +6,32 @@ use std::sync::Arc;
 
 use super::{Logical, links};
 use crate::agent::adapter::postgres::logical::Result;
+use crate::agent::http::RouterFacts;
 use crate::config::AgentConfig;
 use crate::model::command::Order;
 use crate::model::link::Diversion;
+use crate::model::logical::LogicalReport;
 use crate::model::plan::{Plan, StepKind};
 use crate::os;
 
 const FILE: &str = "diversion.json";
 
-pub(super) fn load(state_dir: &Path) -> Diversion {
-    let path = Some(state_dir.join(FILE)).filter(|path| path.exists());
-    let read = path.map(|path| {
-        crate::config::read_json(&path).inspect_err(|problem| tracing::error!("{problem}"))
-    });
-    read.and_then(std::result::Result::ok).unwrap_or_default()
+/// The first report of an agent. After an unreadable file, the diversion is unknown until a peer or a plan
+/// supplies one.
+pub(super) fn load(state_dir: &Path) -> LogicalReport {
+    match crate::config::read_state(&state_dir.join(FILE)) {
+        Ok(stored) => {
+            LogicalReport { diversion: stored.unwrap_or_default(), ..LogicalReport::default() }
+        }
+        Err(problem) => {
+            let why = format!(
+                "it is unknown whether clients are diverted: {problem}. Hint: copy the file from \
+                 another node, or remove it if they are not; then restart the agent"
+            );
+            tracing::error!("{why}");
+            LogicalReport { diversion_problem: Some(why), ..LogicalReport::default() }
+        }
+    }
 }
 
 async fn drain(config: &AgentConfig, plan: &Plan) -> Result {
@@ -82,7 +94,9 @@ impl Logical {
             return;
         }
         let context = self.context.clone();
-        context.report.send_modify(|report| report.diversion = diversion.clone());
+        context.report.send_modify(|report| {
+            (report.diversion, report.diversion_problem) = (diversion.clone(), None)
+        });
         context.news.notify_one();
         self.spawn(async move {
             let path = context.config.borrow().state_dir.join(FILE);
@@ -99,8 +113,11 @@ impl Logical {
         self.context.news.notified().await;
     }
 
-    pub(in crate::agent::runtime) fn diversion(&self) -> Diversion {
-        self.context.report.borrow().diversion.clone()
+    /// Tells the routes where the poolers lead.
+    pub(in crate::agent::runtime) fn update(&self, facts: &mut RouterFacts) {
+        let report = self.context.report.borrow();
+        facts.diversion = report.diversion.clone();
+        facts.diversion_problem.clone_from(&report.diversion_problem);
     }
 }
 
@@ -108,7 +125,15 @@ impl Logical {
 mod tests {
     #[test]
     fn the_first_format_opens() {
-        let stored = super::load("tests/formats/0.5.0".as_ref());
+        let stored = super::load("tests/formats/0.5.0".as_ref()).diversion;
         assert_eq!((stored.version, stored.to), (1_798_594_000_000, Some("lab-2".into())));
+    }
+
+    #[test]
+    fn an_unreadable_file_is_not_an_absent_one() {
+        let state = tempfile::tempdir().unwrap();
+        assert_eq!(super::load(state.path()).diversion_problem, None);
+        std::fs::write(state.path().join(super::FILE), "{\"version\":17").unwrap();
+        assert!(super::load(state.path()).diversion_problem.unwrap().contains("diversion.json:1"));
     }
 }

@@ -73,8 +73,7 @@ impl Logical {
                 tokio::spawn(task);
             }
         })?;
-        let diversion = diversion::load(&config.borrow().state_dir);
-        let report = watch::Sender::new(LogicalReport { diversion, ..LogicalReport::default() });
+        let report = watch::Sender::new(diversion::load(&config.borrow().state_dir));
         let context = Context { config, requests, shown, report, news: Arc::default() };
         let logical = Self { context: context.clone(), tasks };
         logical.spawn(slots::run(context.clone()));

@@ -45,13 +45,14 @@ struct Trial {
 }
 
 impl Saved {
-    /// A damaged file counts as empty, because the peers have its contents.
-    fn load(state_dir: &Path) -> Self {
-        let path = Some(state_dir.join(FILE)).filter(|path| path.exists());
-        let read = path.map(|path| {
-            crate::config::read_json(&path).inspect_err(|problem| tracing::error!("{problem}"))
+    fn load(state_dir: &Path) -> Result<Self, String> {
+        let saved = crate::config::read_state(&state_dir.join(FILE)).map_err(|problem| {
+            format!(
+                "{problem}. Hint: the agent fetches them from a peer; without one, remove the file \
+                 and restart the agent"
+            )
         });
-        read.and_then(Result::ok).unwrap_or_default()
+        saved.map(Option::unwrap_or_default)
     }
 }
 
@@ -107,7 +108,8 @@ impl Maintainer {
 
     /// Notes the settings that a peer has.
     pub(super) fn offer(&self, its: &MaintenanceReport, peer: &str) {
-        if self.report.borrow().as_ref().is_some_and(|own| own.version < its.version) {
+        let lacks = |own: &MaintenanceReport| own.version < its.version || own.is_unreadable;
+        if !its.is_unreadable && self.report.borrow().as_ref().is_some_and(lacks) {
             let _ = self.jobs.try_send(Job::CatchUp(peer.to_owned()));
         }
     }
@@ -135,8 +137,9 @@ pub(super) async fn describe(
     config: &AgentConfig,
     names: &[String],
 ) -> Result<NodeSettings, NotDone> {
-    let postgres = postgres(config).map_err(|why| NotDone::new("settings", why))?;
-    let cluster = Saved::load(&config.state_dir).committed;
+    let refused = |why| NotDone::new("settings", why);
+    let postgres = postgres(config).map_err(refused)?;
+    let cluster = Saved::load(&config.state_dir).map_err(refused)?.committed;
     let running = cluster_wide::running(postgres, &cluster.values, names).await;
     Ok(NodeSettings { cluster, running })
 }
@@ -147,11 +150,19 @@ mod tests {
 
     #[test]
     fn the_stored_settings_of_the_first_version_open() {
-        let Saved { committed, trial } = Saved::load("tests/formats/0.4.0".as_ref());
+        let Saved { committed, trial } = Saved::load("tests/formats/0.4.0".as_ref()).unwrap();
         assert_eq!(
             (committed.version.0, committed.values["work_mem"].as_deref()),
             (2, Some("8MB"))
         );
         assert_eq!(trial.unwrap().stage, Stage::Committed);
+    }
+
+    #[test]
+    fn an_unreadable_file_is_not_an_absent_one() {
+        let state = tempfile::tempdir().unwrap();
+        assert!(Saved::load(state.path()).unwrap().committed.values.is_empty());
+        std::fs::write(state.path().join(FILE), "").unwrap();
+        assert!(Saved::load(state.path()).unwrap_err().contains("settings.json:1"));
     }
 }

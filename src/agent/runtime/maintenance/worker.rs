@@ -36,6 +36,8 @@ struct Worker {
     agent: AgentHandles,
     config: Arc<AgentConfig>,
     saved: Saved,
+    /// Why the stored settings are unknown. They are not overwritten until a peer has supplied its own.
+    unreadable: Option<String>,
     problem: Option<String>,
     catch_up_at: Timestamp,
 }
@@ -44,10 +46,13 @@ type Done = Result<(), String>;
 
 pub(super) async fn run(agent: AgentHandles, mut jobs: mpsc::Receiver<Job>) {
     let config = agent.reloader.config();
-    let mut saved = Saved::load(&config.state_dir);
+    let loaded =
+        Saved::load(&config.state_dir).inspect_err(|why| tracing::error!("settings: {why}"));
+    let (unreadable, mut saved) = (loaded.as_ref().err().cloned(), loaded.unwrap_or_default());
     // A restart of the agent allows another attempt at settings that its server did not start with.
     saved.trial.take_if(|trial| trial.plan.is_none() && !trial.stage.is_open());
-    let mut worker = Worker { agent, config, saved, problem: None, catch_up_at: Timestamp(0) };
+    let mut worker =
+        Worker { agent, config, saved, unreadable, problem: None, catch_up_at: Timestamp(0) };
     loop {
         worker.publish();
         let interval = if worker.open().is_some() { TRIAL_INTERVAL } else { STEADY_INTERVAL.std() };
@@ -79,7 +84,8 @@ impl Worker {
         let report = Some(MaintenanceReport {
             version: self.saved.committed.version,
             plan,
-            problem: self.problem.clone(),
+            problem: self.problem.clone().or(self.unreadable.clone()),
+            is_unreadable: self.unreadable.is_some(),
         });
         self.agent
             .reported
@@ -105,6 +111,9 @@ impl Worker {
             Saved { committed: committed.clone(), trial: Some(trial) },
             self.config.state_dir.join(FILE),
         );
+        if let Some(why) = &self.unreadable {
+            return Err(why.clone());
+        }
         let text = serde_json::to_string(&saved).map_err(|error| error.to_string())?;
         os::write_durably(&path, text)
             .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
@@ -258,7 +267,7 @@ impl Worker {
         };
         let (next, own) = (theirs.cluster, &self.saved.committed);
         match self.saved.trial.clone().filter(|trial| trial.next == next) {
-            _ if next.version <= own.version => Ok(()),
+            _ if next.version <= own.version && self.unreadable.is_none() => Ok(()),
             // It is being tried, or has failed.
             Some(trial) if trial.plan.is_none() => Ok(()),
             Some(trial) if trial.stage.is_open() => {
@@ -277,6 +286,7 @@ impl Worker {
                     written[name] != *value && own.values.get(name) != Some(value)
                 });
                 validate(&self.config, &changes).await?;
+                self.unreadable = None;
                 self.begin(None, changes, next)
             }
         }

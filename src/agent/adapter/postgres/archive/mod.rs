@@ -63,12 +63,14 @@ fn perhaps() -> bool {
 }
 
 impl Archive {
-    /// Loads the saved state, or the default if the file is missing or unreadable.
+    /// Loads the saved state. If the file is missing or unreadable, the result allows no fetch.
     pub fn load(state_dir: &Path) -> Self {
-        std::fs::read_to_string(state_dir.join(FILE))
-            .ok()
-            .and_then(|text| serde_json::from_str(&text).ok())
-            .unwrap_or_default()
+        Self::read(state_dir).ok().flatten().unwrap_or_default()
+    }
+
+    /// The saved state; `None` if there is none.
+    pub(super) fn read(state_dir: &Path) -> Result<Option<Self>, crate::config::Problem> {
+        crate::config::read_state(&state_dir.join(FILE))
     }
 
     /// Saves the state durably.
@@ -76,7 +78,10 @@ impl Archive {
     /// # Errors
     /// If the file cannot be written.
     pub fn save(&self, state_dir: &Path) -> std::io::Result<()> {
-        if Self::load(state_dir) == *self && (state_dir.join(FILE).exists() || !self.exists()) {
+        let is_saved = |saved: Option<Self>| {
+            (saved.is_some() || !self.exists()) && saved.unwrap_or_default() == *self
+        };
+        if Self::read(state_dir).is_ok_and(is_saved) {
             return Ok(());
         }
         // Strings and numbers serialise without failing.

@@ -192,7 +192,10 @@ pub(crate) fn put_back(data_dir: &Path, state_dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());
     }
-    let absent = fs::read_to_string(dir.join(ABSENT)).unwrap_or_default();
+    let absent = match fs::read_to_string(dir.join(ABSENT)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        listed => listed?,
+    };
     put_into(data_dir, &dir)?;
     for path in absent.lines().map(|path| data_dir.join(path)) {
         remove(&path)?;

@@ -110,8 +110,19 @@ impl SettingsMonitor {
 impl Driver {
     /// Loads the state saved by an earlier agent process.
     pub(crate) fn recall(&mut self) {
-        self.archiving.archive = Archive::load(&self.setup.state_dir);
-        self.archiving.archive.tail &= self.archiving.archive.exists();
+        self.archiving.archive = match Archive::read(&self.setup.state_dir) {
+            Ok(saved) => {
+                let saved = saved.unwrap_or_default();
+                Archive { tail: saved.tail && saved.exists(), ..saved }
+            }
+            // The server may still be replaying WAL from the archive.
+            Err(problem) => {
+                tracing::error!("{problem}");
+                let done = "a restore_command from ALTER SYSTEM is lost; set it again";
+                self.note_found(problem.to_string(), done.into());
+                Archive { tail: true, ..Archive::default() }
+            }
+        };
         let mut lost = vec![];
         self.settings.monitor.doubt = self.kept(WARNING_FILE, &mut lost);
         self.settings.monitor.standing = self.kept(STANDING, &mut lost);

@@ -1,5 +1,8 @@
 //! Whether a process may accept revisions. It trusts only the users and roles that it already has, and
-//! its own `agent.yaml`; who delivers a revision makes no difference.
+//! its own `agent.yaml`.
+//!
+//! Releases up to 0.6.0 asked for a sign-off only under `policy_change`. Nothing in a revision proves that it
+//! is that old, so one without today's sign-off is taken only from hosts that have accepted it.
 
 use std::path::{Path, PathBuf};
 
@@ -23,8 +26,18 @@ pub(crate) struct Receiver<'a> {
     /// `None` for a plane.
     pub(crate) node: Option<&'a NodeId>,
     pub(crate) wall: WallTime,
-    /// It has fetched revisions that others accepted earlier, and whose signatures may have expired.
-    pub(crate) is_catching_up: bool,
+    pub(crate) source: Source,
+}
+
+/// Where revisions come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// A user delivers them, and the last one is new.
+    User,
+    /// Another process has accepted them earlier, so their signatures may have expired.
+    Host,
+    /// Two other processes have, or the only one.
+    Hosts,
 }
 
 fn refused(why: String) -> NotDone {
@@ -32,7 +45,7 @@ fn refused(why: String) -> NotDone {
 }
 
 fn sign_off(revision: &Revision, users: &Allowlist) -> Option<SignOff> {
-    users.rbac().policy_change.as_ref().map(|workflow| SignOff {
+    users.revision_workflow().map(|workflow| SignOff {
         digest: revision.digest(),
         required: workflow.required,
         eligible: users.signers(&workflow.roles).map(str::to_owned).collect(),
@@ -67,11 +80,10 @@ fn signers<'a>(
     revision: &'a Revision,
     users: &Allowlist,
     now: Option<WallTime>,
+    source: Source,
 ) -> Result<(&'a Approval, Vec<&'a Approval>), NotDone> {
     let author = author(revision, users, now)?;
-    let Some((needed, workflow)) =
-        sign_off(revision, users).zip(users.rbac().policy_change.as_ref())
-    else {
+    let Some((needed, workflow)) = sign_off(revision, users).zip(users.revision_workflow()) else {
         return Ok((author, vec![]));
     };
     let given = revision
@@ -86,13 +98,20 @@ fn signers<'a>(
         users,
         now.unwrap_or_default(),
     );
-    if counting.len() < workflow.required {
-        return Err(NotDone::new(
-            "approval",
-            missing_for("the same command", &needed, &author.by, counting.len()),
-        ));
+    let may_be_old = users.rbac().policy_change.is_none() && now.is_none();
+    if counting.len() >= workflow.required || may_be_old && source == Source::Hosts {
+        return Ok((author, counting));
     }
-    Ok((author, counting))
+    let why = match may_be_old {
+        true => format!(
+            "revision {} lacks the sign-off of {}, and no two hosts confirm that they have accepted \
+             it. Hint: start the other hosts, or give this one the files of `quorate config \
+             export` and restart its service",
+            revision.number, workflow.name
+        ),
+        false => missing_for("the same command", &needed, &author.by, counting.len()),
+    };
+    Err(NotDone::new("approval", why))
 }
 
 fn check_link(parent: &Revision, revision: &Revision) -> Result<(), NotDone> {
@@ -141,8 +160,8 @@ pub(crate) fn authorize(
     else {
         return Ok(None);
     };
-    let chain = &request.revisions[..];
-    let accepted = if receiver.is_catching_up { chain } else { &chain[..chain.len() - 1] };
+    let (chain, is_catching_up) = (&request.revisions[..], receiver.source != Source::User);
+    let accepted = if is_catching_up { chain } else { &chain[..chain.len() - 1] };
     // A new host that was given the files of a revision continues from there.
     let is_own = |known: &Revision| match own.number {
         0 => {
@@ -159,9 +178,10 @@ pub(crate) fn authorize(
     for revision in &chain[known.map_or(0, |at| at + 1)..] {
         check_link(parent, revision)?;
         change.sign_off = sign_off(revision, &users);
-        let is_new = revision.number == last.number && !receiver.is_catching_up;
+        let is_new = revision.number == last.number && !is_catching_up;
         if !(is_new && request.dry_run && revision.signatures.is_empty()) {
-            signed = Some(signers(revision, &users, is_new.then_some(receiver.wall))?);
+            let now = is_new.then_some(receiver.wall);
+            signed = Some(signers(revision, &users, now, receiver.source)?);
         }
         (parent, users) = (revision, allowlist_of(revision).map_err(invalid)?);
     }
@@ -169,7 +189,7 @@ pub(crate) fn authorize(
     check_allowed((running.cluster, new.cluster), receiver.node, allowed).map_err(invalid)?;
     change.files = sources::diff(&own.files, &last.files);
     if change.sign_off.is_some()
-        && !receiver.is_catching_up
+        && !is_catching_up
         && change.files.iter().any(|file| file.truncated)
     {
         return Err(invalid("the diff is too long to be shown for a sign-off; split the change"));

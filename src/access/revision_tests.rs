@@ -62,12 +62,7 @@ impl Host {
         Self(directory)
     }
 
-    fn offer(
-        &self,
-        chain: &[&Revision],
-        wall: WallTime,
-        is_catching_up: bool,
-    ) -> Result<Change, String> {
+    fn offer(&self, chain: &[&Revision], wall: WallTime, source: Source) -> Result<Change, String> {
         let path = self.0.path().join("agent.yaml");
         let (running, new) = (
             AgentConfig::read(&path).unwrap(),
@@ -89,7 +84,7 @@ impl Host {
             &mut change,
             (running, new),
             &request,
-            Receiver { node: Some(&node), wall, is_catching_up },
+            Receiver { node: Some(&node), wall, source },
         );
         applied.map_err(|refusal| refusal.why)?.ok_or("nothing to apply")?;
         Archive::in_directory(self.0.path()).keep(&request.revisions).unwrap();
@@ -98,8 +93,8 @@ impl Host {
 
     #[track_caller]
     fn refuses(&self, chain: &[&Revision], part: &str) {
-        for is_catching_up in [false, true] {
-            let why = self.offer(chain, EXPIRY, is_catching_up).unwrap_err();
+        for source in [Source::User, Source::Host, Source::Hosts] {
+            let why = self.offer(chain, EXPIRY, source).unwrap_err();
             assert!(why.contains(part), "{why}");
         }
     }
@@ -120,11 +115,57 @@ fn an_unsigned_altered_or_replayed_revision_is_refused() {
         &[&Revision { signatures: first.signatures.clone(), ..next(&base(), more, &[]) }],
         "approved plan",
     );
-    host.offer(&[&first], EXPIRY, false).unwrap();
+    host.offer(&[&first], EXPIRY, Source::User).unwrap();
     host.refuses(&[&next(&first, more, &["ann", "ann", "eve"])], "needs 1 valid signature");
     host.refuses(&[&next(&next(&base(), more, &[]), rbac, &["ann", "bob"])], "does not follow");
-    host.offer(&[&next(&first, more, &["ann", "bob"])], EXPIRY, false).unwrap();
+    host.offer(&[&next(&first, more, &["ann", "bob"])], EXPIRY, Source::User).unwrap();
     host.refuses(&[&first], "not newer than revision 2");
+}
+
+/// Three users, of whom `cat` is an administrator, under these workflows.
+fn with_workflows(workflows: &str) -> Revision {
+    let mut base = base();
+    let list = users(&["ann", "bob"])
+        + &users(&["cat"]).replace("approver", "admin")["identities:\n".len()..];
+    base.files.insert("allowlist.yaml".into(), list.into());
+    base.files.insert(
+        "rbac.yaml".into(),
+        format!("rbac: {{approval_workflows: {{{workflows}}}}}").into(),
+    );
+    base
+}
+
+const MANUAL: &str =
+    "manual_failover: {required_approvers: 1, allowed_roles: [approver], timeout_sec: 60}";
+
+#[test]
+fn without_policy_change_the_strictest_workflow_signs_a_revision_off() {
+    let emergency =
+        "emergency_override: {required_approvers: 1, allowed_roles: [admin], timeout_sec: 60}";
+    for (workflows, too_few, enough) in [
+        (MANUAL.to_owned(), &["ann"][..], &["ann", "bob"]),
+        (format!("{MANUAL}, {emergency}"), &["ann", "bob"], &["ann", "cat"]),
+    ] {
+        let base = with_workflows(&workflows);
+        let offer = |signers| {
+            let revision = next(&base, ("rbac.yaml", RBAC), signers);
+            Host::with(&base).offer(&[&revision], EXPIRY, Source::User)
+        };
+        assert!(offer(too_few).unwrap_err().contains("needs 1 valid signature"));
+        offer(enough).unwrap();
+    }
+}
+
+#[test]
+fn a_revision_from_before_that_rule_counts_only_if_two_hosts_have_it() {
+    let base = with_workflows(MANUAL);
+    let old = next(&base, ("rbac.yaml", RBAC), &["ann"]);
+    let new = next(&old, ("allowlist.yaml", &users(&["ann", "bob"])), &["ann", "bob"]);
+    for source in [Source::User, Source::Host] {
+        let why = Host::with(&base).offer(&[&old, &new], EXPIRY, source).unwrap_err();
+        assert!(why.contains("revision 1 lacks the sign-off of manual_failover"), "{why}");
+    }
+    Host::with(&base).offer(&[&old, &new], EXPIRY, Source::Hosts).unwrap();
 }
 
 #[test]
@@ -133,12 +174,14 @@ fn a_host_that_was_away_verifies_each_revision_with_the_users_before_it() {
     let second = |author| next(&first, ("allowlist.yaml", &users(&["bob", "cat"])), &[author]);
     let (host, late) = (Host::with(&base()), WallTime(EXPIRY.0 * 1_000));
     host.refuses(&[&first, &second("bob")], "bob is not an approver");
-    assert!(host.offer(&[&first, &second("cat")], late, false).unwrap_err().contains("expired"));
-    host.offer(&[&first, &second("cat")], late, true).unwrap();
+    assert!(
+        host.offer(&[&first, &second("cat")], late, Source::User).unwrap_err().contains("expired")
+    );
+    host.offer(&[&first, &second("cat")], late, Source::Host).unwrap();
 
     let new = Host::with(&second("cat"));
     new.refuses(&[&first], "not the one that the revisions began with");
-    new.offer(&[&first, &second("cat")], late, true).unwrap();
+    new.offer(&[&first, &second("cat")], late, Source::Host).unwrap();
 }
 
 #[test]
@@ -177,7 +220,7 @@ fn a_new_path_command_or_query_needs_the_hosts_permission() {
         );
         match expected {
             Ok(restart) => assert_eq!(
-                host.offer(&[&revision], EXPIRY, false).unwrap().restart_keys.concat(),
+                host.offer(&[&revision], EXPIRY, Source::User).unwrap().restart_keys.concat(),
                 restart
             ),
             Err(part) => host.refuses(&[&revision], part),

@@ -307,24 +307,16 @@ impl Allowlist {
                 return problem(*place, what);
             }
         }
-        if let Some(Workflow { required, roles, place, .. }) = &self.rbac.policy_change {
-            let others = |author| {
-                self.keys(roles)
-                    .iter()
-                    .filter(|key| Some(**key) != self.approval_key(author))
-                    .count()
-            };
-            let mut authors =
-                self.users().filter(|user| self.may(user, Privilege::ConfigurePolicy));
-            if !authors.any(|author| others(author) >= *required) {
-                let what = format!(
-                    "workflow policy_change cannot be satisfied: {file} needs {} with role {} and \
-                     an approval_key, and another user with continuity:configure_policy",
-                    counted(*required, "approver"),
-                    listed(roles),
-                );
-                return problem(*place, what);
-            }
+        if let Some(workflow @ Workflow { required, roles, place, .. }) = &self.rbac.policy_change
+            && !self.can_sign_off(workflow)
+        {
+            let what = format!(
+                "workflow policy_change cannot be satisfied: {file} needs {} with role {} and \
+                 an approval_key, and another user with continuity:configure_policy",
+                counted(*required, "approver"),
+                listed(roles),
+            );
+            return problem(*place, what);
         }
         let (roles, place) = (&self.rbac.break_glass, self.rbac.break_glass_place);
         if place.is_some() && self.keys(roles).is_empty() {
@@ -343,6 +335,25 @@ impl Allowlist {
             return problem(place, what);
         }
         Ok(())
+    }
+
+    /// Whether some user who may change the configuration has enough others to sign it off.
+    fn can_sign_off(&self, workflow: &Workflow) -> bool {
+        let keys = self.keys(&workflow.roles);
+        let others =
+            |author| keys.iter().filter(|key| Some(**key) != self.approval_key(author)).count();
+        let mut authors = self.users().filter(|user| self.may(user, Privilege::ConfigurePolicy));
+        authors.any(|author| others(author) >= workflow.required)
+    }
+
+    /// The workflow that signs a revision off. Without `policy_change` it is the strictest that can be
+    /// satisfied, because a revision could remove any of them.
+    pub(crate) fn revision_workflow(&self) -> Option<&Workflow> {
+        let strictness = |workflow: &&Workflow| {
+            let signers = self.keys(&workflow.roles).len();
+            (self.can_sign_off(workflow), workflow.required, std::cmp::Reverse(signers))
+        };
+        self.rbac.policy_change.as_ref().or_else(|| self.rbac.workflows().max_by_key(strictness))
     }
 
     fn keys(&self, roles: &BTreeSet<String>) -> BTreeSet<[u8; 32]> {

@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::Agent;
 use crate::access::reload::{Files, check_unused, decide, invalid, review};
-use crate::access::revision::Receiver;
+use crate::access::revision::{Receiver, Source};
 use crate::config::AgentConfig;
 use crate::config::revisions::Archive;
 use crate::model::NotDone;
@@ -101,19 +101,24 @@ impl Reloader {
         who: String,
         request: ReloadRequest,
     ) -> Result<Change, NotDone> {
-        self.run(who, request, false).await
+        self.run(who, request, Source::User).await
     }
 
     /// Takes revisions that others have accepted earlier.
-    pub(super) async fn accept(&self, revisions: Vec<Revision>) -> Result<Change, NotDone> {
-        self.run(String::new(), ReloadRequest { revisions, ..ReloadRequest::default() }, true).await
+    pub(super) async fn accept(
+        &self,
+        revisions: Vec<Revision>,
+        source: Source,
+    ) -> Result<Change, NotDone> {
+        self.run(String::new(), ReloadRequest { revisions, ..ReloadRequest::default() }, source)
+            .await
     }
 
     async fn run(
         &self,
         who: String,
         request: ReloadRequest,
-        is_catching_up: bool,
+        source: Source,
     ) -> Result<Change, NotDone> {
         // A hung disk must not use up the threads that name lookups need too.
         let busy = tokio::time::timeout(WAIT_MAX, Arc::clone(&self.0.busy).lock_owned()).await;
@@ -121,7 +126,7 @@ impl Reloader {
             (self.clone(), busy.map_err(|_| invalid("another reload is in progress"))?);
         let done = tokio::task::spawn_blocking(move || {
             let _busy = busy;
-            me.reload_blocking(&who, &request, is_catching_up)
+            me.reload_blocking(&who, &request, source)
         });
         done.await.unwrap_or_else(|error| Err(invalid(error)))
     }
@@ -130,7 +135,7 @@ impl Reloader {
         &self,
         who: &str,
         request: &ReloadRequest,
-        is_catching_up: bool,
+        source: Source,
     ) -> Result<Change, NotDone> {
         let running = self.config();
         let revision = request.revisions.last().or(running.sources.revision());
@@ -140,8 +145,7 @@ impl Reloader {
         if let Some(why) = self.0.credentials.refused_by(new.allowlist.pins()) {
             return Err(invalid(why));
         }
-        let receiver =
-            Receiver { node: Some(&running.node.node_id), wall: os::wall(), is_catching_up };
+        let receiver = Receiver { node: Some(&running.node.node_id), wall: os::wall(), source };
         let archive = Archive::in_directory(&running.state_dir);
         let Some(applied) =
             decide(&mut change, (files(&running), files(&new)), (who, request), receiver)?

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 
 use super::peers::ping_after;
 use super::reload::Reloader;
+use crate::access::revision::Source;
 use crate::config::AgentConfig;
 use crate::model::NotDone;
-use crate::model::revision::RevisionQuery;
+use crate::model::revision::{Revision, RevisionQuery};
 use crate::wire::Client;
 use crate::wire::tls::Credentials;
 
@@ -58,10 +61,11 @@ async fn fetch(
     let (config, mut chain) = (reloader.config(), vec![]);
     let own = config.sources.revision().map_or(0, |own| own.number);
     // A plane has only the revisions that it received as leader.
-    let names = [from].into_iter().chain(config.routes.keys().map(|node| node.as_str()));
-    let mut sources = Vec::from_iter(names.filter_map(|name| client(&config, credentials, name)))
-        .into_iter()
-        .peekable();
+    let peers = config.routes.keys().map(|node| node.as_str()).chain(["plane"]);
+    let others = peers.filter(|name| ![from, config.node.node_id.as_str()].contains(name));
+    let names = [from].into_iter().chain(others);
+    let hosts = Vec::from_iter(names.filter_map(|name| client(&config, credentials, name)));
+    let mut sources = hosts.iter().peekable();
     for number in (own.saturating_add(1)..=newest).take(CHAIN_MAX) {
         chain.push(loop {
             let source = sources.peek().ok_or_else(|| {
@@ -73,5 +77,21 @@ async fn fetch(
             }
         });
     }
-    if chain.is_empty() { Ok(()) } else { reloader.accept(chain).await.map(drop) }
+    let Some(last) = chain.last() else { return Ok(()) };
+    let source = source_of(last, &hosts).await;
+    reloader.accept(chain, source).await.map(drop)
+}
+
+/// Whether one host or several have accepted a revision, and with it all earlier ones.
+async fn source_of(revision: &Revision, hosts: &[Client]) -> Source {
+    let asked = hosts.iter().map(|host| host.revision(RevisionQuery::Number(revision.number)));
+    let (mut answers, mut missing) = (FuturesUnordered::from_iter(asked), hosts.len().min(2));
+    while let Some(answer) = answers.next().await {
+        let theirs = answer.ok().flatten();
+        missing -= usize::from(theirs.is_some_and(|theirs| theirs.digest() == revision.digest()));
+        if missing == 0 {
+            return Source::Hosts;
+        }
+    }
+    Source::Host
 }

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::revisions::{Proposed, REVISION};
 use super::{Caller, Plane, Request};
 use crate::access::reload::{check_unused, decide, invalid};
-use crate::access::revision::Receiver;
+use crate::access::revision::{Receiver, Source};
 use crate::config::revisions::Archive;
 use crate::config::sources::{self, Texts};
 use crate::model::plan::Approval;
@@ -145,7 +145,7 @@ impl Plane {
 
     fn apply(&mut self, job: &Job, mut change: Change, new: Running) -> Result<Change, NotDone> {
         let (running, wall, chain) = (self.running(), os::wall(), &job.request.revisions);
-        let receiver = Receiver { node: None, wall, is_catching_up: false };
+        let receiver = Receiver { node: None, wall, source: Source::User };
         let Some(applied) = decide(
             &mut change,
             (running.files(), new.files()),

@@ -3,14 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use super::revision::{self, Receiver};
+use super::revision::{self, Receiver, Source};
 use super::workflow;
 use crate::config::allowlist::Permission;
 use crate::config::rbac::Privilege;
+use crate::config::revisions::allowlist_of;
 use crate::config::sources::{self, Sources};
 use crate::config::{self, Allowlist};
 use crate::model::plan::{Approval, digest_of};
 use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP, SignOff};
+use crate::model::revision::Revision;
 use crate::model::text::{TEXT_MAX, counted};
 use crate::model::topology::{Cluster, Policy};
 use crate::model::{NotDone, Span, WallTime};
@@ -51,6 +53,16 @@ pub fn invalid(why: impl std::fmt::Display) -> NotDone {
 /// # Errors
 /// If the new files are valid one by one, but would break the running cluster.
 pub fn review(running: Files<'_>, new: Files<'_>) -> Result<Change, NotDone> {
+    review_revisions(running, new, &[], Source::User)
+}
+
+/// Like [`review`], for files that may be the last of a chain of revisions.
+pub(crate) fn review_revisions(
+    running: Files<'_>,
+    new: Files<'_>,
+    chain: &[Revision],
+    source: Source,
+) -> Result<Change, NotDone> {
     let (before, after) = (running.sources.texts(), new.sources.texts());
     // Otherwise what was parsed may not be the text that is recorded and signed.
     if let Some(path) = new.sources.changed().first() {
@@ -63,8 +75,12 @@ pub fn review(running: Files<'_>, new: Files<'_>) -> Result<Change, NotDone> {
     let policy =
         config::policy::parse(new.sources.path("policy.yaml"), text, cluster).map_err(invalid)?;
     let nodes = running.cluster.nodes.iter().map(|node| (node.node_id.as_str(), Permission::Node));
+    // A node that an accepted revision has dropped is gone, even if this process has not restarted since.
+    let accepted = chain.iter().nth_back(usize::from(source == Source::User));
+    let accepted = accepted.map(allowlist_of).transpose().map_err(invalid)?;
     let dropped = nodes.chain([("plane", Permission::Plane)]).find(|(name, role)| {
-        running.allowlist.allows(name, &[*role]) && !new.allowlist.allows(name, &[*role])
+        accepted.as_ref().unwrap_or(running.allowlist).allows(name, &[*role])
+            && !new.allowlist.allows(name, &[*role])
     });
     if let Some((name, _)) = dropped {
         let path = new.sources.path("allowlist.yaml").display();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::access::ApprovalKey;
-use crate::access::reload::review;
+use crate::access::reload::review_revisions;
 use crate::config::AgentConfig;
 use crate::config::revisions::Archive;
 
@@ -79,7 +79,8 @@ impl Host {
             revisions: chain.iter().copied().cloned().collect(),
             ..ReloadRequest::default()
         };
-        let (mut change, node) = (review(running, new).unwrap(), "db1".into());
+        let reviewed = review_revisions(running, new, &request.revisions, source);
+        let (mut change, node) = (reviewed.map_err(|refusal| refusal.why)?, "db1".into());
         let applied = authorize(
             &mut change,
             (running, new),
@@ -182,6 +183,20 @@ fn a_host_that_was_away_verifies_each_revision_with_the_users_before_it() {
     let new = Host::with(&second("cat"));
     new.refuses(&[&first], "not the one that the revisions began with");
     new.offer(&[&first, &second("cat")], late, Source::Host).unwrap();
+}
+
+#[test]
+fn a_host_that_was_away_accepts_the_retirement_of_a_node() {
+    let mut own = base();
+    let two = CLUSTER.replace("}]", "}, {node_id: db2, hostname: i, role: secondary, region: r}]");
+    own.files.insert("cluster.yaml".into(), two.into());
+    let listed = users(&["ann", "bob"]) + "- {name: db2, roles: [node]}\n";
+    own.files.insert("allowlist.yaml".into(), listed.into());
+    let first = next(&own, ("cluster.yaml", CLUSTER), &["ann"]);
+    let second = next(&first, ("allowlist.yaml", &users(&["ann", "bob"])), &["ann"]);
+    let offer = |source| Host::with(&own).offer(&[&first, &second], EXPIRY, source);
+    assert!(offer(Source::User).unwrap_err().contains("db2 is part of the cluster"));
+    assert!(offer(Source::Host).unwrap().restart_keys.contains(&"nodes".into()));
 }
 
 #[test]

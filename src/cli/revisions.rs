@@ -16,6 +16,7 @@ use crate::config::sources::{self, Texts};
 use crate::config::{self, Identity};
 use crate::model::reload::{ReloadRequest, file_names};
 use crate::model::revision::{Revision, RevisionQuery};
+use crate::model::topology::Cluster;
 use crate::model::words::joined;
 use crate::model::{Digest, WallTime};
 use crate::os;
@@ -44,8 +45,8 @@ pub(super) struct Delivery {
 
 /// A cluster's processes, with the plane first.
 struct Hosts {
-    /// Those that have opted in, each with the number of its revision.
-    accepting: Vec<(String, Client, u64)>,
+    /// Those that have opted in, each with its revision.
+    accepting: Vec<(String, Client, Revision)>,
     /// The others, each with its status and the reason.
     skipped: Vec<[String; 3]>,
     newest: Revision,
@@ -77,7 +78,7 @@ impl Hosts {
         for ((name, client), answer) in all.into_iter().zip(answers) {
             match answer {
                 Ok(Some(own)) => {
-                    accepting.push((name, client, own.number));
+                    accepting.push((name, client, own.clone()));
                     newest = newest.filter(|newest| newest.number >= own.number).or(Some(own));
                 }
                 // It puts the revisions in order, and records them.
@@ -129,15 +130,44 @@ impl Hosts {
         })
     }
 
-    /// A dry run of a new revision, preceded by those that some host has missed.
+    /// A dry run of a new revision, preceded by those that the plane has missed.
     async fn dry_run(&self, new: Revision) -> Result<ReloadRequest> {
-        let oldest = self.accepting.iter().map(|(.., number)| *number).min().unwrap_or(0);
-        let revisions = [self.since(oldest.saturating_add(1)).await?, vec![new]].concat();
+        let revisions = [self.since(self.of_plane().saturating_add(1)).await?, vec![new]].concat();
         Ok(ReloadRequest { dry_run: true, revisions, ..ReloadRequest::default() })
     }
 
-    fn processes(&self) -> Vec<(String, Client)> {
-        self.accepting.iter().map(|(name, client, _)| (name.clone(), client.clone())).collect()
+    /// The number of the plane's revision.
+    fn of_plane(&self) -> u64 {
+        self.accepting.first().map_or(0, |(.., own)| own.number)
+    }
+
+    /// The processes that check and receive a revision with this `cluster.yaml`, and the rows of the
+    /// others. An agent that has left the cluster or its revisions must not veto a change.
+    fn recipients(&self, cluster: &Cluster) -> (Vec<(String, Client)>, Vec<[String; 3]>) {
+        let (mut recipients, mut skipped) = (vec![], self.skipped.clone());
+        for (name, client, own) in &self.accepting {
+            match exclusion(name, own, &self.newest, cluster) {
+                Some(why) => skipped.push([name.clone(), "skipped".into(), why]),
+                None => recipients.push((name.clone(), client.clone())),
+            }
+        }
+        (recipients, skipped)
+    }
+}
+
+/// Why a process that runs `own` has no say in the revision after `newest`.
+fn exclusion(name: &str, own: &Revision, newest: &Revision, cluster: &Cluster) -> Option<String> {
+    if name == "plane" {
+        None
+    } else if cluster.node(&name.into()).is_none() {
+        Some("is not in the new cluster.yaml".into())
+    } else {
+        (newest.number > 0 && own.digest() != newest.digest()).then(|| {
+            format!(
+                "runs revision {}, and fetches the newer ones; see `quorate status`",
+                own.number
+            )
+        })
     }
 }
 
@@ -174,10 +204,7 @@ async fn deliver(
     delivery: &Delivery,
 ) -> Result<Outcome> {
     let (format, newest) = (Format::or_default(delivery.output), &hosts.newest);
-    if newest.number > 0
-        && files == newest.files
-        && hosts.accepting.iter().all(|(.., own)| *own == newest.number)
-    {
+    if newest.number > 0 && files == newest.files && hosts.of_plane() == newest.number {
         match format {
             Format::Json => output::json(
                 &json!({"revision": newest.number, "digest": newest.digest(), "applied": false}),
@@ -188,10 +215,13 @@ async fn deliver(
         }
         return Ok(Outcome::Done);
     }
+    let declared = files.get("cluster.yaml").map_or("", |text| text);
+    let (recipients, skipped) =
+        hosts.recipients(&config::cluster::parse("cluster.yaml".as_ref(), declared)?);
     let mut new = newest.child(files, os::wall());
     let (number, digest) = (new.number, new.digest());
-    let mut report = Report::of(hosts.processes(), &hosts.dry_run(new.clone()).await?).await;
-    report.skipped.clone_from(&hosts.skipped);
+    let mut report = Report::of(recipients, &hosts.dry_run(new.clone()).await?).await;
+    report.skipped = skipped;
     report.back_test(&Client::of(identity)?).await;
     if format == Format::Table {
         report.print_changes();
@@ -316,4 +346,21 @@ pub(super) async fn show_proposed(identity: &Identity, start: &str) -> Option<(D
         eprintln!("{}\n{}", output::text(&file.file), output::lines(&file.diff));
     }
     Some((digest, os::wall() + needed.timeout))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stranded_or_removed_agent_has_no_veto() {
+        let text = "{cluster_id: c, name: C, regions: [r], \
+            nodes: [{node_id: db1, hostname: h, role: primary, region: r}]}";
+        let cluster = config::cluster::parse("cluster.yaml".as_ref(), text).unwrap();
+        let base = Revision::base("c".into(), Texts::new());
+        let first = base.child(Texts::new(), WallTime(0));
+        let is_asked = |name, own| exclusion(name, own, &first, &cluster).is_none();
+        assert!(is_asked("db1", &first) && is_asked("plane", &base));
+        assert!(!is_asked("db1", &base) && !is_asked("db2", &first));
+    }
 }

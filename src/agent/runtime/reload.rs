@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 
 use super::Agent;
-use crate::access::reload::{Files, check_unused, decide, invalid, review};
+use crate::access::reload::{Files, check_unused, decide, invalid, review_revisions};
 use crate::access::revision::{Receiver, Source};
 use crate::config::AgentConfig;
 use crate::config::revisions::Archive;
@@ -141,7 +141,8 @@ impl Reloader {
         let revision = request.revisions.last().or(running.sources.revision());
         let new = AgentConfig::read_with(running.sources.path("agent.yaml"), revision)
             .map_err(invalid)?;
-        let mut change = review(files(&running), files(&new))?;
+        let mut change =
+            review_revisions(files(&running), files(&new), &request.revisions, source)?;
         if let Some(why) = self.0.credentials.refused_by(new.allowlist.pins()) {
             return Err(invalid(why));
         }

@@ -77,9 +77,16 @@ async fn fetch(
             }
         });
     }
-    let Some(last) = chain.last() else { return Ok(()) };
-    let source = source_of(last, &hosts).await;
-    reloader.accept(chain, source).await.map(drop)
+    // The later ones may fit only the cluster.yaml of an earlier one, which needs a restart.
+    let mut refusal = None;
+    while let Some(last) = chain.last() {
+        match reloader.accept(chain.clone(), source_of(last, &hosts).await).await {
+            Ok(_) => break,
+            Err(why) => refusal = Some(why),
+        }
+        chain.pop();
+    }
+    refusal.map_or(Ok(()), Err)
 }
 
 /// Whether one host or several have accepted a revision, and with it all earlier ones.

@@ -15,7 +15,7 @@ use super::plan_output::{PlanFile, present_pending, print_new_steps, print_resul
 use crate::config::Identity;
 use crate::engine::PersonOrder;
 use crate::model::approval::break_glass_digest;
-use crate::model::plan::{Plan, PlanKind, Proposal};
+use crate::model::plan::{Plan, Proposal};
 use crate::model::text::counted;
 use crate::model::view;
 use crate::model::{Digest, NodeId, NotDone, WallTime};
@@ -232,8 +232,8 @@ pub(super) async fn confirm_and_run(
         }
         None => {
             eprintln!(
-                "quorate: nothing was done: pass the name of the node to be demoted ({}) with \
-                 --confirm",
+                "quorate: nothing was done: pass the name of {} ({}) with --confirm",
+                plan.confirmed_instead().unwrap_or("the node to be demoted"),
                 plan.demoted().map_or("", |n| n.as_str())
             );
             return Ok(Outcome::Usage);
@@ -277,9 +277,7 @@ fn prompt(question: &str) -> Result<String> {
 
 fn ask(plan: &Plan) -> Result<String> {
     let demoted = plan.demoted().map_or("", |n| n.as_str());
-    if plan.directed
-        || matches!(plan.kind, PlanKind::Restore | PlanKind::Settings | PlanKind::Diversion)
-    {
+    if plan.confirmed_instead().is_some() {
         return prompt(&format!("to confirm, type {demoted}"));
     }
     let typed = prompt("to confirm, type the name of the node to be demoted")?;

@@ -12,6 +12,29 @@ pub(crate) type Changes = BTreeMap<String, Option<String>>;
 
 const CHANGES_MAX: usize = 32;
 
+/// The settings that a standby needs at least the primary's value of, so that no plan can lower them.
+pub(crate) const RAISED_ONLY: [&str; 5] = [
+    "max_connections",
+    "max_worker_processes",
+    "max_wal_senders",
+    "max_prepared_transactions",
+    "max_locks_per_transaction",
+];
+
+/// One change, for a plan. `running` is the primary's value, if it is known.
+pub(crate) fn describe(name: &str, value: Option<&String>, running: Option<&String>) -> String {
+    let quoted = |value: &String| format!("'{}'", value.replace('\'', "''"));
+    let change =
+        value.map_or(format!("reset {name}"), |new| format!("set {name} = {}", quoted(new)));
+    match running {
+        None => change,
+        Some(old) if RAISED_ONLY.contains(&name) && value.is_some_and(|new| new != old) => {
+            format!("{change} (now {}); `quorate settings` cannot lower it again", quoted(old))
+        }
+        Some(old) => format!("{change} (now {})", quoted(old)),
+    }
+}
+
 /// Parses `NAME=VALUE`, or a name alone for a reset.
 pub(crate) fn parse_changes(words: &[String]) -> Result<Changes, String> {
     let mut changes = Changes::new();
@@ -58,6 +81,10 @@ pub struct Maintenance {
     /// The nodes that take part, and the version of their settings. The engine fills in both.
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) base: Version,
+    /// In a request, the values that the primary runs with. A plan has them only in its text, because an
+    /// older agent would compute another digest.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) running: BTreeMap<String, String>,
 }
 
 impl std::fmt::Display for Maintenance {

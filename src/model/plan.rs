@@ -381,6 +381,16 @@ impl Plan {
     pub fn demoted(&self) -> Option<&NodeId> {
         self.from.as_ref().map(|m| &m.node)
     }
+    /// What [`Plan::demoted`] is in a plan that demotes no node; `None` for any other.
+    pub(crate) fn confirmed_instead(&self) -> Option<&'static str> {
+        if self.kind.keeps_primary() || self.restore.is_some() {
+            Some("the primary")
+        } else if self.kind == PlanKind::Resume {
+            Some("the node that resumes")
+        } else {
+            (!self.shares.is_empty()).then_some("the node that loses traffic")
+        }
+    }
 }
 
 /// SHA-256 of a value's canonical JSON: keys in the order of the type's fields, no spaces.

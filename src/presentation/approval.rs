@@ -4,9 +4,11 @@ use super::text::{Ink, Said};
 use super::{number, recovery_options};
 use crate::model::WallTime;
 use crate::model::approval::{ApprovalsView, RequestView, Review};
+use crate::model::maintenance::describe;
 use crate::model::outlook::Rehearsed;
 use crate::model::plan::{Plan, PlanKind};
-use crate::model::text::counted;
+use crate::model::text::{counted, visible};
+use crate::model::words::joined;
 
 /// A label and its text.
 pub type Row = (&'static str, Said);
@@ -22,6 +24,7 @@ pub fn card(
     let digest = plan.digest();
     let what = match plan.directed {
         true => Said::text(format!("{}; {}", plan.title(), plan.blast_radius.join("; "))),
+        false if plan.maintenance.is_some() => Said::new().say(Ink::Strong, plan.title()),
         false => Said::text(format!("{} ", plan.kind.word())).say(Ink::Strong, plan.nodes("→")),
     };
     let requester = request.requested_by.as_deref().unwrap_or("the policy");
@@ -47,15 +50,53 @@ pub fn card(
         None => Said::new().say(Ink::Unknown, "no result yet"),
     };
     let left = number::left(now.until(request.expires));
-    vec![
-        ("plan", what.say(Ink::Muted, format!(" in epoch {}", plan.epoch))),
+    let mut rows = vec![("plan", what.say(Ink::Muted, format!(" in epoch {}", plan.epoch)))];
+    let effects = effects(plan).into_iter().map(|line| Said::text(visible(&line)));
+    rows.extend(std::iter::once("changes").chain(std::iter::repeat("")).zip(effects));
+    rows.extend([
         ("requested", Said::text(format!("by {requester}: {}", request.reason))),
         ("data loss", loss),
         ("tolerated", tolerated),
         ("simulation", simulation),
         ("expires", Said::text(format!("in {left}, at {}", request.expires.clock()))),
         ("digest", Said::new().say(Ink::Muted, digest.as_str())),
-    ]
+    ]);
+    rows
+}
+
+/// What the plan changes that its title does not say. It is taken from the fields that the agents act on.
+fn effects(plan: &Plan) -> Vec<String> {
+    let mut lines = vec![];
+    if let Some(wanted) = &plan.maintenance {
+        lines.extend(wanted.changes.iter().map(|(name, value)| {
+            let change = describe(name, value.as_ref(), None);
+            let with_old_value = format!("{change} (now ");
+            let stated = plan.blast_radius.iter().find(|line| line.starts_with(&with_old_value));
+            stated.cloned().unwrap_or(change)
+        }));
+        let restarts = joined(&wanted.restarts, ", ");
+        lines.extend((!restarts.is_empty()).then(|| format!("restart {restarts}")));
+    }
+    if let Some(restore) = &plan.restore {
+        let time = restore.to_time.seconds();
+        lines.push(format!("every node's data is replaced; commits after {time} are discarded"));
+        lines.extend(restore.accepts_end.then(|| "the archive may end before that time".into()));
+        lines.extend(
+            restore.accepts_gap.then(|| "the restore may stop at a gap in the archive".into()),
+        );
+    }
+    if let Some(diversion) = &plan.diversion {
+        let own = &plan.cluster;
+        lines.push(match &diversion.to {
+            Some(peer) => format!("the poolers lead to {peer} instead of {own}"),
+            None => format!("the poolers lead to {own} again, instead of its peer"),
+        });
+    }
+    let shares = plan.shares.iter().filter(|share| share.before != share.after && !plan.directed);
+    lines.extend(shares.map(|share| {
+        format!("{} serves {} units instead of {}", share.node, share.after, share.before)
+    }));
+    lines
 }
 
 /// What has changed since the plan was made.
@@ -110,4 +151,34 @@ pub fn mismatch(approvals: &ApprovalsView) -> Option<Said> {
         let hint = "Hint: copy rbac.yaml and allowlist.yaml to every host, then restart";
         Said::new().say(Ink::Warn, text).then(1, ". ").say(Ink::Text, hint)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::maintenance::{Maintenance, parse_changes};
+    use crate::model::{Epoch, Member};
+
+    #[test]
+    fn an_approver_sees_the_values_that_the_agents_will_write() {
+        let words = ["max_connections=150", "statement_timeout=1ms", "work_mem"].map(String::from);
+        let (changes, restarts) = (parse_changes(&words).unwrap(), vec!["a".into()]);
+        let raised = describe("max_connections", Some(&"150".into()), Some(&"100".into()));
+        let plan = Plan {
+            maintenance: Some(Box::new(Maintenance {
+                changes,
+                restarts,
+                ..Maintenance::default()
+            })),
+            blast_radius: vec![raised, "set statement_timeout = '1h' (now '0')".into()],
+            ..Plan::sample(Epoch(1), Member::new("a", "1"), Member::new("b", "2"))
+        };
+        let expected = [
+            "set max_connections = '150' (now '100'); `quorate settings` cannot lower it again",
+            "set statement_timeout = '1ms'",
+            "reset work_mem",
+            "restart a",
+        ];
+        assert_eq!(effects(&plan), expected);
+    }
 }

@@ -1,5 +1,7 @@
 //! Calls that go to each of a cluster's processes, and not only to its plane.
 
+use std::collections::BTreeMap;
+
 use super::message::{CallReply, CallRequest};
 use super::{Client, Refused};
 use crate::config::Identity;
@@ -97,6 +99,21 @@ impl Client {
                 _ => {}
             }
         }
+        wanted.running = self.primarys_values(identity, &wanted.changes).await.unwrap_or_default();
         Ok(Ok(Proposal { maintenance: Some(Box::new(wanted)), ..Proposal::default() }))
+    }
+
+    /// What the primary runs with in place of these changes; `None` if it cannot be asked.
+    async fn primarys_values(
+        &self,
+        identity: &Identity,
+        changes: &Changes,
+    ) -> Option<BTreeMap<String, String>> {
+        let Ok(CallReply::View(view)) = self.call(&CallRequest::View).await else { return None };
+        let (primary, agents) = (view.primary?, self.agents(identity).await.ok()?);
+        let (_, agent) = agents.into_iter().find(|(name, _)| name == primary.as_str())?;
+        let request = CallRequest::NodeSettings { names: changes.keys().cloned().collect() };
+        let Ok(CallReply::NodeSettings(found)) = agent.call(&request).await else { return None };
+        Some(found.running.ok()?.into_iter().map(|(name, (value, _))| (name, value)).collect())
     }
 }

@@ -232,6 +232,9 @@ impl Confirm {
         if self.typed != self.wanted() {
             let why = match self.field {
                 Field::Loss => format!("{:?} is not the word {UNKNOWN}", self.typed),
+                Field::Name if let Some(wanted) = self.plan.confirmed_instead() => {
+                    format!("{:?} is not {wanted}", self.typed)
+                }
                 Field::Name if self.typed == self.plan.to.node.as_str() => {
                     format!("{} is the new primary, not the node to demote", self.typed)
                 }

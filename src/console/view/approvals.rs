@@ -24,9 +24,12 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
         };
         return vec![first, cluster];
     };
-    let what = Said::text(format!("{} ", plan.kind.word()))
-        .say(Ink::Strong, plan.nodes(model.glyphs.to()))
-        .and(0, ": ", approval::progress(request));
+    let what = match &plan.maintenance {
+        Some(wanted) => Said::new().say(Ink::Strong, wanted.to_string()),
+        None => Said::text(format!("{} ", plan.kind.word()))
+            .say(Ink::Strong, plan.nodes(model.glyphs.to())),
+    };
+    let what = what.and(0, ": ", approval::progress(request));
     let first = match request.missing() {
         0 => headline::Line::badge(Mark::Holds, Ink::Good, "READY", what),
         _ => headline::Line::badge(Mark::Yours, Ink::Warn, "APPROVAL", what),

@@ -146,7 +146,7 @@ fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
                 .say(Ink::Text, ". Type that word to accept it, then the node name:"),
             " loss ",
         ),
-        Field::Name if confirm.plan.kind.keeps_primary() => (
+        Field::Name if confirm.plan.kind.keeps_primary() || confirm.plan.restore.is_some() => (
             Said::text("Type the name of the ").say(Ink::Strong, "primary").say(Ink::Text, ":"),
             " primary ",
         ),

@@ -123,7 +123,11 @@ impl<'a> Admission<'a> {
         }
         let name = pending.plan.demoted().map(NodeId::as_str);
         if name != Some(demoted) {
-            return Err(Refusal::WrongName { typed: demoted.to_owned() }.into());
+            let typed = demoted.to_owned();
+            return Err(match pending.plan.confirmed_instead() {
+                Some(wanted) => Refusal::WrongNode { typed, wanted: wanted.into() }.into(),
+                None => Refusal::WrongName { typed }.into(),
+            });
         }
         Ok(())
     }

@@ -96,6 +96,7 @@ worded! {
         WorldMoved { moved: Vec<Moved> } => ("world moved", joined(moved, "; ")),
         WrongName { typed: String } =>
             ("typed name", format!("{typed:?} is not the node that this plan demotes")),
+        WrongNode { typed: String, wanted: String } => ("typed name", format!("{typed:?} is not {wanted}")),
         NoSuchPlan { plan: Digest } => (PLAN, format!("plan {} is neither pending nor running", plan.short())),
         TooLate { plan: Digest, begun: Begun } =>
             (PLAN, format!("plan {} can no longer be stopped: {begun}", plan.short())),

@@ -239,13 +239,7 @@ pub struct Control {
 }
 
 /// Settings recorded in WAL that must be at least as high on a standby as on the primary.
-pub const DEMANDED: [&str; 5] = [
-    "max_connections",
-    "max_worker_processes",
-    "max_wal_senders",
-    "max_prepared_transactions",
-    "max_locks_per_transaction",
-];
+pub const DEMANDED: [&str; 5] = crate::model::maintenance::RAISED_ONLY;
 
 impl Control {
     /// Reads the control file with `pg_controldata`.

@@ -5,7 +5,7 @@ use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
 use crate::engine::procedure::Procedure as _;
 use crate::engine::procedure::lease_change::LeaseChange;
-use crate::model::maintenance::{Maintenance, check_changes};
+use crate::model::maintenance::{Maintenance, check_changes, describe};
 use crate::model::observation::ResourceState;
 use crate::model::plan::{Plan, PlanKind, Step, StepKind};
 use crate::model::words::{Refusal, joined};
@@ -46,10 +46,10 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         step(last, &primary.node, &wanted),
         step(StepKind::Commit, &plan.to.node, &wanted),
     ]);
-    let mut impact = Vec::from_iter(wanted.changes.iter().map(|(name, value)| match value {
-        Some(value) => format!("set {name} = '{}'", value.replace('\'', "''")),
-        None => format!("reset {name}"),
-    }));
+    let change = |(name, value): (&String, &Option<String>)| {
+        describe(name, value.as_ref(), wanted.running.get(name))
+    };
+    let mut impact = Vec::from_iter(wanted.changes.iter().map(change));
     impact.extend((!standbys.is_empty()).then(|| {
         format!("sessions are closed on {}, one standby at a time", joined(standbys, ", "))
     }));
@@ -68,7 +68,10 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
                 .into();
     }
     plan.blast_radius.splice(..0, impact);
-    Ok(Plan { maintenance: Some(Box::new(wanted)), ..plan })
+    Ok(Plan {
+        maintenance: Some(Box::new(Maintenance { running: Default::default(), ..wanted })),
+        ..plan
+    })
 }
 
 /// The primary, and the request with the nodes that can take part.
@@ -78,6 +81,7 @@ fn complete(
 ) -> Result<(Member, Maintenance), String> {
     let mut wanted = request.what.maintenance.as_deref().cloned().unwrap_or_default();
     check_changes(&wanted.changes)?;
+    wanted.running.retain(|_, value| !value.contains(char::is_control));
     wanted.restarts.sort();
     wanted.restarts.dedup();
     let running = planner.evidence().fresh_reports().filter(|report| {

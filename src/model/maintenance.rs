@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::words::joined;
-use super::{Digest, NodeId, WallTime};
+use super::{Digest, NodeId, WallTime, conf};
 
 /// New values by name; `None` resets a setting.
 pub(crate) type Changes = BTreeMap<String, Option<String>>;
@@ -39,14 +39,25 @@ pub(crate) fn describe(name: &str, value: Option<&String>, running: Option<&Stri
 pub(crate) fn parse_changes(words: &[String]) -> Result<Changes, String> {
     let mut changes = Changes::new();
     for word in words {
-        let (name, value) = word
-            .split_once('=')
-            .map_or((&**word, None), |(name, value)| (name, Some(value.trim().to_owned())));
+        let (name, value) =
+            word.split_once('=').map_or((&**word, None), |(name, value)| (name, Some(value)));
+        let malformed =
+            || format!("the value of {name} has text after its quotes, or lacks the last one");
+        let value = value.map(|typed| parse_value(typed).ok_or_else(malformed)).transpose()?;
         if changes.insert(name.trim().to_lowercase(), value).is_some() {
             return Err(format!("{name} is given twice"));
         }
     }
     check_changes(&changes).map(|()| changes)
+}
+
+/// A value in single quotes is read as in `postgresql.conf`. Any other has lost its quotes to a shell, so a
+/// space at its end is meant.
+fn parse_value(typed: &str) -> Option<String> {
+    let typed = typed.trim_start();
+    let Some(quoted) = typed.strip_prefix('\'') else { return Some(typed.into()) };
+    let (value, rest) = conf::unquote(quoted);
+    rest.filter(|rest| rest.trim().is_empty()).map(|_| value)
 }
 
 /// Names are written to a configuration file without quoting.
@@ -158,4 +169,25 @@ pub struct NodeSettings {
     /// The running values of the cluster's settings and of those that were asked for, each with whether
     /// a restart is pending for it.
     pub(crate) running: Result<BTreeMap<String, (String, bool)>, String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_read_as_in_postgresql_conf() {
+        for (typed, expected) in [
+            ("a='app, public'", Some("app, public")),
+            ("a = 'it''s \\'so\\' \\101' ", Some("it's 'so' A")),
+            ("a=%m [%p] %u ", Some("%m [%p] %u ")),
+            ("a=\"$user\", public", Some("\"$user\", public")),
+            ("a=''", Some("")),
+            ("a='app", None),
+            ("a='app', 'public'", None),
+        ] {
+            let changes = parse_changes(&[typed.into()]).ok();
+            assert_eq!(changes.and_then(|all| all["a"].clone()).as_deref(), expected, "{typed}");
+        }
+    }
 }

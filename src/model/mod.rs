@@ -11,6 +11,7 @@
 pub mod approval;
 pub mod backup;
 pub mod command;
+pub(crate) mod conf;
 pub mod constraints;
 pub mod data;
 pub mod database;

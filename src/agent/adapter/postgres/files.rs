@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::model::conf::{bytes_of, text_of, unquote};
 use crate::model::{Lsn, Position, TimelineHistory};
 use crate::os;
 
@@ -124,7 +125,7 @@ pub fn auto_value(data_dir: &Path, name: &str) -> Option<String> {
 /// The lines of a configuration file: name and value, with or without `=` between them.
 pub fn entries(text: &str) -> impl Iterator<Item = (String, String)> {
     let plain = |value: &str| match value.strip_prefix('\'') {
-        Some(quoted) => unquoted(quoted),
+        Some(quoted) => unquote(quoted).0,
         None => value.split('#').next().unwrap_or_default().trim().to_owned(),
     };
     text.lines().filter_map(move |line| {
@@ -137,65 +138,12 @@ pub fn entries(text: &str) -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// A quoted value up to its closing quote, with escapes as in PostgreSQL's `DeescapeQuotedString`.
-fn unquoted(text: &str) -> String {
-    let mut value = String::new();
-    let mut letters = text.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' if letters.peek().is_some_and(|c| c.is_digit(8)) => {
-                let digits = (0..3).map_while(|_| letters.next_if(|c| c.is_digit(8))?.to_digit(8));
-                let byte = digits.fold(0, |byte, digit| byte * 8 + digit) & 0xff;
-                value.extend(char::from_u32(if byte < 0x80 { byte } else { RAW_BYTE_BASE + byte }));
-            }
-            '\\' => value.extend(letters.next().map(|escaped| match escaped {
-                'b' => '\u{8}',
-                'f' => '\u{c}',
-                'n' => '\n',
-                'r' => '\r',
-                't' => '\t',
-                other => other,
-            })),
-            '\'' if letters.next_if_eq(&'\'').is_none() => break,
-            _ => value.push(letter),
-        }
-    }
-    text_of(&bytes_of(&value))
-}
-
 /// Reads a file. A missing file counts as empty; an unreadable file is an error.
 fn read_or_empty(path: &Path) -> std::io::Result<String> {
     match std::fs::read(path) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
         other => other.map(|bytes| text_of(&bytes)),
     }
-}
-
-/// Base code point for bytes that are not UTF-8, as in a path or comment in another encoding. Each
-/// such byte maps to a private-use character at the end of Unicode and is restored on writing.
-const RAW_BYTE_BASE: u32 = 0x0010_FF00;
-
-fn text_of(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(
-            chunk.invalid().iter().filter_map(|b| char::from_u32(RAW_BYTE_BASE + u32::from(*b))),
-        );
-    }
-    text
-}
-
-fn bytes_of(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(text.len());
-    for letter in text.chars() {
-        match u32::from(letter).checked_sub(RAW_BYTE_BASE).and_then(|byte| u8::try_from(byte).ok())
-        {
-            Some(byte) => bytes.push(byte),
-            None => bytes.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
-        }
-    }
-    bytes
 }
 
 /// Creates `standby.signal`, so that the server next starts as a standby.

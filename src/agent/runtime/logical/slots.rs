@@ -62,7 +62,7 @@ impl Keeper {
             None => Session::connect(postgres).await?,
         };
         let result = async {
-            for setting in configure(&session, postgres, !config.node.non_voting).await? {
+            for setting in configure(&session, postgres, config).await? {
                 context
                     .record("the cluster keeps its logical slots".into(), format!("set {setting}"));
             }

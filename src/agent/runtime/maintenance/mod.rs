@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::reload::Reloader;
 use super::{Request, Shown};
-use crate::agent::adapter::postgres::settings::cluster_wide;
+use crate::agent::adapter::postgres::settings::{cluster_wide, needed};
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::model::command::Order;
@@ -129,7 +129,8 @@ pub(super) async fn validate(config: &AgentConfig, changes: &Changes) -> Result<
         return Ok(false);
     }
     let allowed = config.allowed_settings().map_err(|problem| problem.to_string())?;
-    cluster_wide::validate(postgres(config)?, changes, &allowed).await
+    cluster_wide::validate(postgres(config)?, changes, (&allowed, &needed::of(&config.cluster)))
+        .await
 }
 
 /// May wait for the disk.

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::{FILE, Job, Saved, Trial, postgres, validate};
 use crate::agent::adapter::postgres::lifecycle::start::NOT_STARTED;
-use crate::agent::adapter::postgres::settings::cluster_wide;
+use crate::agent::adapter::postgres::settings::{cluster_wide, needed};
 use crate::agent::runtime::inputs::restart_standby;
 use crate::agent::runtime::reload::Reloader;
 use crate::agent::runtime::{Request, Shown, revisions};
@@ -57,17 +57,19 @@ pub(super) async fn run(agent: AgentHandles, mut jobs: mpsc::Receiver<Job>) {
         worker.publish();
         let interval = if worker.open().is_some() { TRIAL_INTERVAL } else { STEADY_INTERVAL.std() };
         let is_idle = worker.open().is_none() && worker.saved.committed.values.is_empty();
-        let done = tokio::select! {
-            job = jobs.recv() => match job {
-                Some(Job::Check(plan)) => worker.check(&plan).await,
-                Some(Job::Reach(plan, stage)) => worker.reach(Some(&plan), stage).await,
-                Some(Job::CatchUp(peer)) => worker.catch_up(&peer).await,
-                None => return,
-            },
-            () = tokio::time::sleep(interval), if !is_idle => Ok(()),
+        let job = tokio::select! {
+            job = jobs.recv() => if job.is_some() { job } else { return },
+            () = tokio::time::sleep(interval), if !is_idle => None,
         };
+        // A reload may have added a feature that needs a setting.
+        worker.config = worker.agent.reloader.config();
         if let Err(why) = async {
-            done?;
+            match job {
+                Some(Job::Check(plan)) => worker.check(&plan).await?,
+                Some(Job::Reach(plan, stage)) => worker.reach(Some(&plan), stage).await?,
+                Some(Job::CatchUp(peer)) => worker.catch_up(&peer).await?,
+                None => {}
+            }
             worker.observe().await
         }
         .await
@@ -123,6 +125,14 @@ impl Worker {
 
     fn write(&self, values: &Changes) -> Done {
         postgres(&self.config).map_or(Ok(()), |postgres| cluster_wide::write(postgres, values))
+    }
+
+    /// A value may have been set before the agent began to manage its setting.
+    fn without_managed(&self, mut values: Changes) -> Changes {
+        for needed in needed::of(&self.config.cluster).iter().filter(|needed| needed.is_managed()) {
+            values.remove(needed.name);
+        }
+        values
     }
 
     fn undo(&mut self) -> Done {
@@ -224,7 +234,7 @@ impl Worker {
             // A clone, a restore or ALTER SYSTEM may have replaced the values.
             let values = self.saved.committed.values.iter().filter(|(_, value)| value.is_some());
             let values = values.map(|(name, value)| (name.clone(), value.clone())).collect();
-            return self.serving().map_or(Ok(()), |_| self.write(&values));
+            return self.serving().map_or(Ok(()), |_| self.write(&self.without_managed(values)));
         };
         let setback =
             self.agent.shown.borrow().report.as_ref().and_then(|own| own.resource.setback.clone());
@@ -285,6 +295,7 @@ impl Worker {
                 changes.retain(|name, value| {
                     written[name] != *value && own.values.get(name) != Some(value)
                 });
+                let changes = self.without_managed(changes);
                 validate(&self.config, &changes).await?;
                 self.unreadable = None;
                 self.begin(None, changes, next)

@@ -11,6 +11,8 @@ use serde::de::DeserializeOwned;
 
 use super::files;
 use super::session::Session;
+use super::settings::needed;
+use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::model::link::Link;
 use crate::model::link::sql::literal;
@@ -41,12 +43,11 @@ pub(in crate::agent) fn has_failover_slots(postgres: &PostgresConfig) -> bool {
     files::data_major(&postgres.data_dir) >= Some(17)
 }
 
-/// Sets what slot copies need, and returns the settings that it changed. Consumers must not wait for a
-/// replica that is never promoted.
+/// Sets what slot copies need, and returns the settings that it changed.
 pub(in crate::agent) async fn configure(
     session: &Session,
     postgres: &PostgresConfig,
-    may_be_primary: bool,
+    config: &AgentConfig,
 ) -> Result<Vec<String>> {
     // Early releases of 17 shut down if they are told to synchronise slots without it.
     if !is_true(session, "current_setting('wal_level') = 'logical'").await? {
@@ -54,12 +55,11 @@ pub(in crate::agent) async fn configure(
             "wal_level is not logical (hint: quorate settings set wal_level=logical)".into()
         );
     }
-    let wanted: &[_] = match may_be_primary {
-        true => &[("hot_standby_feedback", "on"), ("sync_replication_slots", "on")],
-        false => &[("sync_replication_slots", "off")],
-    };
+    let wanted = needed::of(&config.cluster)
+        .into_iter()
+        .filter_map(|own| Some((own.name, own.managed_value(!config.node.non_voting)?)));
     let mut changed = vec![];
-    for (name, value) in wanted {
+    for (name, value) in Vec::from_iter(wanted) {
         if is_true(session, &format!("current_setting('{name}', true) <> '{value}'")).await? {
             if files::auto_value(&postgres.data_dir, name).as_deref() != Some(value) {
                 files::write_first(&postgres.data_dir, &[(name, Some(value))])?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::needed::Needed;
 use super::{Kind, READ_ONLY, known};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{Programs, files};
@@ -104,7 +105,7 @@ async fn connect(config: &PostgresConfig) -> Result<Session, String> {
 pub(in crate::agent) async fn validate(
     config: &PostgresConfig,
     changes: &Changes,
-    allowed: &[String],
+    (allowed, needed): (&[String], &[Needed]),
 ) -> Result<bool, String> {
     const KNOWN: &str = "SELECT context, vartype = 'string', setting, coalesce((SELECT f.setting FROM pg_file_settings f \
         WHERE lower(f.name) = $1 AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1), \
@@ -135,12 +136,14 @@ pub(in crate::agent) async fn validate(
         let parsed = parsed.await.map_err(|error| {
             error.to_string().rsplit("FATAL:").next().unwrap_or_default().trim().to_owned()
         })?;
-        needs_restart |= check_value(
-            (name, parsed.trim_end_matches('\n')),
-            value.is_none(),
-            &setting,
-            (programs.major, config),
-        )?;
+        let parsed = parsed.trim_end_matches('\n');
+        if let Some(needed) = needed.iter().find(|needed| needed.name == name) {
+            // archive_command is shown as disabled until archiving is on.
+            let typed = value.as_ref().unwrap_or(&setting.fallback);
+            needed.check(if setting.is_text { typed } else { parsed }, value.is_none())?;
+        }
+        needs_restart |=
+            check_value((name, parsed), value.is_none(), &setting, (programs.major, config))?;
     }
     Ok(needs_restart)
 }

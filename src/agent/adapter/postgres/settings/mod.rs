@@ -10,11 +10,14 @@
 //!   other files. At every poll, `reconcile` reverts any that differ.
 //! - Monitored (`Kind::Guarded`): checked, and reported if unsafe. An unsafe `synchronous_commit`
 //!   raises a durability warning (`monitored`, `durability`).
+//!
+//! `needed` has the settings that only some features depend on.
 
 pub(in crate::agent) mod cluster_wide;
 pub(super) mod durability;
 pub(super) mod exempt;
 pub(super) mod monitored;
+pub(in crate::agent) mod needed;
 pub mod overrides;
 pub(super) mod pending;
 pub(super) mod reconcile;

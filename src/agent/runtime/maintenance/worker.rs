@@ -106,6 +106,14 @@ impl Worker {
         self.agent.shown.borrow().report.as_ref().filter(serves).cloned()
     }
 
+    /// Whether the server is stopped although it should run, perhaps because of a setting.
+    fn cannot_start(&self) -> bool {
+        let shown = self.agent.shown.borrow();
+        shown.report.as_ref().is_some_and(|NodeReport { resource, .. }| {
+            matches!(resource.state, ResourceState::Stopped(_)) && resource.setback.is_some()
+        })
+    }
+
     fn save(&mut self, trial: Trial) -> Done {
         let committed =
             if trial.stage == Stage::Committed { &trial.next } else { &self.saved.committed };
@@ -263,7 +271,7 @@ impl Worker {
         let is_steady = self
             .serving()
             .is_some_and(|own| own.holding.is_some() || own.resource.receiving_from.is_some());
-        if !is_steady || os::now() < self.catch_up_at {
+        if !is_steady && !self.cannot_start() || os::now() < self.catch_up_at {
             return Ok(());
         }
         self.catch_up_at = os::now() + STEADY_INTERVAL;
@@ -278,6 +286,14 @@ impl Worker {
         let (next, own) = (theirs.cluster, &self.saved.committed);
         match self.saved.trial.clone().filter(|trial| trial.next == next) {
             _ if next.version <= own.version && self.unreadable.is_none() => Ok(()),
+            // New values wait for a server that can validate them.
+            _ if !is_steady => {
+                let written = cluster_wide::written(postgres(&self.config)?, &own.values);
+                let outdated = own.values.iter().filter(|(name, value)| {
+                    written[*name] == **value && next.values.get(*name) != Some(value)
+                });
+                self.write(&outdated.map(|(name, _)| (name.clone(), None)).collect())
+            }
             // It is being tried, or has failed.
             Some(trial) if trial.plan.is_none() => Ok(()),
             Some(trial) if trial.stage.is_open() => {

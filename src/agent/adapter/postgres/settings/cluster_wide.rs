@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::needed::Needed;
-use super::{Kind, READ_ONLY, known};
+use super::{Kind, READ_ONLY, known, startup_check};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{Programs, files};
 use crate::config::agent::PostgresConfig;
@@ -113,7 +113,7 @@ pub(in crate::agent) async fn validate(
     check_changes(changes)?;
     let (session, programs) =
         (connect(config).await?, Programs::of(config).map_err(|error| error.to_string())?);
-    let mut needs_restart = false;
+    let (mut needs_restart, mut enforced) = (false, vec![]);
     for (name, value) in changes {
         let rows = session.query(KNOWN, &[name]).await.map_err(|error| error.to_string())?;
         let setting = rows.first().map(|row| Known {
@@ -144,7 +144,11 @@ pub(in crate::agent) async fn validate(
         }
         needs_restart |=
             check_value((name, parsed), value.is_none(), &setting, (programs.major, config))?;
+        let fixed = known(programs.major).find(|own| own.name == name);
+        enforced
+            .extend(fixed.and_then(|own| Some(format!("{name}={}", own.value(config, parsed)?))));
     }
+    startup_check::check((&programs, config), &session, (changes, &enforced)).await?;
     Ok(needs_restart)
 }
 

@@ -22,6 +22,7 @@ pub mod overrides;
 pub(super) mod pending;
 pub(super) mod reconcile;
 pub(super) mod running;
+mod startup_check;
 pub(super) mod sync_active;
 
 use std::ops::RangeInclusive;

@@ -2,6 +2,7 @@
 
 use super::regions::primary_region;
 use crate::model::constraints::Resides;
+use crate::model::flows::Flow;
 use crate::model::link::{Divert, Link, LinkReport, LinkState, LinkStatus};
 use crate::model::loss::LossAccount;
 use crate::model::observation::ResourceState;
@@ -29,9 +30,9 @@ pub(crate) fn assess(
                 .and_then(|end| end.outgoing.as_ref())
                 .filter(|slot| !slot.is_lost);
             let incoming = receiver.as_ref().ok().and_then(|end| end.incoming.as_ref());
-            let forbidden = view(to)
-                .filter(|_| *from == link.own)
-                .and_then(|peer| residency(cluster, policy, peer));
+            let subscriber = view(to).filter(|_| *from == link.own);
+            let forbidden = subscriber.and_then(|peer| residency(cluster, policy, peer));
+            let diverted = view(from).is_some_and(|view| view.diverted_to.as_ref() == Some(to));
             let lost = [from, to].into_iter().filter_map(|id| last_loss(view(id)?)).max();
             let (mut state, why) = match (&sender, &receiver) {
                 (Ok(sender), Ok(receiver)) => judge(link, sender, receiver),
@@ -77,7 +78,9 @@ pub(crate) fn assess(
                 limit_bytes: outgoing.map(|slot| slot.limit_bytes),
                 apply_errors: incoming.map(|subscription| subscription.errors),
                 conflicts: incoming.and_then(|subscription| subscription.conflicts),
-                diverted: view(from).is_some_and(|view| view.diverted_to.as_ref() == Some(to)),
+                diverted,
+                forbids_diversion: subscriber.and_then(|peer| localisation(cluster, policy, peer)),
+                onward: subscriber.map_or(vec![], |peer| onward_flows(peer, diverted)),
                 forbidden,
             });
         }
@@ -97,6 +100,9 @@ pub(crate) fn diversion_obstacle(
     links.into_iter().find_map(|link| {
         let (from, back) = (&link.from, if divert.back { " --back" } else { "" });
         match has_clients(link) {
+            true if !divert.back && link.forbids_diversion.is_some() => {
+                link.forbids_diversion.clone()
+            }
             true if divert.skips_drain => None,
             true if link.writer.is_some() => link.problem(),
             true => Some(format!(
@@ -196,21 +202,45 @@ fn last_loss(view: &ClusterView) -> Option<WallTime> {
     run.filter_map(|run| run.ended).chain(incidents.map(|incident| incident.opened)).max()
 }
 
+/// The first copy at the subscriber that the publisher's rules forbid.
 fn residency(cluster: &Cluster, policy: &Policy, peer: &ClusterView) -> Option<String> {
-    peer.nodes.iter().filter(|node| node.declared != Role::Witness).find_map(|node| {
-        let region = node.region();
+    let nodes = peer.nodes.iter().filter(|node| node.declared != Role::Witness);
+    let nodes = nodes.map(|node| (node.region(), format!("{} has a node", peer.cluster)));
+    let others = peer.for_peers.copies.iter();
+    let others =
+        others.filter_map(|copy| Some((copy.region.as_deref()?, format!("{} is", copy.name))));
+    nodes.chain(others).find_map(|(region, what)| {
         let is_refused = |class: &&String| {
             matches!(policy.constraints.residency.of(class, region, peer.made), Resides::Refused(_))
         };
         let class = cluster.data_classes.iter().find(is_refused)?;
-        Some(format!("{class} is not allowed in {region}, where {} has a node", peer.cluster))
+        Some(format!("{class} is not allowed in {region}, where {what}"))
     })
+}
+
+/// Why the subscriber's primary may not take the publisher's writes.
+fn localisation(cluster: &Cluster, policy: &Policy, peer: &ClusterView) -> Option<String> {
+    let (region, rules) = (primary_region(peer)?, &policy.constraints.residency);
+    let is_refused =
+        |class: &&String| matches!(rules.of_primary(class, region, peer.made), Resides::Refused(_));
+    let class = cluster.data_classes.iter().find(is_refused)?;
+    Some(format!(
+        "data residency: {class} may not be written in {region}, where {} is",
+        peer.cluster
+    ))
+}
+
+fn onward_flows(peer: &ClusterView, is_diverted: bool) -> Vec<Flow> {
+    let (name, region) = (format!("diversion to {}", peer.cluster), primary_region(peer));
+    let writer = Flow::new("primary", name, region.map(String::from).as_ref(), None);
+    peer.for_peers.copies.iter().cloned().chain(is_diverted.then_some(writer)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::engine::tests::World;
+    use crate::model::flows::Survey;
     use crate::model::link::{Incoming, Outgoing};
 
     const LINK: &str =
@@ -269,5 +299,46 @@ mod tests {
         ] {
             assert!(found.contains(expected), "{expected}: {found}");
         }
+    }
+
+    #[test]
+    fn the_publishers_rules_bind_diverted_writes_and_the_subscribers_repositories() {
+        let keys = "links: [{name: a, peer: far, direction: both, \
+            conflicts: none, database: d, tables: [t], hosts: ['h:1']}]";
+        let engine = World::with_keys(keys).engine;
+        let cluster =
+            &Cluster { data_classes: vec!["personal".into()], ..engine.cluster().clone() };
+        let mut own = engine.view().clone();
+        let mut far = ClusterView { cluster: "far".into(), ..own.clone() };
+        let (home, mut policy) = (own.nodes[0].region().to_owned(), engine.policy().clone());
+        far.nodes.iter_mut().for_each(|node| node.place = "abroad/a".into());
+        let rules = format!(
+            "{{policy_id: p, name: P, strategy: manual, constraints: {{residency: {{\
+             classes: {{personal: {{countries: [home]}}}}, \
+             countries: {{home: {{regions: [{home}], localisation: true}}}}, \
+             exceptions: [{{class: personal, to: abroad, basis: standard_contractual_clauses, version: v, \
+             until: '2099-01-01T00:00:00Z'}}]}}}}}}"
+        );
+        policy.constraints =
+            crate::config::policy::parse("f".as_ref(), &rules, cluster).unwrap().constraints;
+        let violations = |own: &ClusterView, far: &ClusterView| {
+            let links = assess(cluster, &policy, &[own, far]);
+            let found = Survey { cluster, policy: &policy, view: own, links: &links }.violations();
+            (Vec::from_iter(found.into_iter().map(|one| one.node.to_string())), links)
+        };
+        let (found, links) = violations(&own, &far);
+        assert_eq!(found, [""; 0]);
+        for skips_drain in [false, true] {
+            let sent =
+                Vec::from_iter(links.iter().filter(|link| link.from == own.cluster).cloned());
+            let why = diversion_obstacle(&own.cluster, &sent, Divert { back: false, skips_drain });
+            assert!(why.unwrap().contains("personal may not be written in abroad"));
+        }
+        own.diverted_to = Some("far".into());
+        far.for_peers.copies =
+            vec![Flow::new("repository", "repo1 of far", Some(&"moon".into()), None)];
+        let (found, links) = violations(&own, &far);
+        assert_eq!(found, ["diversion to far", "repo1 of far"]);
+        assert!(links.iter().any(|link| link.forbidden.is_some()));
     }
 }

@@ -31,7 +31,7 @@ pub struct Flow {
 }
 
 impl Flow {
-    fn new(
+    pub(crate) fn new(
         kind: &str,
         name: impl ToString,
         region: Option<&String>,
@@ -73,12 +73,26 @@ impl Survey<'_> {
     }
 
     pub(crate) fn flows(&self) -> Vec<Flow> {
-        let mut all = [self.replicas(), self.repositories()].concat();
+        let sent = self.links.iter().filter(|link| link.from == self.cluster.cluster_id);
+        let mut onward = Vec::from_iter(sent.flat_map(|link| link.onward.clone()));
+        onward.sort_by(|a, b| a.name.cmp(&b.name));
+        onward.dedup();
+        let mut all = [self.replicas(), self.repositories(), onward].concat();
         for class in &self.cluster.data_classes {
             all.iter_mut().for_each(|flow| self.judge(flow, class));
         }
         all.extend(self.key().into_iter().chain(self.second_region()));
         all
+    }
+
+    /// The copies outside the cluster's nodes, named for the report of a cluster that publishes to it.
+    pub(crate) fn outside_copies(&self) -> Vec<Flow> {
+        let receivers = self.replicas().into_iter().filter(|flow| flow.kind == "receiver");
+        let named = |flow: Flow| Flow {
+            name: format!("{} of {}", flow.name, self.cluster.cluster_id),
+            ..flow
+        };
+        self.repositories().into_iter().chain(receivers).map(named).collect()
     }
 
     fn replicas(&self) -> Vec<Flow> {

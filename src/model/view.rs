@@ -671,6 +671,9 @@ pub struct ClusterView {
     /// The revision that the plane runs; `None` if it has not opted in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<super::revision::RevisionState>,
+    /// For the other clusters of the same plane; it is not sent to clients.
+    #[serde(skip)]
+    pub for_peers: super::link::PeerFacts,
     /// What the loss of each node, site and region would do. Empty if that cannot be assessed now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<super::resilience::DomainLoss>,

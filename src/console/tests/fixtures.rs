@@ -390,6 +390,7 @@ pub(super) fn pay_ledger() -> ClusterView {
         rollout: None,
         planes: vec![],
         warnings: vec![],
+        for_peers: Default::default(),
         losses: vec![],
         exposure: None,
         rpo_target: None,

@@ -69,6 +69,7 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         planes: vec![],
         revision: None,
         warnings: vec![],
+        for_peers: Default::default(),
         losses: vec![],
         exposure: None,
         rpo_target: policy.rpo_target,

@@ -181,6 +181,7 @@ pub fn from_agents(
         planes: vec![],
         revision: None,
         warnings: vec![],
+        for_peers: Default::default(),
         losses: vec![],
         exposure: None,
         rpo_target: None,

@@ -17,8 +17,8 @@ use super::plan::digest_of;
 use super::{ClusterId, Digest, Span};
 
 pub use diversion::{Diversion, Divert};
-pub use status::LinkStatus;
 pub(crate) use status::{Incoming, LinkReport, LinkState, Outgoing};
+pub use status::{LinkStatus, PeerFacts};
 
 /// A link, as one of its clusters declares it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::flows::Flow;
 use crate::model::{ClusterId, Digest, NodeId, Span, WallTime};
 
 /// One end of a link, as seen on a primary.
@@ -104,6 +105,21 @@ pub struct LinkStatus {
     /// The regions of the subscriber's data nodes; empty if they are unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) to_regions: Vec<String>,
+    /// Why the publisher's clients may not write in the subscriber's region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) forbids_diversion: Option<String>,
+    /// What else the publisher's rules bind: the subscriber's repositories and receivers, and its primary
+    /// during a diversion.
+    #[serde(skip)]
+    pub(crate) onward: Vec<Flow>,
+}
+
+/// What the plane knows about a cluster with links, for the clusters at their other ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerFacts {
+    /// Its backup repositories and receivers.
+    pub(crate) copies: Vec<Flow>,
 }
 
 impl LinkStatus {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Plane;
 use crate::engine::links::assess;
-use crate::model::link::LinkState;
+use crate::model::link::{LinkState, PeerFacts};
 use crate::model::notification::{Condition, EventKind};
 use crate::model::{Span, Timestamp};
 use crate::plane::clusters::Clusters;
@@ -21,6 +21,13 @@ impl Plane {
         let views = if engine.cluster().links.is_empty() { vec![] } else { clusters.views() };
         let views = Vec::from_iter(views.iter().map(|view| &**view));
         self.controller.links = assess(engine.cluster(), engine.policy(), &views);
+    }
+
+    pub(super) fn peer_facts(&self) -> PeerFacts {
+        let subscribes =
+            self.controller.engine().cluster().links.iter().any(|link| link.subscribes);
+        let copies = if subscribes { self.controller.survey().outside_copies() } else { vec![] };
+        PeerFacts { copies }
     }
 
     /// `raised` gives the subjects of the open alerts, which end with their links.

@@ -586,6 +586,7 @@ impl Plane {
     fn completed(&self, mut view: ClusterView) -> ClusterView {
         view.simulated |= self.config.simulated;
         view.revision = self.running.borrow().sources.revision_state();
+        view.for_peers = self.peer_facts();
         view.record_count = self.audit_log.count();
         view.channels = self.notifications.notifier.status();
         view.planes.clone_from(&self.storage.planes.borrow());

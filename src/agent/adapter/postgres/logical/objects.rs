@@ -1,6 +1,6 @@
 //! Creates, drains and drops a link's publication, slot and subscription. Each step can be repeated.
 
-use super::{LinkSession, Result, is_true};
+use super::{LinkSession, Result, is_true, literals};
 use crate::agent::adapter::postgres::Programs;
 use crate::agent::adapter::postgres::lifecycle::standby::quoted;
 use crate::agent::adapter::postgres::session::PSQL_SEARCH_PATH;
@@ -29,6 +29,22 @@ fn drain_statement(slot: &str, limit: Span) -> String {
     )
 }
 
+/// Fails, on a publisher, if a policy would hide rows from the first copy. Older minor releases ignore
+/// `row_security` in a subscription's options.
+fn row_security_check(link: &Link) -> String {
+    let block = format!(
+        "DECLARE hidden text := (SELECT string_agg(name, ', ') FROM pg_class c
+            JOIN pg_namespace n ON n.oid = relnamespace, concat(nspname, '.', relname) name
+            WHERE name IN ({}) AND row_security_active(c.oid));
+        BEGIN IF hidden IS NOT NULL THEN
+            RAISE 'row-level security would hide rows of % (hint: ALTER ROLE % BYPASSRLS)',
+                hidden, quote_ident(current_user);
+        END IF; END",
+        literals(&link.tables)
+    );
+    format!("DO {}", literal(&block))
+}
+
 impl LinkSession {
     /// Returns the reply, and what has changed.
     pub(in crate::agent) async fn perform(
@@ -42,7 +58,10 @@ impl LinkSession {
             Action::Summarise { table, prefixes, length } => {
                 reply.groups = self.summarise(table, prefixes, *length).await?
             }
-            Action::Connect => self.ask_peer(" replication=database", "IDENTIFY_SYSTEM").await?,
+            Action::Connect => {
+                self.ask_peer(" replication=database", "IDENTIFY_SYSTEM").await?;
+                self.ask_peer("", &row_security_check(&self.link)).await?;
+            }
             Action::Drain => self.drain(DRAIN_MAX).await?,
             Action::Publish => {
                 self.publish().await?;
@@ -87,7 +106,7 @@ impl LinkSession {
         let path = |file: &std::path::PathBuf| quoted(&file.display().to_string());
         format!(
             "host={} port={} dbname={} user={} password='' passfile={}{} target_session_attrs=read-write \
-             options='-c wal_sender_timeout=0 -c tcp_user_timeout=60s' \
+             options='-c wal_sender_timeout=0 -c tcp_user_timeout=60s -c row_security=off' \
              connect_timeout=2 tcp_user_timeout=4000 \
              keepalives_idle=1 keepalives_interval=1 load_balance_hosts=random",
             joined(hosts.iter().map(|(host, _)| host), ","),

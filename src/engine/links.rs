@@ -3,6 +3,7 @@
 use super::regions::primary_region;
 use crate::model::constraints::Resides;
 use crate::model::flows::Flow;
+use crate::model::incident::{Incident, IncidentStatus};
 use crate::model::link::{Divert, Link, LinkReport, LinkState, LinkStatus};
 use crate::model::loss::LossAccount;
 use crate::model::observation::ResourceState;
@@ -33,7 +34,7 @@ pub(crate) fn assess(
             let subscriber = view(to).filter(|_| *from == link.own);
             let forbidden = subscriber.and_then(|peer| residency(cluster, policy, peer));
             let diverted = view(from).is_some_and(|view| view.diverted_to.as_ref() == Some(to));
-            let lost = [from, to].into_iter().filter_map(|id| last_loss(view(id)?)).max();
+            let lost = [from, to].into_iter().filter_map(|id| last_loss(view(id)?, |_| true)).max();
             let (mut state, why) = match (&sender, &receiver) {
                 (Ok(sender), Ok(receiver)) => judge(link, sender, receiver),
                 (Err(why), _) | (_, Err(why)) => (LinkState::Unknown, Some(why.clone())),
@@ -72,6 +73,7 @@ pub(crate) fn assess(
                 state,
                 why: reasons.join("; "),
                 needs_verify,
+                notices: sender.as_ref().map_or(vec![], |end| end.notices.clone()),
                 lag_bytes: outgoing.map(|slot| slot.lag_bytes),
                 lag_ms: outgoing.and_then(|slot| slot.lag).map(Span::as_millis),
                 retained_bytes: outgoing.map(|slot| slot.retained_bytes),
@@ -190,16 +192,30 @@ fn judge(link: &Link, sender: &LinkReport, receiver: &LinkReport) -> (LinkState,
     (state, Some(why))
 }
 
+/// [`last_loss`] without an open incident, whose loss may yet be proved none. The plane stores it, because
+/// a view forgets old runs and incidents.
+pub(crate) fn lasting_loss(view: &ClusterView) -> Option<WallTime> {
+    last_loss(view, |incident| incident.status != IncidentStatus::Open)
+}
+
 /// When the cluster last may have lost commits, which a link skips without an error.
-fn last_loss(view: &ClusterView) -> Option<WallTime> {
+fn last_loss(view: &ClusterView, counts: fn(&&Incident) -> bool) -> Option<WallTime> {
     let is_loss =
         |loss: Option<&LossAccount>| !matches!(loss, None | Some(LossAccount::None { .. }));
     let run = view.run.iter().filter(|run| {
         !run.body.kind.is_planned()
             && is_loss(run.losses.as_ref().map(|each| &each.postgres).or(run.rpo.as_ref()))
     });
-    let incidents = view.incidents.recent.iter().filter(|incident| is_loss(incident.loss.as_ref()));
-    run.filter_map(|run| run.ended).chain(incidents.map(|incident| incident.opened)).max()
+    let incidents = view
+        .incidents
+        .recent
+        .iter()
+        .filter(counts)
+        .filter(|incident| is_loss(incident.loss.as_ref()));
+    run.filter_map(|run| run.ended)
+        .chain(incidents.map(|incident| incident.opened))
+        .chain(view.for_peers.last_loss)
+        .max()
 }
 
 /// The first copy at the subscriber that the publisher's rules forbid.
@@ -248,6 +264,14 @@ mod tests {
 
     /// The status of a healthy link, after a change to the publisher's and the subscriber's reports.
     fn status(classes: &str, change: fn(&mut LinkReport, &mut LinkReport)) -> String {
+        status_after(None, classes, change)
+    }
+
+    fn status_after(
+        stored_loss: Option<WallTime>,
+        classes: &str,
+        change: fn(&mut LinkReport, &mut LinkReport),
+    ) -> String {
         let engine = World::with_keys(LINK).engine;
         let mut views =
             [engine.view().clone(), ClusterView { cluster: "far".into(), ..engine.view().clone() }];
@@ -265,6 +289,7 @@ mod tests {
             }),
             ..LinkReport::default()
         };
+        views[0].for_peers.last_loss = stored_loss;
         let mut receiver = sender.clone();
         change(&mut sender, &mut receiver);
         for (view, end) in views.iter_mut().zip([sender, receiver]) {
@@ -295,6 +320,7 @@ mod tests {
             (status("", |from, _| slot(from).retained_bytes = 1 << 20), "retains 1 MiB"),
             (status("", |from, _| from.schema = from.terms.clone()), "definitions differ"),
             (status("", |_, to| to.incoming.as_mut().unwrap().verified.0 = 0), "may differ"),
+            (status_after(Some(WallTime(2)), "", |_, _| {}), "may differ"),
             (status("secret", |_, _| {}), "degraded: secret is not allowed"),
         ] {
             assert!(found.contains(expected), "{expected}: {found}");

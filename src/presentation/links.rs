@@ -42,7 +42,7 @@ pub(super) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
         name,
         state: link.state.word(),
         ink: ink(link),
-        details: details([link.why.clone(), counts].map(Some)),
+        details: details([Some(link.why.clone()), Some(counts), link.notices.first().cloned()]),
     }
 }
 

@@ -319,3 +319,76 @@ fn an_evacuation_diverts_clients_only_once_the_link_has_drained() {
     writer.stop();
     written_in("lab");
 }
+
+#[test]
+fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
+    let cluster = linked_pair();
+    let both = |sql: &str| (0..2).for_each(|at| cluster.change(at, sql));
+    let install = || {
+        for (at, id) in IDS.iter().enumerate() {
+            cluster.pooled(at, &cluster.runs(&["link", "sql", "notes", "--cluster", id]));
+        }
+    };
+    both(
+        "CREATE ROLE link LOGIN REPLICATION; CREATE SEQUENCE invoices;
+        CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY, year int, PRIMARY KEY (id, year),
+            updated_at timestamptz NOT NULL, updated_in text NOT NULL) PARTITION BY LIST (year);
+        CREATE TABLE orders_1 PARTITION OF orders FOR VALUES IN (1);
+        ALTER TABLE orders_1 ENABLE ROW LEVEL SECURITY; GRANT SELECT ON notes, orders_1 TO link",
+    );
+    cluster.change(0, "INSERT INTO orders VALUES (DEFAULT, 1, 'epoch', '')");
+    for (at, id) in IDS.iter().enumerate() {
+        let file = cluster.side(at).dir().join("cluster.yaml");
+        crate::fencing::edit(&file, "[notes]", "[notes, orders_1]\n    user: link");
+        cluster.runs(&["reload", "--cluster", id, "--reason", "orders"]);
+    }
+    cluster.link("create notes", 3, "sequence public.orders_id_seq in lab is not interleaved");
+    install();
+    cluster.link("create notes", 3, "row-level security would hide rows of public.orders_1");
+    both("ALTER ROLE link BYPASSRLS");
+    cluster.link("create notes", 0, "the same numbers from public.invoices");
+    both("INSERT INTO orders (year) VALUES (1)");
+    cluster.link("verify notes --output table", 0, "orders_1: 3 rows, identical");
+
+    // Next year's partition.
+    both("CREATE TABLE orders_2 PARTITION OF orders FOR VALUES IN (2)");
+    cluster.until_link("lacks the partition public.orders_2");
+    cluster.link("create notes", 0, "leaves out public.orders_2");
+    let divert = format!(
+        "divert --output table --confirm {}",
+        cluster.both_steady()[0].primary.as_ref().unwrap()
+    );
+    cluster.link(&divert, 0, "? loss");
+    cluster.both_steady();
+    cluster.link(&format!("{divert} --back"), 0, "clients write to lab\n");
+
+    // Bulk loads and backfills, as applications do them.
+    cluster.change(0, "INSERT INTO notes (id, body) VALUES (0, '')");
+    for (body, before, after) in [
+        ("a", "SET LOCAL session_replication_role = replica", ""),
+        ("b", "ALTER TABLE notes DISABLE TRIGGER USER", "ALTER TABLE notes ENABLE TRIGGER ALL"),
+        ("c", "", ""),
+    ] {
+        cluster.change(
+            0,
+            &format!("BEGIN; {before}; UPDATE notes SET body = '{body}'; {after}; COMMIT"),
+        );
+        comes_true(body, 30, || {
+            (0..2).all(|at| cluster.pooled(at, "SELECT body FROM notes") == body)
+        });
+    }
+    install();
+    cluster.until_link("the tables may differ");
+    cluster.has_identical_tables();
+    cluster.both_steady();
+
+    // A purge that the peer does not get.
+    cluster.change(
+        1,
+        "BEGIN; ALTER PUBLICATION quorate_notes_from_lab_2 DROP TABLE notes; \
+        SET LOCAL session_replication_role = replica; DELETE FROM notes; \
+        ALTER PUBLICATION quorate_notes_from_lab_2 ADD TABLE notes; COMMIT",
+    );
+    cluster.link("verify notes --no-drain --output table", 5, "is missing in lab-2");
+    cluster.until_link("the tables may differ");
+}

@@ -129,6 +129,12 @@ fn refuse_any(problems: Vec<String>) -> Result<()> {
     if problems.is_empty() { Ok(()) } else { Err(Refusal("nothing was changed".into()).into()) }
 }
 
+fn warn(ends: &[End]) {
+    ends.iter()
+        .flat_map(End::notices)
+        .for_each(|notice| eprintln!("warning: {}", output::text(&notice)));
+}
+
 /// One cluster of a link.
 struct Side {
     plane: Client,
@@ -228,7 +234,11 @@ async fn status(
     match Format::or_default(format) {
         Format::Json => output::json(&found),
         Format::Table if found.is_empty() => say!("{} has no links.", view.cluster),
-        Format::Table => print_table(&found),
+        Format::Table => {
+            print_table(&found);
+            let notices = found.iter().flat_map(|link| &link.notices);
+            notices.for_each(|notice| say!("warning: {}", output::text(notice)));
+        }
     }
     Ok(if found.iter().all(|link| link.state == LinkState::Streaming) {
         Outcome::Done

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use color_eyre::Result;
 
-use super::{Named, Refusal, Side, describe, directions, print_table, refuse_any};
+use super::{Named, Refusal, Side, describe, directions, print_table, refuse_any, warn};
 use crate::cli::Outcome;
 use crate::cli::identity::IdentityArguments;
 use crate::cli::output::say;
@@ -35,6 +35,7 @@ pub(super) async fn create(link: &Named, is_dry_run: bool, no_copy: bool) -> Res
             .chain(ends[0].differences(&ends[1]))
             .collect(),
     )?;
+    warn(&ends);
     for (_, at) in subscriptions(&ends, no_copy)? {
         sides[at].ask(Action::Connect).await?;
     }

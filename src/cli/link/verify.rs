@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use color_eyre::Result;
 use serde::Serialize;
 
-use super::{Named, Refusal, Side, describe, refuse_any};
+use super::{Named, Refusal, Side, describe, refuse_any, warn};
 use crate::cli::Outcome;
 use crate::cli::output::{self, Format, say};
 use crate::model::link::schema::End;
@@ -49,6 +49,7 @@ pub(super) async fn run(link: &Named, drains: bool, format: Option<Format>) -> R
     if let Some(problem) = cannot_drain.and_then(|link| link.problem()) {
         return Err(Refusal(format!("{problem}; --no-drain compares the tables anyway")).into());
     }
+    warn(&ends);
     let mut tables = vec![];
     for table in &ends[0].link.tables {
         tables.push(pair.compare(table).await?);
@@ -61,8 +62,11 @@ pub(super) async fn run(link: &Named, drains: bool, format: Option<Format>) -> R
     if are_equal && tables.iter().any(|table| !table.changing.is_empty()) {
         return Ok(Outcome::Unknown);
     }
-    for side in pair.sides.iter().filter(|side| drains && side.subscribes()) {
-        side.ask(Action::MarkVerified(are_equal)).await?;
+    // Without a drain, equal tables prove nothing about the changes that are on their way.
+    for (side, end) in pair.sides.iter().zip(&ends) {
+        if end.objects.subscription.is_some() && (drains || !are_equal) {
+            side.ask(Action::MarkVerified(are_equal)).await?;
+        }
     }
     Ok(if are_equal { Outcome::Done } else { Outcome::NotDone })
 }

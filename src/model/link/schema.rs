@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Link, Versioning, sql};
 use crate::model::Digest;
 use crate::model::plan::digest_of;
+use crate::model::words::joined;
 
 /// One cluster's declaration of a link, and what its database has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +15,19 @@ pub(crate) struct End {
     pub(crate) link: Link,
     pub(crate) objects: Objects,
     pub(crate) tables: Vec<Table>,
+    /// On a publisher, the partitions and child tables that belong with the link's, but are not in it.
+    #[serde(default)]
+    pub(crate) left_out: Vec<LeftOut>,
+    /// The sequences that belong to no table, so that applications may fill any column from them.
+    #[serde(default)]
+    pub(crate) loose_sequences: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeftOut {
+    pub(crate) name: String,
+    /// It was there at the last `link create`, which named it.
+    pub(crate) is_known: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +88,12 @@ impl End {
         self.tables.iter().find(|table| table.name == name)
     }
 
+    /// Each once, although tables can share them.
+    pub(super) fn sequences(&self) -> impl Iterator<Item = &Sequence> {
+        let all = self.tables.iter().flat_map(|table| &table.sequences);
+        BTreeMap::from_iter(all.map(|sequence| (&sequence.name, sequence))).into_values()
+    }
+
     pub(super) fn sequence(&self, name: &str) -> Option<&Sequence> {
         self.tables.iter().flat_map(|table| &table.sequences).find(|own| own.name == name)
     }
@@ -119,17 +139,48 @@ impl End {
             ));
         }
         let hint = format!("(hint: quorate link sql {name} --cluster {own})");
-        for table in self.tables.iter().filter(|_| link.is_active_active()) {
-            if link.versioning.is_some()
-                && !(self.objects.has_counter && sql::has_triggers(link, table))
-            {
-                found.push(format!("{} in {own} lacks its triggers {hint}", table.name));
-            }
-            let shared = table.sequences.iter().filter(|sequence| !sequence.is_interleaved(link));
-            found.extend(shared.map(|sequence| {
-                format!("sequence {} in {own} is not interleaved {hint}", sequence.name)
-            }));
+        let unguarded = self.without_triggers();
+        found.extend(
+            unguarded.map(|table| format!("{} in {own} lacks its triggers {hint}", table.name)),
+        );
+        let shared =
+            self.sequences().filter(|own| link.is_active_active() && !own.is_interleaved(link));
+        found.extend(shared.map(|sequence| {
+            format!("sequence {} in {own} is not interleaved {hint}", sequence.name)
+        }));
+        found
+    }
+
+    fn without_triggers(&self) -> impl Iterator<Item = &Table> {
+        self.tables.iter().filter(|table| {
+            self.link.versioning.is_some()
+                && !(self.objects.has_counter && sql::installed(&self.link, table).is_some())
+        })
+    }
+
+    /// Whether changes are applied without their triggers, so that the tables may come to differ.
+    pub(crate) fn is_unguarded(&self) -> bool {
+        self.without_triggers().any(|table| table.is_subscribed)
+    }
+
+    /// What a user should know about a link that works.
+    pub(crate) fn notices(&self) -> Vec<String> {
+        let (link @ Link { name, own, .. }, mut found) = (&self.link, vec![]);
+        if self.tables.iter().any(|table| sql::installed(link, table) == Some(sql::Version::First))
+        {
+            found.push(format!(
+                "{own} has older triggers, which drop updates after ENABLE TRIGGER ALL (hint: \
+                 quorate link sql {name} --cluster {own})"
+            ));
         }
+        let left_out = some_of(self.left_out.iter().map(|table| &table.name));
+        found.extend(left_out.map(|tables| format!("the link leaves out {tables} in {own}")));
+        found.extend(some_of(self.loose_sequences.iter()).map(|sequences| {
+            format!(
+                "both clusters draw the same numbers from {sequences} in {own} (hint: if a linked \
+                 table gets them, run ALTER SEQUENCE … OWNED BY its column, and quorate link sql)"
+            )
+        }));
         found
     }
 
@@ -142,8 +193,17 @@ impl End {
         let is_subscribed =
             subscription == Some(true) && self.tables.iter().all(|table| table.is_subscribed);
         let what = (has_slot && !is_published).then_some("publication");
-        let what = what.or((subscription.is_some() && !is_subscribed).then_some("subscription"))?;
+        let what = what.or((subscription.is_some() && !is_subscribed).then_some("subscription"));
         let Link { name, own, .. } = &self.link;
+        let Some(what) = what else {
+            let new = self.left_out.iter().filter(|table| has_slot && !table.is_known);
+            return some_of(new.map(|table| &table.name)).map(|tables| {
+                format!(
+                    "the link lacks the partition {tables} in {own} (hint: add it to both \
+                     cluster.yaml files, unless it is to stay out; then quorate link create {name})"
+                )
+            });
+        };
         Some(format!(
             "the {what} in {own} differs from cluster.yaml (hint: quorate link create {name})"
         ))
@@ -220,6 +280,14 @@ impl End {
     }
 }
 
+/// The first few names; `None` if there is none.
+fn some_of<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
+    let names = Vec::from_iter(names);
+    let (first, rest) = names.split_at(names.len().min(3));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    (!first.is_empty()).then(|| joined(first, ", ") + &more)
+}
+
 /// Why `last_write_wins` cannot work on this table.
 fn unversioned(
     table: &Table,
@@ -242,4 +310,45 @@ fn unversioned(
     let last =
         table.triggers.keys().next_back().filter(|name| name.as_str() > sql::LAST_TRIGGER)?;
     Some(format!("has the trigger {last}, which would run after the link's (hint: rename it)"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The lab's link, with the function that `script` installs and the triggers enabled as given.
+    fn end(script: &str, enabled: [char; 3]) -> End {
+        let link = serde_json::json!({
+            "name": "notes", "own": "lab", "peer": "lab-2", "publishes": true, "subscribes": true,
+            "database": "postgres", "tables": ["public.notes"], "hosts": [], "user": "link",
+            "versioning": {"timestamp": "updated_at", "tie_breaker": "updated_in"},
+            "max_retained_bytes": 0, "max_lag": crate::model::Span::ZERO,
+        });
+        let link = serde_json::from_value(link).unwrap();
+        let function = script.split("$body$").nth(1).unwrap_or_default();
+        let triggers = [("merge", 23), ("stamp", 31), ("truncate", 34)].into_iter().zip(enabled);
+        let triggers = triggers.map(|((name, kind), enabled)| {
+            (format!("zz_quorate_{name}"), (kind, enabled, function.to_owned()))
+        });
+        let table = Table {
+            name: "public.notes".into(),
+            key: vec!["id".into()],
+            triggers: triggers.collect(),
+            is_subscribed: true,
+            ..Table::default()
+        };
+        let objects = Objects { has_counter: true, ..Objects::default() };
+        End { link, objects, tables: vec![table], left_out: vec![], loose_sequences: vec![] }
+    }
+
+    #[test]
+    fn the_triggers_of_earlier_releases_are_accepted_with_a_notice() {
+        let installed = std::fs::read_to_string("tests/formats/0.5.0/link.sql").unwrap();
+        let old = end(&installed, ['R', 'O', 'O']);
+        assert!(!old.is_unguarded() && old.notices()[0].contains("older triggers"));
+        let script = sql::script(&old, &old);
+        let new = end(&script, ['R', 'O', 'O']);
+        assert!(!new.is_unguarded() && new.notices().is_empty());
+        assert!(end(&script, ['O'; 3]).is_unguarded(), "after ENABLE TRIGGER ALL");
+    }
 }

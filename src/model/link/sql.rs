@@ -49,12 +49,22 @@ pub(super) fn parity(link: &Link) -> i64 {
     i64::from(link.own < link.peer)
 }
 
+/// The versions of the function behind the triggers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Version {
+    /// Up to 0.6.0. It drops a session's updates if the merge trigger fires for them, as it does after
+    /// `ENABLE TRIGGER ALL`.
+    First,
+    /// It stamps whatever a session writes, and applies the peer's updates that were not stamped.
+    Current,
+}
+
 /// The function behind a table's triggers. Installed functions are compared with this text, so it is a
 /// stored format. It names no other columns, and stays right when one is added.
 fn function(
     link: &Link,
     Versioning { timestamp, tie_breaker }: &Versioning,
-    table: &Table,
+    (table, version): (&Table, Version),
 ) -> String {
     let (name, counter, own) = (qualified(&table.name), counter(link), literal(link.own.as_str()));
     let (at, by) = (identifier(timestamp), identifier(tie_breaker));
@@ -66,12 +76,20 @@ fn function(
         literal(&format!("UPDATE ONLY {name} t SET ")),
         literal(&format!(" WHERE ({stored}) = ({})", key("($1)"))),
     );
+    // Only replication workers run without a query.
+    let (is_local, is_unstamped) = match version {
+        Version::First => Default::default(),
+        Version::Current => (
+            " OR current_query() IS NOT NULL\n    OR current_setting('session_replication_role') <> 'replica'",
+            format!("\n    OR TG_OP = 'UPDATE' AND (NEW.{at}, NEW.{by}) = (OLD.{at}, OLD.{by})"),
+        ),
+    };
     format!(
         r#"BEGIN
   IF TG_OP IN ('DELETE', 'TRUNCATE') THEN
     RAISE 'rows of % cannot be deleted, because two clusters write to it', TG_TABLE_NAME
       USING HINT = 'Mark the row as deleted instead.';
-  ELSIF TG_NAME = 'zz_quorate_stamp' THEN
+  ELSIF TG_NAME = 'zz_quorate_stamp'{is_local} THEN
     IF TG_OP = 'UPDATE' AND ({new}) <> ({old}) THEN
       RAISE 'the key of % cannot change, because two clusters write to it', TG_TABLE_NAME;
     END IF;
@@ -85,7 +103,7 @@ fn function(
       RETURN NEW;
     END IF;
   END IF;
-  IF (NEW.{at}, NEW.{by} COLLATE "C") > (OLD.{at}, OLD.{by}) THEN
+  IF (NEW.{at}, NEW.{by} COLLATE "C") > (OLD.{at}, OLD.{by}){is_unstamped} THEN
     IF TG_OP = 'UPDATE' THEN
       RETURN NEW;
     END IF;
@@ -103,15 +121,16 @@ END"#
     )
 }
 
-pub(super) fn has_triggers(link: &Link, table: &Table) -> bool {
-    let Some(wanted) = link.versioning.as_ref().map(|columns| function(link, columns, table))
-    else {
-        return false;
-    };
-    TRIGGERS.iter().all(|(name, _, _, kind, enabled)| {
-        table.triggers.get(*name).is_some_and(|found| {
-            (found.0, found.1) == (*kind, *enabled)
-                && found.2.split_whitespace().eq(wanted.split_whitespace())
+/// The version of a table's triggers; `None` unless all are installed and enabled as they should be.
+pub(super) fn installed(link: &Link, table: &Table) -> Option<Version> {
+    let columns = link.versioning.as_ref()?;
+    [Version::Current, Version::First].into_iter().find(|version| {
+        let wanted = function(link, columns, (table, *version));
+        TRIGGERS.iter().all(|(name, _, _, kind, enabled)| {
+            table.triggers.get(*name).is_some_and(|found| {
+                (found.0, found.1) == (*kind, *enabled)
+                    && found.2.split_whitespace().eq(wanted.split_whitespace())
+            })
         })
     })
 }
@@ -132,7 +151,7 @@ pub(crate) fn script(own: &End, peer: &End) -> String {
     for table in &own.tables {
         text.extend(link.versioning.iter().map(|columns| triggers(link, columns, table)));
     }
-    for sequence in own.tables.iter().flat_map(|table| &table.sequences) {
+    for sequence in own.sequences() {
         let (name, parity) = (&sequence.name, parity(link));
         let used = peer.sequence(name).map_or(0, |theirs| theirs.last);
         // START WITH records where the interleaving began.
@@ -160,7 +179,7 @@ fn triggers(link: &Link, columns: &Versioning, table: &Table) -> String {
     let mut text = format!(
         "\nCREATE OR REPLACE FUNCTION {called} RETURNS trigger LANGUAGE plpgsql\n\
          SET search_path = pg_catalog, pg_temp AS {};\n",
-        dollar_quoted(&function(link, columns, table))
+        dollar_quoted(&function(link, columns, (table, Version::Current)))
     );
     for (trigger, events, scope, _, enabled) in TRIGGERS {
         text += &format!(

@@ -15,6 +15,11 @@ pub(crate) struct LinkReport {
     pub(crate) schema: Option<Digest>,
     /// The first thing that is wrong with the tables or the link's objects.
     pub(crate) problem: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) notices: Vec<String>,
+    /// Whether it leaves out partitions of its tables.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_partial: bool,
     pub(crate) outgoing: Option<Outgoing>,
     pub(crate) incoming: Option<Incoming>,
 }
@@ -105,6 +110,9 @@ pub struct LinkStatus {
     /// The regions of the subscriber's data nodes; empty if they are unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) to_regions: Vec<String>,
+    /// What the publisher's agent warns of. It does not affect the state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) notices: Vec<String>,
     /// Why the publisher's clients may not write in the subscriber's region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) forbids_diversion: Option<String>,
@@ -120,6 +128,8 @@ pub struct LinkStatus {
 pub struct PeerFacts {
     /// Its backup repositories and receivers.
     pub(crate) copies: Vec<Flow>,
+    /// When it last may have lost commits, however long ago.
+    pub(crate) last_loss: Option<WallTime>,
 }
 
 impl LinkStatus {

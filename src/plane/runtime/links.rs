@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::Plane;
-use crate::engine::links::assess;
+use super::reload::document;
+use crate::engine::links::{assess, lasting_loss};
 use crate::model::link::{LinkState, PeerFacts};
 use crate::model::notification::{Condition, EventKind};
 use crate::model::{Span, Timestamp};
 use crate::plane::clusters::Clusters;
+use crate::store::StoreError;
 
+/// The store's document with the time at which a linked cluster last may have lost commits.
+const LAST_LOSS: &str = "last_loss";
 /// A role change interrupts a link for less.
 const ALERT_AFTER: Span = Span::secs(15);
 
@@ -20,14 +24,25 @@ impl Plane {
         let engine = self.controller.engine();
         let views = if engine.cluster().links.is_empty() { vec![] } else { clusters.views() };
         let views = Vec::from_iter(views.iter().map(|view| &**view));
+        let own = views.iter().find(|view| view.cluster == engine.cluster().cluster_id);
+        let loss = own.and_then(|own| lasting_loss(own));
         self.controller.links = assess(engine.cluster(), engine.policy(), &views);
+        if loss > self.warnings.last_loss {
+            self.warnings.last_loss = loss;
+            self.keep(document(LAST_LOSS, &loss));
+        }
+    }
+
+    pub(super) fn resume_links(&mut self) -> Result<(), StoreError> {
+        self.warnings.last_loss = self.stored(LAST_LOSS)?;
+        Ok(())
     }
 
     pub(super) fn peer_facts(&self) -> PeerFacts {
         let subscribes =
             self.controller.engine().cluster().links.iter().any(|link| link.subscribes);
         let copies = if subscribes { self.controller.survey().outside_copies() } else { vec![] };
-        PeerFacts { copies }
+        PeerFacts { copies, last_loss: self.warnings.last_loss }
     }
 
     /// `raised` gives the subjects of the open alerts, which end with their links.

@@ -265,6 +265,7 @@ pub(super) async fn serve(
     plane.tend_probes();
     plane.resume_notifications()?;
     plane.resume_transfers()?;
+    plane.resume_links()?;
     plane.settle(first);
     plane.record_election();
     plane.record_offline_change(read_at)?;

@@ -20,6 +20,7 @@ pub(super) struct Warnings {
     /// The subject of the certificate with which each node last connected.
     pub(super) subjects: BTreeMap<NodeId, String>,
     pub(super) links: super::links::LinkHistory,
+    pub(super) last_loss: Option<crate::model::WallTime>,
 }
 
 impl Plane {

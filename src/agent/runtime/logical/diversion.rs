@@ -48,6 +48,11 @@ async fn drain(config: &AgentConfig, plan: &Plan) -> Result {
         .ok_or("this node's cluster.yaml has no active-active link")?;
     for link in config.cluster.active_active() {
         let session = links::open(config, link).await?;
+        // The plan rests on a poll, and a partition may have been created since.
+        let end = session.inspect().await?;
+        if let Some(problem) = end.problems().into_iter().next().or(end.drift()) {
+            return Err(problem.into());
+        }
         match plan.divert().is_some_and(|divert| divert.back) {
             true => session.drain_peer(limit).await?,
             false => session.drain(limit).await?,

@@ -56,11 +56,18 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
             .iter()
             .map(|node| format!("the pooler on {node} follows only when its agent returns")),
     );
+    let reports = planner.evidence().fresh_reports().filter_map(|report| report.logical.as_ref());
+    let is_partial = reports.flat_map(|own| &own.links).any(|(name, link)| {
+        link.is_partial && cluster.active_active().any(|declared| declared.name == *name)
+    });
     Ok(Plan {
         steps: steps(planner, &primary.node, to.as_str(), is_forced),
         loss: match is_forced {
             true => LossAccount::Unknown {
                 why: format!("what {from} has not sent is lost unless it returns"),
+            },
+            false if is_partial => LossAccount::Unknown {
+                why: "a link leaves out partitions of its tables; see quorate link status".into(),
             },
             false => LossAccount::None {
                 proof: "the links drain while clients are paused".into(),

@@ -4,7 +4,8 @@ use super::{LinkSession, Result, literals, rows};
 use crate::model::link::schema::End;
 use crate::model::link::sql::counter;
 
-/// The columns of `schema::Table`, for the table `c` in the schema `n` with the identity index `i`.
+/// The columns of `schema::Table`, for the table `c` in the schema `n` with the identity index `i`. A row can
+/// get its numbers from the sequences of a parent table, or of a domain.
 const TABLE: &str = "
     n.nspname || '.' || c.relname AS name, pg_get_userbyid(c.relowner) AS owner,
     c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384 AS is_ordinary,
@@ -27,10 +28,24 @@ const TABLE: &str = "
     ARRAY(SELECT jsonb_build_object('name', seqrelid::regclass::text, 'start', seqstart,
         'increment', seqincrement, 'last', coalesce(pg_sequence_last_value(seqrelid), seqstart))
      FROM pg_sequence WHERE seqrelid IN (
-        SELECT objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid = c.oid
-            AND classid = refclassid
-        UNION SELECT refobjid FROM pg_attrdef d JOIN pg_depend ON objid = d.oid
-            AND classid = 'pg_attrdef'::regclass WHERE adrelid = c.oid) ORDER BY seqrelid) AS sequences";
+        WITH RECURSIVE ancestor(id) AS (SELECT c.oid
+            UNION SELECT inhparent FROM ancestor JOIN pg_inherits ON inhrelid = id)
+        SELECT objid FROM ancestor JOIN pg_depend ON refclassid = 'pg_class'::regclass
+            AND refobjid = id AND classid = refclassid
+        UNION SELECT refobjid FROM ancestor JOIN pg_attrdef d ON adrelid = id
+            JOIN pg_depend ON objid = d.oid AND classid = 'pg_attrdef'::regclass
+        UNION SELECT refobjid FROM pg_attribute JOIN pg_depend ON objid = atttypid
+            AND classid = 'pg_type'::regclass WHERE attrelid = c.oid) ORDER BY seqrelid) AS sequences";
+
+/// The sequences that no column owns and no default names, unless they are already interleaved.
+const LOOSE_SEQUENCES: &str = "
+    SELECT seqrelid::regclass::text FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid
+    WHERE seqincrement = 1 AND relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quorate_link'
+        AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass
+            AND objid = seqrelid AND deptype <> 'n')
+        AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_class'::regclass
+            AND refobjid = seqrelid AND classid IN ('pg_attrdef'::regclass, 'pg_type'::regclass))
+    ORDER BY 1";
 
 impl LinkSession {
     pub(super) async fn end(&self) -> Result<End> {
@@ -62,6 +77,22 @@ impl LinkSession {
                     AND subpublications = ARRAY[subname::text] FROM {subscription}) AS subscription"
         );
         let objects = self.row(&objects).await?.unwrap_or_default();
-        Ok(End { link: link.clone(), objects, tables: rows(&self.session, &tables).await? })
+        // `publish` lists in the publication's comment what it has left out.
+        let left_out = format!(
+            "WITH RECURSIVE named AS (SELECT c.oid AS id, relkind, nspname || '.' || relname AS name
+                    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+                    WHERE relkind IN ('r', 'p', 'f')),
+                family(id) AS (SELECT coalesce(pg_partition_root(id)::oid, id) FROM named WHERE name IN ({names})
+                    UNION SELECT inhrelid FROM family JOIN pg_inherits ON inhparent = id)
+            SELECT name, EXISTS (SELECT FROM pg_publication p WHERE pubname = '{published}' AND
+                strpos(obj_description(p.oid, 'pg_publication'), quote_literal(name)) > 0) AS is_known
+            FROM family JOIN named USING (id) WHERE relkind <> 'p' AND name NOT IN ({names}) AND {} ORDER BY 1",
+            link.publishes
+        );
+        let mut loose_sequences = self.session.values(LOOSE_SEQUENCES).await?;
+        loose_sequences.retain(|_| link.is_active_active());
+        let (tables, left_out) =
+            (rows(&self.session, &tables).await?, rows(&self.session, &left_out).await?);
+        Ok(End { link: link.clone(), objects, tables, left_out, loose_sequences })
     }
 }

@@ -58,7 +58,9 @@ impl Monitor {
     ) -> Result<Option<String>> {
         let now = os::now();
         if self.checked.is_none_or(|at| now.since(at) >= SCHEMA_INTERVAL) {
-            let end = server.end().await?;
+            let end = server.inspect().await?;
+            (self.report.notices, self.report.is_partial) =
+                (end.notices(), !end.left_out.is_empty());
             self.report.problem = end.problems().into_iter().next().or(end.drift());
             (self.report.schema, self.checked) = (Some(end.schema()), Some(now));
         }

@@ -164,7 +164,8 @@ impl LinkSession {
     }
 
     async fn publish(&self) -> Result {
-        let (objects, name) = (self.checked(self.link.publishes).await?.objects, &self.published);
+        let (End { objects, left_out, .. }, name) =
+            (self.checked(self.link.publishes).await?, &self.published);
         let tables =
             joined(self.link.tables.iter().map(|table| format!("ONLY {}", qualified(table))), ", ");
         self.run(&match objects.publication {
@@ -175,6 +176,9 @@ impl LinkSession {
             ),
         })
         .await?;
+        let left_out = Vec::from_iter(left_out.into_iter().map(|table| table.name));
+        let comment = literal(&format!("left out: {}", literals(&left_out)));
+        self.run(&format!("COMMENT ON PUBLICATION {name} IS {comment}")).await?;
         if !objects.has_slot {
             self.drop_slot().await?;
             let sql = format!(
@@ -216,6 +220,20 @@ impl LinkSession {
         let at = if are_equal { os::wall().0 } else { 0 };
         self.run(&format!("COMMENT ON SUBSCRIPTION {} IS 'verified at {}'", self.subscribed, at))
             .await
+    }
+
+    /// Reads the catalog. If the triggers are missing, it also stores that the tables may differ, because
+    /// installing them again removes the only sign of that.
+    pub(in crate::agent) async fn inspect(&self) -> Result<End> {
+        let end = self.end().await?;
+        let is_unmarked = format!(
+            "obj_description(oid, 'pg_subscription') <> 'verified at 0' FROM {}",
+            self.subscription()
+        );
+        if end.is_unguarded() && is_true(&self.session, &is_unmarked).await? {
+            self.mark_verified(false).await?;
+        }
+        Ok(end)
     }
 
     /// It leaves the slot to the publisher, which may be unreachable.

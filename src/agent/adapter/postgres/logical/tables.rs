@@ -36,7 +36,7 @@ impl LinkSession {
     }
 
     pub(super) async fn describe(&self) -> Result<End> {
-        let mut end = self.end().await?;
+        let mut end = self.inspect().await?;
         for table in end.tables.iter_mut().filter(|table| table.is_ordinary) {
             let query = format!("SELECT '' FROM ONLY {} LIMIT 1", qualified(&table.name));
             table.has_rows = !self.as_owner(table, &query).await?.is_empty();

@@ -373,6 +373,9 @@ pub struct CurrentStep {
     pub paused: Option<String>,
     /// The labels of an `ask` step's options.
     pub options: Vec<String>,
+    /// The id of each of those options, if it has one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub option_ids: Vec<Option<String>>,
     /// The condition of a `check` step, or the `simulate` condition of a `move` step.
     pub check: Option<CheckView>,
     /// The command that an `action` step sends.
@@ -405,4 +408,11 @@ pub struct Stage {
     pub state: Progress,
     /// Its result or progress so far, as text.
     pub detail: String,
+}
+
+impl CurrentStep {
+    /// The number of the option with this id.
+    pub(crate) fn option(&self, id: &str) -> Option<usize> {
+        Some(self.option_ids.iter().position(|own| own.as_deref() == Some(id))? + 1)
+    }
 }

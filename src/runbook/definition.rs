@@ -111,6 +111,8 @@ pub enum StepBody {
 /// An option of a question.
 #[derive(Clone, Debug)]
 pub struct Choice {
+    /// What scripts answer with; unlike its number, it survives a change of the order.
+    pub id: Option<String>,
     /// The answer as shown to the operator.
     pub label: Template,
     /// Where it leads. Only options may lead backward.

@@ -98,6 +98,7 @@ struct AskEntry {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct OptionEntry {
+    id: Option<Text>,
     label: Text,
     goto: Text,
 }
@@ -350,10 +351,22 @@ impl<'a> Checker<'a> {
         if ask.options.is_empty() {
             return Err(self.at(&ask.question, "a question needs at least one option"));
         }
-        let choice = |option: &OptionEntry| {
-            Ok(Choice { label: self.template(&option.label)?, goto: self.target(&option.goto)? })
-        };
-        let options = ask.options.iter().map(choice).collect::<Result<_, _>>()?;
+        let mut options: Vec<Choice> = vec![];
+        for OptionEntry { id, label, goto } in &ask.options {
+            match id {
+                Some(id) if !is_name(&id.value, "-_") || id.value.parse::<usize>().is_ok() => {
+                    let what =
+                        format!("{:?} is not an id: use a word such as keep-waiting", id.value);
+                    return Err(self.at(id, what));
+                }
+                Some(id) if options.iter().any(|other| other.id.as_ref() == Some(&id.value)) => {
+                    return Err(self.at(id, format!("option {:?} is listed twice", id.value)));
+                }
+                _ => {}
+            }
+            let id = id.as_ref().map(|id| id.value.clone());
+            options.push(Choice { id, label: self.template(label)?, goto: self.target(goto)? });
+        }
         Ok(StepBody::Ask { question: self.template(&ask.question)?, options })
     }
 

@@ -130,3 +130,32 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_built_in_options_keep_their_numbers_and_ids() {
+    let (library, mut found) = (Library::load(None).unwrap(), vec![]);
+    for file in Library::files("src/runbook/builtin".as_ref()).unwrap() {
+        let name = file.file_stem().unwrap().to_str().unwrap();
+        let runbook = library.get(name).unwrap();
+        for step in &runbook.steps {
+            let StepBody::Ask { options, .. } = &step.body else { continue };
+            found.extend((1..).zip(options).map(|(number, Choice { id, goto, .. })| {
+                let (id, target) = (id.as_ref().unwrap(), runbook.target_name(*goto));
+                format!("{name} {} {number} {id} {target}", step.id)
+            }));
+        }
+    }
+    found.sort();
+    let frozen = std::fs::read_to_string("tests/formats/runbook-options.txt").unwrap();
+    assert_eq!(found, Vec::from_iter(frozen.lines().filter(|line| !line.starts_with('#'))));
+}
+
+#[test]
+fn an_options_id_is_a_unique_word() {
+    let ask = |ids: [&str; 2]| {
+        let options = ids.map(|id| format!("{{id: {id}, label: x, goto: end}}")).join(", ");
+        refusal(&format!("  - {{id: a, ask: {{question: q, options: [{options}]}}}}"))
+    };
+    assert!(ask(["go", "go"]).contains("listed twice"));
+    assert!(ask(["go", "'1'"]).contains("is not an id"));
+}

@@ -52,6 +52,7 @@ impl Run {
             deadline: self.attempt.deadline,
             paused: self.attempt.paused.clone(),
             options: vec![],
+            option_ids: vec![],
             check: None,
             command: None,
             plan: self.attempt.plan.as_ref().map(|bound| bound.digest.clone()),
@@ -68,6 +69,7 @@ impl Run {
             }
             StepBody::Ask { question, options } => {
                 (current.awaits, current.text) = (Awaits::Answer, question.render(now));
+                current.option_ids = options.iter().map(|option| option.id.clone()).collect();
                 current.options = options.iter().map(|option| option.label.render(now)).collect();
             }
             StepBody::Check { that, lasting, .. } => {

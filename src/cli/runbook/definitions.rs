@@ -69,6 +69,7 @@ struct Outline<'a> {
 
 #[derive(Serialize)]
 struct OptionOutline<'a> {
+    id: Option<&'a str>,
     label: String,
     goto: &'a str,
 }
@@ -80,6 +81,7 @@ fn outline<'a>(runbook: &'a Runbook, step: &'a Step) -> Outline<'a> {
         StepBody::Task(text) | StepBody::Notify(text) => text.source(),
         StepBody::Ask { question, options: choices } => {
             options.extend(choices.iter().map(|choice| OptionOutline {
+                id: choice.id.as_deref(),
                 label: choice.label.source(),
                 goto: runbook.target_name(choice.goto),
             }));
@@ -180,7 +182,8 @@ fn print(runbook: &Runbook, steps: &[Outline<'_>]) {
         say!("\n{:>2}. {} ({} {})", at + 1, text(&step.title), step.kind.word(), step.id);
         step.text.lines().chain(step.help.lines()).for_each(|line| say!("    {line}"));
         for (number, option) in (1..).zip(&step.options) {
-            say!("    {number}) {} → {}", text(&option.label), option.goto);
+            let id = option.id.map(|id| format!("[{id}] ")).unwrap_or_default();
+            say!("    {number}) {id}{} → {}", text(&option.label), option.goto);
         }
         if let Some(next) = step.next.filter(|next| *next != runbook.target_name(at + 1)) {
             say!("    Then go to {next}.");

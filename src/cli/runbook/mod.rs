@@ -122,8 +122,8 @@ enum Command {
     Answer {
         #[command(flatten)]
         on: OnStep,
-        /// Number of the chosen option.
-        option: usize,
+        /// Id or number of the chosen option. Scripts should use the id.
+        option: String,
         /// A note for the audit log.
         #[arg(long)]
         note: Option<String>,
@@ -195,9 +195,9 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             send(&common, |_| Ok(RunbookRequest::Start { runbook, params }))
         }
         Command::Done { on, note } => on.send(StepInput::Done { note: text(note) }),
-        Command::Answer { on, option, note } => {
-            on.send(StepInput::Answer { option, note: text(note) })
-        }
+        Command::Answer { on, option, note } => on.send_for(|run| {
+            Ok(StepInput::Answer { option: number_of(&option, run, &on.step)?, note: text(note) })
+        }),
         Command::Request { on, reason } => on.send(StepInput::Request { reason: text(reason) }),
         Command::Waive { on, reason } => on.send(StepInput::Waive { reason }),
         Command::Retry { on } => on.send(StepInput::Retry),
@@ -213,6 +213,13 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
 
 impl OnStep {
     fn send(&self, input: StepInput) -> Result<Outcome> {
+        self.send_for(|_| Ok(input))
+    }
+
+    fn send_for(
+        &self,
+        input: impl FnOnce(&RunbookRun) -> Result<StepInput, NotDone>,
+    ) -> Result<Outcome> {
         send(&self.run.common, |all| {
             let run = find(all, &self.run.run)?;
             let step = run.steps.iter().find(|step| step.id == self.step).ok_or_else(|| {
@@ -225,9 +232,23 @@ impl OnStep {
             })?;
             let attempt = self.attempt.unwrap_or(step.attempt);
             let at = StepRef { run: run.run, step: step.id.clone(), attempt };
-            Ok(RunbookRequest::Step { at, input })
+            Ok(RunbookRequest::Step { at, input: input(run)? })
         })
     }
+}
+
+/// The plane judges a number. An id is looked up in the run's own version of the runbook.
+fn number_of(option: &str, run: &RunbookRun, step: &str) -> Result<usize, NotDone> {
+    let current = run.at().filter(|(_, at)| at.id == step).map(|(current, _)| current);
+    option.parse().ok().or_else(|| current?.option(option)).ok_or_else(|| {
+        let why = match current {
+            Some(_) => {
+                format!("step {step} has no option {option:?}; see `quorate runbook status`")
+            }
+            None => format!("{} is not at step {step}", run.runbook),
+        };
+        NotDone::new("runbook", why)
+    })
 }
 
 fn find<'a>(all: &'a RunbooksView, name: &str) -> Result<&'a RunbookRun, NotDone> {

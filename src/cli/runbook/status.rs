@@ -70,7 +70,12 @@ pub(super) fn print(run: &RunbookRun) {
     let plan = current.plan.as_ref().map_or("", |plan| plan.short());
     match current.awaits {
         Awaits::Done => say!("Next: {} [--note TEXT]", on("done")),
-        Awaits::Answer => say!("Next: {} OPTION", on("answer")),
+        Awaits::Answer => {
+            let ids = (1..=current.options.len()).map(|number| {
+                current.option_ids.get(number - 1).cloned().flatten().unwrap_or(number.to_string())
+            });
+            say!("Next: {} {}", on("answer"), crate::model::words::joined(ids, "|"))
+        }
         Awaits::Request => say!("Next: {} [--reason TEXT]", on("request")),
         Awaits::Simulation => say!("To continue without it: {} --reason TEXT", on("waive")),
         Awaits::Approval => say!("Next, an approver: quorate approve {plan} --reason TEXT"),

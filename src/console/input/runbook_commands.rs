@@ -149,8 +149,9 @@ fn option(model: &Model, word: &str) -> Result<usize, String> {
     let labels = (1..).zip(current.into_iter().flat_map(|current| &current.options));
     let mut meant =
         labels.filter(|(_, label)| label.to_lowercase().starts_with(&word.to_lowercase()));
-    match (word.parse(), meant.next(), meant.next()) {
-        (Ok(number), ..) => Ok(number),
+    let given = word.parse().ok().or_else(|| current?.option(word));
+    match (given, meant.next(), meant.next()) {
+        (Some(number), ..) => Ok(number),
         (_, Some((number, _)), None) if !word.is_empty() => Ok(number),
         _ => Err("add an option's number or first word, as in :answer 1".into()),
     }

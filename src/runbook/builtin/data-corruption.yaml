@@ -19,10 +19,10 @@ steps:
     ask:
       question: Repeat the failed check (pg_amcheck, or the query) on every standby. What do you find?
       options:
-        - {label: "Only the primary is damaged: promote a clean standby", goto: exclude}
-        - {label: "Every node has the bad data: repair it from a copy", goto: repair}
-        - {label: "Only a standby is damaged: rebuild it", goto: rebuild}
-        - {label: "Every node has the bad data: restore the cluster, and discard later commits", goto: restore}
+        - {id: promote, label: "Only the primary is damaged: promote a clean standby", goto: exclude}
+        - {id: repair, label: "Every node has the bad data: repair it from a copy", goto: repair}
+        - {id: rebuild, label: "Only a standby is damaged: rebuild it", goto: rebuild}
+        - {id: restore, label: "Every node has the bad data: restore the cluster, and discard later commits", goto: restore}
     help: Storage faults usually affect one node. A wrong UPDATE or DELETE replicates to all of them.
   - id: exclude
     title: Rule out doubtful standbys

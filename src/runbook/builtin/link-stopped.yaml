@@ -30,9 +30,9 @@ steps:
     ask:
       question: A link still does not stream properly.
       options:
-        - {label: "It is catching up or copying: wait again", goto: streams}
-        - {label: Look for another cause, goto: slot}
-        - {label: Reseed the subscriber, goto: remove}
+        - {id: wait, label: "It is catching up or copying: wait again", goto: streams}
+        - {id: inspect, label: Look for another cause, goto: slot}
+        - {id: reseed, label: Reseed the subscriber, goto: remove}
   - id: remove
     title: Remove the link
     task: |

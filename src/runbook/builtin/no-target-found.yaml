@@ -22,10 +22,10 @@ steps:
     ask:
       question: What does `quorate why` show now?
       options:
-        - {label: "A standby is eligible, or only automation is blocked", goto: failover}
-        - {label: "A constraint of the policy excludes every standby", goto: relax}
-        - {label: "Data loss is unknown, and waiting costs more", goto: accept-loss}
-        - {label: "Keep repairing", goto: standbys}
+        - {id: fail-over, label: "A standby is eligible, or only automation is blocked", goto: failover}
+        - {id: relax, label: "A constraint of the policy excludes every standby", goto: relax}
+        - {id: accept-loss, label: "Data loss is unknown, and waiting costs more", goto: accept-loss}
+        - {id: repair, label: "Keep repairing", goto: standbys}
     help: Bringing the old primary back loses nothing. Every other option has a cost.
     remind: 5m
   - id: relax
@@ -50,7 +50,7 @@ steps:
     ask:
       question: No failover took place. The failed step above says why.
       options:
-        - {label: Choose again, goto: decide}
+        - {id: reconsider, label: Choose again, goto: decide}
   - id: verify
     title: Verify with a test write
     action: {order: verify}

@@ -39,8 +39,8 @@ steps:
     ask:
       question: The next step restarts the primary. Adopt the servers now?
       options:
-        - {label: "Yes", goto: adopt}
-        - {label: "No: return to Patroni", goto: undo}
+        - {id: adopt, label: "Yes", goto: adopt}
+        - {id: undo, label: "No: return to Patroni", goto: undo}
   - id: undo
     title: Return to Patroni
     task: >-

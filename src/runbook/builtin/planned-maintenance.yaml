@@ -48,8 +48,8 @@ steps:
     ask:
       question: Does the application work on ${params.target}?
       options:
-        - {label: "Yes", goto: drain}
-        - {label: "No: switch back", goto: roll-back}
+        - {id: continue, label: "Yes", goto: drain}
+        - {id: roll-back, label: "No: switch back", goto: roll-back}
   - id: roll-back
     title: Switch back to ${params.node}
     move: {kind: switchover, to: "${params.node}"}

@@ -26,8 +26,8 @@ steps:
     ask:
       question: Some agents have not come back.
       options:
-        - {label: "Keep waiting", goto: agents}
-        - {label: "Go on; the plan is refused if commits could be lost", goto: primary}
+        - {id: wait, label: "Keep waiting", goto: agents}
+        - {id: continue, label: "Go on; the plan is refused if commits could be lost", goto: primary}
     remind: 5m
   - id: primary
     title: Restore a primary
@@ -40,8 +40,8 @@ steps:
     ask:
       question: No node became primary. The step above says why; `quorate why` has the details.
       options:
-        - {label: "Try again", goto: agents}
-        - {label: "Stop here and follow no-target-found", goto: end}
+        - {id: retry, label: "Try again", goto: agents}
+        - {id: stop, label: "Stop here and follow no-target-found", goto: end}
     remind: 5m
   - id: verify
     title: Verify with a test write

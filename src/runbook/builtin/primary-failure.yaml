@@ -29,9 +29,9 @@ steps:
     ask:
       question: No failover took place. Can the old primary return within 10 minutes?
       options:
-        - {label: "Yes, or unsure: wait for it", goto: repair}
-        - {label: "No: fail over and accept data loss", goto: accept-loss}
-        - {label: "Try the failover again", goto: failover}
+        - {id: wait, label: "Yes, or unsure: wait for it", goto: repair}
+        - {id: accept-loss, label: "No: fail over and accept data loss", goto: accept-loss}
+        - {id: retry, label: "Try the failover again", goto: failover}
     help: Waiting costs time. Accepting data loss may discard commits that clients saw succeed.
     remind: 5m
   - id: accept-loss
@@ -45,7 +45,7 @@ steps:
     ask:
       question: Start the failed hosts and their agents, and repair the network between them.
       options:
-        - {label: Reassess, goto: quorum}
+        - {id: reassess, label: Reassess, goto: quorum}
     help: This run continues automatically when writes return.
     remind: 5m
   - id: verify
@@ -58,9 +58,9 @@ steps:
     ask:
       question: The verification failed; the previous step says why. What now?
       options:
-        - {label: "Only the cooldown failed: reset it", goto: reset}
-        - {label: "I fixed the cause: verify again", goto: verify}
-        - {label: "The cause is known and accepted, such as the data loss", goto: clients}
+        - {id: reset-cooldown, label: "Only the cooldown failed: reset it", goto: reset}
+        - {id: verify, label: "I fixed the cause: verify again", goto: verify}
+        - {id: accept, label: "The cause is known and accepted, such as the data loss", goto: clients}
     help: After an automatic failover the cooldown blocks another one, and counts as a failed check.
   - id: reset
     title: Reset the failover cooldown

@@ -37,8 +37,8 @@ steps:
     ask:
       question: The failover failed again. The step above says why.
       options:
-        - {label: "Look again for the cause", goto: recovery}
-        - {label: "No standby qualifies: go to no-target-found", goto: end}
+        - {id: inspect, label: "Look again for the cause", goto: recovery}
+        - {id: stop, label: "No standby qualifies: go to no-target-found", goto: end}
     remind: 5m
   - id: verify
     title: Verify with a test write

@@ -35,8 +35,8 @@ steps:
     ask:
       question: There is still no quorum. Can the missing voters come back?
       options:
-        - {label: "Yes, or unsure: keep repairing", goto: nodes}
-        - {label: "No, and they are certainly powered off", goto: override}
+        - {id: repair, label: "Yes, or unsure: keep repairing", goto: nodes}
+        - {id: override, label: "No, and they are certainly powered off", goto: override}
     remind: 5m
   - id: override
     title: Remove the lost voters

@@ -34,7 +34,7 @@ steps:
     ask:
       question: Start the failed hosts and their agents, and repair the network between them.
       options:
-        - {label: Reassess, goto: quorum}
+        - {id: reassess, label: Reassess, goto: quorum}
     remind: 5m
   - id: verify
     title: Check that writes are back

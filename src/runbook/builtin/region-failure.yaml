@@ -33,8 +33,8 @@ steps:
     ask:
       question: No failover took place. The last commits may exist only in the failed region.
       options:
-        - {label: Wait for the region, goto: wait}
-        - {label: Fail over and accept data loss, goto: accept-loss}
+        - {id: wait, label: Wait for the region, goto: wait}
+        - {id: accept-loss, label: Fail over and accept data loss, goto: accept-loss}
     help: Accept data loss only if the outage costs more than the last commits.
     remind: 5m
   - id: accept-loss
@@ -47,8 +47,8 @@ steps:
     ask:
       question: Restore hosts or network links if you can. Without a quorum, no node can be promoted.
       options:
-        - {label: Reassess, goto: quorum}
-        - {label: Give the region up; its last commits may be lost, goto: power-off}
+        - {id: reassess, label: Reassess, goto: quorum}
+        - {id: give-up, label: Give the region up; its last commits may be lost, goto: power-off}
     remind: 5m
   - id: power-off
     title: Make sure that the region is off
@@ -84,8 +84,8 @@ steps:
         Other clusters with their primary in the failed region: ${cluster.others_in_failed_region}.
         Move them with `:evacuate REGION`, or `quorate evacuate --leave REGION`.
       options:
-        - {label: Check again, goto: others}
-        - {label: Continue without them, goto: smoke-test}
+        - {id: check, label: Check again, goto: others}
+        - {id: continue, label: Continue without them, goto: smoke-test}
     help: The Region screen shows the waves. The plane carries them out, even if you disconnect.
     remind: 5m
   - id: smoke-test
@@ -112,9 +112,9 @@ steps:
     ask:
       question: A route or a probe fails. Going back needs a healthy standby in the former region.
       options:
-        - {label: Repaired; watch again, goto: traffic}
-        - {label: Plan the way back, goto: back}
-        - {label: Continue, goto: border}
+        - {id: watch, label: Repaired; watch again, goto: traffic}
+        - {id: go-back, label: Plan the way back, goto: back}
+        - {id: continue, label: Continue, goto: border}
     remind: 5m
   - id: back
     title: Switch back
@@ -129,8 +129,8 @@ steps:
     ask:
       question: The primary is in another country now, or may be. Does the regulator have to be notified?
       options:
-        - {label: "No: compliance has confirmed that", goto: watch}
-        - {label: "Yes, or not sure", goto: compliance}
+        - {id: no-transfer, label: "No: compliance has confirmed that", goto: watch}
+        - {id: transfer, label: "Yes, or not sure", goto: compliance}
     help: "`quorate report` lists the data flows and their legal basis. Deadlines can be as short as hours."
     remind: 15m
   - id: compliance

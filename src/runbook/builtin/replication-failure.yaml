@@ -41,8 +41,8 @@ steps:
     ask:
       question: A standby is still behind, or its lag is unknown.
       options:
-        - {label: "It is catching up: keep waiting", goto: caught-up}
-        - {label: "Look again for the cause", goto: inspect}
+        - {id: wait, label: "It is catching up: keep waiting", goto: caught-up}
+        - {id: inspect, label: "Look again for the cause", goto: inspect}
   - id: prevent
     title: Prevent a repeat
     task: End the throttling. Record the cause, and adjust capacity, batch sizes or alert thresholds.

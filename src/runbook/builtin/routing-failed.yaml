@@ -26,8 +26,8 @@ steps:
     ask:
       question: A route still does not lead to the primary.
       options:
-        - {label: "I fixed the cause: check again", goto: routed}
-        - {label: "Clients have been pointed at the primary manually", goto: application}
+        - {id: check, label: "I fixed the cause: check again", goto: routed}
+        - {id: manual, label: "Clients have been pointed at the primary manually", goto: application}
   - id: application
     title: Check the application
     task: Confirm that the application writes again. Restart clients that cached the old address.

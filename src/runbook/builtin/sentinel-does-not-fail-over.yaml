@@ -26,7 +26,7 @@ steps:
     ask:
       question: Start the Sentinels that are down.
       options:
-        - {label: Reassess, goto: quorum}
+        - {id: reassess, label: Reassess, goto: quorum}
     help: >-
       Do not run SENTINEL RESET while the master is down. That Sentinel would forget the replicas,
       and could promote none.
@@ -45,7 +45,7 @@ steps:
     ask:
       question: Restart one Sentinel that does not answer, or is in TILT mode (INFO sentinel).
       options:
-        - {label: Reassess, goto: quorum}
+        - {id: reassess, label: Reassess, goto: quorum}
     help: This run continues automatically when there is a master again.
     remind: 5m
   - id: clients

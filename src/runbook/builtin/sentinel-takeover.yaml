@@ -34,8 +34,8 @@ steps:
     ask:
       question: The next step restarts the primary. Adopt the servers now?
       options:
-        - {label: "Yes", goto: adopt}
-        - {label: "No: return to Sentinel", goto: undo}
+        - {id: adopt, label: "Yes", goto: adopt}
+        - {id: undo, label: "No: return to Sentinel", goto: undo}
   - id: undo
     title: Return to Sentinel
     task: Stop and disable the agents. Enable the services of Redis and Sentinel again, and start the Sentinels.

@@ -35,9 +35,9 @@ steps:
     ask:
       question: The cluster is still not verified. The failed step above says why.
       options:
-        - {label: "I fixed the cause: check again", goto: state}
-        - {label: "The new primary is at fault: switch over", goto: switchover}
-        - {label: "The cause is known and accepted", goto: end}
+        - {id: check, label: "I fixed the cause: check again", goto: state}
+        - {id: switch-over, label: "The new primary is at fault: switch over", goto: switchover}
+        - {id: accept, label: "The cause is known and accepted", goto: end}
   - id: switchover
     title: Switch over to another standby
     move: {kind: switchover}

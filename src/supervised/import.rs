@@ -11,6 +11,7 @@ use crate::model::DatabaseKind;
 use crate::model::supervised::Tool;
 use crate::setup::deployment::Address;
 use crate::setup::layout::{Layout, NodeLayout, RedisServer};
+use crate::wire::redis::Replica;
 
 /// Patroni's keys that need no note: they are translated, or quorate does the same without a setting.
 const COVERED: [&str; 9] = [
@@ -46,6 +47,13 @@ fn number(value: &Value) -> Option<i64> {
 
 fn identifier(name: &str) -> String {
     name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-").trim_matches('-').to_owned()
+}
+
+/// How many standbys a value of `synchronous_standby_names` makes a commit wait for.
+fn standbys_awaited(names: &str) -> usize {
+    let count =
+        names.split_once('(').map(|(method, _)| method.trim_start_matches(char::is_alphabetic));
+    count.and_then(|count| count.trim().parse().ok()).unwrap_or(usize::from(!names.is_empty()))
 }
 
 impl Import {
@@ -87,9 +95,22 @@ impl Import {
         let count = number(&config["synchronous_node_count"])
             .and_then(|count| count.try_into().ok())
             .unwrap_or(1);
-        let count = if is_synchronous { usize::min(count, voters.len() - 1) } else { 0 };
+        let names = text(&config["postgresql"]["parameters"]["synchronous_standby_names"]).trim();
+        let is_by_hand = !is_synchronous && !names.is_empty();
+        let count = match is_synchronous {
+            true => count,
+            false => standbys_awaited(names),
+        };
+        let count = usize::min(count, voters.len() - 1);
         (layout.source, layout.synchronous_standbys) = (Some(Tool::Patroni), Some(count));
-        layout.commits_alone = count > 0 && !is_on(&config["synchronous_mode_strict"]);
+        layout.commits_alone =
+            count > 0 && is_synchronous && !is_on(&config["synchronous_mode_strict"]);
+        found.notes.extend(is_by_hand.then(|| {
+            format!(
+                "synchronous_standby_names ({names}) is replaced by synchronous_standbys: {count}, \
+                 which any voter can satisfy"
+            )
+        }));
         if count == 0 {
             found.notes.push(
                 "replication is asynchronous, so a failover that may lose commits waits for \
@@ -190,6 +211,28 @@ impl Import {
              create_replica_methods are not carried over"
                 .into(),
         );
+        self.notes.push(
+            "nor is replication's sslmode, or a synchronous_standby_names in patroni.yml; set \
+             postgres.replication_options in each agent.yaml, and synchronous_standbys"
+                .into(),
+        );
+    }
+
+    /// Names the master's replicas that Sentinel does not list.
+    pub(super) fn note_unlisted(&mut self, attached: &[Replica]) {
+        let is_listed = |replica: &&Replica| {
+            let mut listed = self.nodes.iter().map(|(_, address)| address);
+            listed.any(|own| {
+                own.host.trim_matches(['[', ']']) == replica.host && own.port == Some(replica.port)
+            })
+        };
+        let unlisted = attached.iter().filter(|replica| !is_listed(replica));
+        self.notes.extend(unlisted.map(|Replica { host, port, .. }| {
+            format!(
+                "the replica on {host}, port {port}, is left out, because Sentinel does not list it; \
+                 to include it, set replica-announced yes and run this again"
+            )
+        }));
     }
 
     /// From a Sentinel's view, and each server's address and settings, the master first.
@@ -314,6 +357,38 @@ mod tests {
         assert!(
             Import::of_patroni("x", members[..1].to_vec(), &config).is_err(),
             "there is no leader"
+        );
+    }
+
+    #[test]
+    fn a_synchronous_standby_names_of_its_own_keeps_commits_synchronous() {
+        let members = [("a", "leader"), ("b", "replica"), ("c", "replica")]
+            .map(|(name, role)| json!({"name": name, "role": role, "host": name}));
+        for (names, count) in
+            [("ANY 1 (*)", 1), ("first 2(b, c)", 2), ("2 (b,c)", 2), ("b, c", 1), ("*", 1), ("", 0)]
+        {
+            let config =
+                json!({"postgresql": {"parameters": {"synchronous_standby_names": names}}});
+            let layout = Import::of_patroni("x", members.to_vec(), &config).unwrap().layout;
+            assert_eq!(
+                (layout.synchronous_standbys, layout.commits_alone),
+                (Some(count), false),
+                "{names}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_replica_that_sentinel_does_not_list_is_named() {
+        let nodes = vec![("a".into(), "10.0.0.2:6379".parse().unwrap())];
+        let mut found = Import { nodes, ..Import::default() };
+        let replica =
+            |host: &str| Replica { host: host.into(), port: 6379, online: true, offset: 0 };
+        found.note_unlisted(&[replica("10.0.0.2"), replica("10.0.0.3")]);
+        assert!(
+            matches!(&found.notes[..], [only] if only.contains("10.0.0.3")),
+            "{:?}",
+            found.notes
         );
     }
 }

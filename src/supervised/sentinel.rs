@@ -373,7 +373,14 @@ impl Sentinels {
             })?;
             servers.push((address, settings));
         }
-        Import::of_sentinel(&self.name, &view, servers)
+        let attached = async {
+            Connection::tcp(&view.master.address(), &self.redis_login).await?.info().await
+        };
+        let attached =
+            attached.await.map_err(|error| format!("cannot query the master: {error}"))?;
+        let mut found = Import::of_sentinel(&self.name, &view, servers)?;
+        found.note_unlisted(&attached.replicas());
+        Ok(found)
     }
 
     async fn own(&self, address: String) -> Own {

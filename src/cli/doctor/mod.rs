@@ -9,6 +9,7 @@
 
 mod ages;
 mod capacity;
+mod replication_tls;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -397,6 +398,7 @@ async fn running(
     findings.push(finding);
     check_log_and_clone_space(client, config, findings).await?;
     capacity::check(client, config, postgres, findings).await?;
+    replication_tls::check(client, postgres, findings).await?;
     if major >= 17 {
         consumers(client, findings).await?;
     }

@@ -25,7 +25,7 @@ use crate::agent::adapter::postgres::rebuild::unreadable_files;
 use crate::agent::adapter::postgres::replication::slots;
 use crate::agent::adapter::postgres::session::{Row, Session};
 use crate::agent::adapter::postgres::settings::{self, Kind, overrides};
-use crate::agent::adapter::postgres::{Programs, sql, users_value, without_secrets};
+use crate::agent::adapter::postgres::{Programs, files, sql, users_value, without_secrets};
 use crate::agent::fencing::managed_server;
 use crate::agent::runtime::host_checks;
 use crate::config::AgentConfig;
@@ -703,10 +703,8 @@ fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
     for version in folders(&etc.join("postgresql")) {
         for cluster in folders(&version) {
             let read = |name: &str| std::fs::read_to_string(cluster.join(name)).unwrap_or_default();
-            let text = read("postgresql.conf");
-            let mut lines = text.lines().map(str::trim);
-            let data = lines.find_map(|l| l.strip_prefix("data_directory"));
-            if !data.and_then(|v| v.split('\'').nth(1)).is_some_and(same) {
+            let data = files::configured_value(&cluster.join("postgresql.conf"), "data_directory");
+            if !data.as_deref().is_some_and(same) {
                 continue;
             }
             let name = |path: &Path| path.file_name().map(|n| n.to_string_lossy().into_owned());
@@ -794,7 +792,10 @@ mod tests {
             std::fs::create_dir_all(directory).unwrap();
         }
         let conf = format!("data_directory = '{}'  # here\n", data.display());
-        std::fs::write(cluster.join("postgresql.conf"), conf).unwrap();
+        // As Patroni leaves it.
+        std::fs::write(cluster.join("postgresql.base.conf"), conf).unwrap();
+        let main = "data_directory = '/'\ninclude 'postgresql.base.conf'\n";
+        std::fs::write(cluster.join("postgresql.conf"), main).unwrap();
         let found = || {
             let mut findings = vec![];
             check_autostart(&etc, &data, &mut findings);

@@ -122,6 +122,32 @@ pub fn auto_value(data_dir: &Path, name: &str) -> Option<String> {
     entries(&text).filter(|(found, _)| found.eq_ignore_ascii_case(name)).last().map(|(_, v)| v)
 }
 
+/// The last value of `name` in a configuration file and those that it includes.
+pub(crate) fn configured_value(file: &Path, name: &str) -> Option<String> {
+    /// PostgreSQL's own limit.
+    const NESTING_MAX: usize = 10;
+    fn find(file: &Path, name: &str, depth: usize) -> Option<String> {
+        let text = read_or_empty(file).ok().filter(|_| depth <= NESTING_MAX)?;
+        let values = entries(&text).filter_map(|(key, value)| {
+            let place = file.with_file_name(".").join(&value);
+            match key.to_lowercase().as_str() {
+                "include" | "include_if_exists" => find(&place, name, depth + 1),
+                "include_dir" => {
+                    let inside = place.read_dir().ok()?.flatten().map(|entry| entry.path());
+                    let mut inside = Vec::from_iter(
+                        inside.filter(|path| path.extension().is_some_and(|end| end == "conf")),
+                    );
+                    inside.sort();
+                    inside.iter().rev().find_map(|file| find(file, name, depth + 1))
+                }
+                key => (key == name).then_some(value),
+            }
+        });
+        values.last()
+    }
+    find(file, name, 0)
+}
+
 /// The lines of a configuration file: name and value, with or without `=` between them.
 pub fn entries(text: &str) -> impl Iterator<Item = (String, String)> {
     let plain = |value: &str| match value.strip_prefix('\'') {

@@ -13,7 +13,7 @@
 pub mod archive;
 pub mod backup;
 pub(super) mod database;
-mod files;
+pub(crate) mod files;
 pub mod lifecycle;
 pub(in crate::agent) mod logical;
 mod monitor;

@@ -339,7 +339,7 @@ impl Notifications {
     /// # Errors
     /// As [`Notifications::read`].
     pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
-        let file: File = super::parse(path, text)?;
+        let file: File = super::yaml::parse_list(path, text, "channels")?;
         let mut channels: Vec<Channel> = vec![];
         for entry in &file.channels {
             names::id(path, &entry.name, "name")?;
@@ -372,7 +372,7 @@ impl Notifications {
         }
         let error_budget = file.error_budget.map(|entry| budget(path, &entry)).transpose()?;
         if channels.is_empty() && error_budget.is_none() {
-            return Err(Problem::line(path, 1, 1, "is empty; to send nothing, remove the file"));
+            Problem::line(path, 1, 1, "has no channel, so nothing is sent").warn();
         }
         Ok(Self { channels, error_budget })
     }

@@ -24,7 +24,8 @@ const INTERVAL_MIN: Span = Span::millis(100);
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
-    /// At most 64 probes, each with exactly one of `http`, `tcp`, `sql` and `prometheus`. Required.
+    /// At most 64 probes, each with exactly one of `http`, `tcp`, `sql` and `prometheus`. Default: none.
+    #[serde(default)]
     probes: Vec<ProbeEntry>,
 }
 
@@ -186,7 +187,8 @@ pub fn read(path: &Path, cluster: Option<&Cluster>) -> Result<Vec<Probe>, Proble
 /// # Errors
 /// As [`read`].
 pub fn parse(path: &Path, text: &str, cluster: Option<&Cluster>) -> Result<Vec<Probe>, Problem> {
-    let (file, mut probes): (File, Vec<Probe>) = (super::parse(path, text)?, vec![]);
+    let (file, mut probes): (File, Vec<Probe>) =
+        (super::yaml::parse_list(path, text, "probes")?, vec![]);
     for entry in &file.probes {
         names::id(path, &entry.name, "name")?;
         if probes.iter().any(|other| other.name == entry.name.value) {

@@ -24,7 +24,8 @@ const MONTH_S: u64 = 31 * 86_400;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
-    /// At most 32 jobs. Those that are due together start in this order. Required.
+    /// At most 32 jobs. Those that are due together start in this order. Default: none.
+    #[serde(default)]
     jobs: Vec<JobEntry>,
     /// The time zone of the expressions, such as `Europe/Berlin`. Default: `UTC`.
     #[serde(alias = "timezone")]
@@ -130,7 +131,7 @@ pub(crate) fn parse(
     cluster: &ClusterId,
     is_shared: bool,
 ) -> Result<Vec<Job>, Problem> {
-    let (file, mut jobs): (File, Vec<Job>) = (super::parse(path, text)?, vec![]);
+    let (file, mut jobs): (File, Vec<Job>) = (super::yaml::parse_list(path, text, "jobs")?, vec![]);
     let usual = file.time_zone.as_ref().map_or(Ok(chrono_tz::UTC), |name| zone(path, name))?;
     let spread = file.spread_s.map_or(if is_shared { 1_800 } else { 0 }, |spread| spread.0);
     let hash = Sha256::digest(cluster.as_str());

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Allowlist, Problem, cluster, notifications, policy, probes, rbac};
+use super::{Allowlist, Problem, cluster, notifications, policy, probes, rbac, schedules};
 
 const CLUSTER: &str = "\
 cluster_id: prod-cluster
@@ -383,4 +383,27 @@ fn an_error_repeats_no_secret_that_was_pasted_in_place_of_a_section() {
         let refused = notifications::Notifications::parse(Path::new("f"), &text).unwrap_err();
         assert!(!refused.to_string().contains("hunter2"), "{refused}");
     }
+}
+
+#[test]
+fn a_list_that_is_commented_out_is_empty_but_a_policy_is_an_error() {
+    let directory = tempfile::tempdir().unwrap();
+    for (kind, key) in [("probes", "probes"), ("schedules", "jobs"), ("notifications", "channels")]
+    {
+        for text in
+            ["".into(), format!("# {key}:\r\n"), format!("---\n{key}: # none\n#  - name: x\n")]
+        {
+            let path = directory.path().join(format!("{kind}.yaml"));
+            std::fs::write(&path, &text).unwrap();
+            let read = match kind {
+                "probes" => probes::read(&path, None).map(|all| all.len()),
+                "schedules" => {
+                    schedules::parse(&path, &text, &"c".into(), false).map(|all| all.len())
+                }
+                _ => notifications::Notifications::read(&path).map(|all| all.channels.len()),
+            };
+            assert_eq!(read, Ok(0), "{text:?}");
+        }
+    }
+    assert!(rbac::Rbac::parse("rbac.yaml".as_ref(), "# rbac:\n").is_err());
 }

@@ -45,6 +45,18 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, P
     }
 }
 
+/// Parses an optional file whose content is the list `key`. With all of it commented out, the list is empty.
+pub(super) fn parse_list<T: DeserializeOwned>(
+    path: &Path,
+    text: &str,
+    key: &str,
+) -> Result<T, Problem> {
+    let mut lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
+    let is_empty =
+        lines.all(|line| ["", "---", "..."].contains(&line) || line.strip_suffix(':') == Some(key));
+    parse(path, if is_empty { "{}" } else { text })
+}
+
 struct File<'a> {
     path: &'a Path,
     text: String,

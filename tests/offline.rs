@@ -91,3 +91,14 @@ fn control_characters_in_a_name_are_shown_as_text() {
     let table = String::from_utf8(files.run("status --output table").stdout).unwrap();
     assert!(table.contains(r"Prod\u{1b}[31m\nsecond"), "{table}");
 }
+
+#[test]
+fn a_command_warns_of_each_site_that_no_node_has() {
+    let files = Files::new(&["healthy, site: a", "healthy, site: b", "healthy, site: site-c"]);
+    let policy = "policy_id: p\nname: P\nstrategy: manual\nsite_priority:\n- Site-C\n- d\n- b\n";
+    std::fs::write(files.0.path().join("policy.yaml"), policy).unwrap();
+    let warnings = String::from_utf8(files.run("plan --policy policy.yaml").stderr).unwrap();
+    let places =
+        warnings.lines().filter_map(|line| line.strip_prefix("quorate: warning: policy.yaml:"));
+    assert_eq!(Vec::from_iter(places.map(|place| &place[..3])), ["5:3", "6:3"], "{warnings}");
+}

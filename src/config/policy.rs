@@ -228,9 +228,9 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
         }
     }
     let sites = || cluster.nodes.iter().map(|n| n.site.as_str()).filter(|site| !site.is_empty());
-    let unknown = file.site_priority.iter().find(|s| !sites().any(|site| site == s.value));
+    let unknown = file.site_priority.iter().filter(|s| !sites().any(|site| site == s.value));
     // If no node names a site, the list cannot change any choice.
-    if let Some(site) = unknown.filter(|_| sites().next().is_some()) {
+    for site in unknown.filter(|_| sites().next().is_some()) {
         let what = format!("site {:?} is not the site of any node in the cluster", site.value);
         Problem::at(path, site, what).nearest(&site.value, sites()).warn();
     }

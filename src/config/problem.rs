@@ -63,14 +63,20 @@ impl Problem {
         Self { place: Some((line, column)), ..Self::file(file, what) }
     }
     /// Reports a problem that does not keep the file from loading: to [`Problem::warnings_of`], or else
-    /// to the log, once for each process.
+    /// once for each process, to its log or its standard error.
     pub(crate) fn warn(self) {
         static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
         WARNINGS.with_borrow_mut(|collected| match collected {
             Some(collected) if collected.contains(&self) => {}
             Some(collected) => collected.push(self),
             None if LOGGED.lock().is_ok_and(|mut logged| logged.insert(self.to_string())) => {
-                tracing::warn!("{self}")
+                match tracing::dispatcher::has_been_set() {
+                    true => tracing::warn!("{self}"),
+                    false => eprintln!(
+                        "quorate: warning: {}",
+                        crate::model::text::visible(&self.to_string())
+                    ),
+                }
             }
             None => {}
         });

@@ -149,7 +149,10 @@ pub(crate) fn parse(
         let fields = Vec::from_iter(entry.cron.value.split_whitespace());
         let is_hourly = fields.iter().nth_back(3) == Some(&"*") || fields == ["@hourly"];
         let rule = if is_hourly { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
-        let parser = CronParser::builder().year(Year::Disallowed).fixed_time_rule(rule).build();
+        // As in crontab(5), one of day and weekday is enough only if neither starts with a star.
+        let needs_both = fields.iter().rev().step_by(2).take(2).any(|day| day.starts_with('*'));
+        let parser = CronParser::builder().year(Year::Disallowed).fixed_time_rule(rule);
+        let parser = parser.dom_and_dow(needs_both).build();
         let invalid = |why: String| {
             Problem::at(path, &entry.cron, format!("cron {:.64?}: {why}", entry.cron.value))
         };
@@ -307,6 +310,19 @@ mod tests {
         ] {
             let error = job(keys, "").unwrap_err();
             assert!(error.starts_with("schedules.yaml:3:") && error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn day_and_weekday_combine_as_in_crontab() {
+        // 1970 began on a Thursday.
+        for (days, due) in
+            [("*/2 * mon", 5), ("2 * */5", 2), ("3 * mon", 3), ("* * sat", 3), ("6 * *", 6)]
+        {
+            let text = format!("jobs: [{{name: a, cron: '0 1 {days}', run: backup}}]");
+            let job = parse(FILE.as_ref(), &text, &"c".into(), false).unwrap().remove(0);
+            let first = job.timetable.unwrap().after(WallTime(0)).unwrap();
+            assert_eq!(first.0 / 86_400_000 + 1, due, "{days}");
         }
     }
 }

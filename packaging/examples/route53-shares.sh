@@ -24,6 +24,8 @@ for attempt in 1 2 3; do
         ($name | ascii_downcase) as $name
         | ($shares | map({(.node): .share}) | add) as $weights
         | .ResourceRecordSets
+        # A listing has the * of a wildcard as an octal escape.
+        | map(.Name |= gsub("\\\\052"; "*"))
         | map(select(.Name == "_quorate.\($name)" and .Type == "TXT"))[0] as $marker
         | ($marker.ResourceRecords[0].Value // "0" | fromjson | tonumber) as $stored
         | map(select(.Name == $name and has("Weight")))

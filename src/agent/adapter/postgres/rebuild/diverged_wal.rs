@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 
 use crate::agent::adapter::postgres::files::Control;
+use crate::agent::adapter::postgres::monitor::wal_records::last_end;
 use crate::agent::adapter::postgres::{Done, Driver, Failed, failed, files};
 use crate::model::{Lsn, Position, Span, TimelineHistory, WallTime};
 use crate::os;
@@ -148,6 +149,12 @@ impl Driver {
         for timeline in files::timelines(data_dir).into_iter().filter(|t| *t != history.timeline) {
             let began = || self.resource.data.line.as_ref().and_then(|own| own.began_at(timeline));
             let from = history.left_at(timeline).or_else(began).unwrap_or(Lsn(0));
+            let end = end_of(timeline, self.resource.data.line.as_ref(), self.resource.position);
+            // A timeline that this node left where the cluster did has nothing of its own.
+            let start = Position { timeline, lsn: from };
+            if end == Some(from) && last_end(data_dir, start, Lsn(u64::MAX)) == start {
+                continue;
+            }
             let segment_bytes = control.segment_bytes;
             let bytes = bytes_of(data_dir, timeline, from, segment_bytes);
             let into = self.diverged_wal_directory(bytes)?;
@@ -156,8 +163,6 @@ impl Driver {
                 "saved {count} WAL segments of timeline {timeline}, starting at {from}, in {}",
                 directory.display()
             );
-            let line = self.resource.data.line.as_ref();
-            let end = end_of(timeline, line, self.resource.position);
             if end.is_none_or(|end| end > from) {
                 self.note_diverged_wal(timeline, from, end, &directory, count);
             }

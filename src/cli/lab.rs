@@ -250,6 +250,9 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                     one.back_up()?;
                 }
             }
+            if backups {
+                lab.start_schedules()?;
+            }
             active_active.iter().for_each(|_| eprintln!("  creating the table notes and its link"));
             super::runtime()?.block_on(lab.create_link())?;
             say!("The lab in {} accepts writes.", lab.dir().display());

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use super::cluster::io;
 use super::{Engine, Lab, LabError, Options};
 use crate::setup::FileSet;
 
-pub(super) const SCHEDULES: &str = "jobs:
+const SCHEDULES: &str = "jobs:
   - {name: backup, cron: '*/10 * * * *', run: backup}
   - {name: restore-test, cron: '5 * * * *', run: restore_test}
   - {name: drift, cron: '0 * * * *', run: drift_check}
@@ -49,9 +50,22 @@ pub(super) fn add_files(
 impl Lab {
     /// Makes the first backup, which also creates the repository.
     pub(crate) fn back_up(&self) -> Result<(), LabError> {
+        self.as_operator(&["backup", "run"])
+    }
+
+    /// Starts the jobs of all clusters. Before the first backups, one could collide with them or fail.
+    pub(crate) fn start_schedules(&self) -> Result<(), LabError> {
+        std::fs::write(self.dir().join("schedules.yaml"), SCHEDULES)
+            .map_err(io("schedules.yaml"))?;
+        let reload = ["reload", "--only", "plane", "--reason", "start the lab's jobs"];
+        self.others().iter().chain([self]).try_for_each(|lab| lab.as_operator(&reload))
+    }
+
+    fn as_operator(&self, words: &[&str]) -> Result<(), LabError> {
         let mut command = std::process::Command::new(&self.state.program);
         command
-            .args(["backup", "run", "--output", "table", "--identity"])
+            .args(words)
+            .args(["--output", "table", "--identity"])
             .arg(self.identity("operator"));
         command.args(self.cluster().map(|id| format!("--cluster={id}")));
         let output = command.output().map_err(|error| LabError(error.to_string()))?;

@@ -246,7 +246,7 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
         files.add(Path::new(&home).join("plane.yaml"), plane_file(options, index, own, ports.etcd));
     }
     if options.backups {
-        files.add("schedules.yaml".into(), super::backups::SCHEDULES);
+        files.add("schedules.yaml".into(), "jobs: []\n");
     }
     if ports.etcd.is_some() {
         issue(&mut files, "127.0.0.1", "etcd")?;

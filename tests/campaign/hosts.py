@@ -112,6 +112,12 @@ class Host:
         """Unlike an unreachable route, a wrong hardware address gives the sender no error."""
         shell(f"ip -n {self.name} neighbour replace {other.address} dev eth0 lladdr 02:00:00:00:00:ff")
 
+    def limit_rate_to(self, others, mbit):
+        shell(f"""tc -n {self.name} qdisc add dev eth0 root handle 1: htb
+            tc -n {self.name} class add dev eth0 parent 1: classid 1:1 htb rate {mbit}mbit burst 128k quantum 65536""")
+        for other in others:
+            shell(f"tc -n {self.name} filter add dev eth0 parent 1: protocol ip u32 match ip dst {other.address} flowid 1:1")
+
     def fill_disk(self):
         def shrink():
             size = max(shutil.disk_usage(self.disk).used, 4096)

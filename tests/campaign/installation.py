@@ -19,7 +19,8 @@ def write(path, contents):
 
 
 class Installation:
-    schema = "CREATE TABLE writes (id int); GRANT INSERT ON writes TO application"
+    schema = ("CREATE TABLE writes (id int); CREATE TABLE bulk (filler text); "
+              "ALTER TABLE bulk ALTER filler SET STORAGE PLAIN; GRANT INSERT ON writes, bulk TO application")
     settings = "listen_addresses = '*'\nshared_buffers = 16MB\n"
     # Further arguments of every command.
     selection = ()

@@ -61,6 +61,10 @@ class Round:
         assert comes_true(self.is_healthy, 120), f"the new installation is not healthy: {self.view and self.view['why']}"
         if "repository" in self.hosts:
             self.quorate("backup", "run").check_returncode()
+        setup = self.installation.setup
+        for host in self.installation.running("postgres") if setup.link_mbit else []:
+            remote = [other for other in self.hosts.values() if setup.region_of(other.name) != setup.region_of(host.name)]
+            host.limit_rate_to(remote, setup.link_mbit)
         del self.history.samples[:-1]
         # Applications use the routes. A further client on each server would notice a second primary.
         endpoints = self.installation.endpoints()
@@ -90,6 +94,8 @@ class Round:
         self.installation.log(f"STEP {step}")
         if step.action == "starve":
             return self.starve()
+        if step.action == "bulk":
+            return self.spawn(self.write_bulk, self.hosts[self.primary()])
         request = {
             "switchover": ["switchover", "--confirm", self.primary()],
             "divert": ["link", "divert", "--confirm", self.primary()] + ["--back"] * ("diverted_to" in (self.view or {})),
@@ -97,6 +103,8 @@ class Round:
             "reload": ["reload", "--reason", "campaign"],
             "revision": ["config", "apply", str(self.installation.shared), "--reason", "campaign"],
             "backup": ["backup", "run"],
+            # The second needs a rolling restart.
+            "settings": ["settings", "set", ["work_mem=8MB", "shared_buffers=24MB"][self.seed % 2], "--confirm", self.primary()],
         }.get(step.action)
         if step.action == "reload":
             self.installation.policy["name"] += "p"
@@ -116,6 +124,13 @@ class Round:
                 host.fill_disk()
             else:
                 getattr(host, step.action)(step.part)
+
+    def write_bulk(self, host):
+        """One INSERT of 42 MB, which a fault may interrupt. The other clients' commits wait behind it."""
+        sql = "INSERT INTO bulk SELECT repeat('x', 7000) FROM generate_series(1, 6000)"
+        done = subprocess.run(["timeout", "40", "psql", "-Xh", host.address, "-U", "application", "postgres", "-c", sql],
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        self.installation.log(f"bulk write: {done.stdout.strip() or 'no answer'}")
 
     def starve(self):
         """Runs 25 busy processes a core, and one more at a high priority. The kernel shares the CPU by session."""

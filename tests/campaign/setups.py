@@ -14,6 +14,8 @@ class Setup:
     # Further keys of cluster.yaml.
     keys: dict = field(default_factory=dict)
     has_virtual_ip: bool = False
+    # The rate at which a database host sends to other regions. With a limit, each round begins with a bulk write.
+    link_mbit: int = None
     # Whether the first two regions are clusters of their own, with an active-active link.
     is_pair: bool = False
     # Fixed steps in place of random ones. Such a setup runs only if it is named.
@@ -49,7 +51,7 @@ SETUPS = {
     "regions": Setup(
         databases(4, "postgres haproxy") | {"w1": "agent", "c1": "plane"},
         regions={"east": ["db1", "db2"], "west": ["db3", "db4"], "north": ["w1", "c1"]},
-        keys={"synchronous_across": "region"}),
+        keys={"synchronous_across": "region"}, link_mbit=40),
     "virtual-ip": Setup(
         databases(2, "postgres") | {"w1": "agent plane"},
         keys={"synchronous_fallback": "alone"}, has_virtual_ip=True),
@@ -84,9 +86,10 @@ def steps_of(name, seed):
     def request():
         if setup.is_pair:
             return Step(pause(), chance.choice(["switchover", "divert"]), chance.choice(list(setup.regions)[:2]))
-        action = chance.choice(["switchover", "drain", "reload", "revision"] + ["backup"] * 2 * ("repository" in hosts))
+        more = ["settings"] * bool(setup.running("postgres")) + ["backup"] * 2 * ("repository" in hosts)
+        action = chance.choice(["switchover", "drain", "reload", "revision"] + more)
         return Step(pause(), action, chance.choice(setup.running("guard")) if action == "drain" else None)
 
     steps = [fault() for _ in range(chance.randint(1, 3))] + [request() for _ in range(chance.randint(0, 2))]
     chance.shuffle(steps)
-    return setup.steps or steps
+    return setup.steps or [Step(0, "bulk")] * bool(setup.link_mbit) + steps

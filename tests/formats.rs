@@ -3,8 +3,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed expectation is a failed test")]
 
-#[path = "formats/last_release.rs"]
-mod last_release;
+#[path = "formats/release_0_2.rs"]
+mod release_0_2;
+#[path = "formats/release_0_6.rs"]
+mod release_0_6;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -27,17 +29,30 @@ fn version_1() -> tempfile::TempDir {
 
 fn unpacked(directory: &str) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
+    unpack(directory.as_ref(), copy.path());
+    copy
+}
+
+fn read(files: &tempfile::TempDir, name: &str) -> String {
+    std::fs::read_to_string(files.path().join(name)).unwrap()
+}
+
+fn unpack(directory: &Path, copy: &Path) {
+    std::fs::create_dir_all(copy).unwrap();
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
+        if path.is_dir() {
+            unpack(&path, &copy.join(path.file_name().unwrap()));
+            continue;
+        }
         let mut from: Box<dyn std::io::Read> = Box::new(std::fs::File::open(&path).unwrap());
         let mut name = path.file_name().unwrap().to_str().unwrap();
         if let Some(unpacked) = name.strip_suffix(".gz") {
             (name, from) = (unpacked, Box::new(flate2::read::GzDecoder::new(from)));
         }
-        let mut to = std::fs::File::create(copy.path().join(name)).unwrap();
+        let mut to = std::fs::File::create(copy.join(name)).unwrap();
         std::io::copy(&mut from, &mut to).unwrap();
     }
-    copy
 }
 
 /// Runs the program in `directory`, expects success, and returns all that it printed.

@@ -10,10 +10,6 @@ fn samples() -> tempfile::TempDir {
     unpacked("tests/formats/0de2d45")
 }
 
-fn read(files: &tempfile::TempDir, name: &str) -> String {
-    std::fs::read_to_string(files.path().join(name)).unwrap()
-}
-
 #[test]
 fn the_stores_and_journals_open_whole() {
     let files = samples();
@@ -84,35 +80,4 @@ fn the_configuration_loads() {
     assert!(AgentConfig::read(&below.join("agent.yaml")).unwrap().allowlist.is_approver("second"));
     quorate(files.path(), &["runbook", "check", "runbook.yaml"]);
     quorate(files.path(), &["drill", "check", "drill.yaml"]);
-}
-
-/// A flag that has become a hidden alias is no longer in the help, so it is tried.
-#[test]
-fn every_command_and_flag_is_still_accepted() {
-    let files = samples();
-    for page in read(&files, "help.txt").split("==> quorate").skip(1) {
-        let (command, page) = page.split_once('\n').unwrap();
-        let words: Vec<&str> = command.split_whitespace().collect();
-        let help = quorate(files.path(), &[&words[..], &["--help"]].concat());
-        let options = page.lines().map(str::trim).filter(|line| line.starts_with('-'));
-        let flags =
-            options.filter_map(|line| line.split([' ', '[']).find(|word| word.starts_with("--")));
-        for flag in flags.filter(|flag| !help.split([' ', '[', '\n']).any(|word| word == *flag)) {
-            let mut tried = Command::new(env!("CARGO_BIN_EXE_quorate"));
-            let error = tried.args(&words).args([flag, "--help"]).output().unwrap().stderr;
-            assert!(
-                !String::from_utf8_lossy(&error).contains("unexpected argument"),
-                "{command} {flag}"
-            );
-        }
-    }
-}
-
-#[test]
-fn every_metric_is_still_documented() {
-    let manual = std::fs::read_to_string("docs/monitoring.md").unwrap();
-    let page = read(&samples(), "metrics.txt");
-    let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    let missing: Vec<_> = names.filter(|name| !manual.contains(name)).collect();
-    assert!(missing.is_empty(), "{missing:?}");
 }

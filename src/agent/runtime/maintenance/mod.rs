@@ -157,6 +157,8 @@ mod tests {
             (2, Some("8MB"))
         );
         assert_eq!(trial.unwrap().stage, Stage::Committed);
+        let later = Saved::load("tests/formats/e70c99ba/node-1/state".as_ref()).unwrap();
+        assert_eq!(later.committed.version.0, 1);
     }
 
     #[test]

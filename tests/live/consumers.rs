@@ -86,6 +86,8 @@ fn a_consumer_misses_nothing_across_a_switchover() {
     crate::nothing_lost(&load.end(&cluster));
     cluster.consumer_has_every_row();
 
+    // Until it has become a copy, a former primary's slot is kept, because it may have the only changes.
+    cluster.until_copied();
     drop(consumer);
     comes_true("the slot is dropped", 30, || {
         cluster.ask(&first, "SELECT pg_drop_replication_slot('feed')::text").is_ok()

@@ -14,7 +14,9 @@ const RUNBOOK: &str = "data-corruption";
 
 /// A lab behind PgBouncer that archives to pgBackRest. A switchover needs one approver, and an emergency two.
 fn with_backups() -> Cluster {
-    let mut cluster = Cluster::prepared(
+    // A recovery may always write in /dev/shm, so only a disk shows that it is confined.
+    let mut cluster = Cluster::prepared_in(
+        crate::on_disk,
         Options { pgbouncer: true, approvals: 2, ..quick() },
         |lab| {
             let repository = lab.join("archive").display().to_string();

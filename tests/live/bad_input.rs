@@ -22,7 +22,7 @@ fn quorate(args: &[&str]) -> (i32, String) {
 /// The files of a lab whose processes were stopped.
 fn files() -> (tempfile::TempDir, PathBuf) {
     let mut cluster = Cluster::start(Options { plane: false, ..quick() });
-    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let directory = crate::scratch();
     // Every agent has written its record before its guard starts.
     let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
     while !(1..=3)

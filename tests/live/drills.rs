@@ -17,7 +17,7 @@ struct Place(tempfile::TempDir);
 impl Place {
     fn new() -> Self {
         use std::os::unix::fs::PermissionsExt as _;
-        let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+        let directory = crate::scratch();
         std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         Self(directory)
     }

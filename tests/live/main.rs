@@ -94,9 +94,63 @@ struct Cluster {
     invariants: Option<invariants::Invariants>,
 }
 
+/// A directory for a lab. It is in memory if there is room, because `fsync` makes most of a test's time.
+fn scratch() -> tempfile::TempDir {
+    const MEMORY: &str = "/dev/shm";
+    let fits = rustix::fs::statvfs(MEMORY).is_ok_and(|found| {
+        let runs_programs = !found.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC);
+        runs_programs && found.f_bavail * found.f_frsize > 6 << 30
+    });
+    if fits { directory_in(MEMORY) } else { on_disk() }
+}
+
+/// A directory for a lab whose disk is the subject of the test.
+fn on_disk() -> tempfile::TempDir {
+    directory_in("/tmp")
+}
+
+fn directory_in(parent: &str) -> tempfile::TempDir {
+    tempfile::Builder::new().prefix("qt-").tempdir_in(parent).unwrap()
+}
+
+/// Notes a second attempt at a setup, which `tests/run` prints at its end.
+fn report_retry(why: &str) {
+    use std::io::Write as _;
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("setup-retries");
+    let mut file = std::fs::File::options().create(true).append(true).open(path).unwrap();
+    let first_line = why.lines().next().unwrap_or_default();
+    writeln!(file, "{}: {first_line}", std::thread::current().name().unwrap_or("a test")).unwrap();
+}
+
 impl Cluster {
     fn start(options: Options) -> Self {
-        let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+        Self::start_in(scratch, options)
+    }
+
+    /// Waits until the nodes are up, if the lab starts them and its plane. A timeout there is the only
+    /// failure that gets a second attempt, because a later one may be a missing failover.
+    fn start_in(directory: fn() -> tempfile::TempDir, options: Options) -> Self {
+        let is_up = |view: &quorate::model::view::ClusterView| {
+            let is_healthy = |node: &quorate::model::view::NodeView| {
+                node.verdict == quorate::model::view::Verdict::Healthy
+            };
+            view.primary.is_some() && view.nodes.iter().all(is_healthy)
+        };
+        let first = Self::create(directory(), options.clone());
+        if !(options.agents && options.plane) {
+            return first;
+        }
+        let wait = measure::until(&first.client, Duration::from_secs(90), "the setup", is_up);
+        let Err(timeout) = first.runtime.block_on(wait) else { return first };
+        eprintln!("{timeout}\n{}", first.logs());
+        report_retry(&timeout.to_string());
+        drop(first);
+        let second = Self::create(directory(), options.clone());
+        second.until("the second setup", 90, is_up);
+        second
+    }
+
+    fn create(directory: tempfile::TempDir, options: Options) -> Self {
         let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
         let lab = Lab::create(&directory.path().join("lab"), options, program, |_| {}).unwrap();
         let identity = Identity::read(&lab.identity("operator")).unwrap();

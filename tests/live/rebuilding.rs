@@ -39,7 +39,7 @@ fn held_rewind(directory: &Path, real: &Path, first: &str) {
 /// A claim must not interrupt `pg_rewind`, because a half-rewound node has to be cloned.
 #[test]
 fn a_rewind_completes_despite_a_concurrent_claim() {
-    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let directory = crate::scratch();
     let go = directory.path().join("go");
     let wait = format!("while [ ! -e {} ]; do sleep 0.05; done", go.display());
     held_rewind(directory.path(), &programs().unwrap(), &wait);
@@ -77,7 +77,7 @@ fn a_rewind_completes_despite_a_concurrent_claim() {
 /// A rewind whose source stops responding must time out.
 #[test]
 fn a_stalled_rewind_is_killed_and_the_node_is_cloned() {
-    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let directory = crate::scratch();
     let pipe = directory.path().join("nobody-writes");
     let made = std::process::Command::new("mkfifo").arg(&pipe).status().unwrap();
     assert!(made.success());
@@ -100,7 +100,7 @@ fn a_stalled_rewind_is_killed_and_the_node_is_cloned() {
 /// An orphaned `pg_rewind` would keep writing to the directory that the next agent rebuilds.
 #[test]
 fn an_orphaned_rewind_is_killed_before_the_next_rebuild() {
-    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let directory = crate::scratch();
     let pid = directory.path().join("pid");
     let once = "test -e PID || { echo $$ >PID.new; mv PID.new PID; exec sleep 600; }";
     held_rewind(

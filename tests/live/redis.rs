@@ -55,7 +55,16 @@ impl Python {
 impl Cluster {
     /// A lab whose files are edited before its agents start.
     pub(crate) fn prepared(options: Options, prepare: impl Fn(&Path)) -> Self {
-        let mut cluster = Self::start(Options { agents: false, plane: false, ..options });
+        Self::prepared_in(crate::scratch, options, prepare)
+    }
+
+    pub(crate) fn prepared_in(
+        directory: fn() -> tempfile::TempDir,
+        options: Options,
+        prepare: impl Fn(&Path),
+    ) -> Self {
+        let mut cluster =
+            Self::start_in(directory, Options { agents: false, plane: false, ..options });
         prepare(cluster.lab().dir());
         cluster.lab().start_etcd().unwrap();
         NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());

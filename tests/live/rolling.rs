@@ -36,7 +36,7 @@ fn programs(directory: &Path) -> PathBuf {
 /// restarts them, standbys first, with a single switchover.
 #[test]
 fn a_minor_version_is_rolled_out() {
-    let directory = tempfile::Builder::new().prefix("qp-").tempdir_in("/tmp").unwrap();
+    let directory = crate::scratch();
     let postgres = Some(programs(directory.path()));
     let mut cluster = Cluster::start(Options { postgres, ..quick() });
     let primary = cluster.steady().primary.unwrap().as_str().to_owned();

@@ -35,7 +35,7 @@ fn run(arguments: &str) -> Output {
 }
 
 fn bare_cluster() -> Cluster {
-    let directory = tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap();
+    let directory = crate::scratch();
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let dir = directory.path().join("lab");

@@ -96,6 +96,12 @@ impl Clusters {
         self.running().iter().filter_map(|cluster| cluster.published.view()).collect()
     }
 
+    /// Whether clusters run, and the main loop of each has stalled.
+    pub(super) fn have_stalled(&self) -> bool {
+        let running = self.running();
+        !running.is_empty() && running.iter().all(|cluster| cluster.published.view().is_none())
+    }
+
     /// The health of the regions, over these clusters.
     pub(super) fn regions(&self, visible: &[ClusterSummary]) -> Vec<RegionHealth> {
         let mut views = self.views();

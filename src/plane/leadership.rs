@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
+use super::clusters::Clusters;
 use crate::config::plane::listed_clusters;
 use crate::model::ClusterId;
 use crate::model::leader::{LeaderToken, PlaneStatus};
@@ -64,6 +65,7 @@ pub(super) struct Candidate {
     pub(super) client: Client,
     pub(super) state: StateDir,
     pub(super) clusters: BTreeSet<ClusterId>,
+    pub(super) running: Clusters,
     /// The path of `plane.yaml`.
     pub(super) file: std::path::PathBuf,
     pub(super) role: watch::Sender<Role>,
@@ -113,6 +115,8 @@ impl Candidate {
     }
 
     /// Renews the lease until the term ends. Upkeep has its own thread, so that it delays no renewal.
+    ///
+    /// A hung disk can stop every other thread, so this one decides whether the plane still works.
     fn lead(&self, term: &Arc<Term>) {
         let (own, state, planes) = (Arc::clone(term), self.state.clone(), self.planes.clone());
         std::thread::spawn(move || {
@@ -127,8 +131,15 @@ impl Candidate {
                 std::thread::sleep(UPKEEP_INTERVAL);
             }
         });
-        let mut renewed = Instant::now();
+        let (mut renewed, mut has_run) = (Instant::now(), false);
         while !self.role.is_closed() {
+            // Until a main loop has run in this term, a stalled one is left from an earlier term.
+            let have_stalled = self.running.have_stalled();
+            if have_stalled && has_run {
+                let why = "its decisions have stalled; is its disk responding?";
+                return self.report(NotLeading::NoLeader(why.into()));
+            }
+            has_run |= !have_stalled;
             let is_due = renewed.elapsed() >= self.client.config().lease / 5;
             renewed = if is_due { Instant::now() } else { renewed };
             if let Err(error) = if is_due { term.renew() } else { term.check() } {

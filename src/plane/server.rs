@@ -215,7 +215,8 @@ impl Attach for Service {
         });
         let stream =
             ReceiverStream::new(down_stream).map(|command| Ok(wire::seal("to-agent", &command)));
-        let mut response = Response::new(Box::pin(stream) as Self::AttachStream);
+        let mut response =
+            Response::new(Box::pin(self.host.while_leading(stream)) as Self::AttachStream);
         response.metadata_mut().insert(wire::RECORDS_RELOADS, MetadataValue::from_static("1"));
         response.metadata_mut().insert(wire::COMPARES_SETTINGS, MetadataValue::from_static("all"));
         leader::add_token(response.metadata_mut(), token);
@@ -240,7 +241,7 @@ impl Console for Service {
         let allowed =
             still_allowed(&cluster, &name, |list, name| list.may(name, Privilege::ReadStatus));
         let stream = cluster.feed.stream(request.get_ref()).take_while(move |_| allowed());
-        let mut answer = Response::new(Box::pin(stream) as EventStream);
+        let mut answer = Response::new(Box::pin(self.host.while_leading(stream)) as EventStream);
         answer.metadata_mut().insert(MAY, MetadataValue::from_static(Self::offers(&list, &name)));
         if let Ok(words) = crate::access::permissions::Permissions::of(&list, &name).words().parse()
         {

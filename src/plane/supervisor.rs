@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{Stream, StreamExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -65,6 +66,18 @@ impl Host {
     /// The token for agents, or why this plane takes no requests.
     pub(super) fn token(&self) -> Result<LeaderToken, NotLeading> {
         self.role.borrow().token()
+    }
+
+    /// Ends `stream` when this plane stops leading. A main loop that hangs would keep it open, and its client
+    /// from looking for the next leader.
+    pub(super) fn while_leading<S: Stream>(
+        &self,
+        stream: S,
+    ) -> impl Stream<Item = S::Item> + use<S> {
+        let (mut role, token) = (self.role.clone(), self.token().ok());
+        stream.take_until(async move {
+            let _ = role.wait_for(|role| role.token().ok() != token).await;
+        })
     }
 
     /// Adds and removes clusters, if the user's role is not limited to some.
@@ -182,6 +195,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
                 client,
                 state,
                 clusters,
+                running: host.clusters.clone(),
                 file: supervisor.files.file.clone(),
                 role: elected,
                 planes,

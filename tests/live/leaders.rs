@@ -231,3 +231,26 @@ fn an_election_changes_no_access_rule_and_drops_no_cluster() {
     assert_eq!(cluster.quorate_as("auditor", &["audit", "--cluster", "lab"]).0, 3, "{}", view.why);
     assert!(cluster.runs(&["status"]).contains("lab-2"));
 }
+
+#[test]
+fn a_leader_whose_disk_hangs_leaves_the_failover_to_another() {
+    let mut cluster = Cluster::start(Options { planes: 2, ..quick() });
+    let (primary, disk) = (cluster.primary(), crate::store::FailingDisk::of(&cluster, "plane"));
+    cluster.stop_planes();
+    let mut heal = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+    heal.args(["lab", "heal", "plane", "--dir"]).arg(cluster.lab().dir());
+    assert!(heal.envs(disk.environment()).env("FAIL_BY_HANGING", "1").status().unwrap().success());
+    if cluster.redundant() != "plane-1" {
+        quorate::lab::Lab::open(cluster.lab().dir()).unwrap().kill_plane().unwrap();
+        cluster.led_by_another("plane-2");
+        cluster.runs(&["lab", "heal", "plane", "--dir", &cluster.file("", "").to_string_lossy()]);
+        assert_eq!(cluster.redundant(), "plane-1");
+    }
+    cluster.steady();
+    std::fs::write(&disk.flag, "").unwrap();
+    cluster.lab().kill(&primary, What::Host).unwrap();
+    let view = cluster.until("a failover", 90, |view| {
+        view.primary.as_ref().is_some_and(|new| new.as_str() != primary)
+    });
+    assert_eq!(leader(&view), Some("plane-2"));
+}

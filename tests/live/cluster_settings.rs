@@ -70,6 +70,7 @@ fn limits_are_raised_behind_pgbouncer_with_one_approval_and_no_failed_transactio
         (["reset", "max_connections"], "Lowering max_connections"),
         (["set", "work_mem=lots"], "invalid value for parameter"),
         (["set", "archive_command=true"], "allow_settings"),
+        (["set", "max_wal_size=16"], "would not start again"),
     ] {
         let (code, text) = cluster.change_settings(&words);
         assert!(code == 3 && text.contains(why), "{text}");

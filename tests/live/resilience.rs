@@ -188,6 +188,24 @@ fn two_databases_and_a_witness_lose_and_regain_each_database() {
 }
 
 #[test]
+fn a_paused_replay_leads_to_a_fallback_and_a_local_session_to_a_warning() {
+    let mut cluster = Cluster::start(Options { regions: 1, ..lab("2+w", usual()) });
+    cluster.steady_at("node-1");
+    cluster.sql("node-1", &["CREATE ROLE app LOGIN", "CREATE TABLE t (n int)"]).unwrap();
+    cluster.sql("node-2", &["SELECT pg_wal_replay_pause()"]).unwrap();
+    // It returns only through a fallback.
+    let insert = ["SET synchronous_commit = remote_apply", "INSERT INTO t VALUES (1)"];
+    cluster.sql("node-1", &insert).unwrap();
+    cluster.sql("node-1", &["ALTER ROLE app SET synchronous_commit = local"]).unwrap();
+    cluster.until("the warning", 30, |view| {
+        crate::settings::durability_warning(view).is_some_and(|why| why.contains("local"))
+    });
+    cluster.sql("node-1", &["ALTER ROLE app RESET synchronous_commit"]).unwrap();
+    cluster.sql("node-2", &["SELECT pg_wal_replay_resume()"]).unwrap();
+    cluster.steady();
+}
+
+#[test]
 fn two_operators_end_the_wait_for_a_standby() {
     let mut cluster =
         Cluster::start(Options { regions: 1, agents: false, plane: false, ..lab("2+w", usual()) });
@@ -199,13 +217,18 @@ fn two_operators_end_the_wait_for_a_standby() {
     let request = ["node", "commit-alone", "--reason", "the standby is gone"];
     assert_eq!(cluster.two_sign(&request).0, 3, "commits are not waiting");
     let load = cluster.load();
-    cluster.lab().kill("node-2", What::Host).unwrap();
-    cluster.until("waiting commits", 60, |view| view.state == ClusterState::Critical);
-    let (code, out, error) = cluster.two_sign(&request);
-    assert_eq!(code, 0, "{out}{error}");
-    load.reach(200);
-    cluster.lab().heal("node-2").unwrap();
-    cluster.steady();
+    for is_frozen in [false, true] {
+        match is_frozen {
+            true => cluster.lab().freeze("node-2", What::Postgres, true).unwrap(),
+            false => cluster.lab().kill("node-2", What::Host).unwrap(),
+        };
+        cluster.until("waiting commits", 30, |view| view.state == ClusterState::Critical);
+        let (code, out, error) = cluster.two_sign(&request);
+        assert_eq!(code, 0, "{out}{error}");
+        load.reach(200);
+        cluster.lab().heal("node-2").unwrap();
+        cluster.steady();
+    }
     assert_eq!(load.end(&cluster).lost, 0);
 }
 

@@ -122,8 +122,12 @@ fn a_standby_is_rebuilt_from_the_repository_and_a_dropped_table_is_read_from_a_c
         .join(&cluster.ok(&primary, "SELECT pg_relation_filepath('orders')")[0]);
     // A second name keeps the inode from being reused.
     std::fs::hard_link(&file, cluster.file("node-3", "link")).unwrap();
-    cluster.switch_over(&["--to", "node-2"]);
-    cluster.ok("node-2", "INSERT INTO orders VALUES (4)");
+    // The backup has no room for a prepared transaction.
+    cluster.runs(&["settings", "set", "max_prepared_transactions=5", "--confirm", &primary]);
+    cluster.steady_at("node-2");
+    let prepared =
+        ["BEGIN; INSERT INTO orders VALUES (4); PREPARE TRANSACTION 'a'", "COMMIT PREPARED 'a'"];
+    cluster.sql("node-2", &prepared).unwrap();
     cluster.rebuild("node-3", "restored from the backup repository");
     assert_eq!(file.metadata().unwrap().nlink(), 2, "the old file was used");
     cluster.switch_over(&["--to", "node-3"]);

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use super::reload::{CLOCK_SKEW, Files, invalid, missing_for};
-use super::{check_signers, workflow};
+use super::{check_signature, check_signers, workflow};
 use crate::config::Allowlist;
 use crate::config::rbac::Privilege;
 use crate::config::revisions::{Allowed, allowlist_of, check_deliverable};
@@ -44,11 +44,25 @@ fn refused(why: String) -> NotDone {
     NotDone::new("revision", why)
 }
 
+/// The users who may sign a revision off as a plan's executor would, if its author is one of the approvers.
+/// A workflow for plans may have no approver to spare.
+fn executors(users: &Allowlist) -> impl Iterator<Item = &str> {
+    let is_for_plans = users.rbac().policy_change.is_none();
+    users.users().filter(move |user| {
+        is_for_plans && users.may_execute_approved(user) && users.approval_key(user).is_some()
+    })
+}
+
 fn sign_off(revision: &Revision, users: &Allowlist) -> Option<SignOff> {
-    users.revision_workflow().map(|workflow| SignOff {
+    let workflow = users.revision_workflow()?;
+    let mut eligible = Vec::from_iter(users.signers(&workflow.roles));
+    if eligible.len() <= workflow.required {
+        eligible.extend(executors(users).filter(|user| !users.has_role(user, &workflow.roles)));
+    }
+    Some(SignOff {
         digest: revision.digest(),
         required: workflow.required,
-        eligible: users.signers(&workflow.roles).map(str::to_owned).collect(),
+        eligible: eligible.into_iter().map(str::to_owned).collect(),
         timeout: workflow.timeout,
     })
 }
@@ -90,14 +104,21 @@ fn signers<'a>(
         .signatures
         .iter()
         .filter(|given| now.is_none_or(|now| given.expires <= now + workflow.timeout + CLOCK_SKEW));
-    let counting = workflow::counting(
-        given,
-        &needed.digest,
-        workflow,
-        &[&author.by],
-        users,
-        now.unwrap_or_default(),
-    );
+    let at = now.unwrap_or_default();
+    let mut counting =
+        workflow::counting(given.clone(), &needed.digest, workflow, &[&author.by], users, at);
+    if counting.len() < workflow.required && users.has_role(&author.by, &workflow.roles) {
+        let is_executor = |signature: &&Approval| {
+            executors(users).any(|user| user == signature.by)
+                && check_signature(signature, &needed.digest, users, at).is_ok()
+                && counting
+                    .iter()
+                    .chain([&author])
+                    .all(|other| !users.is_same_signer(&other.by, &signature.by))
+        };
+        let executor = given.clone().find(is_executor);
+        counting.extend(executor);
+    }
     let may_be_old = users.rbac().policy_change.is_none() && now.is_none();
     if counting.len() >= workflow.required || may_be_old && source == Source::Hosts {
         return Ok((author, counting));

@@ -158,6 +158,24 @@ fn without_policy_change_the_strictest_workflow_signs_a_revision_off() {
 }
 
 #[test]
+fn the_only_approver_has_a_revision_signed_off_by_an_executor() {
+    let mut base = with_workflows(MANUAL);
+    let with_role =
+        |name, role| users(&[name]).replace("approver", role)["identities:\n".len()..].to_owned();
+    let list = users(&["ann"]) + &with_role("bob", "operator") + &with_role("cat", "viewer");
+    base.files.insert("allowlist.yaml".into(), list.into());
+    let offer = |signers| {
+        let revision = next(&base, ("allowlist.yaml", &users(&["ann", "eve"])), signers);
+        Host::with(&base).offer(&[&revision], EXPIRY, Source::User)
+    };
+    for too_few in [&["ann"][..], &["ann", "ann"], &["ann", "cat"]] {
+        let why = offer(too_few).unwrap_err();
+        assert!(why.contains("ask bob to run"), "{why}");
+    }
+    offer(&["ann", "bob"]).unwrap();
+}
+
+#[test]
 fn a_revision_from_before_that_rule_counts_only_if_two_hosts_have_it() {
     let base = with_workflows(MANUAL);
     let old = next(&base, ("rbac.yaml", RBAC), &["ann"]);

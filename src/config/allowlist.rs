@@ -346,12 +346,12 @@ impl Allowlist {
         authors.any(|author| others(author) >= workflow.required)
     }
 
-    /// The workflow that signs a revision off. Without `policy_change` it is the strictest that can be
-    /// satisfied, because a revision could remove any of them.
+    /// The workflow that signs a revision off. Without `policy_change` it is the strictest,
+    /// because a revision could remove any of them.
     pub(crate) fn revision_workflow(&self) -> Option<&Workflow> {
         let strictness = |workflow: &&Workflow| {
             let signers = self.keys(&workflow.roles).len();
-            (self.can_sign_off(workflow), workflow.required, std::cmp::Reverse(signers))
+            (workflow.required, std::cmp::Reverse(signers))
         };
         self.rbac.policy_change.as_ref().or_else(|| self.rbac.workflows().max_by_key(strictness))
     }

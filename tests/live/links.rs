@@ -330,7 +330,7 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
         }
     };
     both(
-        "CREATE ROLE link LOGIN REPLICATION; CREATE SEQUENCE invoices;
+        "CREATE ROLE link LOGIN REPLICATION; CREATE SEQUENCE invoices INCREMENT 50;
         CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY, year int, PRIMARY KEY (id, year),
             updated_at timestamptz NOT NULL, updated_in text NOT NULL) PARTITION BY LIST (year);
         CREATE TABLE orders_1 PARTITION OF orders FOR VALUES IN (1);

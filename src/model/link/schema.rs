@@ -177,7 +177,7 @@ impl End {
         found.extend(left_out.map(|tables| format!("the link leaves out {tables} in {own}")));
         found.extend(some_of(self.loose_sequences.iter()).map(|sequences| {
             format!(
-                "both clusters draw the same numbers from {sequences} in {own} (hint: if a linked \
+                "both clusters may draw the same numbers from {sequences} in {own} (hint: if a linked \
                  table gets them, run ALTER SEQUENCE … OWNED BY its column, and quorate link sql)"
             )
         }));

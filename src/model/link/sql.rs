@@ -45,7 +45,7 @@ pub(crate) fn counter(link: &Link) -> String {
 }
 
 /// The cluster with the lesser id draws the odd numbers.
-pub(super) fn parity(link: &Link) -> i64 {
+pub(crate) fn parity(link: &Link) -> i64 {
     i64::from(link.own < link.peer)
 }
 

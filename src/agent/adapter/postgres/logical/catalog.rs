@@ -1,8 +1,9 @@
 //! Reads what the catalog has about a link's tables and objects. It locks no table.
 
 use super::{LinkSession, Result, literals, rows};
+use crate::model::link::Link;
 use crate::model::link::schema::End;
-use crate::model::link::sql::counter;
+use crate::model::link::sql::{counter, parity};
 
 /// The columns of `schema::Table`, for the table `c` in the schema `n` with the identity index `i`. A row can
 /// get its numbers from the sequences of a parent table, or of a domain.
@@ -37,15 +38,20 @@ const TABLE: &str = "
         UNION SELECT refobjid FROM pg_attribute JOIN pg_depend ON objid = atttypid
             AND classid = 'pg_type'::regclass WHERE attrelid = c.oid) ORDER BY seqrelid) AS sequences";
 
-/// The sequences that no column owns and no default names, unless they are already interleaved.
-const LOOSE_SEQUENCES: &str = "
-    SELECT seqrelid::regclass::text FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid
-    WHERE seqincrement = 1 AND relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quorate_link'
-        AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass
-            AND objid = seqrelid AND deptype <> 'n')
-        AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_class'::regclass
-            AND refobjid = seqrelid AND classid IN ('pg_attrdef'::regclass, 'pg_type'::regclass))
-    ORDER BY 1";
+/// Lists the sequences that no column owns and no default names, unless they are already interleaved.
+fn loose_sequences(link: &Link) -> String {
+    format!(
+        "WITH loose AS MATERIALIZED (SELECT s.* FROM pg_sequence s JOIN pg_class c ON c.oid = seqrelid
+            WHERE relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quorate_link'
+                AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass
+                    AND objid = seqrelid AND deptype <> 'n')
+                AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_class'::regclass
+                    AND refobjid = seqrelid AND classid IN ('pg_attrdef'::regclass, 'pg_type'::regclass)))
+        SELECT seqrelid::regclass::text FROM loose WHERE CASE WHEN seqincrement <> 2 THEN true
+            ELSE abs(coalesce(pg_sequence_last_value(seqrelid), seqstart) % 2) <> {} END ORDER BY 1",
+        parity(link)
+    )
+}
 
 impl LinkSession {
     pub(super) async fn end(&self) -> Result<End> {
@@ -89,7 +95,7 @@ impl LinkSession {
             FROM family JOIN named USING (id) WHERE relkind <> 'p' AND name NOT IN ({names}) AND {} ORDER BY 1",
             link.publishes
         );
-        let mut loose_sequences = self.session.values(LOOSE_SEQUENCES).await?;
+        let mut loose_sequences = self.session.values(&loose_sequences(link)).await?;
         loose_sequences.retain(|_| link.is_active_active());
         let (tables, left_out) =
             (rows(&self.session, &tables).await?, rows(&self.session, &left_out).await?);

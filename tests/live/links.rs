@@ -350,17 +350,22 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
     both("INSERT INTO orders (year) VALUES (1)");
     cluster.link("verify notes --output table", 0, "orders_1: 3 rows, identical");
 
-    // Next year's partition.
-    both("CREATE TABLE orders_2 PARTITION OF orders FOR VALUES IN (2)");
+    // Next year's partition, at first only where the clients write.
+    let primary = cluster.both_steady()[0].primary.clone().unwrap();
+    let divert = format!("divert --output table --confirm {primary}");
+    cluster.link(&divert, 0, "none (proved)");
+    cluster.both_steady();
+    let partition = "CREATE TABLE orders_2 PARTITION OF orders FOR VALUES IN (2)";
+    cluster.change(1, partition);
     cluster.until_link("lacks the partition public.orders_2");
     cluster.link("create notes", 0, "leaves out public.orders_2");
-    let divert = format!(
-        "divert --output table --confirm {}",
-        cluster.both_steady()[0].primary.as_ref().unwrap()
-    );
-    cluster.link(&divert, 0, "? loss");
     cluster.both_steady();
-    cluster.link(&format!("{divert} --back"), 0, "clients write to lab\n");
+    cluster.link(&format!("{divert} --back"), 5, "the link leaves out public.orders_2");
+    cluster.sql(primary.as_str(), &[partition]).unwrap();
+    cluster.until_link("lacks the partition public.orders_2");
+    cluster.link("create notes", 0, "leaves out public.orders_2");
+    cluster.both_steady();
+    cluster.link(&format!("{divert} --back"), 0, "? loss");
 
     // Bulk loads and backfills, as applications do them.
     cluster.change(0, "INSERT INTO notes (id, body) VALUES (0, '')");

@@ -11,6 +11,7 @@ use crate::config::AgentConfig;
 use crate::model::command::Order;
 use crate::model::link::Diversion;
 use crate::model::logical::LogicalReport;
+use crate::model::loss::LossAccount;
 use crate::model::plan::{Plan, StepKind};
 use crate::os;
 
@@ -53,7 +54,11 @@ async fn drain(config: &AgentConfig, plan: &Plan) -> Result {
         if let Some(problem) = end.problems().into_iter().next().or(end.drift()) {
             return Err(problem.into());
         }
-        match plan.divert().is_some_and(|divert| divert.back) {
+        let is_back = plan.divert().is_some_and(|divert| divert.back);
+        if matches!(plan.loss, LossAccount::None { .. }) {
+            session.check_complete(is_back).await?;
+        }
+        match is_back {
             true => session.drain_peer(limit).await?,
             false => session.drain(limit).await?,
         }

@@ -53,6 +53,19 @@ fn loose_sequences(link: &Link) -> String {
     )
 }
 
+/// Lists the partitions and child tables that belong with the link's tables, but are not among them.
+pub(super) fn left_out(link: &Link) -> String {
+    let names = literals(&link.tables);
+    format!(
+        "WITH RECURSIVE named AS (SELECT c.oid AS id, relkind, nspname || '.' || relname AS name
+                FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+                WHERE relkind IN ('r', 'p', 'f')),
+            family(id) AS (SELECT coalesce(pg_partition_root(id)::oid, id) FROM named WHERE name IN ({names})
+                UNION SELECT inhrelid FROM family JOIN pg_inherits ON inhparent = id)
+        SELECT name FROM family JOIN named USING (id) WHERE relkind <> 'p' AND name NOT IN ({names})"
+    )
+}
+
 impl LinkSession {
     pub(super) async fn end(&self) -> Result<End> {
         let Self { link, published, .. } = self;
@@ -85,14 +98,10 @@ impl LinkSession {
         let objects = self.row(&objects).await?.unwrap_or_default();
         // `publish` lists in the publication's comment what it has left out.
         let left_out = format!(
-            "WITH RECURSIVE named AS (SELECT c.oid AS id, relkind, nspname || '.' || relname AS name
-                    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-                    WHERE relkind IN ('r', 'p', 'f')),
-                family(id) AS (SELECT coalesce(pg_partition_root(id)::oid, id) FROM named WHERE name IN ({names})
-                    UNION SELECT inhrelid FROM family JOIN pg_inherits ON inhparent = id)
-            SELECT name, EXISTS (SELECT FROM pg_publication p WHERE pubname = '{published}' AND
+            "SELECT name, EXISTS (SELECT FROM pg_publication p WHERE pubname = '{published}' AND
                 strpos(obj_description(p.oid, 'pg_publication'), quote_literal(name)) > 0) AS is_known
-            FROM family JOIN named USING (id) WHERE relkind <> 'p' AND name NOT IN ({names}) AND {} ORDER BY 1",
+            FROM ({}) left_out WHERE {} ORDER BY 1",
+            left_out(link),
             link.publishes
         );
         let mut loose_sequences = self.session.values(&loose_sequences(link)).await?;

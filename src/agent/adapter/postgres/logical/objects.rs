@@ -1,5 +1,6 @@
 //! Creates, drains and drops a link's publication, slot and subscription. Each step can be repeated.
 
+use super::catalog::left_out;
 use super::{LinkSession, Result, is_true, literals};
 use crate::agent::adapter::postgres::Programs;
 use crate::agent::adapter::postgres::lifecycle::standby::quoted;
@@ -27,6 +28,18 @@ fn drain_statement(slot: &str, limit: Span) -> String {
         END $$",
         limit.as_millis()
     )
+}
+
+/// Fails, on a publisher, if it has partitions whose rows no drain would carry.
+fn completeness_check(link: &Link) -> String {
+    let block = format!(
+        "DECLARE missing text := (SELECT string_agg(name, ', ' ORDER BY name) FROM ({}) left_out);
+        BEGIN IF missing IS NOT NULL THEN
+            RAISE 'the link leaves out % (hint: create it in both clusters, and add it to the link)', missing;
+        END IF; END",
+        left_out(link)
+    );
+    format!("DO {}", literal(&block))
 }
 
 /// Fails, on a publisher, if a policy would hide rows from the first copy. Older minor releases ignore
@@ -146,6 +159,12 @@ impl LinkSession {
     /// Waits until the peer has every commit so far.
     pub(in crate::agent) async fn drain(&self, limit: Span) -> Result {
         self.run(&drain_statement(&self.published, limit)).await
+    }
+
+    /// Fails if the link leaves out partitions of this cluster, or of the peer.
+    pub(in crate::agent) async fn check_complete(&self, at_peer: bool) -> Result {
+        let check = completeness_check(&self.link);
+        if at_peer { self.ask_peer("", &check).await } else { self.run(&check).await }
     }
 
     /// Waits until this cluster has every commit of the peer so far.

@@ -10,28 +10,28 @@ use crate::model::{Lsn, NodeId, Span, SyncSet, Timestamp};
 /// The waiting commits as of the last poll.
 #[derive(Debug, Default)]
 pub(crate) struct CommitWaits {
-    /// By pid and start of the transaction: when each was first seen, and how far the WAL was flushed then.
+    /// By pid and transaction: when each was first seen, and how far the WAL was flushed then.
     waiting: BTreeMap<(i32, i64), (Timestamp, Lsn)>,
-    /// Whether commits wait for replay, and not only for the flush.
-    awaits_replay: bool,
+    /// How far enough standbys had flushed.
+    flushed: Lsn,
+    /// The end of the newest commit that went on waiting after its flush, as only `remote_apply` does. It
+    /// outlives the commit, so that a standby stays stalled during the fallback that releases it.
+    awaited_replay: Lsn,
 }
 
 impl CommitWaits {
     /// Processes one poll of a primary that uses `sync`.
     pub(crate) fn see(&mut self, now: Timestamp, poll: &PrimaryLook, sync: &SyncSet) {
         let before = std::mem::take(&mut self.waiting);
-        let commits = poll.waiters.iter().copied().zip(poll.waiters_began.iter().copied());
-        let flushed = nth(sync, &poll.standbys, sync.k, |standby| standby.flushed);
-        let mut outlasts_flush = false;
-        for commit in commits {
+        for commit in poll.waiters.iter().copied().zip(poll.waiting_transactions.iter().copied()) {
             let first = before.get(&commit).copied();
-            outlasts_flush |= first.is_some_and(|(_, end)| end <= flushed);
+            // A poll reads the standbys after the waits, so only the previous flush is sure to be older.
+            if let Some((_, end)) = first.filter(|(_, end)| *end <= self.flushed) {
+                self.awaited_replay = self.awaited_replay.max(end);
+            }
             self.waiting.insert(commit, first.unwrap_or((now, poll.flushed)));
         }
-        // A session's own remote_apply shows only in its waits, and those end with a fallback.
-        let is_behind = poll.standbys.iter().any(|s| s.streams() && s.replayed < s.flushed);
-        self.awaits_replay = poll.guarded.server[2] == "remote_apply"
-            || is_behind && (self.awaits_replay || outlasts_flush);
+        self.flushed = nth(sync, &poll.standbys, sync.k, |standby| standby.flushed);
     }
 
     /// The longest wait; `None` if no commit waits.
@@ -45,7 +45,9 @@ impl CommitWaits {
         standbys: &[StandbyFacts],
     ) -> impl Iterator<Item = (NodeId, Lsn)> {
         let streaming = standbys.iter().filter(|s| s.streams());
-        streaming.map(|s| (s.node.clone(), if self.awaits_replay { s.replayed } else { s.flushed }))
+        streaming.map(|s| {
+            (s.node.clone(), if s.replayed < self.awaited_replay { s.replayed } else { s.flushed })
+        })
     }
 }
 
@@ -54,29 +56,27 @@ mod tests {
     use super::*;
     use crate::model::Member;
 
-    /// One poll of a primary at position 50, whose standby has flushed that. Returns the position that
-    /// it has acknowledged, and the longest wait in seconds.
+    /// One poll of a primary at position `end`. Returns the position that its standby has acknowledged,
+    /// and the longest wait in seconds.
     fn poll(
         waits: &mut CommitWaits,
         second: u64,
-        (level, replayed): (&str, u64),
-        waiter_began: Option<i64>,
+        [end, flushed, replayed]: [u64; 3],
+        waiting: Option<i64>,
     ) -> (u64, Option<u64>) {
         let standby = StandbyFacts {
             node: "b".into(),
             state: "streaming".into(),
             sync_state: "quorum".into(),
-            sent: Lsn(50),
-            flushed: Lsn(50),
+            sent: Lsn(end),
+            flushed: Lsn(flushed),
             replayed: Lsn(replayed),
             lag_bytes: 0,
             lag: None,
         };
         let mut poll =
-            PrimaryLook { flushed: Lsn(50), standbys: vec![standby], ..PrimaryLook::default() };
-        poll.guarded.server[2] = level.into();
-        (poll.waiters, poll.waiters_began) =
-            waiter_began.into_iter().map(|began| (1, began)).unzip();
+            PrimaryLook { flushed: Lsn(end), standbys: vec![standby], ..PrimaryLook::default() };
+        (poll.waiters, poll.waiting_transactions) = waiting.into_iter().map(|id| (1, id)).unzip();
         let (now, members) =
             (Timestamp(0) + Span::secs(second), [Member::new("b", "")].into_iter());
         waits.see(now, &poll, &SyncSet { members: members.collect(), k: 1 });
@@ -85,24 +85,20 @@ mod tests {
     }
 
     #[test]
-    fn with_remote_apply_only_replay_acknowledges() {
+    fn a_commit_that_outlasts_its_flush_waits_for_replay() {
         let waits = &mut CommitWaits::default();
-        assert_eq!(poll(waits, 0, ("on", 10), None), (50, None));
-        assert_eq!(poll(waits, 1, ("remote_apply", 10), None), (10, None));
+        assert_eq!(poll(waits, 0, [50, 50, 10], Some(100)), (50, Some(0)));
+        assert_eq!(poll(waits, 1, [50, 50, 10], Some(101)), (50, Some(0)), "the next commit");
+        assert_eq!(poll(waits, 3, [50, 50, 10], Some(101)), (10, Some(2)));
+        assert_eq!(poll(waits, 4, [60, 60, 10], None), (10, None), "a fallback has released it");
+        assert_eq!(poll(waits, 5, [70, 70, 50], None), (70, None), "no commit waits for the rest");
     }
 
     #[test]
-    fn a_commit_that_outlasts_its_flush_waits_for_replay() {
+    fn a_slow_flush_is_not_taken_for_a_wait_for_replay() {
         let waits = &mut CommitWaits::default();
-        assert_eq!(poll(waits, 0, ("on", 10), Some(100)), (50, Some(0)));
-        assert_eq!(
-            poll(waits, 1, ("on", 10), Some(101)),
-            (50, Some(0)),
-            "the session's next commit"
-        );
-        assert_eq!(poll(waits, 3, ("on", 10), Some(101)), (10, Some(2)));
-        assert_eq!(poll(waits, 4, ("on", 10), None), (10, None), "a fallback has released it");
-        poll(waits, 5, ("on", 50), None);
-        assert_eq!(poll(waits, 6, ("on", 10), None), (50, None), "replay has caught up since");
+        poll(waits, 0, [50, 40, 10], Some(100));
+        assert_eq!(poll(waits, 1, [50, 50, 10], Some(100)), (50, Some(1)));
+        assert_eq!(poll(waits, 2, [50, 50, 10], None), (50, None));
     }
 }

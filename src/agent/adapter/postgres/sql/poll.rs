@@ -82,8 +82,8 @@ pub struct PrimaryLook {
     pub full: Option<u32>,
     /// The PIDs of the sessions that are waiting for a synchronous standby.
     pub waiters: Vec<i32>,
-    /// When the transaction of each of those began, on `clock`; 0 if unknown.
-    pub waiters_began: Vec<i64>,
+    /// The transaction of each of those: its id, or else when it began; 0 if unknown.
+    pub waiting_transactions: Vec<i64>,
     /// The number of client sessions.
     pub sessions: u32,
     /// The rows of `pg_stat_replication`.
@@ -176,8 +176,9 @@ const PRIMARY: &str = "\
         (extract(epoch FROM greatest(max(backend_start), max(xact_start))) * 1000000)::bigint \
             AS newest, \
         array_agg(pid) FILTER (WHERE wait_event = 'SyncRep') AS waiters, \
-        array_agg(coalesce((extract(epoch FROM xact_start) * 1000000)::bigint, 0)) \
-            FILTER (WHERE wait_event = 'SyncRep') AS waiters_began \
+        array_agg(coalesce(backend_xid::text::bigint, \
+            (extract(epoch FROM xact_start) * 1000000)::bigint, 0)) \
+            FILTER (WHERE wait_event = 'SyncRep') AS waiting_transactions \
         FROM pg_stat_activity WHERE datid IS NOT NULL \
         AND backend_type NOT IN ('autovacuum worker', 'parallel worker') \
         AND NOT (application_name = 'quorate' AND usename = current_user \
@@ -259,7 +260,9 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
         newest: row.get("newest"),
         full,
         waiters: row.get::<_, Option<Vec<i32>>>("waiters").unwrap_or_default(),
-        waiters_began: row.get::<_, Option<Vec<i64>>>("waiters_began").unwrap_or_default(),
+        waiting_transactions: row
+            .get::<_, Option<Vec<i64>>>("waiting_transactions")
+            .unwrap_or_default(),
         sessions: sessions(&row),
         standbys,
     }))

@@ -96,10 +96,9 @@ impl Clusters {
         self.running().iter().filter_map(|cluster| cluster.published.view()).collect()
     }
 
-    /// Whether clusters run, and the main loop of each has stalled.
+    /// Whether any cluster's main loop has stalled. A hung disk stops only those that have something to store.
     pub(super) fn have_stalled(&self) -> bool {
-        let running = self.running();
-        !running.is_empty() && running.iter().all(|cluster| cluster.published.view().is_none())
+        self.running().iter().any(|cluster| cluster.published.view().is_none())
     }
 
     /// The health of the regions, over these clusters.

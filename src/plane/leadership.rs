@@ -133,7 +133,7 @@ impl Candidate {
         });
         let (mut renewed, mut has_run) = (Instant::now(), false);
         while !self.role.is_closed() {
-            // Until a main loop has run in this term, a stalled one is left from an earlier term.
+            // Until all main loops have run in this term, a stalled one is left from an earlier term.
             let have_stalled = self.running.have_stalled();
             if have_stalled && has_run {
                 let why = "its decisions have stalled; is its disk responding?";

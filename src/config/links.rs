@@ -177,8 +177,7 @@ impl LinkEntry {
 }
 
 fn clash(link: &Link, other: &Link) -> Option<&'static str> {
-    let overlaps = link.database == other.database
-        && link.tables.iter().any(|table| other.tables.contains(table));
+    let overlaps = link.overlaps(other);
     if link.name == other.name {
         Some("another link has this name")
     } else if link.is_active_active() && other.is_active_active() && link.peer != other.peer {

@@ -328,6 +328,24 @@ mod tests {
     }
 
     #[test]
+    fn a_subscriber_names_the_links_that_forward_what_it_receives() {
+        let link = |name, peer, direction, table| {
+            format!(
+                "\n- {{name: {name}, peer: {peer}, direction: {direction}, database: d, tables: [{table}]}}"
+            )
+        };
+        let keys = "links:\n- {name: a, peer: up, direction: subscribe, database: d, tables: [t], hosts: ['h:1']}"
+            .to_owned()
+            + &link("b", "down", "publish", "t")
+            + &link("c", "aside", "publish", "u");
+        let engine = World::with_keys(&keys).engine;
+        let (cluster, policy, view) = (engine.cluster(), engine.policy(), engine.view());
+        let copies = Survey { cluster, policy, view, links: &[] }.outside_copies();
+        let links = copies.iter().filter(|copy| copy.kind == "link").map(|copy| copy.name.clone());
+        assert_eq!(Vec::from_iter(links), [format!("link b to down of {}", cluster.cluster_id)]);
+    }
+
+    #[test]
     fn the_publishers_rules_bind_diverted_writes_and_the_subscribers_repositories() {
         let keys = "links: [{name: a, peer: far, direction: both, \
             conflicts: none, database: d, tables: [t], hosts: ['h:1']}]";

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::constraints::{Country, Resides};
-use super::link::LinkStatus;
+use super::link::{Link, LinkStatus};
 use super::readiness::Sender;
 use super::residency::Violation;
 use super::topology::{Cluster, Policy};
@@ -52,6 +52,10 @@ impl Flow {
     }
 }
 
+fn flow_name(link: &Link) -> String {
+    format!("link {} to {}", link.name, link.peer)
+}
+
 /// What the flows are worked out from.
 pub(crate) struct Survey<'a> {
     pub(crate) cluster: &'a Cluster,
@@ -87,7 +91,15 @@ impl Survey<'_> {
 
     /// The copies outside the cluster's nodes, named for the report of a cluster that publishes to it.
     pub(crate) fn outside_copies(&self) -> Vec<Flow> {
-        let receivers = self.replicas().into_iter().filter(|flow| flow.kind == "receiver");
+        let links = &self.cluster.links;
+        let forwards = |link: &&Link| {
+            links.iter().any(|own| own.subscribes && own.peer != link.peer && own.overlaps(link))
+        };
+        let forwarding = Vec::from_iter(links.iter().filter(forwards).map(flow_name));
+        let receivers = self
+            .replicas()
+            .into_iter()
+            .filter(|flow| flow.kind == "receiver" || forwarding.contains(&flow.name));
         let named = |flow: Flow| Flow {
             name: format!("{} of {}", flow.name, self.cluster.cluster_id),
             ..flow
@@ -128,8 +140,7 @@ impl Survey<'_> {
             unknown.remove(name);
         }
         for link in cluster.links.iter().filter(|link| link.publishes) {
-            let (name, sender) =
-                (format!("link {} to {}", link.name, link.peer), link.object_name(&link.own));
+            let (name, sender) = (flow_name(link), link.object_name(&link.own));
             let statuses = self
                 .links
                 .iter()

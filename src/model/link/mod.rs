@@ -55,6 +55,12 @@ impl Link {
         self.publishes && self.subscribes
     }
 
+    /// Whether both have a table in common.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.database == other.database
+            && self.tables.iter().any(|table| other.tables.contains(table))
+    }
+
     /// The publisher and the subscriber of each direction.
     pub(crate) fn directions(&self) -> Vec<(&ClusterId, &ClusterId)> {
         let (out, back) = ((&self.own, &self.peer), (&self.peer, &self.own));

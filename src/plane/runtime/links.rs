@@ -8,8 +8,9 @@ use crate::engine::links::{assess, lasting_loss};
 use crate::model::link::{LinkState, PeerFacts};
 use crate::model::notification::{Condition, EventKind};
 use crate::model::{Span, Timestamp};
+use crate::os;
 use crate::plane::clusters::Clusters;
-use crate::store::StoreError;
+use crate::store::{self, StoreError};
 
 /// The store's document with the time at which a linked cluster last may have lost commits.
 const LAST_LOSS: &str = "last_loss";
@@ -34,7 +35,16 @@ impl Plane {
     }
 
     pub(super) fn resume_links(&mut self) -> Result<(), StoreError> {
-        self.warnings.last_loss = self.stored(LAST_LOSS)?;
+        self.warnings.last_loss = match store::parsed(self.store.local(), LAST_LOSS) {
+            // Only a cluster that has had a loss has the document, so ask for a new verification.
+            Err(error @ StoreError::Damaged { .. }) => {
+                tracing::error!("{error}");
+                let now = os::wall();
+                self.keep(document(LAST_LOSS, &now));
+                Some(now)
+            }
+            found => found?,
+        };
         Ok(())
     }
 

@@ -1,5 +1,7 @@
 //! Checks that the agent's connections to other servers are as protected as the standby's present one.
 
+use std::collections::BTreeMap;
+
 use super::{Finding, Verdict};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
@@ -21,18 +23,29 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// The options in `present` that protect the connection, and whose keys `configured` lacks.
-fn dropped<'a>(present: &'a str, configured: &str) -> Vec<&'a str> {
-    let protects = |option: &&str| {
-        let (key, value) = option.split_once('=').unwrap_or_default();
-        let is_strict = ["require", "verify-ca", "verify-full"].contains(&value.trim_matches('\''));
-        let counts = match key {
-            "sslmode" | "gssencmode" | "channel_binding" => is_strict,
-            _ => ["sslrootcert", "sslcert", "sslkey", "sslcrl"].contains(&key),
-        };
-        counts && !configured.split([' ', '=']).any(|word| word == key)
+/// Each word of a connection string or URI with the next one, which for a key is its value.
+fn options(conninfo: &str) -> BTreeMap<&str, &str> {
+    let words =
+        Vec::from_iter(conninfo.split([' ', '?', '&', '=']).filter(|word| !word.is_empty()));
+    words.windows(2).map(|pair| (pair[0], pair[1].trim_matches('\''))).collect()
+}
+
+/// The options in `present` that protect the connection, and that `configured` lacks or weakens.
+fn dropped(present: &str, configured: &str) -> Vec<String> {
+    let strictness =
+        |value: &str| ["require", "verify-ca", "verify-full"].iter().position(|own| *own == value);
+    let configured = options(configured);
+    let is_dropped = |(key, value): &(&str, &str)| match *key {
+        "sslmode" | "gssencmode" | "channel_binding" => {
+            strictness(value) > configured.get(key).and_then(|own| strictness(own))
+        }
+        "sslrootcert" | "sslcert" | "sslkey" | "sslcrl" => {
+            !value.is_empty() && !configured.contains_key(key)
+        }
+        _ => false,
     };
-    present.split([' ', '?', '&']).filter(protects).collect()
+    let found = options(present).into_iter().filter(is_dropped);
+    found.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
 #[cfg(test)]
@@ -41,8 +54,9 @@ mod tests {
     fn options_that_protect_replication_must_be_configured() {
         let present =
             "host=a password=x sslmode='verify-ca' sslrootcert=/ca channel_binding=prefer";
-        assert_eq!(super::dropped(present, ""), ["sslmode='verify-ca'", "sslrootcert=/ca"]);
+        assert_eq!(super::dropped(present, ""), ["sslmode=verify-ca", "sslrootcert=/ca"]);
         assert_eq!(super::dropped(present, "sslmode=verify-full sslrootcert=/own"), [""; 0]);
+        assert_eq!(super::dropped("sslmode = require", "sslmode=prefer"), ["sslmode=require"]);
         assert_eq!(super::dropped("host=a sslmode=prefer", ""), [""; 0]);
         assert_eq!(super::dropped("postgresql://a/b?sslmode=require", ""), ["sslmode=require"]);
     }

@@ -42,7 +42,7 @@ const TABLE: &str = "
 fn loose_sequences(link: &Link) -> String {
     format!(
         "WITH loose AS MATERIALIZED (SELECT s.* FROM pg_sequence s JOIN pg_class c ON c.oid = seqrelid
-            WHERE relpersistence <> 't' AND relnamespace::regnamespace::text <> 'quorate_link'
+            WHERE relpersistence <> 't' AND relnamespace::regnamespace::text NOT IN ('quorate', 'quorate_link')
                 AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass
                     AND objid = seqrelid AND deptype <> 'n')
                 AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_class'::regclass

@@ -73,6 +73,10 @@ impl Cluster {
         assert_eq!(self.pooled(at, sql), "", "{sql}");
     }
 
+    fn change_both(&self, sql: &str) {
+        (0..2).for_each(|at| self.change(at, sql));
+    }
+
     fn pooler_login(&self, at: usize) -> Login {
         let port = self.side(at).pgbouncer_port().unwrap();
         Login {
@@ -177,7 +181,7 @@ fn two_regions_take_conflicting_writes_while_each_loses_its_primary() {
     cluster.change(
         1,
         "ALTER TABLE notes DISABLE TRIGGER zz_quorate_stamp; \
-         UPDATE notes SET body = '' WHERE id = -2",
+         UPDATE notes SET body = '', updated_at = 'epoch' WHERE id = -2",
     );
     cluster.until_link("public.notes in lab-2 lacks its triggers");
     cluster.link("verify notes --output table", 5, "1 different\n  (-2)  differs");
@@ -322,14 +326,13 @@ fn an_evacuation_diverts_clients_only_once_the_link_has_drained() {
 
 #[test]
 fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
-    let cluster = linked_pair();
-    let both = |sql: &str| (0..2).for_each(|at| cluster.change(at, sql));
-    let install = || {
+    let mut cluster = linked_pair();
+    let install = |cluster: &Cluster| {
         for (at, id) in IDS.iter().enumerate() {
             cluster.pooled(at, &cluster.runs(&["link", "sql", "notes", "--cluster", id]));
         }
     };
-    both(
+    cluster.change_both(
         "CREATE ROLE link LOGIN REPLICATION; CREATE SEQUENCE invoices INCREMENT 50;
         CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY, year int, PRIMARY KEY (id, year),
             updated_at timestamptz NOT NULL, updated_in text NOT NULL) PARTITION BY LIST (year);
@@ -343,11 +346,11 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
         cluster.runs(&["reload", "--cluster", id, "--reason", "orders"]);
     }
     cluster.link("create notes", 3, "sequence public.orders_id_seq in lab is not interleaved");
-    install();
+    install(&cluster);
     cluster.link("create notes", 3, "row-level security would hide rows of public.orders_1");
-    both("ALTER ROLE link BYPASSRLS");
+    cluster.change_both("ALTER ROLE link BYPASSRLS");
     cluster.link("create notes", 0, "the same numbers from public.invoices");
-    both("INSERT INTO orders (year) VALUES (1)");
+    cluster.change_both("INSERT INTO orders (year) VALUES (1)");
     cluster.link("verify notes --output table", 0, "orders_1: 3 rows, identical");
 
     // Next year's partition, at first only where the clients write.
@@ -382,7 +385,7 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
             (0..2).all(|at| cluster.pooled(at, "SELECT body FROM notes") == body)
         });
     }
-    install();
+    install(&cluster);
     cluster.until_link("the tables may differ");
     cluster.has_identical_tables();
     cluster.both_steady();

@@ -128,15 +128,22 @@ impl Ranking<'_> {
         let place =
             |list: &[String], word: &str| list.iter().position(|w| w == word).unwrap_or(list.len());
         // While WAL is being written, reports from different moments cannot be compared byte by
-        // byte.
-        let grows = self.evidence().fresh_reports().any(|r| r.holding.is_some());
+        // byte. A silent primary's last report is fresh for a while, but no byte may be given up for it.
+        let is_silent = |r: &NodeReport| {
+            matches!(self.nodes[&r.member.node].verdict, Verdict::Suspect | Verdict::Failed)
+        };
+        let fetches = self.evidence().database().fetches;
+        let grows = self
+            .evidence()
+            .fresh_reports()
+            .any(|r| r.holding.is_some() && (fetches || !is_silent(r)));
         let unit = if grows { NEAR } else { 1 };
         let place_in_log = |at: Position| {
             let behind = furthest.map_or(0, |end| end.lsn.bytes_since(at.lsn));
             (at.timeline, Reverse(behind / unit))
         };
         // What the winner cannot fetch is lost.
-        let data_first = self.policy.constraints.data_first || !self.evidence().database().fetches;
+        let data_first = self.policy.constraints.data_first || !fetches;
         let key = |(candidate, node): &(Candidate, &Node)| {
             let report = self.nodes[&node.node_id].report.as_ref();
             let position = report.map(|r| place_in_log(r.resource.position));
@@ -395,6 +402,22 @@ mod tests {
         world.receive(at("n3", 5_000));
         world.receive(at("n1", 0));
         assert_eq!(first(&world), Some("n3".into()));
+    }
+
+    /// With a short lease, a lost primary's last report is still fresh when its successor is chosen.
+    #[test]
+    fn every_byte_of_a_redis_counts_once_its_primary_is_silent() {
+        let mut world = World::steady(Strategy::Manual);
+        world.engine.cluster.engine = crate::model::DatabaseKind::Redis;
+        let mut ahead = report("n3");
+        ahead.resource.position.lsn = Lsn(5_000);
+        for _ in 0..18 {
+            [report("n2"), ahead.clone()].into_iter().for_each(|report| world.receive(report));
+            world.pass(100);
+        }
+        assert!(world.engine.evidence().has_fresh_report(&"n1".into()));
+        assert_eq!(world.engine.view().nodes[0].verdict, Verdict::Suspect);
+        assert_eq!(world.engine.failover_candidates()[0].node.as_str(), "n3");
     }
 
     /// n1 has failed, and n3 was last seen far ahead of n2. Only n2 could acknowledge commits if

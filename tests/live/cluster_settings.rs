@@ -1,5 +1,6 @@
 //! `quorate settings`, on real servers.
 
+use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use quorate::lab::{Options, What};
@@ -145,4 +146,26 @@ fn a_failed_change_is_undone_and_a_node_that_was_away_catches_up() {
     comes_true("node-1 has the settings", 60, || cluster.all_run_with("work_mem", "9MB"));
     assert_eq!(cluster.change_settings(&["reset", "work_mem"]).0, 0);
     assert!(cluster.all_run_with("work_mem", "4MB"));
+}
+
+#[test]
+fn a_reset_reaches_a_server_that_the_setting_keeps_from_starting() {
+    let mut cluster = Cluster::start(quick());
+    cluster.steady_at("node-1");
+    let logs = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(logs.path(), PermissionsExt::from_mode(0o777)).unwrap();
+    for node in NODES {
+        let line = "allow_settings: [log_directory]\nlisten";
+        cluster.edit_file(&format!("{node}/agent.yaml"), "listen", line);
+    }
+    let directory = format!("log_directory={}/server", logs.path().display());
+    assert_eq!(cluster.change_settings(&["set", "logging_collector=on", &directory]).0, 0);
+    cluster.steady();
+    logs.close().unwrap();
+    cluster.lab().kill("node-3", What::Postgres).unwrap();
+    cluster.until("a failed start", 60, |view| {
+        view.nodes[2].report.as_ref().is_some_and(|report| report.resource.setback.is_some())
+    });
+    assert_eq!(cluster.change_settings(&["reset", "log_directory"]).0, 0);
+    cluster.steady();
 }

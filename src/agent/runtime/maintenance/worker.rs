@@ -106,11 +106,12 @@ impl Worker {
         self.agent.shown.borrow().report.as_ref().filter(serves).cloned()
     }
 
-    /// Whether the server is stopped although it should run, perhaps because of a setting.
+    /// Whether the attempts to start the server fail, perhaps because of a setting.
     fn cannot_start(&self) -> bool {
         let shown = self.agent.shown.borrow();
         shown.report.as_ref().is_some_and(|NodeReport { resource, .. }| {
-            matches!(resource.state, ResourceState::Stopped(_)) && resource.setback.is_some()
+            matches!(resource.state, ResourceState::Stopped(_) | ResourceState::Starting)
+                && resource.setback.is_some()
         })
     }
 

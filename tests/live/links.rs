@@ -390,6 +390,15 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
     cluster.has_identical_tables();
     cluster.both_steady();
 
+    // A migration that computes other values in each cluster.
+    cluster.change_both("ALTER TABLE orders ADD token uuid DEFAULT gen_random_uuid()");
+    for id in IDS {
+        cluster.until_link(&format!("from {id} is degraded: the tables may differ"));
+    }
+    cluster.change_both("ALTER TABLE orders DROP token");
+    cluster.has_identical_tables();
+    cluster.both_steady();
+
     // A purge that the peer does not get.
     cluster.change(
         1,

@@ -61,6 +61,10 @@ pub(crate) struct Table {
     pub(crate) sequences: Vec<Sequence>,
     /// The `GENERATED ALWAYS` identity columns, which no update can set.
     pub(crate) fixed_columns: Vec<String>,
+    /// Changes when the table is rewritten or truncated.
+    pub(crate) file: i64,
+    /// Changes when a column is altered.
+    pub(crate) columns_version: i64,
     pub(crate) is_published: bool,
     pub(crate) is_subscribed: bool,
     /// Checked only on request.
@@ -161,6 +165,17 @@ impl End {
     /// Whether changes are applied without their triggers, so that the tables may come to differ.
     pub(crate) fn is_unguarded(&self) -> bool {
         self.without_triggers().any(|table| table.is_subscribed)
+    }
+
+    /// Whether `ALTER TABLE` has computed new rows for a subscribed table, which no link carries or compares.
+    pub(crate) fn is_rewritten_since(&self, earlier: &[Table]) -> bool {
+        earlier.iter().any(|old| {
+            self.table(&old.name).is_some_and(|new| {
+                new.is_subscribed
+                    && new.file != old.file
+                    && new.columns_version != old.columns_version
+            })
+        })
     }
 
     /// What a user should know about a link that works.

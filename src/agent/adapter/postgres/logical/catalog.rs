@@ -24,6 +24,9 @@ const TABLE: &str = "
     (SELECT coalesce(jsonb_object_agg(tgname, jsonb_build_array(tgtype, tgenabled, CASE WHEN
         starts_with(tgname, 'zz_quorate') AND tgqual IS NULL AND tgattr = '' THEN prosrc ELSE '' END)), '{}')
      FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid WHERE tgrelid = c.oid AND tgtype & 2 = 2) AS triggers,
+    c.relfilenode::bigint AS file,
+    (SELECT sum(xmin::text::bigint)::bigint FROM pg_attribute
+        WHERE attrelid = c.oid AND attnum > 0) AS columns_version,
     ARRAY(SELECT attname FROM pg_attribute
         WHERE attrelid = c.oid AND attidentity = 'a' AND NOT attisdropped) AS fixed_columns,
     ARRAY(SELECT jsonb_build_object('name', seqrelid::regclass::text, 'start', seqstart,

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use super::{LinkSession, Result};
 use crate::agent::adapter::postgres::monitor::server_log::subscription_error;
 use crate::agent::adapter::postgres::replication::slots::KEPT_ANYWAY;
+use crate::model::link::schema::Table;
 use crate::model::link::sql::{counter, literal};
 use crate::model::link::{Incoming, LinkReport, Outgoing};
 use crate::model::{Span, Timestamp};
@@ -27,6 +28,8 @@ const SAMPLES_MAX: usize = 1_024;
 pub(in crate::agent) struct Monitor {
     pub(in crate::agent) report: LinkReport,
     checked: Option<Timestamp>,
+    /// The tables at the last check.
+    tables: Vec<Table>,
     /// When the WAL had reached each position that is not confirmed yet.
     samples: VecDeque<(Timestamp, u64)>,
     /// Whether a sample has been confirmed. Until then, the lag may be older than the samples.
@@ -59,6 +62,10 @@ impl Monitor {
         let now = os::now();
         if self.checked.is_none_or(|at| now.since(at) >= SCHEMA_INTERVAL) {
             let end = server.inspect().await?;
+            if end.is_rewritten_since(&self.tables) {
+                server.mark_verified(false).await?;
+            }
+            self.tables.clone_from(&end.tables);
             (self.report.notices, self.report.is_partial) =
                 (end.notices(), !end.left_out.is_empty());
             self.report.problem = end.problems().into_iter().next().or(end.drift());

@@ -235,7 +235,7 @@ impl LinkSession {
         self.mark_verified(is_exact).await
     }
 
-    async fn mark_verified(&self, are_equal: bool) -> Result {
+    pub(super) async fn mark_verified(&self, are_equal: bool) -> Result {
         let at = if are_equal { os::wall().0 } else { 0 };
         self.run(&format!("COMMENT ON SUBSCRIPTION {} IS 'verified at {}'", self.subscribed, at))
             .await

@@ -206,6 +206,11 @@ fn describe(
         Restore => {
             ("Restore, and discard later commits".into(), ONLY_PLANS, vec![time(), reason()])
         }
+        Approve if let Some(count) = long_list_of_changes(view) => {
+            let effect = format!("This signs all {count} changes, also any out of view.");
+            let fields = vec![field("Read all", Kind::Consent, "no"), reason()];
+            return (format!("Approve the {plan}"), effect, fields);
+        }
         Approve => (
             format!("Approve the {plan}"),
             "This signs the plan above. Another user executes it.",
@@ -313,6 +318,15 @@ fn describe(
         ),
     };
     (title, effect.into(), fields)
+}
+
+/// The number of settings that the pending plan changes, if they may not fit above a form at 80×24.
+fn long_list_of_changes(view: &ClusterView) -> Option<usize> {
+    let changes = &view.plan.as_ref()?.maintenance.as_ref()?.changes;
+    let lines = changes
+        .iter()
+        .map(|(name, value)| 1 + (name.len() + value.as_ref().map_or(0, String::len)) / 40);
+    (lines.sum::<usize>() > 4).then_some(changes.len())
 }
 
 fn parameters(model: &Model, runbook: &RunbookSummary) -> Vec<Field> {

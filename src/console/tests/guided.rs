@@ -121,6 +121,23 @@ fn an_approval_signs_the_plan_that_was_shown_when_typing_began() {
 }
 
 #[test]
+fn an_approver_confirms_having_read_changes_that_do_not_fit() {
+    let mut view = awaiting_approval();
+    let changes = (0..19).map(|number| (format!("s{number}"), Some("1".into()))).collect();
+    let plan = view.plan.as_mut().unwrap();
+    plan.maintenance =
+        Some(Box::new(crate::model::maintenance::Maintenance { changes, ..Default::default() }));
+    view.approvals.request.as_mut().unwrap().plan = plan.digest();
+    let mut m = model((80, 24), &[view]);
+    assert!(keys(&mut m, &[KeyCode::Enter, KeyCode::Enter]).is_empty());
+    assert_shows(&m, "choose yes");
+    let answers = [vec![KeyCode::Right, KeyCode::Enter], letters("read")].concat();
+    assert!(keys(&mut m, &answers).is_empty());
+    assert_shows(&m, "This signs all 19 changes");
+    assert!(!keys(&mut m, &[KeyCode::Enter]).is_empty());
+}
+
+#[test]
 fn the_confirmation_asks_for_a_reason_and_opens_only_with_enough_approvals() {
     let mut view = awaiting_approval();
     let mut m = model((80, 24), std::slice::from_ref(&view));

@@ -82,7 +82,12 @@ impl Ranking<'_> {
         {
             return furthest;
         }
-        let sources = self.standby_reports(from).filter(|other| self.can_fetch(candidate, other));
+        // The proof may rest on the former primary, whose timeline the candidate then needs.
+        let is_needed = |other: &&NodeReport| {
+            Some(&other.member.node) != from || other.resource.position.timeline > own.timeline
+        };
+        let sources = self.standby_reports(None).filter(is_needed);
+        let sources = sources.filter(|other| self.can_fetch(candidate, other));
         sources.map(|other| other.resource.position).max().max(Some(own))
     }
 

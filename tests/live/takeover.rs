@@ -105,7 +105,9 @@ fn patroni_is_taken_over_failed_over_and_given_back() {
     shell.ok(adopt);
     ours.step("done 1 adopt");
     assert!(!ours.run("runbook done 1 slots").status.success());
-    shell.ok(&adopt.replace(&format!("--begin {first}"), "--drop-slots"));
+    // A standby may still be starting.
+    let drop_slots = adopt.replace(&format!("--begin {first}"), "--drop-slots");
+    comes_true("the slots are dropped", 30, || shell.run(&drop_slots).status.success());
     ours.step("done 1 slots");
     ours.step("request 1 verify");
     let report = load.end(&cluster);

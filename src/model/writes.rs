@@ -90,7 +90,8 @@ impl ClusterView {
             ) => Writes::Unknown,
             (_, StateReason::CommitsWait { unaccounted: Some(_), .. }) => Writes::Partly,
             (ClusterState::Critical, _) => Writes::No,
-            (_, StateReason::Blocked { blocked: Blocked::Waiting { .. }, .. }) => Writes::Partly,
+            // Behind a bulk write on a slow link all commits wait, and with `remote_apply` only some.
+            (_, StateReason::Blocked { blocked: Blocked::Waiting { .. }, .. }) => Writes::Unknown,
             (_, StateReason::Unwell { list }) if list.iter().any(sheds) => Writes::Partly,
             _ if is_in_doubt && self.engine != DatabaseKind::Service => Writes::Unknown,
             _ => Writes::Yes,

@@ -79,7 +79,7 @@ mod tests {
             let order = AloneOrder { cluster, epoch: Epoch(2), stage, reason: "test".into() };
             (world.engine.view().writes(), world.engine.would_commit_alone(&order).is_ok())
         };
-        assert_eq!(with_stalled(&["n2"]), (Writes::Partly, false));
+        assert_eq!(with_stalled(&["n2"]), (Writes::Unknown, false));
         assert_eq!(with_stalled(&["n2", "n3"]), (Writes::No, true));
     }
 }

@@ -101,7 +101,8 @@ def false_outcomes(history):
         end = min(start + 1, following["ended"] / 1000 - following["age"] / 1e9) if following else start + 1
         writers = {w.node for w in history.writes if w.node and start < w.began and w.ended < end}
         has_changed = {"verified": True, "not_routed": True, "aborted": False, "rolled_back": False}.get(run["outcome"])
-        if writers and has_changed not in (None, target in writers) and run["body"]["kind"] not in ("resume", "diversion"):
+        keeps_primary = run["body"]["kind"] in ("resume", "diversion") or (run["body"].get("from") or {}).get("node") == target
+        if writers and has_changed not in (None, target in writers) and not keeps_primary:
             yield "truthful/outcome", f"the plan for {target} ended as {run['outcome']}, and then {writers} acknowledged"
 
 

@@ -119,12 +119,15 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
         });
         if round == 0 {
             // Sessions outlive an agent restart that takes longer than the quick checks allow.
-            cluster.lab().kill(node, What::Agent).unwrap();
             let log = cluster.directory.path().join("haproxy.log");
-            let down = format!("Server primary/{node} is DOWN");
-            comes_true("HAProxy notices", 10, || {
+            let is_down = |list: &str| {
+                let down = format!("Server {list}/{node} is DOWN");
                 std::fs::read_to_string(&log).unwrap().contains(&down)
-            });
+            };
+            // A server that has never passed a check is down at its first failure. `read` is checked last.
+            comes_true("HAProxy has checked the primary", 10, || is_down("read"));
+            cluster.lab().kill(node, What::Agent).unwrap();
+            comes_true("HAProxy notices", 10, || is_down("primary"));
             cluster.lab().start_agent(node).unwrap();
             assert_eq!(cluster.steady().epoch, before.epoch);
             cluster.runtime.block_on(idle.0.simple_query("SELECT 1")).unwrap();

@@ -17,6 +17,7 @@ const LAYERS: &[&str] = &[
     "lease",
     "access",
     "engine",
+    "health",
     "runbook",
     "presentation",
     "audit",

@@ -31,6 +31,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }} has a copy of its data in a forbidden region."
+      - alert: QuorateFinding
+        expr: quorate_finding{severity!="info"} == 1
+        for: 5m
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.code }} ({{ $labels.subject }}). Run quorate status."
       - alert: QuorateNoPrimary
         expr: quorate_has_primary == 0
         for: 30s

@@ -112,10 +112,10 @@ pub(super) fn list(arguments: &ListArguments) -> Result<Outcome> {
 pub(super) fn print_warnings(approvals: &ApprovalsView) {
     for review in &approvals.reviews {
         let command = format!("quorate close-review {} --reason TEXT", review.plan.short());
-        say!("BREAK-GLASS {}: {command}", approval::review(review));
+        output::labelled("BREAK-GLASS", 12, &format!("{}: {command}", approval::review(review)));
     }
     if let Some(warning) = approval::mismatch(approvals) {
-        say!("warning     {warning}");
+        output::labelled("warning", 12, &warning.to_string());
     }
 }
 

@@ -47,26 +47,11 @@ pub(super) async fn expand(identity: Identity) -> Vec<Identity> {
 /// `quorate status` on a plane with several clusters.
 pub(super) fn status(identity: &Identity, format: Option<Format>, check: bool) -> Result<Outcome> {
     let clusters = super::runtime()?.block_on(list(identity))?;
-    let unhealthy: Vec<_> = clusters
-        .iter()
-        .filter(|c| c.state != ClusterState::Healthy || c.violation.is_some() || c.unrouted)
-        .collect();
+    let unhealthy = Vec::from_iter(clusters.iter().filter(|c| c.state != ClusterState::Healthy));
     match format {
         None if check => {
-            let named: String = unhealthy
-                .iter()
-                .map(|c| {
-                    format!(
-                        "; {} {}",
-                        c.cluster,
-                        match c.state {
-                            _ if c.unrouted => "UNROUTED",
-                            ClusterState::Healthy => "VIOLATION",
-                            state => state.word(),
-                        }
-                    )
-                })
-                .collect();
+            let named: String =
+                unhealthy.iter().map(|c| format!("; {} {}", c.cluster, c.state.word())).collect();
             say!(
                 "{} of {} clusters are HEALTHY{named}",
                 clusters.len() - unhealthy.len(),
@@ -81,43 +66,20 @@ pub(super) fn status(identity: &Identity, format: Option<Format>, check: bool) -
             clusters.iter().map(row),
         ),
     }
-    Ok(
-        match unhealthy.iter().all(|c| {
-            matches!(c.state, ClusterState::Degraded | ClusterState::Healthy) && !c.unrouted
-        }) {
-            _ if !check || unhealthy.is_empty() => Outcome::Done,
-            true => Outcome::Degraded,
-            false => Outcome::Critical,
-        },
-    )
+    let worst =
+        unhealthy.iter().map(|c| c.state).max_by_key(|state| *state != ClusterState::Degraded);
+    Ok(worst.filter(|_| check).map_or(Outcome::Done, Outcome::of_check))
 }
 
 fn row(listed: &ClusterSummary) -> [String; 6] {
-    let ClusterSummary {
-        cluster,
-        state,
-        why,
-        phase,
-        primary,
-        healthy_nodes,
-        total_nodes,
-        violation,
-        unrouted,
-    } = listed;
+    let ClusterSummary { cluster, state, why, phase, primary, healthy_nodes, total_nodes, .. } =
+        listed;
     [
         cluster.to_string(),
         state.word().into(),
         primary.as_ref().map_or("-".into(), ToString::to_string),
         phase.map_or("-".into(), |_| format!("{healthy_nodes} of {total_nodes}")),
         phase.map_or("-", |phase| phase.word()).into(),
-        [
-            unrouted.then(|| "applications cannot write".into()),
-            Some(why.clone()).filter(|_| *state != ClusterState::Healthy),
-            violation.clone(),
-        ]
-        .into_iter()
-        .flatten()
-        .collect::<Vec<_>>()
-        .join("; "),
+        if *state == ClusterState::Healthy { String::new() } else { why.clone() },
     ]
 }

@@ -10,6 +10,8 @@
 //! only module that may import all the others.
 
 mod adopt;
+#[cfg(test)]
+mod agreement_tests;
 mod appearance;
 mod approval_key;
 mod approvals;

@@ -137,18 +137,51 @@ macro_rules! say {
 }
 pub(super) use say;
 
+/// The width to print in: `COLUMNS`, or else the terminal's, or else 80.
+pub(super) fn width() -> usize {
+    let asked = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
+    let terminal = || crossterm::terminal::size().ok().filter(|_| std::io::stdout().is_terminal());
+    asked.or_else(|| Some(terminal()?.0.into())).filter(|columns| *columns >= 40).unwrap_or(80)
+}
+
+/// Prints a label and its text, which is wrapped under itself.
+pub(super) fn labelled(label: &str, indent: usize, words: &str) {
+    let mut label = Some(label);
+    for row in crate::presentation::wrap_words(&text(words), width().saturating_sub(indent)) {
+        line(&format!(
+            "{:<indent$}{}",
+            label.take().unwrap_or_default(),
+            row.replace('\u{a0}', " ")
+        ));
+    }
+}
+
 /// Prints rows in aligned columns. Each cell stays on its line.
 pub(super) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) {
+    fitted_table(head, rows, &[]);
+}
+
+/// The same, without as many of the `optional` columns, first to last, as the width needs.
+pub(super) fn fitted_table<const N: usize>(
+    head: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+    optional: &[usize],
+) {
     use unicode_width::UnicodeWidthStr as _;
     let rows = rows.map(|row| row.map(|cell| text(&cell).replace('\u{a0}', " ")));
     let rows: Vec<_> = std::iter::once(head.map(String::from)).chain(rows).collect();
-    let widths: [usize; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].width()).max().unwrap_or(0));
+    let mut widths: [Option<usize>; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].width() + 2).max());
+    for column in optional {
+        if widths.iter().flatten().sum::<usize>() > width() + 2 {
+            widths[*column] = None;
+        }
+    }
     for row in &rows {
-        let padded = |(cell, width): (&String, usize)| {
-            format!("{cell}{}", " ".repeat(width + 2 - cell.width()))
+        let padded = |(cell, width): (&String, Option<usize>)| {
+            Some(format!("{cell}{}", " ".repeat(width? - cell.width())))
         };
-        line(row.iter().zip(widths).map(padded).collect::<String>().trim_end());
+        line(row.iter().zip(widths).filter_map(padded).collect::<String>().trim_end());
     }
 }
 

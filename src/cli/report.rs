@@ -77,6 +77,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let item = |i: &Item| [i.item.to_owned(), i.state.words().to_owned(), i.evidence.clone()];
     output::table(["READINESS", "RESULT", "EVIDENCE"], report.readiness.iter().map(item));
     say!("");
+    section(
+        crate::incident::report::FINDING_COLUMNS,
+        report.findings.iter().map(crate::incident::report::finding_row),
+    );
     section(recovery_tests::COLUMNS, report.recovery_tests.iter().map(recovery_tests::row));
     section(data_flows::COLUMNS, report.data_flows.iter().map(data_flows::row));
     section(KeyAge::COLUMNS, report.keys.iter().map(KeyAge::row));

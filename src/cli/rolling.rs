@@ -114,7 +114,7 @@ fn blocker(view: &ClusterView, steps: &Steps) -> Option<(&'static str, String)> 
 /// streams.
 fn check_healthy(view: &ClusterView) -> std::result::Result<(), String> {
     let not = |why: String| Err(format!("{} is {}: {why}", view.name, view.state.word()));
-    if view.state != ClusterState::Healthy {
+    if view.engine_state() != ClusterState::Healthy {
         return not(view.why.clone());
     }
     if !matches!(view.phase.phase, Phase::Steady | Phase::Stabilising) {

@@ -8,11 +8,15 @@ use super::files::FileArguments;
 use super::identity::IdentityArguments;
 use super::output::{self, Format, say};
 use super::{Outcome, clusters};
+use crate::access::permissions::Permissions;
 use crate::engine::evidence::certificates;
+use crate::model::Span;
+use crate::model::finding::{Answer, Finding};
 use crate::model::view::{ClusterState, ClusterView, NodeView};
+use crate::model::words::joined;
 use crate::model::writes::Writes;
-use crate::model::{Span, residency};
 use crate::os;
+use crate::presentation::next_step::{self, User};
 use crate::presentation::votes::votes;
 use crate::presentation::{SIMULATED, answers, approval, headline, nodes, number};
 use crate::wire::Client;
@@ -30,8 +34,8 @@ pub(super) struct Arguments {
     output: Option<Format>,
     /// Print one line and report the state in the exit code, for monitoring.
     ///
-    /// Exits 6 if the cluster is degraded, violates data residency or your own certificate expires soon, and 7 if the
-    /// cluster is critical, no application can write, or the state is unknown.
+    /// Exits 6 if the cluster is degraded or your own certificate expires soon, and 7 if the cluster is critical or
+    /// its state is unknown.
     #[arg(long)]
     check: bool,
 }
@@ -59,6 +63,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             view => (view?, own(&arguments.person)?),
         },
     };
+    let view = view.assessed();
     if let Some(ending) = &own {
         eprintln!("quorate: {ending}");
     }
@@ -69,29 +74,30 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             Format::Table => table(&view, warm.is_none()),
         },
     }
-    Ok(match view.state {
+    Ok(match Outcome::of_check(view.state) {
         _ if !arguments.check => Outcome::Done,
-        _ if view.has_failed_every_route() => Outcome::Critical,
-        ClusterState::Healthy if own.is_none() && view.residency_violations.is_empty() => {
-            Outcome::Done
-        }
-        ClusterState::Healthy => Outcome::Degraded,
-
-        ClusterState::Degraded => Outcome::Degraded,
-        ClusterState::Critical | ClusterState::Unknown => Outcome::Critical,
+        Outcome::Done if own.is_some() => Outcome::Degraded,
+        outcome => outcome,
     })
+}
+
+impl Outcome {
+    /// The result of `--check` for a cluster in this state.
+    pub(super) fn of_check(state: ClusterState) -> Self {
+        match state {
+            ClusterState::Healthy => Self::Done,
+            ClusterState::Degraded => Self::Degraded,
+            ClusterState::Critical | ClusterState::Unknown => Self::Critical,
+        }
+    }
 }
 
 /// The state in one line, for monitoring checks and scripts.
 fn line(view: &ClusterView) -> String {
     let simulated = if view.simulated { "SIMULATED " } else { "" };
-    let violation = residency::describe(&view.residency_violations).map(|text| format!("; {text}"));
-    let unrouted = view
-        .failed_routes()
-        .next()
-        .map(|_| format!("; {}", view.writes().sentence().to_lowercase()));
-    let why =
-        format!("{}{}{}", view.why, violation.unwrap_or_default(), unrouted.unwrap_or_default());
+    let writes = (view.writes() != Writes::Yes)
+        .then(|| format!("; {}", view.writes().sentence().to_lowercase()));
+    let why = format!("{}{}", view.causes(), writes.unwrap_or_default());
     format!("{simulated}{} {}: {}", view.cluster, view.state.word(), output::text(&why))
 }
 
@@ -138,17 +144,22 @@ fn fetch_view(operator: &IdentityArguments) -> Result<ClusterView> {
     })
 }
 
+/// The indent of the four answers, and of the lines below the table.
+const INDENTS: (usize, usize) = (8, 12);
+
 pub(super) fn table(view: &ClusterView, from_plane: bool) {
     let simulated = if view.simulated { "  SIMULATED" } else { "" };
-    let [environment, name, why] =
-        [&view.environment, &view.name, &view.why].map(|s| output::text(s));
-    say!("{environment}{simulated}  {name}  {}: {why}", view.state.word());
+    let [environment, name] = [&view.environment, &view.name].map(|s| output::text(s));
+    say!("{environment}{simulated}  {name}  {}", view.state.word());
     if view.simulated && from_plane {
         say!("{SIMULATED}");
     }
-    for line in answers::lines(view, Span::ZERO).iter().filter(|_| from_plane) {
-        say!("{:<7} {}", line.label.word(), output::text(&line.said.to_string()));
+    let next = next_step::of_cluster(view, User { name: "", may: Permissions::ALL }, Span::ZERO);
+    for line in answers::lines(view, Span::ZERO).into_iter().chain([next.line()]) {
+        output::labelled(line.label.word(), INDENTS.0, &line.said.to_string());
     }
+    next.shell.iter().for_each(|command| output::labelled("", INDENTS.0, command));
+    say!("");
     let shares: Vec<String> = view
         .nodes
         .iter()
@@ -165,74 +176,77 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
         format!("shares {}", shares.join(", "))
     };
     let epoch = view.supervisor.as_ref().map_or("epoch", |by| by.tool.epoch());
-    say!("{epoch} {}  {who}  phase {}  from {}", view.epoch, view.phase.phase.word(), view.source);
-    say!("");
+    say!("{epoch} {}  {who}", view.epoch);
     node_table(view);
-    super::why::print_recovery_options(&view.phase);
     say!("");
+    for finding in &view.findings {
+        print_finding(view, finding);
+    }
+    details(view, from_plane);
+}
+
+fn print_finding(view: &ClusterView, finding: &Finding) {
+    let label = match (&finding.silenced, finding.answer) {
+        (Some(_), _) => "silenced".into(),
+        (None, Answer::Advice) => "advice".into(),
+        (None, Answer::Unknown) => "unknown".into(),
+        (None, _) => finding.severity.word(),
+    };
+    let age = finding.since.filter(|_| finding.answer != Answer::Advice);
+    let age = age.map(|since| format!(", for {}", number::lasting(since.until(view.made))));
+    let reason = finding.silenced.as_ref().map(|reason| format!("; silenced: {reason}"));
+    let Finding { code, subject, detail, .. } = finding;
+    let text = format!(
+        "{detail} [{code} {subject}{}{}]",
+        age.unwrap_or_default(),
+        reason.unwrap_or_default()
+    );
+    output::labelled(&label, INDENTS.1, &text);
+}
+
+fn details(view: &ClusterView, from_plane: bool) {
+    let print = |label: &str, text: &str| output::labelled(label, INDENTS.1, text);
+    print("phase", &format!("{}, from {}", view.phase.phase.word(), view.source));
     if !view.planes.is_empty() {
-        let planes: Vec<String> = view.planes.iter().map(ToString::to_string).collect();
-        say!("{:<11} {}", "planes", output::text(&planes.join(", ")));
+        print("planes", &joined(&view.planes, ", "));
     }
-    let (number, others) =
-        crate::model::revision::standing(view.revision.as_ref(), view).unwrap_or_default();
-    if number > 0 {
-        say!("{:<11} {number}", "revision");
-    }
-    let others = others.iter().filter(|other| !view.warnings.contains(other));
-    for warning in view.warnings.iter().chain(others).filter(|warning| !view.why.contains(*warning))
-    {
-        say!("{:<11} {}", "warning", output::text(warning));
+    if let Some((number, _)) = crate::model::revision::standing(view.revision.as_ref(), view) {
+        print("revision", &number.to_string());
     }
     for row in crate::presentation::applications::rows(view) {
-        say!("{:<11} {} {}: {}", row.what, row.name, row.state, output::text(&row.details));
+        print(row.what, &format!("{} {}: {}", row.name, row.state, row.details));
     }
-    if let Some(line) = earliest_expiry(view) {
-        say!("{:<11} {line}", "expiry");
-    }
+    earliest_expiry(view).iter().for_each(|line| print("expiry", line));
     if !view.outlook.plan_news.is_empty() {
-        say!("note  {}", output::text(&view.outlook.plan_news));
+        print("note", &view.outlook.plan_news);
     }
-    // The console's headline, without the state, which is printed above.
-    for line in headline::of(view, Span::ZERO) {
-        if line.label.word() != view.state.word() {
-            let message = line.said.without_offer_of(":run").without_offer_of(":execute");
-            say!("{:<11} {}", line.label.word(), output::text(&message.to_string()));
-        }
+    let last = headline::changed_without_plan(view, Span::ZERO)
+        .or_else(|| headline::moved(view, Span::ZERO));
+    for line in last.into_iter().chain([headline::cost(view, Span::ZERO)]) {
+        print(line.label.word(), &line.said.without_offer_of(":run").to_string());
     }
     if from_plane && view.source == crate::model::view::Maker::Plane {
-        say!("{:<12}{}", "failover", crate::presentation::incident::last_failover(view));
+        print("failover", &crate::presentation::incident::last_failover(view));
     }
     if let Some(drill) = &view.drill {
-        say!("{:<12}{} is running", "DRILL", output::text(&drill.drill));
+        print("DRILL", &format!("{} is running", drill.drill));
     }
     if let Some(open) = view.incidents.open() {
-        say!("{:<12}{} is open: {}", "incident", open.id, output::text(&open.title));
-    }
-    if let Some(text) = residency::describe(&view.residency_violations)
-        .filter(|_| view.state != ClusterState::Healthy)
-    {
-        say!("{:<12}{}", "VIOLATION", output::text(&text));
-    }
-    if view.chain.is_broken() {
-        say!("{:<12}{}", "AUDIT", output::text(&view.chain.to_string()));
+        print("incident", &format!("{} is open: {}", open.id, open.title));
     }
     super::approvals::print_warnings(&view.approvals);
     if let Some(request) = view.approvals.request.as_ref().filter(|request| request.required > 0) {
-        say!("{:<12}plan {}: {}", "approvals", request.plan.short(), approval::progress(request));
+        print(
+            "approvals",
+            &format!("plan {}: {}", request.plan.short(), approval::progress(request)),
+        );
     }
     for run in view.runbooks.open() {
         let step = run.at().map_or("", |(_, step)| &step.id);
-        say!(
-            "{:<12}run {} of {} is {} at step {step}",
+        print(
             "runbook",
-            run.run,
-            run.runbook,
-            run.state.word()
+            &format!("run {} of {} is {} at step {step}", run.run, run.runbook, run.state.word()),
         );
-    }
-    for runbook in view.runbooks.suggested() {
-        say!("{:<12}quorate runbook start {}", "suggested", runbook.id);
     }
 }
 
@@ -261,8 +275,5 @@ fn node_table(view: &ClusterView) {
         ];
         cells.map(|cell| cell.unwrap_or_else(|| "-".into()))
     };
-    output::table(head, view.nodes.iter().map(row));
-    for node in view.nodes.iter().filter(|node| !node.why.is_empty()) {
-        say!("{}: {}", node.node, output::text(&node.why));
-    }
+    output::fitted_table(head, view.nodes.iter().map(row), &[1, 4, 9, 5, 6]);
 }

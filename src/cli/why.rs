@@ -176,7 +176,7 @@ fn table(e: &Explanation, within: &str) {
 }
 
 /// Prints the recovery options of an unhealthy cluster, each with its command.
-pub(super) fn print_recovery_options(phase: &PhaseView) {
+fn print_recovery_options(phase: &PhaseView) {
     if phase.ways_out.is_empty() {
         return;
     }

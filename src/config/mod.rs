@@ -34,6 +34,7 @@ pub(crate) mod revisions;
 mod routes;
 pub(crate) mod schedules;
 pub mod secret;
+mod silence;
 pub mod sources;
 pub mod store;
 pub mod supervisor;

@@ -99,6 +99,10 @@ pub(super) struct File {
     layers: Option<Spanned<String>>,
     /// After how many days [keys and certificates](keys.md) should be replaced, from 1 to 366. Default: 90.
     key_rotation_days: Option<Spanned<super::number::Days>>,
+    /// The [findings](findings.md#silencing-a-finding) that neither degrade the cluster nor raise an
+    /// alert. They stay listed. Default: none.
+    #[serde(default)]
+    silence: Vec<super::silence::Entry>,
 }
 
 #[derive(Deserialize)]
@@ -321,6 +325,11 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
         )?)
         .filter(|days| *days > 0),
         redis: file.redis,
+        silences: file
+            .silence
+            .into_iter()
+            .map(|entry| entry.check(path, cluster))
+            .collect::<Result<_, _>>()?,
     })
 }
 

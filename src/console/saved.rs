@@ -56,7 +56,12 @@ pub(super) fn last_view(plane: &str, moment: Moment, endpoint: usize) -> Option<
     let bytes = std::fs::read(saved_view_path(plane)?).ok()?;
     let view: ClusterView = crate::wire::from_json(&bytes).ok()?;
     let old = Span::millis(u64::try_from(moment.wall.0 - view.made.0).unwrap_or(0));
-    Some(Seen { view: view.into(), at: moment.now, older: old, door: endpoint })
+    Some(Seen {
+        view: view.assessed().into_owned().into(),
+        at: moment.now,
+        older: old,
+        door: endpoint,
+    })
 }
 
 /// Saves a view for the next start. Errors are ignored.

@@ -9,6 +9,7 @@ use crate::model::drill::{ActiveDrill, DrillReport, DrillRequest};
 use crate::model::incident::{Incident, IncidentRequest};
 use crate::model::record::ChainedRecord;
 use crate::model::text::visible;
+use crate::model::view::ClusterView;
 use crate::model::{NotDone, Span, Timestamp, WallTime};
 use crate::wire::message::CallReply;
 
@@ -20,12 +21,13 @@ const REPORT_WITHIN: Span = Span::secs(600);
 const DRILL_MAX: Span = Span::secs(48 * 3_600);
 
 fn observation<'a>(
-    engine: &'a Engine,
+    view: &'a ClusterView,
+    engine: &Engine,
     drill: Option<&'a ActiveDrill>,
     wall: WallTime,
 ) -> Observation<'a> {
     let (stabilise, drill) = (engine.policy().stabilise, drill.map(|active| active.drill.as_str()));
-    Observation { view: engine.view(), wall, stabilise, drill }
+    Observation { view, wall, stabilise, drill }
 }
 
 impl Controller {
@@ -47,8 +49,20 @@ impl Controller {
         wall: WallTime,
         records: &[ChainedRecord],
     ) -> Decision {
+        let view = self.assess();
+        self.observe_in(&view, now, wall, records)
+    }
+
+    /// The same with the current result of `assess`.
+    pub(crate) fn observe_in(
+        &mut self,
+        view: &ClusterView,
+        now: Timestamp,
+        wall: WallTime,
+        records: &[ChainedRecord],
+    ) -> Decision {
         let mut transaction = Transaction::new(now, wall, incident::KIND);
-        let now = observation(&self.engine, self.drill.as_ref(), wall);
+        let now = observation(view, &self.engine, self.drill.as_ref(), wall);
         let events = self.incidents.observe(now, records);
         self.record_incidents(&mut transaction, events);
         if self.drill.as_ref().is_some_and(|active| active.deadline <= wall) {
@@ -64,7 +78,8 @@ impl Controller {
         who: &str,
         request: &IncidentRequest,
     ) -> Result<CallReply, NotDone> {
-        let now = observation(&self.engine, self.drill.as_ref(), transaction.wall);
+        let view = self.assessed();
+        let now = observation(&view, &self.engine, self.drill.as_ref(), transaction.wall);
         let events = self.incidents.request(who, request, now)?;
         let incident = events.last().map(|event| Box::new(event.incident.clone()));
         self.record_incidents(transaction, events);

@@ -15,6 +15,7 @@ mod approvals;
 mod approvals_view;
 mod configuration;
 mod evacuation;
+mod health;
 mod incidents;
 mod relay;
 mod requests;
@@ -168,6 +169,7 @@ pub struct Controller {
     /// A critical difference between the settings of the cluster's processes.
     pub(crate) drift: Option<String>,
     schedule: schedule::Schedule,
+    health: health::Health,
 }
 
 /// One call's work. However many inputs it feeds to the engine, it is stored as one batch.
@@ -223,6 +225,7 @@ impl Controller {
             links: vec![],
             drift: None,
             schedule: schedule::Schedule { jobs, entries },
+            health: Default::default(),
         };
         controller.track_request(&mut transaction);
         (controller, transaction.decision)
@@ -411,35 +414,24 @@ impl Controller {
         self.engine.show_rehearsal(simulation);
     }
 
-    /// The engine's view, with approvals, runbooks and incidents.
+    /// The engine's view, with findings, approvals, runbooks and incidents.
     pub fn view(&self) -> ClusterView {
-        self.view_with(&self.library)
+        self.complete(self.assessed(), true)
     }
 
-    /// The view without the runbooks that can be started, whose conditions are costly to evaluate.
-    pub(crate) fn brief_view(&self) -> ClusterView {
-        self.view_with(&Library::default())
-    }
-
-    fn view_with(&self, library: &Library) -> ClusterView {
-        let mut view = self.engine.view().clone();
-        let surroundings = self.surroundings();
-        view.probes.clone_from(&self.probes);
-        view.links.clone_from(&self.links);
-        view.runbooks = RunbooksView {
-            available: library.summaries(Some(&view)),
-            runs: self.runs.view(surroundings.facts(&self.engine, view.made)),
-        };
+    /// Adds the rest to a view that has its findings. The runbooks that can be started are optional, because
+    /// their conditions are costly to evaluate.
+    pub(crate) fn complete(&self, view: ClusterView, lists_runbooks: bool) -> ClusterView {
+        let surroundings = self.surroundings_of(view);
+        let runs = self.runs.view(surroundings.facts(surroundings.view.made));
+        let mut view = ClusterView { approvals: surroundings.approvals, ..surroundings.view };
+        let mut available =
+            if lists_runbooks { self.library.summaries(Some(&view)) } else { vec![] };
         // Choosing the runbook is part of a drill.
-        view.runbooks
-            .available
-            .iter_mut()
-            .for_each(|runbook| runbook.suggested &= self.drill.is_none());
-        view.approvals = surroundings.approvals;
+        available.iter_mut().for_each(|runbook| runbook.suggested &= self.drill.is_none());
+        view.runbooks = RunbooksView { available, runs };
         (view.incidents, view.drill) = (self.incidents.view(), self.drill.clone());
         view.evacuation = self.evacuation.as_ref().map(|evacuation| evacuation.part.clone());
-        view.residency_violations = self.survey().violations();
-        view.jobs = self.job_statuses();
         view.failback_ready = self.engine.failback_ready();
         view
     }

@@ -2,10 +2,11 @@
 //! operator's name and in the same transaction as the step's own change.
 
 use super::{Controller, Rejection, Transaction};
-use crate::engine::{Engine, PersonOrder};
+use crate::engine::PersonOrder;
 use crate::model::approval::ApprovalsView;
 use crate::model::plan::Proposal;
 use crate::model::runbook::{RunbookRequest, StepInput, StepRef};
+use crate::model::view::ClusterView;
 use crate::model::words::Part;
 use crate::model::{Digest, NotDone, WallTime};
 use crate::runbook::{Facts, Submission, Submitted};
@@ -14,48 +15,50 @@ use crate::wire::message::{CallReply, CallRequest};
 /// The kind of the audit records of runs.
 pub(super) const KIND: &str = "runbook";
 
-/// The parts of [`Facts`] that the engine's view does not have.
+/// What [`Facts`] borrows.
 pub(super) struct Surroundings {
+    pub(super) view: ClusterView,
     pub(super) approvals: ApprovalsView,
     verification: Vec<Part>,
     sends_messages: bool,
     stranded: usize,
-    probes: Vec<crate::model::probe::ProbeStatus>,
-    links: Vec<crate::model::link::LinkStatus>,
 }
 
 impl Surroundings {
-    pub(super) fn facts<'a>(&'a self, engine: &'a Engine, wall: WallTime) -> Facts<'a> {
-        let Self { approvals, verification, sends_messages, stranded, probes, links } = self;
+    pub(super) fn facts(&self, wall: WallTime) -> Facts<'_> {
+        let Self { view, approvals, verification, sends_messages, stranded } = self;
         Facts {
-            view: engine.view(),
+            view,
             approvals,
             verification,
             wall,
             sends_messages: *sends_messages,
             others_in_failed_region: *stranded,
-            probes,
-            links,
+            probes: &view.probes,
+            links: &view.links,
         }
     }
 }
 
 impl Controller {
     pub(super) fn surroundings(&self) -> Surroundings {
+        self.surroundings_of(self.assessed())
+    }
+
+    pub(super) fn surroundings_of(&self, view: ClusterView) -> Surroundings {
         Surroundings {
+            view,
             approvals: self.approvals_view(),
             verification: self.engine.verify().0,
             sends_messages: self.sends_messages,
             stranded: self.stranded,
-            probes: self.probes.clone(),
-            links: self.links.clone(),
         }
     }
 
     pub(super) fn advance_runs(&mut self, transaction: &mut Transaction) {
         if self.runs.any_open() {
             let surroundings = self.surroundings();
-            self.runs.advance(surroundings.facts(&self.engine, transaction.wall));
+            self.runs.advance(surroundings.facts(transaction.wall));
             self.runbooks_at = transaction.decision.at() + super::RUNBOOK_INTERVAL;
         }
         for event in self.runs.take_events() {
@@ -71,7 +74,7 @@ impl Controller {
         request: &RunbookRequest,
     ) -> Result<CallReply, Rejection> {
         let (wall, surroundings) = (transaction.wall, self.surroundings());
-        let facts = surroundings.facts(&self.engine, wall);
+        let facts = surroundings.facts(wall);
         let run = match request {
             RunbookRequest::Start { runbook, params } => {
                 self.runs.start(who, self.library.get(runbook)?, params, facts)?
@@ -84,7 +87,7 @@ impl Controller {
                 let plan = self.runs.requested_plan(*run).cloned();
                 self.withdraw_for_run(transaction, who, plan, format!("run {run} was aborted"));
                 let surroundings = self.surroundings();
-                self.runs.abort(who, *run, reason, surroundings.facts(&self.engine, wall))?;
+                self.runs.abort(who, *run, reason, surroundings.facts(wall))?;
                 *run
             }
             RunbookRequest::Step { at, input } => {
@@ -104,7 +107,7 @@ impl Controller {
         };
         self.advance_runs(transaction);
         let surroundings = self.surroundings();
-        let runs = self.runs.view(surroundings.facts(&self.engine, wall));
+        let runs = self.runs.view(surroundings.facts(wall));
         let run = runs.into_iter().find(|found| found.run == run);
         Ok(CallReply::Runbook(Box::new(run.ok_or(NotDone::new(KIND, "the run has ended"))?)))
     }
@@ -154,7 +157,7 @@ impl Controller {
             Err(denied) => return Err(denied),
         };
         let surroundings = self.surroundings();
-        self.runs.submitted(who, at, submitted, surroundings.facts(&self.engine, transaction.wall));
+        self.runs.submitted(who, at, submitted, surroundings.facts(transaction.wall));
         Ok(())
     }
 

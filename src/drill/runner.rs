@@ -245,7 +245,7 @@ impl Runner {
             restore(&client, &self.journal, &mut left).await
         };
         let writable = |view: &ClusterView| {
-            matches!(view.state, ClusterState::Healthy | ClusterState::Degraded)
+            matches!(view.engine_state(), ClusterState::Healthy | ClusterState::Degraded)
         };
         let load = match load {
             Some(load) => Some(load.stop(view.as_ref().is_some_and(writable)).await),

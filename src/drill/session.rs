@@ -143,7 +143,7 @@ impl Session {
     }
 
     fn writable(&self) -> bool {
-        matches!(self.view.state, ClusterState::Healthy | ClusterState::Degraded)
+        matches!(self.view.engine_state(), ClusterState::Healthy | ClusterState::Degraded)
     }
 
     /// Advances to `now`. `view` is `None` if the plane did not answer, and `gap` is the load's

@@ -134,7 +134,7 @@ reader! {
     /// The policy's constraints on a role change.
     Limits as limits
     reads [cluster, policy, nodes, durable, plane, last_primary]
-    for [Engine, Assessor<'_>]
+    for [Engine]
     and readers [Ranking, Verifier, Planner, Health, Recovery, Status]
 }
 

@@ -3,6 +3,7 @@
 use super::regions::primary_region;
 use crate::model::constraints::Resides;
 use crate::model::flows::Flow;
+use crate::model::freshness;
 use crate::model::incident::{Incident, IncidentStatus};
 use crate::model::link::{Divert, Link, LinkReport, LinkState, LinkStatus};
 use crate::model::loss::LossAccount;
@@ -11,8 +12,6 @@ use crate::model::text::counted;
 use crate::model::topology::{Cluster, Policy, Role};
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Span, WallTime};
-
-const REPORT_AGE_MAX: Span = Span::secs(5);
 
 pub(crate) fn assess(
     cluster: &Cluster,
@@ -132,7 +131,8 @@ fn end<'a>(
         return Err(format!("no agent of {id} has reported to this plane"));
     }
     let primary = view.nodes.iter().find(|node| Some(&node.node) == view.primary.as_ref());
-    let fresh = primary.filter(|node| node.heartbeat_age.is_some_and(|age| age < REPORT_AGE_MAX));
+    let fresh =
+        primary.filter(|node| node.heartbeat_age.is_some_and(|age| age < freshness::LOGICAL));
     let report = fresh
         .and_then(|node| node.report.as_ref())
         .filter(|report| report.resource.state == ResourceState::Primary);
@@ -140,7 +140,7 @@ fn end<'a>(
         if sends { "; what it had not sent is unknown, and lost unless it returns" } else { "" };
     let report = report.ok_or_else(|| format!("{id} has no reachable primary{unsent}"))?;
     let own = report.logical.as_ref().and_then(|logical| logical.links.get(&link.name));
-    match own.filter(|own| own.at.until(report.sent) < REPORT_AGE_MAX) {
+    match own.filter(|own| own.at.until(report.sent) < freshness::LOGICAL) {
         None => Err(format!(
             "the primary of {id} does not report it (hint: both clusters must declare it)"
         )),

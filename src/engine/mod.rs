@@ -45,7 +45,7 @@ pub use {
 };
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use backup::BackupFailures;
 pub use decision::{Decision, Durable, Effect, RuleId};

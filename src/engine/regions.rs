@@ -64,7 +64,11 @@ pub(crate) fn after_regional_failover(view: &ClusterView) -> Option<(String, Opt
         probe.state == ProbeState::Failed
             && probe.region.as_deref().is_none_or(|region| region != left)
     });
-    let route = view.failed_routes().next().map(|route| format!("route {}", route.name));
+    let route = view
+        .routes
+        .iter()
+        .find(|route| route.state == crate::model::route::RouteState::Failed)
+        .map(|route| format!("route {}", route.name));
     let failing = route.or(probe.map(|probe| format!("probe {}", probe.name)))?;
     let back = view
         .outlook

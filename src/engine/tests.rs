@@ -192,7 +192,7 @@ pub(super) fn won(epoch: u64, holder: &str) -> EpochSync {
     }
 }
 
-pub(super) fn report(node: &str) -> NodeReport {
+pub(crate) fn report(node: &str) -> NodeReport {
     let primary = node == "n1";
     let standby = |n: &str| StandbyFacts {
         node: n.into(),
@@ -270,7 +270,7 @@ pub(super) fn report(node: &str) -> NodeReport {
 }
 
 /// A report after n1's server died and its agent stepped down.
-pub(super) fn stepped_down(node: &str) -> NodeReport {
+pub(crate) fn stepped_down(node: &str) -> NodeReport {
     let mut r = report(node);
     r.holding = None;
     r.vote.released = true;
@@ -681,10 +681,13 @@ fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
             total: 1 << 30,
         };
         world.receive(NodeReport { rooms: vec![disk], ..report(node) });
-        assert_eq!(world.engine.view().writes(), expected, "{node} {what} {free}");
+        assert_eq!(world.engine.view().assessed().writes(), expected, "{node} {what} {free}");
         let (name, kind, why) = ("pooler".into(), "pgbouncer".into(), String::new());
         let routes = vec![RouteStatus { name, kind, node: None, state: RouteState::Failed, why }];
-        assert_eq!(ClusterView { routes, ..world.engine.view().clone() }.writes(), Writes::No);
+        assert_eq!(
+            ClusterView { routes, ..world.engine.view().clone() }.assessed().writes(),
+            Writes::No
+        );
     }
 }
 
@@ -1038,7 +1041,7 @@ fn a_long_backlog_does_not_show_a_dead_primary_as_writable() {
         world.now = world.now + Span::secs(15);
         world.pass(600);
         world.receive(NodeReport { sent: WallTime(sent_ms), ..report("n1") });
-        assert_eq!(world.engine.view().writes().is_possible(), is_alive);
+        assert_eq!(world.engine.view().assessed().writes().is_possible(), is_alive);
         assert_eq!(world.engine.last_primary.last_writable > stalled_at, is_alive);
     }
 }

@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::postmortem::{escaped, table};
 use super::recovery_tests;
 use crate::model::backup::BackupStatus;
+use crate::model::finding::{Answer, DataEffect, FailoverEffect, Finding};
 use crate::model::history::{Configuration, History, Reliability, RoleHolder};
 use crate::model::keys::KeyAge;
 use crate::model::plan::PlanKind;
@@ -14,7 +15,7 @@ use crate::model::resilience::first_unsurvived;
 use crate::model::text::counted;
 use crate::model::topology::Strategy;
 use crate::model::view::{ClusterState, ClusterView, Outcome};
-use crate::model::{ClusterId, Span};
+use crate::model::{ClusterId, Span, freshness};
 use crate::presentation::number;
 
 /// The result of a checklist item.
@@ -49,6 +50,16 @@ pub struct Item {
     pub state: Readiness,
     /// What the result rests on.
     pub evidence: String,
+}
+
+pub(crate) const FINDING_COLUMNS: [&str; 4] = ["Finding", "Subject", "Severity", "Now"];
+
+pub(crate) fn finding_row(finding: &Finding) -> [String; 4] {
+    let severity = finding
+        .silenced
+        .as_ref()
+        .map_or(finding.severity.word(), |reason| format!("silenced: {reason}"));
+    [finding.code.to_string(), finding.subject.clone(), severity, finding.summary.clone()]
 }
 
 /// The report for one cluster and period.
@@ -89,6 +100,8 @@ pub struct Report {
     pub recovery_tests: Vec<crate::model::schedule::JobRun>,
     /// The ages of the keys and certificates.
     pub keys: Vec<KeyAge>,
+    /// What is wrong or unknown now, worst first.
+    pub findings: Vec<Finding>,
 }
 
 impl Report {
@@ -104,7 +117,7 @@ impl Report {
         view: &ClusterView,
         objective: f64,
     ) -> Self {
-        let measured = history.reliability;
+        let (measured, view) = (history.reliability, &*view.assessed());
         let Reliability { observed_ms, downtime_ms, failures, .. } = measured;
         let down = (observed_ms > 0).then(|| downtime_ms as f64 / observed_ms as f64);
         let budget = (observed_ms as f64 * (100.0 - objective) / 100.0).round() as i64;
@@ -123,6 +136,7 @@ impl Report {
             incidents: history.incidents.count,
             readiness: vec![],
             keys: config.keys.clone(),
+            findings: view.findings.clone(),
             recovery_tests: recovery_tests::all(history, &view.jobs),
             data_flows: config.flows.clone(),
             access: config.identities.clone(),
@@ -171,11 +185,12 @@ impl Report {
         let figures = self.figures().into_iter().map(|(label, value)| [label.to_owned(), value]);
         let item = |i: &Item| [i.item.to_owned(), i.state.words().to_owned(), i.evidence.clone()];
         format!(
-            "# Reliability of {}\n\n{}## Readiness\n\n{}## Recovery tests\n\n{}\
+            "# Reliability of {}\n\n{}## Readiness\n\n{}## Findings\n\n{}## Recovery tests\n\n{}\
              ## Keys\n\n{}## Access\n\n{}",
             escaped(self.cluster.as_str()),
             table(["Figure", "Value"], figures),
             table(["Item", "Result", "Evidence"], self.readiness.iter().map(item)),
+            table(FINDING_COLUMNS, self.findings.iter().map(finding_row)),
             table(recovery_tests::COLUMNS, self.recovery_tests.iter().map(recovery_tests::row)),
             table(KeyAge::COLUMNS, self.keys.iter().map(KeyAge::row)),
             table(["Identity", "Roles", "Can sign"], self.access.iter().map(access_row)),
@@ -247,8 +262,16 @@ fn checklist(
         (promoted.clone().count(), promoted.filter(|p| p.fence.is_some()).count());
     let drills = &history.drills.items;
     let passed = drills.iter().filter(|drill| drill.passed).count();
-    let reported =
-        view.nodes.iter().filter(|n| n.heartbeat_age.is_some_and(|a| a < Span::secs(5))).count();
+    let reported = view
+        .nodes
+        .iter()
+        .filter(|n| n.heartbeat_age.is_some_and(|a| a < freshness::SUPERVISOR))
+        .count();
+    // An auditor sees what a policy has silenced, too.
+    let against = |affects: fn(&Finding) -> bool| {
+        let found = view.findings.iter().find(|one| one.answer == Answer::Bad && affects(one));
+        found.map(|finding| format!("now {}", finding.summary))
+    };
     let eligible = view.outlook.candidates.iter().filter(|candidate| candidate.eligible).count();
     let resolved = history.incidents.items.iter().filter(|incident| incident.resolved.is_some());
     let (resolved, reviewed) =
@@ -265,6 +288,9 @@ fn checklist(
         .find_map(|job| job.problem())
     {
         Some(run) => (Some(false), format!("job {} {}", run.job, run.state.word())),
+        None if let Some(text) = against(|one| one.effect.data == DataEffect::Backups) => {
+            (Some(false), text)
+        }
         None => recovery_from_backups(view.backup.as_ref(), history.backups_verified),
     };
     let (survives, regions) = match first_unsurvived(&view.losses, Domain::Region) {
@@ -374,11 +400,14 @@ fn checklist(
             format!("the strategy is {}{held}", policy.strategy.word()),
         ),
         item("drills scheduled", is_drilled, scheduled),
-        item(
-            "capacity",
-            known.then_some(eligible > 0),
-            format!("now {} could take over", counted(eligible, "standby")),
-        ),
+        match against(|one| one.effect.failover != FailoverEffect::None && one.degrades()) {
+            Some(text) => item("capacity", Some(false), text),
+            None => item(
+                "capacity",
+                known.then_some(eligible > 0),
+                format!("now {} could take over", counted(eligible, "standby")),
+            ),
+        },
     ]
 }
 

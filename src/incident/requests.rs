@@ -43,7 +43,9 @@ impl Incidents {
             IncidentRequest::Close { id, findings } => {
                 let incident = self.unclosed(id)?;
                 if incident.status == IncidentStatus::Open {
-                    if incident.declared_by.is_none() || now.view.state != ClusterState::Healthy {
+                    if incident.declared_by.is_none()
+                        || super::tracker::state(now.view) != ClusterState::Healthy
+                    {
                         return refused(format!(
                             "{} is still open; it is resolved once the cluster has been healthy \
                              for {}",

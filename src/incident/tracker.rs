@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{RuleId, rules};
+use crate::model::finding::{Code, Finding, Part};
 use crate::model::incident::{
     ExecutedPlan, Incident, IncidentRecords, IncidentStatus, IncidentsView, LastFailover, Outage,
 };
@@ -109,7 +110,9 @@ impl Incidents {
     /// Takes the current state and the records after [`Incidents::seen`]. On the first call, the
     /// records only mark where observation begins.
     pub fn observe(&mut self, now: Observation<'_>, records: &[ChainedRecord]) -> Vec<Event> {
-        let (view, was_open) = (now.view, self.watch.open.is_some());
+        let view = &*now.view.assessed();
+        let (now, state, was_open) =
+            (Observation { view, ..now }, state(view), self.watch.open.is_some());
         let (first_call, before) = (self.watch.seen.is_none(), self.seen().unwrap_or(0));
         for ChainedRecord { number, hash, record, .. } in records {
             self.watch.seen = Some((*number, hash.clone()));
@@ -119,28 +122,31 @@ impl Incidents {
         }
         let (newest, hash) = self.watch.seen.get_or_insert_default().clone();
         // A drained node explains a degraded cluster, so that time does not count.
-        let drained = view.state == ClusterState::Degraded
-            && view.nodes.iter().any(|node| node.drained.is_some());
-        self.watch.state.take_if(|(state, ..)| *state != view.state || drained);
-        let (_, since, began) = *self.watch.state.get_or_insert((view.state, now.wall, before));
+        let drained =
+            state == ClusterState::Degraded && view.nodes.iter().any(|node| node.drained.is_some());
+        self.watch.state.take_if(|(last, ..)| *last != state || drained);
+        let (_, since, began) = *self.watch.state.get_or_insert((state, now.wall, before));
         let lasts = since.until(now.wall);
         self.watch.served |= view.run.is_some()
-            || view.state == ClusterState::Healthy
-            || view.state == ClusterState::Degraded && lasts >= CRITICAL_FOR;
+            || state == ClusterState::Healthy
+            || state == ClusterState::Degraded && lasts >= CRITICAL_FOR;
 
         let ended = view.run.as_ref().filter(|run| run.outcome.is_some());
         let ended = ended.filter(|run| self.watch.last_run.as_ref() != Some(&run.plan));
         let running = view.run.as_ref().filter(|run| run.outcome.is_none());
         let unplanned = running.or(ended.filter(|_| !first_call));
+        let lasting = causes(view).find(|cause| {
+            state == ClusterState::Degraded && (lasts >= DEGRADED_FOR || cause.is(Code::Flapping))
+        });
         if let Some(run) = unplanned.filter(|run| !run.body.kind.is_planned()) {
             self.begin(now, format!("{} {}", run.body.kind.word(), run.body.nodes("→")));
-        } else if view.state == ClusterState::Critical {
+        } else if state == ClusterState::Critical {
             let limit = if self.watch.served { CRITICAL_FOR } else { DEGRADED_FOR };
             if lasts >= limit && running.is_none() && view.last_primary.is_some() {
                 self.begin(now, title(&view.why)).stop_writes(since);
             }
-        } else if view.state == ClusterState::Degraded && lasts >= DEGRADED_FOR && !was_open {
-            let records = &mut self.begin(now, title(&view.why)).records;
+        } else if let Some(cause) = lasting.filter(|_| !was_open) {
+            let records = &mut self.begin(now, cause.summary.clone()).records;
             records.first = records.first.min(began + 1);
         }
         self.watch_routes(now);
@@ -151,6 +157,7 @@ impl Incidents {
         let mut events = vec![];
         if let Some(open) = &mut self.watch.open {
             (open.records.last, open.records.last_hash) = (newest, hash);
+            open.name_cause(now);
             open.follow(now);
             open.follow_applications(now);
             if !was_open {
@@ -160,15 +167,15 @@ impl Incidents {
             // An incident that was declared on a healthy cluster stays open until it is closed.
             let recovered = open.severity > ClusterState::Healthy || open.declared_by.is_none();
             // The cluster stays healthy while a restore recovers its copy.
-            let is_over = view.state == ClusterState::Healthy && running.is_none();
+            let is_over = state == ClusterState::Healthy && running.is_none();
             if recovered && is_over && lasts >= now.stabilise {
                 events.extend(self.resolve(now.wall));
             }
         }
         let suspect = view.nodes.iter().any(|node| node.verdict == Verdict::Suspect);
         // A cluster that has only just become degraded may be showing the first sign of an outage.
-        let settled = view.state == ClusterState::Healthy
-            || view.state == ClusterState::Degraded && (drained || lasts >= SETTLED_AFTER);
+        let settled = state == ClusterState::Healthy
+            || state == ClusterState::Degraded && (drained || lasts >= SETTLED_AFTER);
         if view.phase.phase == Phase::Steady && settled && !suspect {
             self.watch.quiet_until = newest;
         }
@@ -177,11 +184,12 @@ impl Incidents {
 
     /// Opens an incident if the database accepts writes, but no route leads to it.
     fn watch_routes(&mut self, now: Observation<'_>) {
-        let failed = now.view.failed_routes().next().filter(|_| now.view.writes() == Writes::No);
+        let is_route = |one: &&Finding| one.part == Part::Routes.word() && one.degrades();
+        let failed = now.view.problems().find(is_route).filter(|_| now.view.is_unrouted());
         self.watch.unrouted = failed.map(|_| self.watch.unrouted.unwrap_or(now.wall));
         let lasting = self.watch.unrouted.filter(|from| from.until(now.wall) >= CRITICAL_FOR);
         if let Some((route, from)) = failed.zip(lasting).filter(|_| self.watch.open.is_none()) {
-            let title = format!("applications cannot write through route {}", route.name);
+            let title = format!("applications cannot write through route {}", route.subject);
             self.begin(now, title).application_outages.push(Outage { from, until: None });
         }
     }
@@ -236,7 +244,7 @@ impl Incidents {
                 title,
                 declared_by: None,
                 status: IncidentStatus::Open,
-                severity: now.view.state,
+                severity: state(now.view),
                 commander: None,
                 records: IncidentRecords {
                     first: *quiet_until + 1,
@@ -313,6 +321,20 @@ impl Incidents {
     }
 }
 
+/// The findings that make an incident, worst first. The others have alerts of their own.
+fn causes(view: &ClusterView) -> impl Iterator<Item = &Finding> {
+    view.problems().filter(|one| one.degrades() && one.rule().is_some_and(|rule| rule.is_incident))
+}
+
+/// The state by those findings. It is critical only while the database itself takes no writes.
+pub(super) fn state(view: &ClusterView) -> ClusterState {
+    match view.engine_state() {
+        state @ (ClusterState::Critical | ClusterState::Unknown) => state,
+        _ if causes(view).next().is_some() => ClusterState::Degraded,
+        _ => ClusterState::Healthy,
+    }
+}
+
 /// Joins outages that overlap, and keeps their number within the limit.
 fn tidy(outages: &mut Vec<Outage>) {
     Outage::merge(outages);
@@ -349,10 +371,19 @@ impl Incident {
         self.commander.get_or_insert_with(|| who.to_owned());
     }
 
+    /// The nodes of a lost region fail one after another, so the title may first name only one.
+    fn name_cause(&mut self, now: Observation<'_>) {
+        let is_new = self.declared_by.is_none() && self.opened.until(now.wall) < SETTLED_AFTER;
+        if let Some(lost) = now.view.finding(Code::RegionLost).filter(|_| is_new) {
+            self.title = format!("{} is lost", lost.subject);
+        }
+    }
+
     /// Follows the view, in case a record was missed, as across a restart of the plane.
     fn follow(&mut self, now: Observation<'_>) {
-        self.severity = self.severity.max(now.view.state);
-        match now.view.state {
+        let worst = causes(now.view).map(Finding::state).max();
+        self.severity = self.severity.max(state(now.view)).max(worst.unwrap_or_default());
+        match now.view.engine_state() {
             ClusterState::Healthy | ClusterState::Degraded => self.resume_writes(now.wall),
             ClusterState::Critical => {
                 let unseen = now.view.nobody_for.unwrap_or_default().as_millis();

@@ -142,7 +142,7 @@ pub fn is_calm(view: &ClusterView) -> bool {
     // Patroni names its synchronous standby a moment after that has begun to acknowledge commits.
     let has_candidate = view.supervisor.is_none()
         || view.outlook.candidates.iter().any(|candidate| candidate.eligible);
-    view.state == ClusterState::Healthy
+    view.engine_state() == ClusterState::Healthy
         && has_candidate
         && view.phase.phase == Phase::Steady
         && !view.nodes.iter().any(|n| refused(n) || behind(n) || restarted(n))

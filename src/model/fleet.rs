@@ -36,7 +36,7 @@ impl ClusterSummary {
         Self {
             cluster: view.cluster.clone(),
             state: view.state,
-            why: view.why.clone(),
+            why: view.causes(),
             phase: Some(view.phase.phase),
             primary: view.primary.clone(),
             healthy_nodes: view
@@ -46,7 +46,7 @@ impl ClusterSummary {
                 .count(),
             total_nodes: view.nodes.len(),
             violation: super::residency::describe(&view.residency_violations),
-            unrouted: view.has_failed_every_route(),
+            unrouted: view.is_unrouted(),
         }
     }
 

@@ -86,6 +86,8 @@ pub enum EventKind {
     RpoExceeded,
     /// A minute after a failover between regions, a route or a probe fails.
     RegionalFailoverUnhealthy,
+    /// A finding that has no kind of its own, and that no change of the state has announced.
+    Finding,
     /// A rollout began, advanced, was promoted or is rolled back.
     Rollout,
     /// An evacuation began, or the cluster's part of it ended.

@@ -151,6 +151,10 @@ pub struct Death {
     /// Set if losing its whole host would leave too few voters to promote a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fatal_host: Option<Count>,
+    /// What the loss of its whole host would do: its row of `quorate resilience`. `None` if it has failed, or
+    /// that cannot be assessed now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<super::resilience::DomainLoss>,
 }
 
 /// What follows the failure of a primary.

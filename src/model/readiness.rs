@@ -88,6 +88,15 @@ const MONITORING_LIBRARIES: [&str; 2] = ["auto_explain", "pg_stat_statements"];
 pub const SEPARATOR: &str = ", ";
 
 impl Serving {
+    /// Whether the server archives its WAL, or has WAL to archive.
+    pub(crate) fn archives(&self) -> bool {
+        let mut settings = self.offers.iter().flatten();
+        self.archive.is_some()
+            || self.owed.is_some()
+            || self.gaps
+            || settings.any(|line| line.starts_with("archive_mode"))
+    }
+
     /// Libraries that are missing here but present on `primary`. One that the primary also lacks
     /// cannot be in use.
     pub fn libraries_beside(&self, primary: Option<&Serving>) -> String {
@@ -204,6 +213,9 @@ pub struct Held {
     /// A promotion would shut the server down instead of unblocking replay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fatal: bool,
+    /// Someone has paused replay, and can resume it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
 }
 
 /// A test of a replication connection, with the credentials that this node would use as a standby.

@@ -122,9 +122,11 @@ impl DomainLoss {
         Self { kind, name, nodes, writes, downtime_ms, loss, hint, unlocated, fails_over }
     }
 
-    /// Records an obstacle. The hint is that of the first among the worst.
+    /// Records an obstacle. The hint is that of the first among the worst, but an approval alone removes
+    /// only the manual strategy, so any other comes before it.
     pub(crate) fn needs(&mut self, writes: Returns, hint: Hint) {
-        if writes > self.writes || self.hint.is_none() {
+        let is_more = self.hint == Some(Hint::Manual) && hint != Hint::Redis;
+        if writes > self.writes || self.hint.is_none() || is_more {
             (self.writes, self.hint) = (writes.max(self.writes), Some(hint));
         }
         self.downtime_ms = self.downtime_ms.filter(|_| self.writes == Returns::Automatic);

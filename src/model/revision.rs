@@ -99,11 +99,11 @@ pub struct RevisionState {
     pub(crate) problem: Option<String>,
 }
 
-/// The newest revision, and a line for each host that has opted in and was last seen with another.
+/// The newest revision, and the name and a line for each host that has opted in and was last seen with another.
 pub(crate) fn standing(
     plane: Option<&RevisionState>,
     view: &ClusterView,
-) -> Option<(u64, Vec<String>)> {
+) -> Option<(u64, Vec<(String, String)>)> {
     let agents = view
         .nodes
         .iter()
@@ -123,13 +123,14 @@ pub(crate) fn standing(
                 own.number,
                 own.problem.as_ref().map(|why| format!(": {why}")).unwrap_or_default(),
             );
-            match (own.digest == newest.digest, number == newest.number) {
+            let line = match (own.digest == newest.digest, number == newest.number) {
                 (true, _) => format!("{name} runs only a part of revision {number}{why}"),
                 (false, true) => format!("{name} runs a different revision {number}{why}"),
                 (false, false) => {
                     format!("{name} runs revision {number}, not {}{why}", newest.number)
                 }
-            }
+            };
+            ((*name).to_owned(), line)
         });
     Some((newest.number, others.collect()))
 }

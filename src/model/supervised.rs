@@ -139,6 +139,11 @@ pub struct Server {
 }
 
 impl Server {
+    /// Whether it leads a Patroni cluster that replicates from another.
+    pub(crate) fn is_standby_leader(&self) -> bool {
+        self.role == "standby leader"
+    }
+
     /// Whether there is evidence that it runs. A tool also lists its dead members.
     pub(crate) fn has_answered(&self) -> bool {
         self.position.is_some() || matches!(self.verdict, Verdict::Healthy | Verdict::Degraded)

@@ -412,6 +412,9 @@ pub struct Policy {
     /// After how many days keys and certificates should be replaced; `None` for 90.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_rotation_days: Option<u64>,
+    /// The findings that only show.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silences: Vec<super::finding::Silence>,
 }
 
 impl Policy {

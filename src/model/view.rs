@@ -599,6 +599,12 @@ pub struct ClusterView {
     /// The same reason in machine-readable form.
     #[serde(default, deserialize_with = "super::words::or_default")]
     pub reason: StateReason,
+    /// What is wrong or unknown, worst first. `state` is that of the first.
+    #[serde(default)]
+    pub findings: Vec<super::finding::Finding>,
+    /// What the findings add up to; `None` in an engine's own view, and in that of an older release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub assessment: Option<super::finding::Assessment>,
     /// The current phase of the role change, if any.
     pub phase: PhaseView,
     /// The highest epoch known to the view's source; 0 if none is known.

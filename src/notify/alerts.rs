@@ -10,8 +10,6 @@ use crate::config::notifications::ErrorBudget;
 use crate::engine::{RuleId, rules};
 use crate::model::notification::{Condition, EventKind};
 use crate::model::record::ChainVerdict;
-use crate::model::view::ClusterView;
-use crate::model::writes::Writes;
 use crate::model::{Span, WallTime};
 
 /// A problem counts as gone after this long, so that a value near its limit pages only once.
@@ -26,6 +24,19 @@ impl Alerts {
     pub fn subjects(&self, kind: EventKind) -> Vec<String> {
         let prefix = format!("{}/", kind.word());
         self.0.keys().filter_map(|key| Some(key.strip_prefix(&prefix)?.to_owned())).collect()
+    }
+
+    /// The kind and the subject of each raised alert.
+    pub(crate) fn raised(&self) -> impl Iterator<Item = (EventKind, String)> {
+        self.0.keys().filter_map(|key| {
+            let (kind, subject) = key.split_once('/')?;
+            Some((EventKind::deserialize(&json!(kind)).ok()?, subject.to_owned()))
+        })
+    }
+
+    /// Whether `update` would change nothing.
+    pub(crate) fn has(&self, Condition { kind, subject, problem }: &Condition) -> bool {
+        problem.is_some() && self.0.get(&format!("{}/{subject}", kind.word())) == Some(&None)
     }
 
     /// Takes in what is known now, and returns the rule, text and data of the record to write. A
@@ -59,27 +70,6 @@ pub fn audit_log(chain: &ChainVerdict) -> Option<Condition> {
         subject: "plane".into(),
         problem: chain.is_broken().then(|| format!("the audit log does not verify: {chain}")),
     })
-}
-
-/// The subject of the `writes_failing` alert while no application can write.
-pub(super) const ALL_APPLICATIONS: &str = "all applications";
-
-/// Whether failed routes keep all or some applications from writing. Nothing is known about that while the
-/// database itself accepts no writes.
-pub(crate) fn writes(view: &ClusterView) -> Vec<Condition> {
-    let writes = view.writes();
-    if !view.database_writes().is_possible() || writes == Writes::Unknown {
-        return vec![];
-    }
-    let failed = view.failed_routes().next();
-    let condition = |(subject, answer): (&str, Writes)| Condition {
-        kind: EventKind::WritesFailing,
-        subject: subject.into(),
-        problem: failed
-            .filter(|_| writes == answer)
-            .map(|route| format!("{}: route {route}", answer.sentence())),
-    };
-    [(ALL_APPLICATIONS, Writes::No), ("some applications", Writes::Partly)].map(condition).into()
 }
 
 /// Whether any node has a copy of data in a forbidden region.

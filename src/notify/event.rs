@@ -205,7 +205,7 @@ impl Context {
             rules::BREAK_GLASS => (BreakGlass, Critical),
             rules::ALERT_RAISED if alert() == AuditBroken => (AuditBroken, Critical),
             rules::ALERT_RAISED
-                if data["subject"] == super::alerts::ALL_APPLICATIONS
+                if data["subject"] == crate::health::alerts::ALL_APPLICATIONS
                     || alert() == EventKind::RegionalFailoverUnhealthy =>
             {
                 (alert(), Critical)

@@ -6,21 +6,17 @@ use crate::config::drift::{self, Process};
 use crate::config::sources::Texts;
 use crate::model::drift::Settings;
 use crate::model::notification::Severity;
-use crate::model::notification::{Condition, EventKind};
 use crate::model::text::counted;
 use crate::model::topology::Cluster;
 use crate::model::view::ClusterView;
-use crate::model::{NodeId, Span, Timestamp};
-
-/// A difference counts after this long, because a reload reaches one process after another.
-pub(super) const LASTS: Span = Span::secs(10);
+use crate::model::{NodeId, freshness};
 
 #[derive(Debug, Default)]
 pub(super) struct Drift {
     /// What each agent last sent. It is kept while the agent is unreachable.
     agents: BTreeMap<NodeId, Settings>,
-    /// The differences, and since when there have been some.
-    pub(super) found: Option<(String, Timestamp)>,
+    /// The first critical difference.
+    pub(super) found: Option<String>,
     /// Whether one of them is in `cluster.yaml`.
     pub(super) has_cluster_difference: bool,
     /// How many lesser settings differ, and the most severe of them.
@@ -38,11 +34,10 @@ impl Drift {
     }
 
     /// Call it after a report or a reload. `own` are the plane's files.
-    pub(super) fn compare(&mut self, cluster: &Cluster, own: &Texts, now: Timestamp) {
+    pub(super) fn compare(&mut self, cluster: &Cluster, own: &Texts) {
         let process = |name: String, settings| Process { name, region: String::new(), settings };
         let mut all = vec![process("plane".into(), drift::settings(own))];
         all.extend(self.agents.iter().map(|(node, own)| process(node.to_string(), own.clone())));
-        let since = self.found.take().map_or(now, |(_, since)| since);
         let is_critical = |one: &crate::model::drift::Drift| one.severity == Severity::Critical;
         let (differences, lesser): (Vec<_>, Vec<_>) =
             drift::compare(&cluster.cluster_id, &all).into_iter().partition(is_critical);
@@ -50,29 +45,25 @@ impl Drift {
         self.has_cluster_difference = differences.iter().any(|one| one.key.starts_with("cluster."));
         self.found = differences.first().map(|first| {
             let (key, a, b) = (&first.key, &first.node_a, &first.node_b);
-            (format!("{key} differs between {a} and {b}; see `quorate config drift`"), since)
+            format!("{key} differs between {a} and {b}; see `quorate config drift`")
         });
     }
 
-    /// `None` while it is unknown.
-    pub(super) fn condition(&self, cluster: &Cluster, now: Timestamp) -> Option<Condition> {
-        let problem = match &self.found {
-            Some((what, since)) if now.since(*since) >= LASTS => Some(what.clone()),
-            None if self.agents.len() >= cluster.nodes.len() => None,
-            _ => return None,
-        };
-        Some(Condition { kind: EventKind::ConfigurationDrift, subject: "cluster".into(), problem })
+    /// The nodes whose agents have sent no settings.
+    pub(super) fn unreported(&self, cluster: &Cluster) -> impl Iterator<Item = NodeId> {
+        let nodes = cluster.nodes.iter().map(|node| &node.node_id);
+        nodes.filter(|node| !self.agents.contains_key(*node)).cloned()
     }
 
     /// The result of a scheduled check. It fails unless every node could be compared.
     pub(super) fn check(&self, view: &ClusterView) -> Result<String, String> {
-        if let Some((what, _)) = &self.found {
+        if let Some(what) = &self.found {
             return Err(what.clone());
         }
         for node in &view.nodes {
             let is_read =
                 self.agents.get(&node.node).is_some_and(|settings| settings.unknown.is_none());
-            if !is_read || node.heartbeat_age.is_none_or(|age| age > LASTS) {
+            if !is_read || node.heartbeat_age.is_none_or(|age| age > freshness::AGENT) {
                 return Err(format!("the settings of {} are unknown", node.node));
             }
         }
@@ -88,7 +79,7 @@ mod tests {
     use crate::model::drift::Setting;
 
     #[test]
-    fn a_lasting_critical_difference_is_a_problem_even_while_a_server_is_down() {
+    fn a_critical_difference_is_a_problem_even_while_a_server_is_down() {
         let cluster =
             crate::config::cluster::read("packaging/examples/cluster.yaml".as_ref()).unwrap();
         let server = |fsync: &str, work_mem: &str| {
@@ -100,19 +91,16 @@ mod tests {
             })
         };
         let mut found = Drift::default();
-        let mut after = |node: &str, settings, second| {
-            let now = Timestamp(0) + Span::secs(second);
+        let mut after = |node: &str, settings| {
             found.report(node.into(), settings);
-            found.compare(&cluster, &Texts::new(), now);
-            found.condition(&cluster, now).and_then(|condition| condition.problem)
+            found.compare(&cluster, &Texts::new());
+            found.found.clone()
         };
-        assert_eq!(after("a", server("on", "1"), 0), None);
-        assert_eq!(after("b", server("on", "2"), 20), None);
-        assert_eq!(after("b", server("off", "2"), 40), None, "it may be a reload in progress");
+        assert_eq!(after("a", server("on", "1")), None);
+        assert_eq!(after("b", server("on", "2")), None);
+        assert!(after("b", server("off", "2")).is_some());
         let down = Settings { unknown: Some("down".into()), ..Settings::default() };
-        assert!(
-            after("b", down, 50).unwrap().starts_with("postgresql.fsync differs between a and b")
-        );
-        assert_eq!(after("b", server("on", "2"), 51), None);
+        assert!(after("b", down).unwrap().starts_with("postgresql.fsync differs between a and b"));
+        assert_eq!(after("b", server("on", "2")), None);
     }
 }

@@ -23,7 +23,6 @@ mod exports;
 mod history;
 mod lag_history;
 mod leadership;
-mod mismatch;
 mod monitoring;
 pub(crate) mod recorder;
 mod resignation;
@@ -35,3 +34,5 @@ pub mod storage;
 pub mod supervisor;
 mod whatif;
 mod witnesses;
+#[cfg(test)]
+pub(crate) use monitoring::answers_for;

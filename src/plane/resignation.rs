@@ -26,7 +26,9 @@ impl Reach {
         let Some(view) = view else { return Self::Nothing };
         let ages = view.nodes.iter().filter_map(|node| node.heartbeat_age);
         match ages.filter(|age| *age <= REPORTED_WITHIN).count() {
-            _ if view.supervisor.is_some() && view.state != ClusterState::Unknown => Self::Quorum,
+            _ if view.supervisor.is_some() && view.engine_state() != ClusterState::Unknown => {
+                Self::Quorum
+            }
             0 => Self::Nothing,
             count if count < view.quorum => Self::Minority,
             _ => Self::Quorum,

@@ -63,7 +63,7 @@ impl Basis {
 
     fn has_primary(&self) -> bool {
         self.view.primary.is_some()
-            && !matches!(self.view.state, ClusterState::Critical | ClusterState::Unknown)
+            && !matches!(self.view.engine_state(), ClusterState::Critical | ClusterState::Unknown)
     }
 
     fn cluster(&self) -> WarmCluster {

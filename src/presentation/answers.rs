@@ -1,29 +1,25 @@
 //! The first three lines of the summary: whether applications can write, what is wrong, and whether data
 //! is at risk. The fourth, who does what next, depends on the user and is in `next_step`.
 //!
-//! Each line is one short sentence that is never dropped. Details follow as optional clauses.
+//! Each line is one short sentence that is never dropped. Details follow as optional clauses. The findings
+//! decide what they say.
 
 use super::headline::{Label, Line, Mark};
-use super::recovery_options::is_partitioned;
+use super::number;
 use super::text::{Ink, SPARE, Said};
-use super::votes::{heard, lacks_quorum};
-use super::{applications, nodes, number};
+use crate::model::finding::{Answer, Code, DataEffect, Finding};
 use crate::model::loss::LossAccount;
+use crate::model::notification::Severity;
 use crate::model::outlook::{IfDied, Then};
 use crate::model::plan::Plan;
-use crate::model::reason::{LastLease, NodeReason, StateReason};
 use crate::model::recovery::Keeps;
-use crate::model::route::RouteState;
-use crate::model::topology::Role;
-use crate::model::view::{ClusterState, ClusterView, NodeView, Verdict};
-use crate::model::words::joined;
+use crate::model::resilience::{Hint, Lost};
+use crate::model::view::ClusterView;
 use crate::model::writes::Writes;
 use crate::model::{DatabaseKind, Span};
 
 /// How long the data loss of a failover stays in the summary.
 const LOSS_SHOWN_FOR: Span = Span::secs(3_600);
-/// The most nodes named in one sentence.
-const NAMED_MAX: usize = 3;
 
 /// The three lines. `since` is the age of the view.
 pub(crate) fn lines(view: &ClusterView, since: Span) -> Vec<Line> {
@@ -48,6 +44,7 @@ pub(crate) fn appearance(writes: Writes) -> (Mark, Ink) {
 
 /// Whether applications can write, and where to or since when not.
 pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
+    let view = &*view.assessed();
     let answer = view.writes();
     let sentence = Said::new().say(Ink::Strong, answer.sentence());
     let outage = view.incidents.open().and_then(|open| open.outages_of_applications().last());
@@ -60,10 +57,23 @@ pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
         (Writes::Yes, ..) if let Some(peer) = &view.diverted_to => {
             sentence.say(Ink::Text, format!(", diverted to cluster {peer}"))
         }
+        (Writes::Yes, ..)
+            if view
+                .nodes
+                .iter()
+                .flat_map(|node| &node.server)
+                .any(|one| one.is_standby_leader()) =>
+        {
+            Said::new().say(Ink::Strong, "This is a standby cluster, so applications can only read")
+        }
         (Writes::Yes, Some(primary), _) if view.nodes.iter().all(|node| node.share.is_none()) => {
             sentence.say(Ink::Text, format!(" to {primary}"))
         }
-        (Writes::Unknown, Some(primary), _) if view.is_primary_full() => {
+        (Writes::Unknown, Some(primary), _)
+            if view
+                .finding(Code::DiskFull)
+                .is_some_and(|full| full.subject == primary.as_str()) =>
+        {
             Said::new().say(Ink::Strong, format!("Writes may fail: the disk of {primary} is full"))
         }
         (Writes::Unknown, Some(primary), _) if view.database_writes() == Writes::Yes => Said::new()
@@ -72,9 +82,12 @@ pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
     }
 }
 
-/// `text` with a capital letter, unless it begins with a node's name.
+/// `text` with a capital letter, unless it begins with a name.
 pub(super) fn sentence(view: &ClusterView, text: &str) -> String {
-    let is_name = view.nodes.iter().any(|node| text.starts_with(node.node.as_str()));
+    let names = view.nodes.iter().flat_map(|node| [node.node.as_str(), node.region()]);
+    let first_word = text.split([' ', ':', ',', '\'']).next().unwrap_or_default();
+    let is_name =
+        first_word.contains(['_', '.']) || names.chain(["etcd"]).any(|name| name == first_word);
     let mut letters = text.chars();
     match letters.next().filter(|_| !is_name) {
         Some(first) => first.to_uppercase().chain(letters).collect(),
@@ -82,207 +95,41 @@ pub(super) fn sentence(view: &ClusterView, text: &str) -> String {
     }
 }
 
-/// The first clause of `text`, with the others as optional details.
-fn brief(view: &ClusterView, text: &str) -> Said {
-    let at = ["; ", " (hint", ". Hint"].iter().filter_map(|end| text.find(end)).min();
-    let (first, rest) = text.split_at(at.unwrap_or(text.len()));
-    Said::text(sentence(view, first)).then(SPARE, "").say(Ink::Muted, rest)
-}
-
-fn with_detail(sentence: Said, detail: &str) -> Said {
-    if detail.is_empty() { sentence } else { sentence.then(SPARE, ": ").say(Ink::Muted, detail) }
-}
-
-fn named(nodes: &[&NodeView]) -> String {
-    let names: Vec<&str> = nodes.iter().map(|node| node.node.as_str()).collect();
-    match names.as_slice() {
-        [first @ .., last] if (1..NAMED_MAX).contains(&first.len()) => {
-            format!("{} and {last}", first.join(", "))
-        }
-        [one] => (*one).to_owned(),
-        all => format!("{} nodes", all.len()),
+/// The symbol and the colour of a finding.
+pub(crate) fn weight(finding: &Finding) -> (Mark, Ink) {
+    match (finding.severity, finding.answer) {
+        _ if !finding.is_problem() => (Mark::None, Ink::Muted),
+        (_, Answer::Unknown) => (Mark::Unknown, Ink::Unknown),
+        (Severity::Critical, _) => (Mark::Critical, Ink::Bad),
+        (Severity::Warning, _) => (Mark::Degraded, Ink::Warn),
+        (Severity::Info, _) => (Mark::None, Ink::Text),
     }
 }
 
-/// What is wrong.
+/// What is wrong: the worst finding, and the next that says something else.
 pub(crate) fn cause(view: &ClusterView) -> Said {
-    if view.state == ClusterState::Healthy && view.failed_routes().next().is_none() {
-        return besides_the_nodes(view).unwrap_or_else(|| Said::text("Nothing is wrong"));
-    }
-    if view.supervisor.is_some() {
-        return brief(view, &view.why);
-    }
-    if let Some(run) = view.run.as_ref().filter(|run| run.outcome.is_none())
-        && (run.body.kind.is_planned() || view.is_restoring())
-    {
-        return Said::text(match &run.body.diversion {
-            Some(diversion) => format!("A {diversion} is in progress"),
-            None => format!("A {} to {} is in progress", run.body.kind.word(), run.body.to.node),
-        });
-    }
-    let silent: Vec<_> = view.nodes.iter().filter(|node| !heard(node, Span::ZERO)).collect();
-    if lacks_quorum(view) && !silent.is_empty() {
-        let verb = if silent.len() == 1 { "is" } else { "are" };
-        return Said::text(format!("No quorum: {} {verb} unreachable", named(&silent)));
-    }
-    if let Some(route) = view.failed_routes().next() {
-        let same = view
-            .failed_routes()
-            .filter(|other| other.name == route.name && other.state == route.state);
-        let hosts = joined(same.filter_map(|route| route.node.as_ref()), ", ");
-        let fault =
-            if route.state == RouteState::Paused { "is still paused" } else { "has failed" };
-        let text = format!("Route {} ({}) {fault} on {hosts}", route.name, route.kind);
-        return with_detail(Said::text(text), &route.why);
-    }
-    let mut unhealthy: Vec<_> =
-        view.nodes.iter().filter(|node| node.verdict != Verdict::Healthy).collect();
-    unhealthy.sort_by_key(|node| {
-        (view.last_primary.as_ref() != Some(&node.node), node.verdict != Verdict::Failed)
-    });
-    // Without their primary, all standbys are degraded.
-    if matches!(view.reason, StateReason::Failed { .. }) {
-        unhealthy.retain(|node| !matches!(node.reason, NodeReason::FollowsNobody { .. }));
-    }
-    let also = |node: &NodeView| match (&node.reason, node.verdict) {
-        (NodeReason::Silent { .. }, Verdict::Failed) if node.closed.is_empty() => "down",
-        _ => "unhealthy",
+    let view = &*view.assessed();
+    let mut problems = view.problems();
+    let Some(first) = problems.next() else {
+        let is_silenced = view.findings.iter().any(|finding| finding.silenced.is_some());
+        return Said::text(if is_silenced { "Only silenced problems" } else { "Nothing is wrong" });
     };
-    let others = |phrase: Said| match &unhealthy[1..] {
-        [] if view.automation_off.is_some() && view.primary.is_none() => {
-            phrase.say(Ink::Text, "; failover is on hold")
-        }
-        [] => phrase,
-        [one] => phrase.say(Ink::Text, format!("; {} is {}", one.node, also(one))),
-        rest => phrase.say(Ink::Text, format!("; {} are unhealthy", named(rest))),
-    };
-    let is_of_nodes = view.reason.is_of_nodes()
-        || view.confined_to.is_some()
-            && view.state == ClusterState::Degraded
-            && matches!(view.reason, StateReason::Words(_));
-    let partitioned: Vec<_> =
-        unhealthy.iter().copied().filter(|node| is_partitioned(view, &node.node)).collect();
-    match (&view.reason, unhealthy.first()) {
-        (StateReason::NoPlane { .. }, _) => {
-            let phrase = Said::text("No control plane is reachable, so there is no failover");
-            if view.primary.is_some() {
-                phrase
-            } else {
-                phrase.say(Ink::Text, ", and no primary is known")
-            }
-        }
-        (StateReason::Failed { node, lease }, Some(first)) if first.node == *node => {
-            let fence = match lease {
-                LastLease::Over => ", and fenced",
-                LastLease::RunsOut => ", and not fenced yet",
-                LastLease::MayBeRenewed { .. } => ", or still primary behind a partition",
-            };
-            others(Said::text(format!("Primary {node} {}{fence}", fault(view, first))))
-        }
-        (StateReason::CommitsWait { .. }, Some(_)) => {
-            let verb = if unhealthy.len() == 1 { "is" } else { "are" };
-            Said::text(format!(
-                "Commits wait for a standby: {} {verb} not healthy",
-                named(&unhealthy)
-            ))
-        }
-        (StateReason::Unaccounted(_), _)
-            if let Some(node) = silent.iter().find(|node| streams_without_agent(view, node)) =>
-        {
-            Said::text(format!("Standby {} {}", node.node, fault(view, node)))
-        }
-        (_, Some(_)) if is_of_nodes && partitioned.len() == unhealthy.len() => {
-            Said::text(format!("{} cannot reach the primary", named(&partitioned)))
-        }
-        (_, Some(first)) if is_of_nodes => {
-            let role = sentence(view, nodes::role(view, first));
-            let fenced = view.run.as_ref().is_some_and(|run| {
-                run.fence.is_some()
-                    && run.body.demoted() == Some(&first.node)
-                    && role == "Ex-primary"
-            });
-            let fence =
-                if fenced && first.verdict == Verdict::Failed { ", and fenced" } else { "" };
-            others(Said::text(format!("{role} {} {}{fence}", first.node, fault(view, first))))
-        }
-        _ => brief(view, &view.why),
+    let phrase = Said::text(sentence(view, &first.summary));
+    // What keeps a failover from ending an outage is part of its cause.
+    let blocks = [Code::NoPlane, Code::EtcdUnwritable, Code::StoreFailing, Code::FailoverHeld];
+    let obstacle =
+        blocks.iter().find_map(|code| view.finding(*code)).filter(|_| view.primary.is_none());
+    let is_other = |other: &&Finding| other.summary != first.summary;
+    match (obstacle.filter(is_other), problems.filter(|one| one.degrades()).find(is_other)) {
+        (Some(obstacle), _) => phrase.then(0, "; ").say(Ink::Text, &obstacle.summary),
+        (None, Some(second)) => phrase.then(1, "; ").say(Ink::Text, &second.summary),
+        (None, None) => phrase,
     }
-}
-
-/// Whether the primary streams to a node whose agent is silent. It also lists a lost host, until
-/// `wal_sender_timeout` has passed.
-fn streams_without_agent(view: &ClusterView, node: &NodeView) -> bool {
-    let outlasts_timeout = node.heartbeat_age.is_some_and(|age| age > Span::secs(10));
-    (outlasts_timeout || !node.closed.is_empty())
-        && nodes::sync_state(view, node, Span::ZERO).is_some_and(|state| !state.is_empty())
-}
-
-/// What is wrong with a node, as a predicate.
-fn fault(view: &ClusterView, node: &NodeView) -> String {
-    match &node.reason {
-        NodeReason::Silent { .. } if streams_without_agent(view, node) => {
-            "has lost its agent; its server still streams".into()
-        }
-        NodeReason::Silent { .. } if node.verdict == Verdict::Failed => "is down".into(),
-        NodeReason::Silent { .. } => "is unreachable".into(),
-        NodeReason::NeverHeard => "has never reported".into(),
-        NodeReason::GaveBack { .. } if !heard(node, Span::ZERO) => "is unreachable".into(),
-        NodeReason::GaveBack { .. } => "has stepped down".into(),
-        NodeReason::Stopped { .. } => "has a stopped server".into(),
-        NodeReason::Hangs { .. } => "has a server that does not respond".into(),
-        NodeReason::FollowsNobody { said: sentence }
-            if sentence.is_empty() || sentence == "not streaming" =>
-        {
-            "is not streaming, perhaps a stuck WAL receiver".into()
-        }
-        NodeReason::Drained { .. } => "is drained".into(),
-        _ => match node.why.split("; ").next().filter(|why| !why.is_empty()) {
-            Some(why) => format!("is {}: {why}", node.verdict.word()),
-            None => format!("is {}", node.verdict.word()),
-        },
-    }
-}
-
-/// What is wrong with a cluster whose state is healthy; `None` if nothing is.
-pub(super) fn besides_the_nodes(view: &ClusterView) -> Option<Said> {
-    let failing = || {
-        let rows = applications::rows(view);
-        let row = rows
-            .iter()
-            .find(|row| row.ink == Ink::Bad || row.what == "probe" && row.ink != Ink::Good)?;
-        let text = sentence(view, &format!("{} {}: {}", row.what, row.name, row.state));
-        Some(with_detail(Said::text(text), &row.details))
-    };
-    let chore = view.nodes.iter().filter(|node| matches!(node.reason, NodeReason::Chores { .. }));
-    let chore = chore.min_by_key(|node| node.role != Role::Primary);
-    let apart = |wanted: fn(&NodeView) -> bool, label: &str| {
-        let nodes: Vec<_> = view.nodes.iter().filter(|node| wanted(node)).collect();
-        (!nodes.is_empty()).then(|| format!("{label}: {}", named(&nodes)))
-    };
-    let text =
-        (view.failover_unavailable.as_ref().map(|why| format!("failover is unavailable: {why}")))
-            .or_else(|| view.chain.is_broken().then(|| "the audit log does not verify".into()))
-            .or_else(|| crate::model::residency::describe(&view.residency_violations));
-    let lesser = || {
-        let hold = view.automation_off.as_ref();
-        hold.map(|off| format!("automatic failover is on hold by {}; {}", off.owner, off.reason))
-            .or_else(|| chore.map(|node| format!("{}: {}", node.node, node.why)))
-            .or_else(|| {
-                view.diverted_to.as_ref().map(|peer| {
-                    format!(
-                        "clients are diverted to {peer}; quorate link divert --back returns them"
-                    )
-                })
-            })
-            .or_else(|| view.warnings.first().cloned())
-            .or_else(|| apart(|node| node.drained.is_some(), "drained"))
-            .or_else(|| apart(super::headline::has_no_vote, "not voting"))
-    };
-    text.map(|text| brief(view, &text)).or_else(failing).or_else(|| Some(brief(view, &lesser()?)))
 }
 
 /// Whether data is at risk: in the plan at hand, in the last failover, and if the primary failed now.
 pub(crate) fn data(view: &ClusterView) -> Said {
+    let view = &*view.assessed();
     let running = view.run.as_ref().filter(|run| run.outcome.is_none()).map(|run| &run.body);
     if let Some(plan) = running.or(view.plan.as_ref()).filter(|plan| plan.shares.is_empty()) {
         return of_plan(view, plan);
@@ -358,6 +205,19 @@ fn may_lose(view: &ClusterView, loss: &LossAccount, has_failed: bool) -> String 
     }
 }
 
+/// How far a restore would get, if a finding says that it may lack commits.
+fn restorable(view: &ClusterView) -> Option<String> {
+    view.problems().find(|finding| finding.effect.data == DataEffect::Backups)?;
+    let range = view.backup.as_ref().and_then(|backup| backup.repository.as_ref()?.recoverable);
+    Some(match range {
+        Some((_, until)) if until.until(view.made) < Span::secs(12 * 3_600) => {
+            format!("a restore ends at {} UTC", until.clock().trim_end_matches('Z'))
+        }
+        Some((_, until)) => format!("a restore ends at {}", until.seconds()),
+        None => "a restore may be incomplete".into(),
+    })
+}
+
 /// What a failure of the primary would cost now, or what its failure costs.
 fn risk(view: &ClusterView) -> (Ink, String) {
     if let Some(supervisor) = &view.supervisor {
@@ -378,6 +238,7 @@ fn risk(view: &ClusterView) -> (Ink, String) {
         _ => (Ink::Unknown, "Unknown until more nodes report".into()),
     };
     let no_spare = || (Ink::Warn, "No node to spare for another failure".into());
+    let host = death.host.as_ref();
     match &death.then {
         Then::NoPlane { .. } => (Ink::Unknown, "Not assessed without a plane".into()),
         _ if let Some(domain) = view.confined_to.as_ref().filter(|_| !failed) => {
@@ -392,13 +253,25 @@ fn risk(view: &ClusterView) -> (Ink, String) {
             let what = may_lose(view, loss, failed);
             (if failed { Ink::Bad } else { Ink::Warn }, format!("At risk: a failover {what}"))
         }
-        Then::Promotes { waits_for, .. }
-            if !failed && (death.fatal_host.is_some() || !waits_for.is_empty()) =>
-        {
-            no_spare()
-        }
         Then::Promotes { .. } if failed => (Ink::Good, "Safe: a failover loses no commit".into()),
-        Then::Promotes { .. } => (Ink::Good, format!("Safe: no loss if {node} fails")),
+        Then::Promotes { waits_for, .. } => match host.map(|host| (host.hint, host.loss)) {
+            _ if death.fatal_host.is_some() || !waits_for.is_empty() => no_spare(),
+            Some((Some(Hint::NoQuorum | Hint::VotersDown), _)) => no_spare(),
+            Some((_, Lost::Unknown | Lost::All)) => {
+                (Ink::Warn, format!("At risk: the last writes, if the host of {node} is lost"))
+            }
+            Some((Some(Hint::CommitsWait), _)) => no_spare(),
+            _ if let Some(text) = restorable(view) => {
+                (Ink::Warn, format!("No loss if {node} fails, but {text}"))
+            }
+            Some((None | Some(Hint::Manual), _)) | None => {
+                (Ink::Good, format!("Safe: no loss if {node} fails"))
+            }
+            Some(_) => (
+                Ink::Warn,
+                format!("No loss if {node} fails, but its host's loss needs an operator"),
+            ),
+        },
         _ if failed => kept(),
         Then::NoQuorum { .. } => no_spare(),
         Then::HeldBack { .. } if death.fatal_host.is_some() => no_spare(),

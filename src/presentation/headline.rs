@@ -4,19 +4,18 @@
 use super::summary::{Attention, attention};
 use super::text::{Gauge, Ink, SPARE, Said};
 use super::votes::{bound_for, votes};
-use super::{number, outlook, recovery_options, recovery_reasons};
+use super::{answers, number, outlook, recovery_options, recovery_reasons};
 use crate::model::approval::RequestView;
 use crate::model::constraints::AutomationOff;
 use crate::model::loss::LossAccount;
 use crate::model::observation::ResourceState;
-use crate::model::outlook::{Answer, Next};
+use crate::model::outlook::Next;
 use crate::model::plan::{Plan, PlanKind, StepKind};
-use crate::model::reason::{Amiss, LastLease, NodeReason, StateReason};
+use crate::model::reason::StateReason;
 use crate::model::recovery::{Act, WayOut};
 use crate::model::text::counted;
 use crate::model::view::{
-    AtDeadline, ClusterState, ClusterView, Maker, NodeView, Outcome, Owner, Phase, RunView,
-    StepState, Verdict,
+    AtDeadline, ClusterState, ClusterView, NodeView, Outcome, Owner, Phase, RunView, StepState,
 };
 use crate::model::{NodeId, Span, WallTime};
 
@@ -96,6 +95,7 @@ pub fn state(state: ClusterState) -> (Mark, Ink) {
 
 /// The summary lines of a cluster. `since` is the age of the view, so that countdowns keep running.
 pub fn of(view: &ClusterView, since: Span) -> Vec<Line> {
+    let view = &*view.assessed();
     let (mark, ink) = state(view.state);
     if attention(view) == Attention::Yours {
         let ink_of_yours = if view.state == ClusterState::Critical { Ink::Bad } else { Ink::Warn };
@@ -108,23 +108,16 @@ pub fn of(view: &ClusterView, since: Span) -> Vec<Line> {
         ];
     }
     // Do not show a green badge while a healthy cluster needs maintenance or is on hold.
-    let to_mend = view.state == ClusterState::Healthy && view.nodes.iter().any(has_warnings);
-    let held = view.state == ClusterState::Healthy && view.automation_off.is_some();
-    let (mark, ink, word) = match (held, to_mend) {
-        (true, _) => (Mark::Degraded, Ink::Warn, "ON HOLD"),
-        (_, true) => (Mark::Degraded, Ink::Warn, "WARNING"),
-        _ => (mark, ink, view.state.word()),
+    let (mark, ink, word) = match view.state {
+        ClusterState::Healthy if view.automation_off.is_some() => {
+            (Mark::Degraded, Ink::Warn, "ON HOLD")
+        }
+        ClusterState::Healthy if view.problems().next().is_some() => {
+            (Mark::Degraded, Ink::Warn, "WARNING")
+        }
+        state => (mark, ink, state.word()),
     };
-    let violation = crate::model::residency::describe(&view.residency_violations);
-    let mut lines = vec![match violation.filter(|_| view.state == ClusterState::Healthy) {
-        Some(text) => Line::badge(
-            Mark::Degraded,
-            Ink::Bad,
-            "VIOLATION",
-            Said::text(text).and(1, "; ", verdict(view)),
-        ),
-        None => Line::badge(mark, ink, word, verdict(view)),
-    }];
+    let mut lines = vec![Line::badge(mark, ink, word, verdict(view))];
     lines.push(if view.phase.phase == Phase::Stabilising {
         // The role change has finished.
         Line::quiet("last change", next(view, since))
@@ -156,7 +149,7 @@ const RECENT_CHANGE: Span = Span::secs(3_600);
 
 /// A recent change of primary that is newer than the plane's last plan, such as one that happened
 /// while the plane was down.
-fn changed_without_plan(view: &ClusterView, since: Span) -> Option<Line> {
+pub(crate) fn changed_without_plan(view: &ClusterView, since: Span) -> Option<Line> {
     let record = &view.records.iter().rev().find(|r| r.record.kind == "role")?.record;
     let age = Span::millis(u64::try_from(view.made.0 - record.wall.0).unwrap_or(0)) + since;
     let newest = view.run.as_ref().and_then(|run| run.ended) < Some(record.wall);
@@ -249,91 +242,9 @@ fn by_whom(run: &RunView) -> String {
 
 /// Whether the cluster accepts writes, and why.
 pub fn verdict(view: &ClusterView) -> Said {
-    if view.supervisor.is_some() {
-        return Said::from_words(&view.why, Ink::Text);
-    }
-    let Some(primary) = view.primary.as_ref().and_then(|p| node(view, p)) else {
-        return stopped(view);
-    };
-    let writes = match view.state {
-        ClusterState::Healthy | ClusterState::Degraded => {
-            Said::new().say(Ink::Strong, primary.node.as_str()).say(
-                Ink::Text,
-                if takes_writes(primary) && !is_suspect(view) {
-                    " accepts writes"
-                } else {
-                    " is primary"
-                },
-            )
-        }
-        ClusterState::Critical | ClusterState::Unknown => {
-            let sentence = Said::from_words(&view.why, Ink::Text);
-            let waits = matches!(view.reason, StateReason::CommitsWait { .. });
-            let whose = view.nodes.iter().filter(|n| waits && n.verdict != Verdict::Healthy);
-            // Name the standbys that commits may be waiting for, and their problems.
-            return (1..).zip(whose.take(3)).fold(sentence, |sentence, (rank, node)| {
-                let why = Said::from_words(&node.why, Ink::Text);
-                let sentence =
-                    sentence.then(rank, "; ").say(Ink::Strong, format!("{}: ", node.node));
-                sentence.and(rank, "", why)
-            });
-        }
-    };
-    match view.state {
-        ClusterState::Healthy => {
-            let confirmed = match synchronous_set(primary) {
-                Some((k, names)) if k > 0 => {
-                    format!("commits are acknowledged by {k} of {}", names.join(", "))
-                }
-                Some(_) if view.engine == crate::model::DatabaseKind::Redis => {
-                    "replication is asynchronous".to_owned()
-                }
-                Some(_) => "commits do not wait for a standby".to_owned(),
-                None => "commits are acknowledged as configured".to_owned(),
-            };
-            let drained: Vec<&str> = view
-                .nodes
-                .iter()
-                .filter(|n| n.drained.is_some())
-                .map(|n| n.node.as_str())
-                .collect();
-            let named = |word: &str, names: &[&str]| match names {
-                [] => String::new(),
-                names => format!(", {word}: {}", names.join(", ")),
-            };
-            let voteless: Vec<&str> =
-                view.nodes.iter().filter(|n| has_no_vote(n)).map(|n| n.node.as_str()).collect();
-            let nodes = format!(
-                "all nodes healthy{}{}",
-                named("drained", &drained),
-                named("not voting", &voteless)
-            );
-            // Never drop drained or non-voting nodes, or maintenance warnings.
-            let rank = u8::from(drained.is_empty() && voteless.is_empty());
-            let mut chores: Vec<_> = view.nodes.iter().filter(|n| has_warnings(n)).collect();
-            // The primary comes first, because a full disk matters most there.
-            chores.sort_by_key(|n| view.primary.as_ref() != Some(&n.node));
-            let writes = chores.into_iter().take(2).fold(writes, |sentence, node| {
-                let why = Said::from_words(&node.why, Ink::Warn);
-                sentence.then(0, "; ").say(Ink::Strong, format!("{}: ", node.node)).and(0, "", why)
-            });
-            writes
-                .then(rank, "; ")
-                .say(Ink::Text, nodes)
-                .then(SPARE, "; ")
-                .say(Ink::Text, confirmed)
-        }
-        _ => unhealthy_nodes(view, writes),
-    }
-}
-
-/// Whether the node is healthy but has maintenance warnings.
-fn has_warnings(node: &NodeView) -> bool {
-    matches!(node.reason, NodeReason::Chores { .. })
-}
-
-fn is_suspect(view: &ClusterView) -> bool {
-    matches!(view.reason, StateReason::Suspect { .. })
+    let view = &*view.assessed();
+    let rank = u8::from(view.problems().next().is_none());
+    answers::writes(view, Span::ZERO).and(rank, ". ", answers::cause(view))
 }
 
 /// Whether the node reports but is not a voter: it was removed, or not admitted yet.
@@ -342,120 +253,10 @@ pub fn has_no_vote(node: &NodeView) -> bool {
     report.is_some_and(|r| !r.vote.votes && r.shares.is_none() && r.vote.voters > 0)
 }
 
-fn takes_writes(node: &NodeView) -> bool {
-    node.report.as_ref().is_none_or(|r| r.resource.state == ResourceState::Primary)
-}
-
-fn synchronous_set(primary: &NodeView) -> Option<(usize, Vec<&str>)> {
-    let sync = &primary.report.as_ref()?.holding.as_ref()?.sync;
-    Some((sync.k, sync.members.iter().map(|m| m.node.as_str()).collect()))
-}
-
-/// A node counts as unreachable when no agent has seen it for this long.
-const SILENT: Span = Span::secs(5);
-
-/// Names up to three unhealthy nodes with their reasons, and counts the rest.
-fn unhealthy_nodes(view: &ClusterView, writes: Said) -> Said {
-    let mut nodes: Vec<&NodeView> =
-        view.nodes.iter().filter(|n| n.verdict != Verdict::Healthy).collect();
-    // Most important first, because the first is never dropped.
-    nodes.sort_by_key(|n| (view.primary.as_ref() != Some(&n.node), n.verdict != Verdict::Failed));
-    if view.source != Maker::Plane {
-        // Keep this as one clause, so that the absence of a plane is never dropped.
-        let silent = |n: &&NodeView| n.heartbeat_age.is_none_or(|age| age >= SILENT);
-        let silent: Vec<&str> = view.nodes.iter().filter(silent).map(|n| n.node.as_str()).collect();
-        let sentence = Said::text(view.why.clone());
-        return match silent.as_slice() {
-            [] => sentence,
-            names => {
-                let words = format!("{} also unreachable", names.join(", "));
-                sentence.then(0, "; ").say(Ink::Bad, words)
-            }
-        };
-    }
-    if nodes.is_empty() {
-        return writes.and(0, "; ", Said::from_words(&view.why, Ink::Text));
-    }
-    let mut sentence = writes;
-    for (i, node) in nodes.iter().take(3).enumerate() {
-        let rank = u8::try_from(i).unwrap_or(u8::MAX);
-        let is = if node.verdict == Verdict::Failed { " has " } else { " is " };
-        sentence =
-            sentence.then(rank, "; ").say(Ink::Strong, node.node.as_str()).say(Ink::Text, is);
-        sentence = sentence.say(Ink::Text, node.verdict.word());
-        if !node.why.is_empty() && !is_bare(&node.why) {
-            // The first node's reason is never dropped.
-            let rank = if i == 0 { 0 } else { rank + 1 };
-            sentence =
-                sentence.then(rank, ": ").and(rank, "", Said::from_words(&node.why, Ink::Text));
-        }
-    }
-    if nodes.len() > 3 {
-        sentence = sentence.then(1, "; ").say(Ink::Text, format!("and {} more", nodes.len() - 3));
-    }
-    sentence.and(1, "; ", besides(view, &nodes))
-}
-
-/// What the cluster's reason adds to the reasons of its unhealthy nodes.
-fn besides(view: &ClusterView, nodes: &[&NodeView]) -> Said {
-    let is_said = |node: &NodeId| {
-        let sentence = |n: &&&NodeView| matches!(n.reason, NodeReason::CannotSave { .. });
-        nodes.iter().filter(sentence).any(|n| n.node == *node)
-    };
-    match &view.reason {
-        StateReason::Unwell { list } => {
-            let others = list.iter().filter(|a| !matches!(a, Amiss::Node { .. }));
-            others.fold(Said::new(), |sentence, problem| {
-                sentence.and(0, "; ", Said::from_words(&problem.to_string(), Ink::Text))
-            })
-        }
-        StateReason::Suspect { .. } => Said::text("unknown whether it accepts writes"),
-        StateReason::CannotSave { node, .. } if is_said(node) => Said::new(),
-        // An older plane sends text only.
-        StateReason::NotSaid if nodes.iter().all(|n| names(&view.why, n.node.as_str())) => {
-            Said::new()
-        }
-        _ => Said::from_words(&view.why, Ink::Text),
-    }
-}
-
 /// Whether the text mentions the node as a whole word: `db` does not match `db2`.
 pub fn names(words: &str, node: &str) -> bool {
     let inside = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
     words.split(|c| !inside(c)).any(|word| word.trim_end_matches('.') == node)
-}
-
-fn is_bare(why: &str) -> bool {
-    ["healthy", "degraded", "suspect", "failed", "unknown"].contains(&why)
-}
-
-/// Shows the policy's RTO once the outage has exceeded it.
-fn over(age: Span, objective: Span) -> Said {
-    let sentence = || Said::text(format!("(target {})", number::span(objective)));
-    (objective > Span::ZERO && age > objective).then(sentence).unwrap_or_default()
-}
-
-/// The summary when there is no primary: the engine's reason, then details of the failed nodes.
-fn stopped(view: &ClusterView) -> Said {
-    let why = Said::from_words(&view.why, Ink::Text);
-    let somebody = matches!(view.reason, StateReason::SecondWriter { .. });
-    let critical = view.state == ClusterState::Critical;
-    // The previous line already names the failed node.
-    let named_above = matches!(view.outlook.answer, Answer::Refused { .. })
-        && matches!(view.reason, StateReason::Failed { lease: LastLease::Over, .. })
-        && attention(view) == Attention::Yours;
-    let mut sentence = match view.nobody_for.filter(|_| critical && !somebody) {
-        Some(age) => Said::new()
-            .say(Ink::Strong, "no writable primary seen")
-            .say(Ink::Text, format!(" for {}", number::lasting(age)))
-            .and(SPARE, " ", over(age, view.rto))
-            .and(u8::from(named_above), "; ", why),
-        None => why,
-    };
-    for node in view.nodes.iter().filter(|n| n.verdict == Verdict::Failed && !n.why.is_empty()) {
-        sentence = sentence.and(2, " · ", Said::text(format!("{}: {}", node.node, node.why)));
-    }
-    sentence
 }
 
 /// What needs an operator, or why there is no automatic action.

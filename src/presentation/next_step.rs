@@ -1,18 +1,16 @@
 //! The last line of the summary: who does what next, from one user's point of view.
 
-use super::answers::{besides_the_nodes, sentence};
+use super::answers::sentence;
 use super::headline::{Label, Line, Mark};
 use super::text::{Ink, SPARE, Said};
 use super::{headline, recovery_options};
 use crate::access::permissions::{Permission, Permissions};
 use crate::model::Span;
 use crate::model::approval::RequestView;
+use crate::model::finding::{Action, Finding};
 use crate::model::plan::{Plan, PlanKind};
-
-use crate::model::recovery::{Act, WayOut};
-use crate::model::route::RouteState;
+use crate::model::recovery::{Act, Ground, WayOut};
 use crate::model::runbook::{Awaits, RunbookRun, StepType};
-
 use crate::model::view::{ClusterState, ClusterView, Maker, Phase};
 
 /// The user at the console. The audience of a shared screen has no name.
@@ -30,15 +28,17 @@ pub(crate) struct NextStep {
     pub(crate) is_yours: bool,
     /// The console command that leads there, without a reason. The plane would accept it from this user.
     pub(crate) command: Option<String>,
+    /// The same for a shell.
+    pub(crate) shell: Option<String>,
 }
 
 impl NextStep {
     fn note(text: impl Into<String>) -> Self {
-        Self { text: text.into(), is_yours: false, command: None }
+        Self { text: text.into(), is_yours: false, command: None, shell: None }
     }
 
     pub(crate) fn yours(task: &str, command: Option<String>) -> Self {
-        Self { text: format!("You: {task}"), is_yours: true, command }
+        Self { text: format!("You: {task}"), is_yours: true, command, shell: None }
     }
 
     /// The user's own task if they may do it, and otherwise an operator's.
@@ -48,6 +48,10 @@ impl NextStep {
         } else {
             Self::note(format!("Waiting for an operator to {task}"))
         }
+    }
+
+    fn in_shell(self, shell: Option<String>) -> Self {
+        Self { shell, ..self }
     }
 
     pub(crate) fn line(&self) -> Line {
@@ -63,19 +67,26 @@ impl NextStep {
 
 /// The next step for a cluster. `since` is the age of the view.
 pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
-    let operates = user.may.runs_runbooks();
-    if matches!(view.source, Maker::Agent(_)) {
-        return NextStep::task(
-            operates,
-            "start the control plane, or repair the network to it",
-            None,
-        );
+    let view = &*view.assessed();
+    let (operates, worst) = (user.may.runs_runbooks(), view.problems().next());
+    if matches!(view.source, Maker::Agent(_))
+        && let Some(absent) = view.finding(crate::model::finding::Code::NoPlane)
+    {
+        return NextStep::task(operates, &absent.remedy, None);
     }
     if let Some(run) = view.run.as_ref().filter(|run| run.outcome.is_none()) {
         return NextStep::note(format!("quorate is carrying out the {}", title(&run.body)));
     }
+    // Restoring writes comes before any other work.
+    let outage = worst.filter(|worst| worst.stops_writes());
     let open = view.runbooks.joinable().next_back();
-    if let Some(run) = open.filter(|run| view.plan.is_none() || follows_the_plan(run)) {
+    let leads = |run: &&RunbookRun| match &view.plan {
+        Some(_) => {
+            follows_the_plan(run) && outage.is_none_or(|outage| outage.action == Action::Recover)
+        }
+        None => outage.is_none_or(|outage| is_response(view, run, outage)),
+    };
+    if let Some(run) = open.filter(leads) {
         let next = of_run(view, run, user);
         // A run that only waits must not hide what is wrong now.
         let waits = run.current.as_ref().is_some_and(|current| current.awaits == Awaits::Cluster);
@@ -84,54 +95,89 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
             let of_step = |command: &String| !matches!(command.as_str(), "approve" | "execute");
             let command =
                 next.command.map(|c| if of_step(&c) { format!("runbook {}", run.run) } else { c });
-            return NextStep { command, ..next };
+            return NextStep {
+                command,
+                shell: Some(format!("quorate runbook status {}", run.run)),
+                ..next
+            };
         }
     }
     // In a drill, choosing the runbook is the participant's task.
     if view.drill.as_ref().is_some_and(|drill| drill.ready) && open.is_none() {
         return NextStep::task(operates, "choose the runbook that fits", Some("runbook".into()));
     }
-    if let Some(plan) = &view.plan {
-        return of_plan(view, plan, user);
+    if let Some(plan) =
+        view.plan.as_ref().filter(|_| outage.is_none_or(|one| one.action == Action::Recover))
+    {
+        return of_plan(view, plan, user).in_shell(Some("quorate approvals".into()));
     }
-    let suggested =
-        view.runbooks.suggested().next().map(|runbook| format!("runbook {}", runbook.id));
-    if let Some(route) = view.failed_routes().next() {
-        let what = match route.kind.as_str() {
-            "pgbouncer" => "PgBouncer",
-            "haproxy" => "HAProxy",
-            _ => "the route",
-        };
-        let verb = if route.state == RouteState::Paused { "resume" } else { "start or repair" };
-        return NextStep::task(operates, &format!("{verb} {what} ({})", route.name), suggested);
-    }
-    // A change of the configuration is seldom the first thing to try.
-    let options = view.phase.ways_out.iter();
-    let option = options
-        .clone()
-        .find(|option| option.act != Act::Mend { node: None })
-        .or(view.phase.ways_out.first());
-    match option {
-        Some(option) if option.act != Act::Wait => of_option(view, option, user, suggested),
-        _ if let Some(runbook) = view.runbooks.suggested().next().filter(|_| option.is_none()) => {
-            NextStep::task(operates, &format!("follow the runbook “{}”", runbook.title), suggested)
-        }
-        _ if view.state == ClusterState::Healthy
-            && matches!(view.phase.phase, Phase::Steady | Phase::Stabilising) =>
+    let suggested = view.runbooks.suggested().next();
+    // A manual fix has no command, and the finding says more about it.
+    let mut options = view.phase.ways_out.iter();
+    let option = options.find(|option| !matches!(option.act, Act::Mend { .. }));
+    let next = match (worst, option) {
+        (Some(Finding { action: Action::Recover, .. }), Some(option))
+            if option.act != Act::Wait =>
         {
-            match besides_the_nodes(view) {
-                Some(_) => NextStep::note("Nothing urgent; check the cause above"),
-                None => NextStep::note("Nothing to do"),
-            }
+            of_option(view, option, user)
         }
-        _ if view.phase.phase == Phase::Stabilising => {
-            NextStep::note("quorate is watching the new primary")
-        }
-        _ => {
+        (None, Some(option)) if option.act == Act::Acknowledge => of_option(view, option, user),
+        (Some(Finding { action: Action::Recover | Action::Wait, .. }), _) | (None, _)
+            if !matches!(view.phase.phase, Phase::Steady | Phase::Stabilising)
+                && view.phase.ways_out.iter().all(|option| option.act == Act::Wait) =>
+        {
             let text = headline::next(view, since).to_string();
-            NextStep::note(sentence(view, text.split("; ").next().unwrap_or_default()))
+            return NextStep::note(sentence(view, text.split("; ").next().unwrap_or_default()));
         }
+        (Some(finding), _) => of_finding(view, finding, user),
+        (None, _) if let Some(runbook) = suggested => {
+            NextStep::task(operates, &format!("follow the runbook “{}”", runbook.title), None)
+        }
+        (None, _) => NextStep::note("Nothing to do"),
+    };
+    // Manual work leads to the suggested runbook.
+    match suggested.filter(|_| next.is_yours && next.command.is_none()) {
+        Some(runbook) => NextStep {
+            command: Some(format!("runbook {}", runbook.id)),
+            shell: next.shell.or(Some(format!("quorate runbook start {}", runbook.id))),
+            ..next
+        },
+        None => next,
     }
+}
+
+/// Whether a run deals with this outage: it began after it, or its runbook is meant for it.
+fn is_response(view: &ClusterView, run: &RunbookRun, outage: &Finding) -> bool {
+    let mut runbooks = view.runbooks.available.iter();
+    runbooks.any(|runbook| runbook.id == run.runbook && runbook.suggested)
+        || view.drill.is_some()
+        || outage.since.is_some_and(|since| since <= run.started)
+}
+
+/// The remedy of a finding.
+fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep {
+    let (may, command) = match &finding.action {
+        Action::Wait => return NextStep::note(sentence(view, &finding.remedy)),
+        _ if !finding.degrades() && !matches!(finding.action, Action::Undrain { .. }) => {
+            let note = NextStep::note(format!("Nothing urgent; {}", finding.remedy));
+            return note.in_shell(finding.action.command());
+        }
+        Action::RestartServer { node } => {
+            (user.may.has(Permission::Operate), Some(format!("restart {node}")))
+        }
+        Action::Undrain { node } => {
+            (user.may.has(Permission::Operate), Some(format!("undrain {node}")))
+        }
+        Action::EndHold | Action::RunBackup | Action::RunJob { .. } => {
+            (user.may.has(Permission::Operate), None)
+        }
+        Action::Recover
+        | Action::ResumeReplay { .. }
+        | Action::TerminateSession { .. }
+        | Action::Reload
+        | Action::Manual => (user.may.runs_runbooks(), None),
+    };
+    NextStep::task(may, &finding.remedy, command).in_shell(finding.action.command())
 }
 
 fn follows_the_plan(run: &RunbookRun) -> bool {
@@ -239,13 +285,8 @@ pub(crate) fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> Ne
     }
 }
 
-/// The next step for the best recovery option. Manual work leads to the suggested runbook.
-fn of_option(
-    view: &ClusterView,
-    recovery_option: &WayOut,
-    user: User<'_>,
-    suggested: Option<String>,
-) -> NextStep {
+/// The next step for the best recovery option.
+fn of_option(view: &ClusterView, recovery_option: &WayOut, user: User<'_>) -> NextStep {
     let may = user.may;
     let allowed = match &recovery_option.act {
         Act::Propose(what) => {
@@ -255,16 +296,17 @@ fn of_option(
         Act::Dismiss { .. } => may.has(Permission::Plan),
         Act::Readmit { .. } => may.has(Permission::Manage),
         Act::Acknowledge | Act::Undrain { .. } => may.has(Permission::Operate),
-        act if recovery_options::stuck_standby(view, act).is_some() => may.has(Permission::Operate),
         _ => may.runs_runbooks(),
     };
     let at = view.phase.ways_out.iter().position(|other| other == recovery_option).unwrap_or(0);
     let option = recovery_options::ways(view, "").swap_remove(at);
     let command = option.command.as_deref().and_then(|command| command.strip_prefix(':'));
     let command = command.map(|command| command.trim_end_matches(" WORDS").to_owned());
-    let task = match recovery_option.act {
-        Act::Mend { node: None } => "fix the cause; see the recovery options",
-        _ => &option.short,
+    let task = match &recovery_option.ground {
+        Ground::Moves { kind: PlanKind::Failover, to, loses, .. } => {
+            format!("fail over to {to}{}", if *loses { ", and accept unknown loss" } else { "" })
+        }
+        _ => option.short,
     };
-    NextStep::task(allowed, task, command.or(suggested))
+    NextStep::task(allowed, &task, command).in_shell(recovery_option.act.command())
 }

@@ -3,7 +3,6 @@
 use super::votes::heard;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::supervised::{Server, Tool};
-use crate::model::topology::Role;
 use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{DatabaseKind, Lsn, Position, Span};
 
@@ -14,34 +13,7 @@ pub fn current(node: &NodeView, since: Span) -> Option<&NodeReport> {
 
 /// The node's role: `primary`, `standby`, `witness`, `candidate` or `ex-primary`.
 pub fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
-    if view.supervisor.is_some() {
-        return node.server.as_ref().map_or("unknown", |server| &server.role);
-    }
-    let run = view.run.as_ref().filter(|run| run.outcome.is_none());
-    let last_reported_primary =
-        node.report.as_ref().is_some_and(|r| r.resource.state == ResourceState::Primary);
-    let failover = view.run.as_ref().filter(|run| !run.body.kind.is_planned());
-    let rejoined = node
-        .report
-        .as_ref()
-        .is_some_and(|r| u64::from(r.resource.position.timeline) >= view.epoch.0);
-    let replaced = failover.is_some_and(|run| run.body.demoted() == Some(&node.node)) && !rejoined;
-    let not_adopted = node.report.as_ref().is_some_and(|report| report.beside == "primary");
-    match node.role {
-        // An unreachable primary stays the primary until its lease expires.
-        _ if view.primary.as_ref() == Some(&node.node) || not_adopted => "primary",
-        _ if view.primary.is_none() && view.last_primary.as_ref() == Some(&node.node) => {
-            "ex-primary"
-        }
-        // Until it rejoins, the primary that was replaced is not a standby.
-        _ if node.verdict == Verdict::Failed && (replaced || last_reported_primary) => "ex-primary",
-        _ if run.is_some_and(|run| run.body.to.node == node.node) => "candidate",
-        Role::Primary => "primary",
-        Role::Secondary if node.non_voting => "replica",
-        Role::Witness if node.non_voting => "proxy",
-        Role::Secondary => view.engine.vocabulary().standby,
-        Role::Witness => "witness",
-    }
+    crate::health::role(view, node)
 }
 
 /// One word for the node: what its server does if that is the most useful fact, otherwise its

@@ -7,6 +7,7 @@ use crate::model::outlook::{
     Answer, Count, Death, ForecastView, IfDied, Next, Outlook, Rehearsed, Then,
 };
 use crate::model::plan::Candidate;
+use crate::model::resilience::{Hint, Returns};
 use crate::model::share::Pattern;
 use crate::model::{NodeId, Span, WallTime};
 
@@ -369,8 +370,23 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
                 ),
             )
         }
-        None => sentence,
+        None => match obstacle_of_host(death) {
+            Some(why) => Said::new()
+                .say(Ink::Warn, format!("if its host is lost, an operator is needed: {why}"))
+                .then(1, " · ")
+                .say(Ink::Text, "if only its server fails: ")
+                .and(1, "", sentence),
+            None => sentence,
+        },
     }
+}
+
+/// Why the promotion that follows a failure of the server would not follow the loss of its host.
+fn obstacle_of_host(death: &Death) -> Option<&'static str> {
+    let host = death.host.as_ref().filter(|_| matches!(death.then, Then::Promotes { .. }))?;
+    let hint =
+        host.hint.filter(|hint| host.writes != Returns::Automatic && *hint != Hint::Manual)?;
+    hint.words().split("; ").next()
 }
 
 /// The estimated downtime against the target `limit`. Uses the longer of a server failure and a

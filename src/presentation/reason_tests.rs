@@ -49,7 +49,8 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
         lost: false,
         failover: None,
     };
-    let held = Held { by: "a paused replay".into(), lasts, mend: "resume it".into(), fatal: false };
+    let held =
+        Held { by: "a paused replay".into(), lasts, mend: "resume it".into(), ..Held::default() };
     let drained = Drained { by: name.into(), at: WallTime(0), reason: "a new disk".into() };
     let all = vec![
         NodeReason::NotSaid,

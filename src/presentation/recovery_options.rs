@@ -69,7 +69,7 @@ fn command(act: &Act) -> Option<String> {
 }
 
 /// The standby that `act` is to fix, if it reports but does not stream. A restart usually helps.
-pub(super) fn stuck_standby<'a>(view: &ClusterView, act: &'a Act) -> Option<&'a NodeId> {
+fn stuck_standby<'a>(view: &ClusterView, act: &'a Act) -> Option<&'a NodeId> {
     let Act::Mend { node: Some(id) } = act else { return None };
     let node = view.nodes.iter().find(|node| node.node == *id)?;
     let is_stuck = node.role == Role::Secondary
@@ -79,7 +79,7 @@ pub(super) fn stuck_standby<'a>(view: &ClusterView, act: &'a Act) -> Option<&'a 
 }
 
 /// Whether the node and the primary both report, but the node cannot reach the primary.
-pub(super) fn is_partitioned(view: &ClusterView, node: &NodeId) -> bool {
+fn is_partitioned(view: &ClusterView, node: &NodeId) -> bool {
     let report = |id: &NodeId| {
         super::nodes::current(view.nodes.iter().find(|node| node.node == *id)?, Span::ZERO)
     };

@@ -35,13 +35,14 @@ pub fn attention(view: &ClusterView) -> Attention {
         (Phase::AwaitingApproval | Phase::NeedsPerson, _) => Attention::Yours,
         (Phase::Suspecting, _) if view.outlook.stuck => Attention::Yours,
         // There is no failover until an operator starts a plane.
-        (_, ClusterState::Unknown) if view.phase.owner == Owner::NoPlane => Attention::Yours,
+        (_, ClusterState::Unknown | ClusterState::Critical)
+            if view.phase.owner == Owner::NoPlane =>
+        {
+            Attention::Yours
+        }
         (Phase::Steady, ClusterState::Critical) => Attention::Stopped,
         (Phase::Steady, ClusterState::Unknown) => Attention::Unknown,
         (Phase::Steady, ClusterState::Degraded) => Attention::Degraded,
-        (Phase::Steady, ClusterState::Healthy) if !view.residency_violations.is_empty() => {
-            Attention::Degraded
-        }
         (Phase::Steady, ClusterState::Healthy) => Attention::Well,
         _ => Attention::Moves,
     }

@@ -231,7 +231,13 @@ fn deaths(name: &str) -> Vec<Death> {
     }
     let death = |then| {
         let fatal = matches!(then, Then::TooMuch { .. } | Then::Promotes { .. });
-        Death { node: name.into(), failed: false, then, fatal_host: fatal.then_some(count) }
+        Death {
+            node: name.into(),
+            failed: false,
+            then,
+            host: None,
+            fatal_host: fatal.then_some(count),
+        }
     };
     thens.into_iter().map(death).collect()
 }

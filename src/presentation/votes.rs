@@ -5,7 +5,7 @@ use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{Epoch, Span};
 
 /// A report older than this no longer counts as current.
-pub const HEARD: Span = Span::secs(2);
+pub const HEARD: Span = crate::model::freshness::DECISION;
 
 /// Whether the node has reported recently. `since` is the age of the view.
 pub fn heard(node: &NodeView, since: Span) -> bool {
@@ -61,7 +61,7 @@ pub(crate) fn lacks_quorum(view: &ClusterView) -> bool {
     view.source == crate::model::view::Maker::Plane
         && view.supervisor.is_none()
         && view.last_primary.is_some()
-        && view.state != crate::model::view::ClusterState::Healthy
+        && view.engine_state() != crate::model::view::ClusterState::Healthy
         // During a claim, the votes are still arriving.
 && matches!(votes(view, Span::ZERO), (count, word) if count < view.quorum && word != "voted")
 }

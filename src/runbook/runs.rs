@@ -98,7 +98,7 @@ impl Runs {
     }
 
     fn lacks_data(&self, facts: Facts<'_>) -> bool {
-        facts.view.state == ClusterState::Unknown && facts.wall < self.grace_until
+        facts.view.engine_state() == ClusterState::Unknown && facts.wall < self.grace_until
     }
 
     /// Takes every transition that is due, and closes the runs that have reached their end.

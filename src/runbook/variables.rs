@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::engine::planning::candidates::FRESH;
+use crate::model::finding::{Code, Finding};
 use crate::model::loss::LossAccount;
 use crate::model::outlook::{IfDied, Then};
 use crate::model::probe::ProbeStatus;
@@ -26,6 +27,7 @@ pub const FIELDS: [(&str, &[&str]); 6] = [
             "id",
             "environment",
             "state",
+            "health",
             "why",
             "epoch",
             "primary",
@@ -92,7 +94,11 @@ pub const FIELDS: [(&str, &[&str]); 6] = [
 ];
 
 /// The lists besides `nodes`, each with the fields of its elements.
-pub(super) const LISTS: [(&str, &[&str]); 3] = [
+pub(super) const LISTS: [(&str, &[&str]); 4] = [
+    (
+        "findings",
+        &["code", "subject", "part", "severity", "answer", "summary", "age_ms", "silenced"],
+    ),
     (
         "links",
         &[
@@ -125,7 +131,10 @@ pub(super) const LOAD: (&str, &[&str]) = ("load", &["acknowledged", "lost", "ove
 /// The values of a field that is an enumeration; empty for other fields.
 pub(super) fn enumeration(variable: &str, field: &str) -> &'static [&'static str] {
     match (variable, field) {
-        ("cluster", "state") => &["unknown", "healthy", "degraded", "critical"],
+        ("findings", "code") => Code::WORDS,
+        ("findings", "severity") => &["info", "warning", "critical"],
+        ("findings", "answer") => &["advice", "unknown", "bad"],
+        ("cluster", "state" | "health") => &["unknown", "healthy", "degraded", "critical"],
         ("cluster", "phase") => &[
             "steady",
             "suspecting",
@@ -173,19 +182,23 @@ impl Variables {
         params: &BTreeMap<String, String>,
         plan: Option<&Digest>,
     ) -> Self {
+        let view = &*view.assessed();
         let passed = |name: CheckName| {
             view.outlook.constraints.iter().find(|check| check.name == name).map(|c| c.passed)
         };
-        let known = view.state != ClusterState::Unknown;
+        let known = view.engine_state() != ClusterState::Unknown;
         let primary = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref());
-        let writable = matches!(view.state, ClusterState::Healthy | ClusterState::Degraded)
-            && primary.is_some_and(|n| matches!(n.verdict, Verdict::Healthy | Verdict::Degraded));
+        let writable =
+            matches!(view.engine_state(), ClusterState::Healthy | ClusterState::Degraded)
+                && primary
+                    .is_some_and(|n| matches!(n.verdict, Verdict::Healthy | Verdict::Degraded));
         let simulation = view.outlook.rehearsed.as_ref().filter(|r| Some(&r.plan) == plan);
         let mut all = json!({
             "cluster": {
                 "id": view.cluster,
                 "environment": view.environment,
-                "state": view.state,
+                "state": view.engine_state(),
+                "health": view.state,
                 "why": view.why,
                 "epoch": view.epoch,
                 "primary": view.primary,
@@ -218,6 +231,7 @@ impl Variables {
                 "outage_max_ms": s.outage_max.as_millis(),
             })),
             "last_move": last_move(view),
+            "findings": view.findings.iter().map(|one| finding(view, one)).collect::<Vec<_>>(),
             "routes": view.routes,
             "params": params,
         });
@@ -264,7 +278,7 @@ impl Variables {
     }
 
     /// The value of `variable.field` as text. For a list it has every element's value.
-    pub(super) fn describe(&self, variable: &str, field: &str) -> String {
+    pub(crate) fn describe(&self, variable: &str, field: &str) -> String {
         let of = |object: &Value| match &object[field] {
             Value::Null => "unknown".to_owned(),
             Value::String(text) => text.clone(),
@@ -275,7 +289,11 @@ impl Variables {
                 let each = |n: &Value| {
                     format!(
                         "{} {}",
-                        n["id"].as_str().or(n["name"].as_str()).unwrap_or_default(),
+                        n["id"]
+                            .as_str()
+                            .or(n["name"].as_str())
+                            .or(n["subject"].as_str())
+                            .unwrap_or_default(),
                         of(n)
                     )
                 };
@@ -325,6 +343,19 @@ fn node(view: &ClusterView, node: &NodeView) -> Value {
         "manager_active": report.map(|report| report.has_active_manager),
         "obstacle": report.map(|report| report.other_manager.as_deref().unwrap_or_default()),
         "leftover_slots": serving.map(|serving| serving.slots.iter().filter(is_leftover).count()),
+    })
+}
+
+fn finding(view: &ClusterView, finding: &Finding) -> Value {
+    json!({
+        "code": finding.code,
+        "subject": finding.subject,
+        "part": finding.part,
+        "severity": finding.severity,
+        "answer": finding.answer,
+        "summary": finding.summary,
+        "age_ms": finding.since.map(|since| since.until(view.made).as_millis()),
+        "silenced": finding.silenced.is_some(),
     })
 }
 

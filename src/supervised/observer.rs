@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use super::Client;
 use crate::engine::{Engine, Input, PersonOrder};
+use crate::health::{self, History, Sources};
 use crate::model::plan::{Plan, Proposal};
 use crate::model::record::ChainedRecord;
 use crate::model::supervised::{Attempt, Event, Observation, Supervisor, Tool};
@@ -20,6 +21,7 @@ const RECORDS_MAX: usize = 200;
 pub struct Observer {
     client: Client,
     engine: Engine,
+    history: History,
     records: VecDeque<ChainedRecord>,
 }
 
@@ -70,7 +72,8 @@ impl Observer {
         let cluster = cluster(supervisor, &first);
         let policy = crate::config::policy::of_observer(&cluster).map_err(|e| e.to_string())?;
         let engine = Engine::new(cluster, policy, os::now(), os::wall());
-        let mut observer = Self { client, engine, records: VecDeque::new() };
+        let mut observer =
+            Self { client, engine, history: History::default(), records: VecDeque::new() };
         observer.feed(Input::Supervisor(Event::Observed(Ok(first.into()))));
         Ok(observer)
     }
@@ -83,6 +86,7 @@ impl Observer {
             self.records.push_back(crate::audit::seal(number + 1, &previous, record.clone()));
         }
         self.records.drain(..self.records.len().saturating_sub(RECORDS_MAX));
+        self.history.remember(&self.view());
     }
 
     /// Polls the cluster again.
@@ -97,6 +101,9 @@ impl Observer {
         view.source = Maker::Words(self.engine.supervisor().map_or("", Tool::name).into());
         view.records = self.records.iter().cloned().collect();
         view.record_count = view.records.last().map_or(0, |last| last.number);
+        let sources =
+            Sources { engine: Some(&self.engine), plane: None, history: Some(&self.history) };
+        health::assess(&mut view, sources);
         view
     }
 

@@ -19,6 +19,7 @@ impl Cluster {
         let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(arguments)
             .env("QUORATE_IDENTITY", identity)
+            .env("COLUMNS", "1000")
             .output()
             .unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();

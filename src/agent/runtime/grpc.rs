@@ -60,6 +60,7 @@ impl Service {
         if let Some(why) = self.leaderless.borrow().clone() {
             without_plane::explain(&mut view, why);
         }
+        crate::health::assess(&mut view, Default::default());
         view
     }
 

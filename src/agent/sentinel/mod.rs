@@ -20,8 +20,9 @@ use super::runtime::Shown;
 use crate::config::AgentConfig;
 use crate::config::redis::SentinelConfig;
 use crate::config::secret::Secret;
+use crate::model::NodeId;
+use crate::model::freshness;
 use crate::model::observation::NodeReport;
-use crate::model::{NodeId, Span};
 use crate::os;
 use crate::wire::tls::Credentials;
 use commands::{Address, Session, Topology};
@@ -30,8 +31,6 @@ use commands::{Address, Session, Topology};
 const CONNECTIONS_MAX: usize = 10_000;
 /// The time for a TLS handshake, for sending the password, and for taking a reply.
 const CLIENT_MAX: Duration = Duration::from_secs(5);
-/// A replica whose agent has been silent for longer is reported as down.
-const REPORT_AGE_MAX: Span = Span::secs(10);
 
 struct Endpoint {
     name: String,
@@ -49,7 +48,7 @@ struct Endpoint {
 impl Endpoint {
     fn topology(&self) -> Topology {
         let (now, facts, shown) = (os::now(), self.facts.borrow().clone(), self.shown.borrow());
-        let recent = shown.peers.values().filter(|(_, at)| now.since(*at) < REPORT_AGE_MAX);
+        let recent = shown.peers.values().filter(|(_, at)| now.since(*at) < freshness::AGENT);
         let reports: Vec<&NodeReport> =
             recent.map(|(report, _)| report).chain(&shown.report).collect();
         // Clients need answers between the Sentinels' stop and the adoption.
@@ -92,7 +91,7 @@ impl Endpoint {
                     Some((
                         node.to_string(),
                         (host.to_owned(), port.parse().ok()?),
-                        now.since(*at) < REPORT_AGE_MAX,
+                        now.since(*at) < freshness::AGENT,
                     ))
                 })
                 .collect(),

@@ -21,6 +21,9 @@ pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
     if planes::is_duplicate_view(model, &seen) {
         return vec![];
     }
+    if seen.view.assessment.is_none() {
+        seen.view = Arc::new(seen.view.assessed().into_owned());
+    }
     let before = model.clusters.get(&seen.view.cluster).is_some_and(|s| calls(&s.view));
     let rings = calls(&seen.view) && !before && model.settings.bell == Bell::NeedsMe;
     // When an operator is called for, Enter opens their next step again.

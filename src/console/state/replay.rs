@@ -68,7 +68,7 @@ impl Replay {
             record_count: record.number,
             chain: live.chain.clone(),
             simulated: live.simulated,
-            ..self.views[after.saturating_sub(1)].clone()
+            ..self.views[after.saturating_sub(1)].assessed().into_owned()
         }
     }
 }

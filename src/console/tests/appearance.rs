@@ -319,7 +319,7 @@ fn the_first_screen_answers_the_four_questions() {
             fixtures::orders_eu(),
             [
                 "cannot write, for 6 min",
-                "is down, and fenced; ord-dub-1 is",
+                "is down, and fenced; standby ord-dub-1 is down",
                 "Safe only if the disk",
                 "You: bring ord-fra-1 or ord-dub-1 back",
             ],

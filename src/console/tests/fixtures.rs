@@ -291,6 +291,8 @@ pub(super) fn pay_ledger() -> ClusterView {
         });
     }
     ClusterView {
+        findings: vec![],
+        assessment: None,
         revision: None,
         engine: Default::default(),
         supervisor: None,
@@ -341,6 +343,7 @@ pub(super) fn pay_ledger() -> ClusterView {
                     measured: None,
                     bound: Span::millis(11_500),
                 },
+                host: None,
                 fatal_host: None,
             })),
             candidates: vec![
@@ -644,6 +647,7 @@ pub(super) fn one_away() -> ClusterView {
             node: "pg-dub-2".into(),
             failed: false,
             then: promotes("pg-fra-1"),
+            host: None,
             fatal_host: None,
         })),
         ..pay_ledger().outlook
@@ -666,6 +670,7 @@ pub(super) fn no_plane() -> ClusterView {
             node: "pg-dub-1".into(),
             failed: false,
             then: Then::NoPlane { takes_back: true },
+            host: None,
             fatal_host: None,
         })),
         ..Outlook::default()
@@ -750,6 +755,7 @@ pub(super) fn orders_eu() -> ClusterView {
                     ("ord-dub-1".into(), vec!["heard".into()]),
                 ],
             },
+            host: None,
             fatal_host: None,
         })),
         candidates: vec![

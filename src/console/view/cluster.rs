@@ -9,7 +9,7 @@ use super::recovery_options::options_panel;
 use super::{ROOMY_ROWS, chart, node_table, parts, piece, states, topology};
 use crate::console::input::command::Action;
 use crate::model::Span;
-
+use crate::model::finding::Part;
 use crate::model::topology::Strategy;
 use crate::model::view::{AtDeadline, ClusterView, Maker, NodeView, Phase, Verdict};
 use crate::presentation::phases::Stop;
@@ -44,7 +44,10 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     panels.extend(super::approvals::mismatch(model, view, width));
     // The panel that shows the cause is always open.
     let mut applications = super::applications::panel(model, view, width);
-    let is_cause = view.failed_routes().next().is_some();
+    let is_cause = view
+        .problems()
+        .next()
+        .is_some_and(|worst| worst.part == Part::Routes.word() && worst.stops_writes());
     panels.extend(applications.take_if(|_| is_cause).map(|panel| panel.least(4).before(3)));
     if yours {
         if !options.is_empty() {
@@ -84,6 +87,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
             );
         }
     }
+    panels.extend(super::problems::panel(model, view, width, model.size.1 >= TALL));
     if !(yours || asked) || model.size.1 >= TALL {
         panels.extend(applications);
     }
@@ -111,7 +115,10 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
     let sentences = sentences.map(|line| {
         Said::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.for_reader().said)
     });
-    page.detail = sentences.chain(options.into_iter().map(|option| option.what)).collect();
+    let findings =
+        view.findings.iter().map(|one| Said::text(format!("{}: {}", one.code, one.detail)));
+    page.detail =
+        sentences.chain(findings).chain(options.into_iter().map(|option| option.what)).collect();
     if let Some(side) = side {
         page.side = side_panels(model, view, side);
     }

@@ -30,6 +30,7 @@ mod overlay;
 mod page;
 mod parts;
 mod plan;
+mod problems;
 mod recovery_options;
 mod region;
 mod run;

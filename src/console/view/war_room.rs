@@ -62,7 +62,8 @@ pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, are
     };
     let top = large(model, frame, area, word, clock.as_deref().unwrap_or_default());
     let names = Names::of(model, view);
-    let mut lines = vec![Line::from(piece(model, Ink::Text, caption(state, writes, shown, width)))];
+    let mut lines =
+        vec![Line::from(piece(model, Ink::Text, caption(view, state, writes, shown, width)))];
     let roomy = area.height >= 30;
     lines.extend(roomy.then(Line::default));
     for (label, sentence) in facts(model, view, shown, now) {
@@ -165,9 +166,16 @@ fn large(
 }
 
 /// The text below the large type: the cluster's state, the incident, and what the clock shows.
-fn caption(state: ClusterState, writes: Writes, shown: Option<&Incident>, width: usize) -> String {
-    let about =
-        shown.map_or("no open incident".into(), |i| format!("{} {}", i.id, i.status.word()));
+fn caption(
+    view: &ClusterView,
+    state: ClusterState,
+    writes: Writes,
+    shown: Option<&Incident>,
+    width: usize,
+) -> String {
+    let has_plane = !matches!(view.source, crate::model::view::Maker::Agent(_));
+    let none = if has_plane { "no open incident" } else { "incidents are unknown without a plane" };
+    let about = shown.map_or(none.into(), |i| format!("{} {}", i.id, i.status.word()));
     let left = format!(" {} · {about}", state.word());
     let clock = match (shown.map(Incident::outages_of_applications), writes) {
         (None, _) | (_, Writes::Unknown) => "",

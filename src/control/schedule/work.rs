@@ -119,7 +119,7 @@ impl Controller {
             }
             Work::Runbook(id, params) => {
                 let surroundings = self.surroundings();
-                let facts = surroundings.facts(&self.engine, transaction.wall);
+                let facts = surroundings.facts(transaction.wall);
                 let started = self
                     .library
                     .get(id)

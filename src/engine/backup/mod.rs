@@ -13,11 +13,8 @@ use crate::engine::handlers::{BackupTasks, Backups};
 use crate::engine::{Engine, rules};
 use crate::model::backup::{BackupReport, BackupStatus, BackupTask};
 use crate::model::command::{Command, Order};
-use crate::model::notification::{Condition, EventKind};
-use crate::model::{NodeId, NotDone, Span, WallTime};
-
-/// An older report says nothing about the repository.
-const REPORT_AGE_MAX: Span = Span::secs(10);
+use crate::model::freshness;
+use crate::model::{NodeId, NotDone, WallTime};
 
 /// The last backup and the last verification that an operator requested, if they failed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -63,7 +60,7 @@ impl Engine {
 
 impl<'a> Backups<'a> {
     fn backup_report(&self, node: &NodeId) -> Option<&'a BackupReport> {
-        self.nodes.get(node)?.age(self.now).filter(|age| *age < REPORT_AGE_MAX)?;
+        self.nodes.get(node)?.age(self.now).filter(|age| *age < freshness::AGENT)?;
         self.evidence().report(node)?.backup.as_deref()
     }
 
@@ -88,15 +85,6 @@ impl<'a> Backups<'a> {
             node: Some(node.clone()),
             problem,
             failures: self.durable.backup_failures.current(last_backup),
-        })
-    }
-
-    pub(crate) fn backup_condition(&self) -> Option<Condition> {
-        let status = self.backup_status().filter(|status| status.node.is_some())?;
-        Some(Condition {
-            kind: EventKind::BackupTooOld,
-            subject: "cluster".into(),
-            problem: status.problem,
         })
     }
 

@@ -7,7 +7,7 @@
 //! `certificates`, `disk_space` and `warnings`.
 
 pub mod certificates;
-mod conditions;
+mod concerns;
 pub mod detector;
 pub mod disk_space;
 pub(super) mod duplicate_agents;

@@ -8,6 +8,7 @@ use super::detector::{Detector, Silence};
 use super::duplicate_agents::AgentProcesses;
 use super::health::Latencies;
 use crate::engine::status::without_plane::own_word;
+use crate::model::freshness;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::reason::NodeReason;
 use crate::model::topology::Detection;
@@ -58,10 +59,6 @@ pub(crate) struct NodeEvidence {
     pub(crate) voices: AgentProcesses,
 }
 
-/// A node's own report is stale after this, however irregular its heartbeats were, and even if the
-/// plane was stalled.
-const REPORT_AGE_MAX: Span = Span::secs(4);
-
 impl NodeEvidence {
     pub(crate) fn new(detection: &Detection) -> Self {
         Self {
@@ -105,7 +102,7 @@ impl NodeEvidence {
         let news = self.report.as_ref().is_none_or(|have| may_change_decision(have, &report))
             || self.verdict != Verdict::Healthy;
         if let Some(now) = now {
-            if self.age(now).is_none_or(|age| age >= REPORT_AGE_MAX) {
+            if self.age(now).is_none_or(|age| age >= freshness::NODE) {
                 self.back_since = Some(now);
             }
             self.detector.heartbeat(now);
@@ -196,7 +193,7 @@ impl NodeEvidence {
             if now.since(started) < GRACE { silence.min(Silence::Suspect) } else { silence };
         let age = self.age(now).unwrap_or(Span::ZERO);
         let usual = self.detector.interval().unwrap_or(Span::ZERO);
-        let spoke = age <= REPORT_AGE_MAX.max(Span(usual.0 * 3));
+        let spoke = age <= freshness::NODE.max(Span(usual.0 * 3));
         if matches!(silence, Silence::None | Silence::Unknown) && spoke {
             // The node's own report counts while it is fresh.
             let (verdict, why) = own_word(report);

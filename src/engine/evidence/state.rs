@@ -490,9 +490,7 @@ impl Assessor<'_> {
         if let Some(why) = self.redis().redis_outage(&primary) {
             return (ClusterState::Critical, StateReason::Words(why));
         }
-        let wanted = self.cluster.synchronous_standbys.min(sync.members.len());
-        if in_force < wanted {
-            let why = StateReason::FewerConfirm { needed: in_force, wanted, node: primary };
+        if let Some(why) = self.health().fewer_acknowledge(report) {
             return (ClusterState::Degraded, why);
         }
         if let Some(blocked) = &report.resource.blocked {
@@ -504,14 +502,7 @@ impl Assessor<'_> {
             };
             return (state, StateReason::Blocked { node: primary, blocked: blocked.clone() });
         }
-        if let Some(check) = self
-            .cluster
-            .node(&primary)
-            .and_then(|n| self.limits().residency(n).0)
-            .filter(|c| !c.passed)
-        {
-            let (found, allowed) = (check.value.into(), check.limit.into());
-            let why = StateReason::Misplaced { node: primary, found, allowed };
+        if let Some(why) = self.health().misplaced(&primary) {
             return (ClusterState::Degraded, why);
         }
         if let Some(why) = self.health().storage_problem() {
@@ -538,7 +529,8 @@ impl Assessor<'_> {
             .chain(self.health().plane_disk_warning())
             .chain(self.ranking().no_failover_now(&primary))
             .collect();
-        let mut warnings = self.health().warnings(&primary);
+        let mut warnings =
+            Vec::from_iter(self.health().warnings(&primary).into_iter().map(|one| one.text));
         if !warnings.is_empty() {
             warnings.extend(list.iter().map(Amiss::to_string));
             (ClusterState::Degraded, StateReason::Words(warnings.join("; ")))
@@ -592,6 +584,24 @@ impl<'a> Evidence<'a> {
 }
 
 impl Health<'_> {
+    /// Whether the primary's commits wait for fewer standbys than `cluster.yaml` asks for.
+    pub(super) fn fewer_acknowledge(&self, primary: &NodeReport) -> Option<StateReason> {
+        let (sync, node) = (&primary.holding.as_ref()?.sync, &primary.member.node);
+        let wanted = self.cluster.synchronous_standbys.min(sync.members.len());
+        (sync.k < wanted).then(|| StateReason::FewerConfirm {
+            needed: sync.k,
+            wanted,
+            node: node.clone(),
+        })
+    }
+
+    /// Whether the primary is in a region that its data may not be written in.
+    pub(super) fn misplaced(&self, primary: &NodeId) -> Option<StateReason> {
+        let check = self.limits().residency(self.cluster.node(primary)?).0.filter(|c| !c.passed)?;
+        let (found, allowed) = (check.value.into(), check.limit.into());
+        Some(StateReason::Misplaced { node: primary.clone(), found, allowed })
+    }
+
     /// The first voter that cannot persist its vote, or else the first node that is low on disk
     /// space.
     pub(crate) fn storage_problem(&self) -> Option<StateReason> {

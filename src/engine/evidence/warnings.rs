@@ -3,6 +3,7 @@
 
 use crate::engine::handlers::{Health, Ranking};
 use crate::model::constraints::Promotion;
+use crate::model::finding::{Code, Concern};
 use crate::model::observation::NodeReport;
 use crate::model::readiness::Slot;
 use crate::model::words::joined;
@@ -13,73 +14,87 @@ const SKEW_MAX: Span = Span::secs(60);
 
 impl Health<'_> {
     /// All current warnings, each as one clause.
-    pub(crate) fn warnings(&self, primary: &NodeId) -> Vec<String> {
-        let mut all: Vec<String> =
-            self.evidence().fresh_reports().filter_map(|r| self.clock_skew(r)).collect();
-        all.extend(self.evidence().fresh_reports().find(|report| !report.resolver.is_empty()).map(
-            |report| {
-                format!(
-                    "{}: {} (hint: check the name servers in /etc/resolv.conf)",
-                    report.member.node, report.resolver
-                )
+    pub(crate) fn warnings(&self, primary: &NodeId) -> Vec<Concern> {
+        let reports =
+            || self.evidence().fresh_reports().map(|report| (&report.member.node, report));
+        let skewed = reports().filter_map(|(node, report)| {
+            Some(Code::ClockSkew.concern(node, self.clock_skew(report)?))
+        });
+        let mut all = Vec::from_iter(skewed);
+        all.extend(reports().find(|(_, report)| !report.resolver.is_empty()).map(
+            |(node, report)| {
+                let hint = "(hint: check the name servers in /etc/resolv.conf)";
+                Code::DnsFailing.concern(node, format!("{node}: {} {hint}", report.resolver))
             },
         ));
-        all.extend(self.evidence().fresh_reports().find(|report| !report.resource.supervisor.is_empty()).map(
-            |report| {
-                format!(
-                    "{} watches the server on {}, so quorate makes no role change: the two would \
+        let watched = reports().find(|(_, report)| !report.resource.supervisor.is_empty());
+        all.extend(watched.map(|(node, report)| {
+            let text = format!(
+                "{} watches the server on {node}, so quorate makes no role change: the two would \
                  promote different servers (hint: run SENTINEL REMOVE on every Sentinel)",
-                    report.resource.supervisor, report.member.node
-                )
-            },
-        ));
+                report.resource.supervisor
+            );
+            Code::OtherManager.concern(node, text)
+        }));
         let may_be_primary = |node: &NodeId| {
             node == primary || self.limits().promotion_rule(node) != Promotion::MustNot
         };
-        all.extend(
-            self.evidence()
-                .fresh_reports()
-                .filter(|report| may_be_primary(&report.member.node))
-                .filter_map(|report| {
-                    Some(format!("{}: {}", report.member.node, report.unfit().next()?))
-                }),
-        );
+        all.extend(reports().filter(|(node, _)| may_be_primary(node)).filter_map(
+            |(node, report)| {
+                Some(
+                    Code::SuccessorUnfit
+                        .concern(node, format!("{node}: {}", report.unfit().next()?)),
+                )
+            },
+        ));
         let voters =
             self.evidence().report(primary).into_iter().flat_map(|report| &report.vote.members);
-        all.extend(voters.map(|voter| &voter.node).find(|node| self.cluster.is_non_voting(node)).map(|node| {
-format!("{node} has voting: false, but is still a voter (hint: quorate node remove {node})")
-}));
+        let voter = voters.map(|voter| &voter.node).find(|node| self.cluster.is_non_voting(node));
+        all.extend(voter.map(|node| {
+            let hint = format!("(hint: quorate node remove {node})");
+            Code::VotersDiffer
+                .concern(node, format!("{node} has voting: false, but is still a voter {hint}"))
+        }));
         all.extend(self.redis().redis_warnings(primary));
-        all.extend(self.routing().route_warning(primary));
+        all.extend(
+            self.routing()
+                .route_warning(primary)
+                .map(|text| Code::RouteWarning.concern("cluster", text)),
+        );
         let mut standbys = self
             .cluster
             .voting_data_nodes()
             .map(|node| &node.node_id)
             .filter(|node| may_be_primary(node) && self.evidence().has_fresh_report(node));
-        all.extend(standbys.find_map(|node| self.ranking().missing_copies(primary, node)));
+        all.extend(standbys.find_map(|node| {
+            Some(Code::SlotNotCopied.concern(node, self.ranking().missing_copies(primary, node)?))
+        }));
         all.extend(self.slot_against_vacuum(primary));
         let mut servers =
-            self.evidence().fresh_reports().filter_map(|report| report.resource.serving.as_ref());
-        all.extend(servers.find(|server| !server.missing_database.is_empty()).map(|server| {
-            format!(
+            reports().filter_map(|(node, report)| Some((node, report.resource.serving.as_ref()?)));
+        all.extend(servers.find(|(_, server)| !server.missing_database.is_empty()).map(|(node, server)| {
+            let text = format!(
                 "database {:?} does not exist, so a role change cannot be verified (hint: create it \
                  again, or set postgres.database in each agent.yaml)",
                 server.missing_database
-            )
+            );
+            Code::SuccessorUnfit.concern(node, text)
         }));
         let delayed = self.nodes.keys().any(|node| self.ranking().apply_delay(node).is_some());
         let best = delayed.then(|| self.ranking().targets(primary, |_| false).into_iter().next());
-        let waits =
-            best.flatten().and_then(|best| self.ranking().commits_would_wait(primary, &best.node));
-        all.extend(waits.map(|who| {
-            format!("if {primary}'s host failed, commits on the new primary would wait for {who}")
+        all.extend(best.flatten().and_then(|best| {
+            let who = self.ranking().commits_would_wait(primary, &best.node)?;
+            let text = format!(
+                "if {primary}'s host failed, commits on the new primary would wait for {who}"
+            );
+            Some(Code::SuccessorUnfit.concern(best.node, text))
         }));
         all
     }
 
     /// An unused slot on a standby that holds back VACUUM on the primary. A copy of one of the primary's
     /// own slots holds back no more than that does.
-    fn slot_against_vacuum(&self, primary: &NodeId) -> Option<String> {
+    fn slot_against_vacuum(&self, primary: &NodeId) -> Option<Concern> {
         fn slots(report: &NodeReport) -> impl Iterator<Item = &Slot> {
             report.resource.serving.iter().flat_map(|serving| &serving.slots)
         }
@@ -89,10 +104,10 @@ format!("{node} has voting: false, but is still a voter (hint: quorate node remo
         };
         self.evidence().fresh_reports().find_map(|report| {
             let (node, name) = (&report.member.node, &slots(report).find(is_left)?.name);
-            Some(format!(
+            Some(Code::SlotBlocksVacuum.concern(node, format!(
                 "the inactive slot {name} on {node} keeps VACUUM on {primary} from removing rows \
                  (hint: on {node}, SELECT pg_drop_replication_slot('{name}'))"
-            ))
+            )))
         })
     }
 

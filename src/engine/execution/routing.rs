@@ -7,6 +7,7 @@ use crate::engine::handlers::Routing;
 use crate::engine::procedure::StepStatus;
 use crate::engine::{Run, rules};
 use crate::model::command::{Command, Order};
+use crate::model::freshness;
 use crate::model::link::Diversion;
 use crate::model::plan::{PlanKind, Step, StepKind};
 use crate::model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
@@ -16,8 +17,6 @@ use crate::model::{NodeId, Span};
 
 /// The time for commands and reports, on top of a route's own limits.
 const MARGIN: Span = Span::secs(3);
-/// An older report says nothing about a route.
-const REPORT_AGE_MAX: Span = Span::secs(10);
 
 fn differs<T: PartialEq>(a: Option<T>, b: Option<T>) -> bool {
     a.zip(b).is_some_and(|(a, b)| a != b)
@@ -107,7 +106,11 @@ impl<'a> Routing<'a> {
         node: &NodeId,
         primary: Option<&NodeId>,
     ) -> (RouteState, String) {
-        if self.nodes.get(node).and_then(|n| n.age(self.now)).is_none_or(|age| age > REPORT_AGE_MAX)
+        if self
+            .nodes
+            .get(node)
+            .and_then(|n| n.age(self.now))
+            .is_none_or(|age| age > freshness::AGENT)
         {
             return (RouteState::Unknown, "its agent does not report".into());
         }
@@ -404,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_degraded_as_soon_as_its_route_is_shown_as_failed() {
+    fn a_cluster_is_critical_as_soon_as_its_only_route_is_shown_as_failed() {
         let route = |result| RouteReport {
             epoch: Epoch(2),
             to: Some("n1".into()),
@@ -416,10 +419,10 @@ mod tests {
         failed.routes.insert("pool".into(), route(Err("connection refused".into())));
         world.receive(failed);
         assert_eq!(world.engine.state, ClusterState::Healthy, "the next evaluation is not due");
-        let view = world.engine.view();
+        let view = world.engine.view().assessed();
         assert_eq!(
             (view.routes[0].state, view.state),
-            (RouteState::Failed, ClusterState::Degraded)
+            (RouteState::Failed, ClusterState::Critical)
         );
     }
 

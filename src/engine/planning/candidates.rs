@@ -38,7 +38,7 @@ pub(crate) fn is_empty(state: &ResourceState) -> bool {
 const NEAR: u64 = 1 << 20;
 
 /// A report older than this is too stale to choose a node by.
-pub const FRESH: Span = Span::secs(2);
+pub const FRESH: Span = crate::model::freshness::DECISION;
 
 impl Engine {
     /// The candidates for a failover of the last primary; empty if there never was one.
@@ -104,8 +104,18 @@ impl Ranking<'_> {
         from: &NodeId,
         overruled: impl Fn(&Check) -> bool,
     ) -> Vec<Candidate> {
+        self.targets_without(from, &[], overruled)
+    }
+
+    /// The same if these nodes were lost too.
+    pub(crate) fn targets_without(
+        &self,
+        from: &NodeId,
+        lost: &[NodeId],
+        overruled: impl Fn(&Check) -> bool,
+    ) -> Vec<Candidate> {
         let table = self.candidates_unless(Some(from), &overruled);
-        if table.iter().any(|c| c.eligible) {
+        if table.iter().any(|c| c.eligible && !lost.contains(&c.node)) {
             return table;
         }
         self.candidates_unless(Some(from), |c| overruled(c) || is_waived_in_outage(c))

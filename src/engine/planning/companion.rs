@@ -6,6 +6,7 @@ use crate::engine::handlers::RedisChecks;
 use crate::engine::procedure::StepStatus;
 use crate::model::NodeId;
 use crate::model::database::{Companion, Losses};
+use crate::model::finding::{Code, Concern};
 use crate::model::loss::LossAccount;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Check, PlanKind};
@@ -147,23 +148,21 @@ impl<'a> RedisChecks<'a> {
     }
 
     /// A warning for each Redis that rejects connections, or does not replicate from the primary.
-    pub(crate) fn redis_warnings(self, primary: &NodeId) -> impl Iterator<Item = String> {
+    pub(crate) fn redis_warnings(self, primary: &NodeId) -> impl Iterator<Item = Concern> {
         self.evidence().fresh_reports().filter_map(move |report| {
-            let redis = report.resource.companion.as_ref()?;
+            let (node, redis) = (&report.member.node, report.resource.companion.as_ref()?);
             if !redis.facts.refuses.is_empty() {
-                let (node, why) = (&report.member.node, &redis.facts.refuses);
-                return Some(format!("Redis on {node} rejects new connections: {why}"));
+                let text =
+                    format!("Redis on {node} rejects new connections: {}", redis.facts.refuses);
+                return Some(Code::ServerUnhealthy.concern(node, text));
             }
             (report.member.node != *primary).then_some(())?;
             let detached =
                 redis.facts.receiving_from.is_none().then(|| "not replicating".to_owned());
             let cause = Some(&redis.facts.trouble).filter(|cause| !cause.is_empty());
             let cause = cause.map_or(String::new(), |cause| format!(": {cause}"));
-            Some(format!(
-                "Redis on {} is {}{cause}",
-                report.member.node,
-                unfit(redis).or(detached)?
-            ))
+            let text = format!("Redis on {node} is {}{cause}", unfit(redis).or(detached)?);
+            Some(Code::ServerUnhealthy.concern(node, text))
         })
     }
 }

@@ -142,7 +142,7 @@ mod tests {
         resource.position.lsn = Lsn(UNREPLAYED_MAX + resource.replayed.0 + 1);
         assert!(!replays(&resource, &serving).passed);
         let by = "a pause".to_owned();
-        let held = Held { by, lasts: Span::secs(7), mend: "resume".into(), fatal: false };
+        let held = Held { by, lasts: Span::secs(7), mend: "resume".into(), ..Held::default() };
         serving.held = Some(held.clone());
         let check = replays(&resource, &serving);
         assert_eq!(

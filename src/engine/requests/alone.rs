@@ -77,7 +77,10 @@ mod tests {
             let cluster = world.engine.cluster().cluster_id.clone();
             let stage = report("n1").sync_stage().unwrap().number;
             let order = AloneOrder { cluster, epoch: Epoch(2), stage, reason: "test".into() };
-            (world.engine.view().writes(), world.engine.would_commit_alone(&order).is_ok())
+            (
+                world.engine.view().assessed().writes(),
+                world.engine.would_commit_alone(&order).is_ok(),
+            )
         };
         assert_eq!(with_stalled(&["n2"]), (Writes::Unknown, false));
         assert_eq!(with_stalled(&["n2", "n3"]), (Writes::No, true));

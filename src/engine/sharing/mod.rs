@@ -188,7 +188,8 @@ impl Health<'_> {
         self.triggers.apart_since.is_some_and(|since| self.now.since(since) >= DISAGREEMENT_MAX)
     }
 
-    pub(super) fn conclude_sharing(&self) -> (ClusterState, StateReason) {
+    /// `None` if no node with a share serves.
+    pub(super) fn sharing_problems(&self) -> Option<Vec<Amiss>> {
         let shares = self.sharing().shares();
         let carried: u64 = shares
             .of
@@ -198,7 +199,7 @@ impl Health<'_> {
             .sum();
         let demand = self.sharing().demand();
         if carried == 0 {
-            return (ClusterState::Critical, StateReason::NobodyCarries);
+            return None;
         }
         let mut list: Vec<Amiss> = vec![];
         // A node that is given its first share reports that it serves only after its next check.
@@ -225,11 +226,18 @@ impl Health<'_> {
         if list.is_empty() && !self.sharing().is_as_declared() && !is_shifting {
             list.push(Amiss::NotAsDeclared { epoch: shares.epoch });
         }
+        Some(list)
+    }
+
+    pub(super) fn conclude_sharing(&self) -> (ClusterState, StateReason) {
+        let Some(list) = self.sharing_problems() else {
+            return (ClusterState::Critical, StateReason::NobodyCarries);
+        };
         if let Some(failed) = self.sharing().failed_routes() {
             let all = std::iter::once(failed).chain(list.iter().map(Amiss::to_string));
             (ClusterState::Degraded, StateReason::Words(crate::model::words::joined(all, "; ")))
         } else if list.is_empty() {
-            (ClusterState::Healthy, StateReason::WellShared { load: demand })
+            (ClusterState::Healthy, StateReason::WellShared { load: self.sharing().demand() })
         } else {
             (ClusterState::Degraded, StateReason::Unwell { list })
         }

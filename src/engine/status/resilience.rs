@@ -130,11 +130,8 @@ impl Status<'_> {
     /// Returns the node that would be promoted.
     fn judge_failover(&self, primary: &NodeReport, row: &mut DomainLoss) -> Option<NodeId> {
         let (from, cluster) = (&primary.member, self.cluster);
-        let best = |table: Vec<crate::model::plan::Candidate>| {
-            table.into_iter().find(|c| c.eligible && !row.nodes.contains(&c.node))
-        };
-        let waived = crate::engine::planning::candidates::is_waived_in_outage;
-        let found = best(self.ranking().candidates_unless(Some(&from.node), waived));
+        let table = self.ranking().targets_without(&from.node, &row.nodes, |_| false);
+        let found = table.into_iter().find(|c| c.eligible && !row.nodes.contains(&c.node));
         let Some(to) = found.and_then(|found| Some(&self.evidence().report(&found.node)?.member))
         else {
             row.loss = Lost::Unknown;

@@ -8,7 +8,6 @@ use crate::model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
 use crate::model::plan::{Candidate, PlanKind};
 use crate::model::reason::StateReason;
 use crate::model::record::ChainVerdict;
-use crate::model::route::RouteState;
 use crate::model::topology::{Cluster, Detection, Policy, Role, Strategy};
 use crate::model::view::{
     AtDeadline, ClusterState, ClusterView, Maker, NodeView, Owner, Phase, PhaseView, RunView,
@@ -33,6 +32,8 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         state: ClusterState::Unknown,
         why: String::new(),
         reason: StateReason::default(),
+        findings: vec![],
+        assessment: None,
         phase: PhaseView::default(),
         epoch: Epoch(0),
         primary: None,
@@ -145,14 +146,6 @@ impl Status<'_> {
         view.run = self.draw_run();
         view.routes = self.routing().routes(view.primary.as_ref());
         view.diverted_to = self.routing().diversion().to;
-        // A route's result is shown as soon as it is reported, which can be before the next evaluation.
-        if *self.state == ClusterState::Healthy
-            && view.routes.iter().any(|route| route.state == RouteState::Failed)
-            && let Some(warning) =
-                primary.as_ref().and_then(|primary| self.routing().route_warning(primary))
-        {
-            view.say(ClusterState::Degraded, StateReason::Words(warning));
-        }
         view.backup = self.backups().backup_status();
         view.rollout = self.sharing().rollout().cloned();
         view.phase = self.draw_phase();
@@ -384,6 +377,7 @@ impl Status<'_> {
                 node: primary,
                 failed,
                 then,
+                host: None,
                 fatal_host: fatal.then(|| Count { reachable: left, ..self.evidence().count() }),
             })),
             candidates,

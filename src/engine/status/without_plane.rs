@@ -23,7 +23,7 @@ pub struct Heard {
 }
 
 /// Reports older than this do not describe the current state.
-pub const STALE: Span = Span::secs(3);
+pub const STALE: Span = crate::model::freshness::PEER;
 
 /// Only a plane compares the routes with the primary.
 fn unknown_route(route: &Route) -> RouteStatus {
@@ -114,14 +114,8 @@ pub fn from_agents(
         takes_writes: primary.is_some_and(|p| p.resource.state == ResourceState::Primary),
     };
     ClusterView {
-        cluster: cluster.cluster_id.clone(),
-        name: cluster.name.clone(),
-        environment: cluster.environment.clone(),
         simulated: reported.iter().any(|h| h.report.resource.is_simulated()),
-        engine: cluster.engine,
-        supervisor: None,
         source: Maker::Agent(me.clone()),
-        made,
         state,
         why: reason.to_string(),
         reason,
@@ -133,18 +127,10 @@ pub fn from_agents(
         epoch,
         primary: primary.map(|p| p.member.node.clone()),
         last_primary: last_holder(reported),
-        nobody_for: None,
         votes: primary.and_then(|p| p.holding.as_ref()).map_or(0, |h| h.promised_by.len()),
-        voters: cluster.voters().count(),
-        quorum: cluster.quorum_size,
-        strategy: Some(policy.strategy),
-        automation_off: None,
         rpo_bytes: policy.max_loss_bytes.max(policy.max_lag_bytes),
-        rto: policy.max_failover_time,
         phi_limits: None,
         nodes,
-        plan: None,
-        run: None,
         outlook: Outlook {
             next: Next::NoPlane { held: primary.is_some() },
             if_primary_died: primary
@@ -162,40 +148,17 @@ pub fn from_agents(
                         node,
                         failed: primary.is_none(),
                         then: Then::NoPlane { takes_back },
+                        host: None,
                         fatal_host: None,
                     }))
                 }),
             ..Outlook::default()
         },
-        records: vec![],
-        record_count: 0,
         chain: ChainVerdict::Elsewhere,
-        approvals: Default::default(),
-        runbooks: Default::default(),
-        witnessed: Default::default(),
-        channels: vec![],
         routes: cluster.routes.iter().map(unknown_route).collect(),
-        probes: vec![],
-        backup: None,
-        rollout: None,
-        planes: vec![],
-        revision: None,
-        warnings: vec![],
-        for_peers: Default::default(),
-        losses: vec![],
-        exposure: None,
         rpo_target: None,
-        confined_to: None,
-        failover_unavailable: None,
-        evacuation: None,
         residency_violations: residency::violations(cluster, policy, made),
-        failback_ready: None,
-        incidents: Default::default(),
-        drill: None,
-        links: vec![],
-        diverted_to: None,
-        crossed_border: None,
-        jobs: Default::default(),
+        ..super::view::blank(cluster, policy, made)
     }
 }
 
@@ -340,7 +303,7 @@ fn maintenance_notes(report: &NodeReport) -> NodeReason {
     if list.is_empty() { NodeReason::Well } else { NodeReason::Chores { list } }
 }
 
-fn chores(report: &NodeReport, serving: &Serving) -> Vec<Chore> {
+pub(crate) fn chores(report: &NodeReport, serving: &Serving) -> Vec<Chore> {
     let mut list: Vec<Chore> = serving.archive.iter().cloned().map(Chore::Archive).collect();
     list.extend(serving.slots.iter().filter(|s| s.is_left()).cloned().map(Chore::Slot));
     list.extend(serving.owed.clone().map(Chore::Owes));

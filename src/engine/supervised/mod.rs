@@ -13,11 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::Engine;
 use crate::engine::handlers::{Assessor, Evidence, Planner};
+use crate::model::freshness;
 use crate::model::supervised::{Attempt, Event, Observation, Tool};
-use crate::model::{Digest, NodeId, Span, Timestamp};
-
-/// An older observation does not describe the present.
-const FRESH: Span = Span::secs(5);
+use crate::model::{Digest, NodeId, Timestamp};
 
 /// What the tool reported last.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -74,7 +72,7 @@ impl Assessor<'_> {
 impl<'a> Planner<'a> {
     pub(super) fn observation(&self) -> Option<&'a Observation> {
         let (observation, at) = self.supervision.observed.as_ref()?;
-        (self.now.since(*at) < FRESH).then_some(observation)
+        (self.now.since(*at) < freshness::SUPERVISOR).then_some(observation)
     }
 }
 

@@ -1,6 +1,5 @@
 //! The verdicts, the cluster's state and the view of a supervised cluster.
 
-use super::FRESH;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::evidence::node::NodeEvidence;
 use crate::engine::handlers::{Assessor, Planner, Status};
@@ -160,9 +159,11 @@ impl Status<'_> {
         let age = self.supervision.observed.as_ref().map(|(_, at)| self.now.since(*at));
         view.primary = observation.and_then(|observation| observation.leader.clone());
         (view.votes, view.voters, view.quorum) = match &self.supervision.observed {
-            Some((last, _)) => {
-                (if age < Some(FRESH) { last.votes } else { 0 }, last.voters, last.quorum)
-            }
+            Some((last, _)) => (
+                if age < Some(crate::model::freshness::SUPERVISOR) { last.votes } else { 0 },
+                last.voters,
+                last.quorum,
+            ),
             None => (0, self.nodes.len(), 1),
         };
         (view.strategy, view.phi_limits) = (None, None);

@@ -137,11 +137,6 @@ impl LinkStatus {
         format!("{} from {}", self.name, self.from)
     }
 
-    /// The problem, unless it is only a first copy.
-    pub(crate) fn warning(&self) -> Option<String> {
-        self.problem().filter(|_| self.state != LinkState::Copying || self.forbidden.is_some())
-    }
-
     pub(crate) fn problem(&self) -> Option<String> {
         (self.state != LinkState::Streaming)
             .then(|| format!("link {} is {}: {}", self.label(), self.state.word(), self.why))

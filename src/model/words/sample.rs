@@ -91,7 +91,7 @@ samples! {
     for Candidate => Candidate { node: t.next(), eligible: false, rank: 0, checks: t.next() },
     for Drained => Drained { by: "oncall-ab".into(), at: t.next(), reason: t.next() },
     for AutomationOff => AutomationOff { owner: "ann".into(), reason: t.next(), until: t.next() },
-    for Held => Held { by: t.next(), lasts: t.next(), mend: t.next(), fatal: t.next() },
+    for Held => Held { by: t.next(), lasts: t.next(), mend: t.next(), fatal: t.next(), is_paused: false },
     for Space => Space { free: t.next(), needed: t.next(), folder: t.next() },
     for ShareChange => ShareChange { node: t.next(), before: 40, after: 60, capacity: 100 },
     for Certificate =>

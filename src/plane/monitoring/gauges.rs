@@ -10,6 +10,7 @@ use crate::wire::metrics::{Metrics, millis, seconds};
 
 pub(super) fn write(view: &ClusterView, page: &mut Metrics) {
     cluster(view, page);
+    findings(view, page);
     nodes(view, page);
     applications(view, page);
     links(view, page);
@@ -63,6 +64,16 @@ fn cluster(view: &ClusterView, page: &mut Metrics) {
         ("quorate_audit_chain_broken", "1 if the audit log is damaged.", view.chain.is_broken()),
     ] {
         page.flag(name, help, &[], value);
+    }
+}
+
+fn findings(view: &ClusterView, page: &mut Metrics) {
+    page.family("quorate_finding", "gauge", "1 for each current finding.");
+    // The worst comes first, and stands for the others with its code and subject.
+    let mut seen = std::collections::BTreeSet::new();
+    for one in view.findings.iter().filter(|one| seen.insert((&one.code, &one.subject))) {
+        let severity = one.severity.word();
+        page.sample(&[("code", &one.code), ("severity", &severity), ("subject", &one.subject)], 1);
     }
 }
 

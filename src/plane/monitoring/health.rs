@@ -4,7 +4,7 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::model::ClusterId;
-use crate::model::reason::StateReason;
+use crate::model::finding::{Answer, Code, Part};
 use crate::model::view::{ClusterState, ClusterView, Verdict};
 
 pub(in crate::plane) fn has_quorum(view: &ClusterView) -> bool {
@@ -13,18 +13,21 @@ pub(in crate::plane) fn has_quorum(view: &ClusterView) -> bool {
 
 /// The status and body for a path; `None` if it is not a health check. `view` is `None` while the
 /// main loop is stalled.
-pub(super) fn check(
-    path: &str,
-    view: Option<&ClusterView>,
-    budget: Option<Option<bool>>,
-) -> Option<(StatusCode, Value)> {
+pub(super) fn check(path: &str, view: Option<&ClusterView>) -> Option<(StatusCode, Value)> {
     let levels = ["/health/live", "/health/ready", "/health/deep"];
     let level = levels.iter().position(|level| *level == path)?;
     let word = |passed| if passed { "pass" } else { "fail" };
     let mut checks = vec![("main_loop", word(view.is_some()))];
     if let Some(view) = view.filter(|_| level >= 1) {
         checks.extend([
-            ("store", word(!matches!(view.reason, StateReason::Plane { .. }))),
+            (
+                "store",
+                word(
+                    [Code::StoreFailing, Code::EtcdUnwritable]
+                        .iter()
+                        .all(|code| view.finding(*code).is_none()),
+                ),
+            ),
             (
                 "database",
                 word(
@@ -39,17 +42,21 @@ pub(super) fn check(
         ]);
     }
     if let Some(view) = view.filter(|_| level >= 2) {
-        let known = view.chain.holds() || view.chain.is_broken();
+        let of = |part: Part| {
+            let mut own = view.problems().filter(|one| one.part == part.word() && one.degrades());
+            match view.answer(part) {
+                None => "not_checked",
+                _ if own.any(|one| one.answer == Answer::Bad) => "fail",
+                Some(Answer::Unknown) => "unknown",
+                Some(Answer::Bad) => "ignored",
+                Some(Answer::Good | Answer::Advice) => "pass",
+            }
+        };
         checks.extend([
             ("cluster", word(view.state == ClusterState::Healthy)),
-            ("audit_log", if known { word(view.chain.holds()) } else { "unknown" }),
-            (
-                "backup",
-                view.backup
-                    .as_ref()
-                    .map_or("not_checked", |backup| backup.is_current().map_or("unknown", word)),
-            ),
-            ("error_budget", budget.map_or("not_checked", |left| left.map_or("unknown", word))),
+            ("audit_log", of(Part::Audit)),
+            ("backup", of(Part::Backups)),
+            ("error_budget", of(Part::ErrorBudget)),
         ]);
     }
     let passed = checks.iter().all(|(_, result)| *result != "fail");

@@ -34,13 +34,11 @@ struct Snapshot {
     counters: Counters,
     /// When the main loop last ran.
     alive: Timestamp,
-    /// Whether some error budget is left: `None` if none is configured, `Some(None)` if unknown.
-    budget: Option<Option<bool>>,
 }
 
 impl Snapshot {
     fn new(view: ClusterView, alive: Timestamp) -> Self {
-        Self { counters: Counters::new(&view), view: Arc::new(view), alive, budget: None }
+        Self { counters: Counters::new(&view), view: Arc::new(view), alive }
     }
 
     /// The view; `None` if the loop has stalled.
@@ -95,8 +93,8 @@ pub(super) fn answer(clusters: &BTreeMap<ClusterId, Slot>, uri: &Uri) -> Reply {
         return Reply::metrics(Metrics::merge(&chosen.iter().map(page).collect::<Vec<_>>()));
     }
     let check = |(id, snapshot): &(&ClusterId, Option<Snapshot>)| {
-        let (view, budget) = snapshot.as_ref().map_or((None, None), |s| (s.current(now), s.budget));
-        Some(((*id).clone(), health::check(uri.path(), view, budget)?))
+        let view = snapshot.as_ref().and_then(|snapshot| snapshot.current(now));
+        Some(((*id).clone(), health::check(uri.path(), view)?))
     };
     match chosen.iter().map(check).collect::<Option<Vec<_>>>() {
         Some(checks) => {
@@ -176,10 +174,6 @@ impl Monitoring {
         });
     }
 
-    pub(super) fn error_budget(&self, left: Option<Option<bool>>) {
-        self.shared.send_modify(|snapshot| snapshot.budget = left);
-    }
-
     pub(super) fn mark_alive(&self) {
         self.shared.send_modify(|snapshot| snapshot.alive = os::now());
     }
@@ -192,6 +186,14 @@ impl Monitoring {
             self.shared.send_modify(|snapshot| snapshot.counters.count_execution(view));
         }
     }
+}
+
+/// Whether `/health/deep` passes for a view, and its metrics.
+#[cfg(test)]
+pub(crate) fn answers_for(view: &ClusterView) -> (bool, String) {
+    let passes =
+        health::check("/health/deep", Some(view)).is_some_and(|(code, _)| code.is_success());
+    (passes, Snapshot::new(view.clone(), Timestamp(0)).metrics(Timestamp(0)).into_text())
 }
 
 #[cfg(test)]

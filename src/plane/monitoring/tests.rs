@@ -87,7 +87,7 @@ fn a_stalled_plane_does_not_report_a_healthy_cluster() {
     for (now, live, healthy) in [(START, 1.0, Some(3.0)), (START + Span::secs(6), 0.0, None)] {
         assert_eq!(value(&snapshot, now, "quorate_plane_live", ""), Some(live));
         assert_eq!(value(&snapshot, now, "continuity_nodes_healthy", ""), healthy);
-        let (code, _) = health::check("/health/deep", snapshot.current(now), None).unwrap();
+        let (code, _) = health::check("/health/deep", snapshot.current(now)).unwrap();
         assert_eq!(code.is_success(), healthy.is_some());
     }
 }
@@ -95,8 +95,8 @@ fn a_stalled_plane_does_not_report_a_healthy_cluster() {
 #[test]
 fn a_plane_without_a_primary_is_live_but_not_ready() {
     let view = ClusterView { primary: None, ..healthy().0 };
-    assert_eq!(health::check("/health/live", Some(&view), None).unwrap().0, StatusCode::OK);
-    let (code, body) = health::check("/health/ready", Some(&view), None).unwrap();
+    assert_eq!(health::check("/health/live", Some(&view)).unwrap().0, StatusCode::OK);
+    let (code, body) = health::check("/health/ready", Some(&view)).unwrap();
     assert_eq!((code.as_u16(), body["checks"]["database"].as_str()), (503, Some("fail")));
 }
 

@@ -4,6 +4,7 @@ use super::{Caller, Plane, idle};
 use crate::control::Answer;
 use crate::model::NotDone;
 use crate::model::record::ChainedRecord;
+use crate::model::view::{ClusterView, Explanation};
 use crate::os;
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -61,10 +62,8 @@ impl Plane {
                 let lately =
                     |r: &&ChainedRecord| r.record.wall.0 >= since && r.record.kind != "command";
                 explanation.recent = self.audit_log.recent().filter(lately).cloned().collect();
-                let e = &mut explanation;
-                if let Some((state, reason)) = self.mismatches.show(&mut e.nodes, e.state, &e.why) {
-                    (e.state, e.why, e.reason) = (state, reason.to_string(), reason);
-                }
+                let ClusterView { state, why, reason, nodes, .. } = self.assess();
+                let explanation = Explanation { state, why, reason, nodes, ..explanation };
                 CallReply::Why(Box::new(explanation))
             }
             CallRequest::Configuration => CallReply::Configuration(Box::new(self.configuration())),

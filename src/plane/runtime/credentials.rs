@@ -8,7 +8,6 @@ use super::Plane;
 use super::reload::document;
 use crate::engine::Decision;
 use crate::model::keys::{FirstSeen, KeyAge};
-use crate::model::notification::{Condition, EventKind};
 use crate::model::record::Origin;
 use crate::model::text::visible;
 use crate::model::words::joined;
@@ -25,12 +24,29 @@ const IDENTITIES_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct CredentialWatch {
     ages_due: Timestamp,
+    /// The keys that are due for rotation, each with its message.
+    pub(super) old_keys: Vec<(String, String)>,
     refusals: BTreeMap<String, VecDeque<Timestamp>>,
     /// The user whose request is being handled, and where it came from.
     pub(super) caller: Option<(String, IpAddr)>,
 }
 
 impl CredentialWatch {
+    /// The users whose requests keep being refused, each with its message.
+    pub(super) fn repeated_refusals(&self, now: Timestamp) -> Vec<(String, String)> {
+        let (count, within) = REFUSALS;
+        let repeats = |times: &VecDeque<Timestamp>| {
+            times.get(count - 1).is_some_and(|at| now.since(*at) < within)
+        };
+        let message =
+            |who: &String| format!("{count} requests of {who} were refused within 10 minutes");
+        self.refusals
+            .iter()
+            .filter(|(_, times)| repeats(times))
+            .map(|(who, _)| (who.clone(), message(who)))
+            .collect()
+    }
+
     pub(super) fn note_refusal(&mut self, who: &str, now: Timestamp) {
         let who = format!("{:.64}", visible(who));
         if self.refusals.len() < IDENTITIES_MAX || self.refusals.contains_key(&who) {
@@ -105,32 +121,22 @@ impl Plane {
         all.iter().map(|(since, name)| KeyAge::new(name, *since, &setup.policy, now)).collect()
     }
 
-    /// `raised` gives the subjects of the open alerts about keys, and about refusals.
-    pub(super) fn credential_conditions(
-        &mut self,
-        [keys, refused]: [Vec<String>; 2],
-    ) -> Vec<Condition> {
-        let conditions = |kind, raised: Vec<String>, found: Vec<(String, Option<String>)>| {
-            let all =
-                BTreeMap::from_iter(raised.into_iter().map(|subject| (subject, None)).chain(found));
-            Vec::from_iter(all.into_iter().map(|(subject, problem)| Condition {
-                kind,
-                subject,
-                problem,
-            }))
-        };
-        let (now, (count, within), refusals) = (self.now(), REFUSALS, &mut self.watch.refusals);
-        refusals.values_mut().for_each(|times| times.retain(|at| now.since(*at) < within));
-        refusals.retain(|_, times| !times.is_empty());
-        let repeated = refusals.iter().filter(|(_, times)| times.len() >= count).map(|(who, _)| {
-            (who.clone(), Some(format!("{count} requests of {who} were refused within 10 minutes")))
-        });
-        let mut all = conditions(EventKind::RepeatedRefusals, refused, repeated.collect());
-        if self.watch.ages_due <= now {
+    /// Called on a timer.
+    pub(super) fn watch_keys(&mut self) {
+        let now = self.now();
+        self.watch
+            .refusals
+            .retain(|_, times| times.front().is_some_and(|at| now.since(*at) < REFUSALS.1));
+        // A key's first sighting is stored, which a role change must not wait for.
+        let can_store = self.controller.engine().snapshot().run.is_none()
+            && self.storage.unwritable().is_none();
+        if self.watch.ages_due <= now && can_store {
             self.watch.ages_due = now + AGES_INTERVAL;
-            let ages = self.key_ages().into_iter().map(|key| (key.name.clone(), key.problem()));
-            all.extend(conditions(EventKind::KeyRotationDue, keys, ages.collect()));
+            let old = self
+                .key_ages()
+                .into_iter()
+                .filter_map(|key| Some((key.name.clone(), key.problem()?)));
+            self.watch.old_keys = old.collect();
         }
-        all
     }
 }

@@ -6,7 +6,7 @@ use crate::config::rbac::Privilege;
 use crate::model::Span;
 use crate::model::history::{Configuration, RoleHolder, WorkflowSummary};
 use crate::model::incident::Incident;
-use crate::model::view::Phase;
+use crate::model::view::{ClusterView, Phase};
 use crate::os;
 use crate::wire::message::HistoryRequest;
 
@@ -16,17 +16,17 @@ const CHECKPOINT_INTERVAL: Span = Span::secs(15);
 
 impl Plane {
     /// Shows the controller the records that were stored since the last call.
-    pub(super) fn observe(&mut self) {
+    pub(super) fn observe(&mut self, view: &ClusterView) {
         // A store that was rolled back may have fewer records than were observed.
         let seen = self.controller.observed().unwrap_or(0).min(self.audit_log.count());
         let records: Vec<_> =
             self.audit_log.recent().filter(|r| r.number > seen).cloned().collect();
         let now = self.now();
-        let decision = self.controller.observe(now, os::wall(), &records);
+        let decision = self.controller.observe_in(view, now, os::wall(), &records);
         if !decision.is_empty() {
             self.settle(decision);
         }
-        let steady = self.controller.engine().view().phase.phase == Phase::Steady;
+        let steady = view.phase.phase == Phase::Steady;
         if steady && now.since(self.checkpointed) >= CHECKPOINT_INTERVAL {
             self.checkpointed = now;
             self.controller.checkpoint_journal();

@@ -39,7 +39,7 @@ impl Plane {
     }
 
     fn check_drift(&self, run: &JobRun) -> Option<Result<String, String>> {
-        let result = self.warnings.drift.check(self.controller.engine().view());
+        let result = self.observed.drift.check(self.controller.engine().view());
         (result.is_ok() || run.started?.until(os::wall()) > DRIFT_PATIENCE).then_some(result)
     }
 

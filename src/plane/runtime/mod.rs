@@ -3,6 +3,8 @@
 
 mod calls;
 mod credentials;
+mod exposure;
+mod facts;
 mod fleet;
 mod host_checks;
 mod idle;
@@ -14,10 +16,8 @@ mod notifications;
 mod probes;
 mod regions;
 mod reload;
-mod resilience;
 mod revisions;
 mod supervision;
-mod warnings;
 mod witnessing;
 
 use std::collections::BTreeMap;
@@ -36,7 +36,6 @@ use super::coordination::Coordination;
 use super::exports::Exports;
 use super::history::Historian;
 use super::lag_history::LagHistory;
-use super::mismatch::Mismatches;
 use super::monitoring::Monitoring;
 use super::recorder::Recorder;
 use super::running::{Approved, Running};
@@ -47,7 +46,6 @@ use crate::control::{Controller, Saved, Setup};
 use crate::engine::{Decision, Effect, Input, rules};
 use crate::model::incident::Incident;
 use crate::model::observation::{Certificate, Room};
-use crate::model::reason::StateReason;
 use crate::model::text::visible;
 use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
 use crate::model::{NodeId, Span, Timestamp};
@@ -165,8 +163,7 @@ struct Plane {
     idle: idle::Idle,
     /// When the journal last got a checkpoint for the recorder.
     checkpointed: Timestamp,
-    mismatches: Mismatches,
-    warnings: warnings::Warnings,
+    observed: facts::Observed,
     monitoring: Monitoring,
     /// `None` unless the plane has a directory of clusters.
     fleet: Option<fleet::Member>,
@@ -249,8 +246,7 @@ pub(super) async fn serve(
         store,
         storage,
         checkpointed: now,
-        mismatches: Mismatches::default(),
-        warnings: Default::default(),
+        observed: Default::default(),
         transfers: Default::default(),
         watch: Default::default(),
         rotations: Default::default(),
@@ -351,7 +347,7 @@ impl Plane {
             }
             Request::FromAgent(node, FromAgent::Report(report)) => {
                 if report.member.node == node {
-                    self.mismatches.clear(&node);
+                    self.observed.unreadable.remove(&node);
                     self.offer_revision(&report);
                     self.input(Input::Report(report));
                 }
@@ -359,14 +355,14 @@ impl Plane {
             Request::FromAgent(node, FromAgent::Reply(reply)) => {
                 self.input(Input::Reply { node, reply })
             }
-            Request::Subject(node, subject) => _ = self.warnings.subjects.insert(node, subject),
+            Request::Subject(node, subject) => _ = self.observed.subjects.insert(node, subject),
             Request::StoresHeads(node) => self.ask_for_head(node),
             Request::FromAgent(node, FromAgent::AuditHead(head)) => self.compare_head(&node, head),
             Request::FromAgent(node, FromAgent::Reloaded(change)) => {
                 self.record_agent_change(&node, &change)
             }
             Request::FromAgent(node, FromAgent::Settings(settings)) => {
-                self.warnings.drift.report(node, *settings);
+                self.observed.drift.report(node, *settings);
                 self.compare_settings();
             }
             Request::Hangup => self.reloader.signalled(),
@@ -385,7 +381,8 @@ impl Plane {
             }
             Request::Reviewed(reviewed) => self.finish_reload(*reviewed),
             Request::Unreadable(node, why) => {
-                if self.mismatches.add(node, why) {
+                if self.observed.unreadable.insert(node.clone(), why.clone()).is_none() {
+                    tracing::warn!(%node, "{why}");
                     self.publish();
                 }
             }
@@ -408,33 +405,37 @@ impl Plane {
         if self.idle.skips_tick() {
             return;
         }
-        self.observe();
         self.tend_probes();
         self.watch_links(clusters);
-        self.watch_resilience();
+        self.estimate_exposure();
+        self.watch_keys();
+        let (view, records) = (self.assess(), self.audit_log.count());
+        self.observe(&view);
         if let Some(decision) = self.controller.observe_gates(self.now(), os::wall()) {
             self.settle(decision);
         }
-        self.tend_notifications();
+        self.tend_notifications(&view);
         self.tend_evacuation(clusters);
         self.tend_jobs();
         self.record_transfers();
         self.day.note(self.controller.engine().view());
-        if self.news_due.is_none() {
-            self.publish_if_due(self.now());
+        if self.news_due.is_none() && self.is_publication_due(self.now()) {
+            // Whatever has been recorded since may have changed the view.
+            let view = if records == self.audit_log.count() { view } else { self.assess() };
+            self.publish_assessed(view);
         }
         self.monitoring.mark_alive();
     }
 
-    fn publish_if_due(&mut self, now: Timestamp) {
+    /// Whether the regular publication is due. A change gets one of its own soon.
+    fn is_publication_due(&mut self, now: Timestamp) -> bool {
         let view = self.controller.engine().view();
         let moves = view.phase.phase != Phase::Steady;
         let interval = if moves { MOVING_INTERVAL } else { STEADY_INTERVAL };
         if view_summary(view) != self.told {
             self.news_due.get_or_insert(now + PUBLISH_DELAY);
-        } else if self.news_due.is_none() && now.since(self.published) >= interval {
-            self.publish();
         }
+        self.news_due.is_none() && now.since(self.published) >= interval
     }
 
     fn record_election(&mut self) {
@@ -478,9 +479,9 @@ impl Plane {
                 self.flush_journal(now);
             }
             // A steady cluster that no client watches is left to the next tick.
-            if self.feed.is_watched() || self.controller.engine().snapshot().phase != Phase::Steady
-            {
-                self.publish_if_due(now);
+            let is_steady = self.controller.engine().snapshot().phase == Phase::Steady;
+            if (self.feed.is_watched() || !is_steady) && self.is_publication_due(now) {
+                self.publish();
             }
             return true;
         }
@@ -578,62 +579,40 @@ impl Plane {
         }
     }
 
-    fn full_view(&self) -> ClusterView {
-        let records = self.audit_log.recent().cloned().collect();
-        self.completed(ClusterView { records, ..self.controller.view() })
+    fn full_view(&mut self) -> ClusterView {
+        let view = self.assess();
+        self.completed(view, false)
     }
 
-    /// Adds what only the plane knows.
-    fn completed(&self, mut view: ClusterView) -> ClusterView {
+    /// Adds what no finding rests on. Metrics and lists need neither runbooks nor old records, so a brief
+    /// view lacks them.
+    fn completed(&self, view: ClusterView, is_brief: bool) -> ClusterView {
+        let mut view = self.controller.complete(view, !is_brief);
+        // An API request may still be waiting for the outcome of the previous plan.
+        let is_executing = self.controller.engine().snapshot().run.is_some();
+        let records = self.audit_log.recent();
+        let records = records.filter(|r| !is_brief || is_executing && r.record.kind == "outcome");
+        (view.records, view.record_count) = (records.cloned().collect(), self.audit_log.count());
         view.simulated |= self.config.simulated;
-        view.revision = self.running.borrow().sources.revision_state();
         view.for_peers = self.peer_facts();
-        view.record_count = self.audit_log.count();
-        view.channels = self.notifications.notifier.status();
-        view.planes.clone_from(&self.storage.planes.borrow());
-        view.chain = self.audit_log.verdict();
         let heads = self.audit_log.witnesses().heads();
         view.witnessed = heads.into_iter().map(|(node, head)| (node, head.number)).collect();
-        if let Some((state, reason)) = self.mismatches.show(&mut view.nodes, view.state, &view.why)
-        {
-            view.say(state, reason);
-        }
-        if !self.trouble.is_empty() {
-            // No decision is carried out before it is recorded.
-            let state = if view.state == ClusterState::Healthy {
-                ClusterState::Degraded
-            } else {
-                view.state
-            };
-            view.say(state, StateReason::Plane { trouble: self.trouble.clone() });
-        }
-        (view.losses, view.exposure) = (self.domain_losses(), self.warnings.resilience.exposure);
-        let way_back =
-            crate::engine::regions::after_regional_failover(&view).and_then(|(_, way)| way);
-        view.phase.ways_out.extend(way_back);
-        self.show_warnings(&mut view);
         view
     }
 
     fn publish(&mut self) {
+        let view = self.assess();
+        self.publish_assessed(view);
+    }
+
+    fn publish_assessed(&mut self, view: ClusterView) {
         (self.published, self.news_due) = (self.now(), None);
         self.told = view_summary(self.controller.engine().view());
         let is_watched = self.feed.is_watched();
-        // Metrics and lists need neither runbooks nor old records.
         let is_executing = self.controller.engine().snapshot().run.is_some();
         let is_brief =
             !is_watched && (is_executing || self.idle.is_idle_at(self.audit_log.count()));
-        let view = if is_brief {
-            // An API request may still be waiting for the outcome of the previous plan.
-            let outcomes =
-                self.audit_log.recent().filter(|r| is_executing && r.record.kind == "outcome");
-            self.completed(ClusterView {
-                records: outcomes.cloned().collect(),
-                ..self.controller.brief_view()
-            })
-        } else {
-            self.full_view()
-        };
+        let view = self.completed(view, is_brief);
         if is_watched {
             self.feed.publish(&view);
         }

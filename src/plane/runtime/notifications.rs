@@ -9,7 +9,9 @@ use super::reload::document;
 use super::{Caller, Plane, StartError};
 use crate::config::PlaneConfig;
 use crate::engine::rules;
-use crate::model::notification::{ChannelStatus, Condition, EventKind};
+use crate::health::Budget;
+use crate::model::notification::{ChannelStatus, Condition};
+use crate::model::view::ClusterView;
 use crate::model::{Digest, NotDone, Span, Timestamp, WallTime};
 use crate::notify::alerts::{self, Alerts};
 use crate::notify::{Notifier, Origin, Progress};
@@ -90,7 +92,7 @@ impl Plane {
     }
 
     /// Called on a timer. It writes nothing during a role change, so as not to delay it.
-    pub(super) fn tend_notifications(&mut self) {
+    pub(super) fn tend_notifications(&mut self, view: &ClusterView) {
         // Without etcd no event can be recorded, so the missing heartbeat has to raise the alarm.
         if self.storage.unwritable().is_some() {
             return;
@@ -108,30 +110,12 @@ impl Plane {
         }
 
         self.store_cursors();
-        let mut conditions = self.controller.engine().conditions();
-        conditions.extend(self.warnings());
-        let raised = [EventKind::LinkUnhealthy, EventKind::LinkConflict]
-            .map(|kind| (kind, self.notifications.alerts.subjects(kind)));
-        conditions.extend(self.link_conditions(raised));
-        conditions.extend(alerts::audit_log(&self.audit_log.verdict()));
-        conditions.extend(self.error_budget());
-        conditions.extend(alerts::writes(self.controller.engine().view()));
-        conditions.extend(
-            self.probe_conditions(self.notifications.alerts.subjects(EventKind::ProbeFailing)),
-        );
-        let raised = |kind| self.notifications.alerts.subjects(kind);
-        conditions.extend(self.budget_conditions(raised(EventKind::LatencyBudgetExhausted)));
-        let raised = [EventKind::KeyRotationDue, EventKind::RepeatedRefusals].map(raised);
-        conditions.extend(self.credential_conditions(raised));
-        conditions.push(alerts::residency(&self.controller.survey().violations()));
-        // A node that has gone silent takes its evidence with it, which resolves nothing.
-        let nodes = &self.controller.engine().view().nodes;
-        if nodes.iter().any(|node| node.heartbeat_age.is_none_or(|age| age >= Span::secs(10))) {
-            let kinds = [EventKind::ResidencyViolation, EventKind::KeyRotationDue];
-            conditions.retain(|found| found.problem.is_some() || !kinds.contains(&found.kind));
-        }
-        for condition in &conditions {
-            self.raise_or_clear(condition);
+        self.ask_for_downtime();
+        for condition in crate::health::alerts::conditions(view, self.notifications.alerts.raised())
+        {
+            if !self.notifications.alerts.has(&condition) {
+                self.raise_or_clear(&condition);
+            }
         }
         let status = self.notifications.notifier.status();
         if status != self.notifications.shown {
@@ -152,8 +136,7 @@ impl Plane {
         }
     }
 
-    /// The state of the error budget; `None` if none is configured, or it is not known yet.
-    fn error_budget(&mut self) -> Option<Condition> {
+    fn ask_for_downtime(&mut self) {
         let (budget, now) = (self.running().notifications.error_budget, self.now());
         if let Some(budget) = budget.filter(|_| self.notifications.downtime_due <= now) {
             self.notifications.downtime_due = now + BUDGET_INTERVAL;
@@ -168,11 +151,14 @@ impl Plane {
                 }
             });
         }
-        let known = budget.zip(*self.notifications.downtime.borrow());
-        let condition = known.map(|(budget, downtime)| alerts::error_budget(budget, downtime));
-        self.monitoring
-            .error_budget(budget.map(|_| condition.as_ref().map(|c| c.problem.is_none())));
-        condition
+    }
+
+    pub(super) fn error_budget(&self) -> Budget {
+        let Some(budget) = self.running().notifications.error_budget else {
+            return Budget::NotConfigured;
+        };
+        let Some(downtime) = *self.notifications.downtime.borrow() else { return Budget::Unknown };
+        alerts::error_budget(budget, downtime).problem.map_or(Budget::Left, Budget::Exhausted)
     }
 
     pub(super) fn test_channel(&mut self, who: &str, channel: &str, caller: Caller) {

@@ -1,14 +1,11 @@
-//! The plane's part in revisions: it keeps them for others to fetch, and reports who runs which.
+//! The plane's part in revisions: it keeps them for others to fetch.
 
 use std::collections::VecDeque;
 
 use super::{Plane, StartError};
 use crate::config::PlaneConfig;
-use crate::model::notification::{Condition, EventKind};
 use crate::model::observation::NodeReport;
-use crate::model::revision::{self, Revision, RevisionQuery};
-use crate::os;
-use crate::plane::drift::LASTS;
+use crate::model::revision::{Revision, RevisionQuery};
 use crate::store::Store;
 use crate::wire::message::ToAgent;
 
@@ -73,19 +70,5 @@ impl Plane {
         if let Some((number, agent)) = newer.zip(self.agents.get(&report.member.node)) {
             let _ = agent.try_send(ToAgent::Revision(number));
         }
-    }
-
-    pub(super) fn revision_condition(&self) -> Option<Condition> {
-        let sources = &self.running().sources;
-        let (_, others) =
-            revision::standing(sources.revision_state().as_ref(), self.controller.engine().view())?;
-        let is_spreading = sources
-            .revision()
-            .is_some_and(|own| own.made.0.abs_diff(os::wall().0) < LASTS.as_millis());
-        (!is_spreading).then(|| Condition {
-            kind: EventKind::ConfigurationDrift,
-            subject: "revision".into(),
-            problem: others.into_iter().next(),
-        })
     }
 }

@@ -115,6 +115,6 @@ fn a_full_disk_and_an_expiring_certificate_are_conditions_of_their_own_process()
     site.pass(Span::secs(3));
     assert_eq!(
         problems(&mut site),
-        [(CertificateExpiry, "plane".into()), (LowDiskSpace, "node-4".into())]
+        [(LowDiskSpace, "node-4".into()), (CertificateExpiry, "plane".into())]
     );
 }

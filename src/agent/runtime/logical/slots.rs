@@ -6,6 +6,7 @@ use crate::agent::adapter::postgres::logical::{Result, configure, has_failover_s
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::runtime::inputs::restart_standby;
 use crate::config::AgentConfig;
+use crate::model::freshness;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::{Span, Timestamp};
 use crate::os;
@@ -14,7 +15,6 @@ use crate::os;
 const RESTART_PAUSE: Span = Span::secs(30);
 /// How long a standby waits for another one that does not take its turn.
 const TURN_MAX: Span = Span::secs(60);
-const REPORT_AGE_MAX: Span = Span::secs(5);
 
 #[derive(Default)]
 struct Keeper {
@@ -40,7 +40,7 @@ pub(super) async fn run(mut context: Context) {
 fn peers(context: &Context, config: &AgentConfig) -> Vec<NodeReport> {
     let shown = context.shown.borrow();
     let all = config.cluster.voting_data_nodes().filter_map(|node| shown.peers.get(&node.node_id));
-    all.filter(|(_, at)| os::now().since(*at) < REPORT_AGE_MAX)
+    all.filter(|(_, at)| os::now().since(*at) < freshness::LOGICAL)
         .map(|(report, _)| report.clone())
         .collect()
 }

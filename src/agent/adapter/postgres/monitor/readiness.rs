@@ -208,6 +208,7 @@ impl Driver {
                 lasts: now.since(since),
                 mend: self.upstream.replay_block.mend.clone(),
                 fatal: self.upstream.replay_block.fatal,
+                is_paused: self.upstream.replay_block.paused && !self.upstream.replay_block.fatal,
             },
         );
         let reach = |tried: &watch::Receiver<PeerProbeResult>| {

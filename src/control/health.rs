@@ -1,0 +1,53 @@
+//! Gathers what the findings are computed from, and keeps their history.
+
+use super::Controller;
+use crate::engine::regions::after_regional_failover;
+use crate::health::{self, Facts, History, Sources};
+use crate::model::outlook::IfDied;
+use crate::model::protection::Domain;
+use crate::model::resilience::{DomainLoss, Places};
+use crate::model::view::ClusterView;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Health {
+    /// `None` unless a plane runs this controller.
+    facts: Option<Facts>,
+    history: History,
+}
+
+impl Controller {
+    /// Replaces what the plane knows about itself. No decision depends on it.
+    pub(crate) fn show_facts(&mut self, facts: Facts) {
+        self.health.facts = Some(facts);
+    }
+
+    /// The engine's view with its findings, and everything that they rest on.
+    pub(crate) fn assessed(&self) -> ClusterView {
+        let (mut view, Health { facts, history }) = (self.engine.view().clone(), &self.health);
+        (view.probes, view.links) = (self.probes.clone(), self.links.clone());
+        (view.residency_violations, view.jobs) = (self.survey().violations(), self.job_statuses());
+        view.losses = self
+            .engine
+            .domain_losses(facts.as_ref().map_or(&Places::default(), |facts| &facts.places));
+        let way_back = after_regional_failover(&view).and_then(|(_, way)| way);
+        view.phase.ways_out.extend(way_back);
+        facts.iter().for_each(|facts| facts.show(&mut view));
+        if let IfDied::Judged(death) = &mut view.outlook.if_primary_died {
+            let is_host = |loss: &&DomainLoss| {
+                loss.kind == Domain::Node && loss.nodes == [death.node.clone()]
+            };
+            death.host = view.losses.iter().find(is_host).filter(|_| !death.failed).cloned();
+        }
+        let sources =
+            Sources { engine: Some(&self.engine), plane: facts.as_ref(), history: Some(history) };
+        health::assess(&mut view, sources);
+        view
+    }
+
+    /// The same, and the history remembers it.
+    pub(crate) fn assess(&mut self) -> ClusterView {
+        let view = self.assessed();
+        self.health.history.remember(&view);
+        view
+    }
+}

@@ -1,0 +1,56 @@
+//! What the engine knows about a cluster's health beyond its view, because it takes the checks of a failover.
+
+use crate::engine::Engine;
+use crate::model::finding::{Code, Concern};
+use crate::model::observation::{Certificate, Room};
+use crate::model::reason::Amiss;
+use crate::model::view::ClusterState;
+
+impl Engine {
+    /// Every such problem. The engine's own state names only the first.
+    pub(crate) fn concerns(&self) -> Vec<Concern> {
+        // Each of them degrades that state.
+        if self.state == ClusterState::Healthy {
+            return vec![];
+        }
+        if let Some(tool) = self.supervisor() {
+            let warnings =
+                self.planner().observation().map_or(vec![], |seen| seen.warnings.clone());
+            return warnings
+                .iter()
+                .map(|text| Code::SupervisorWarning.concern(tool.name(), text))
+                .collect();
+        }
+        let health = self.health();
+        if self.evidence().shares_traffic() {
+            let concern = |problem: Amiss| match problem {
+                Amiss::Node { .. } => None,
+                Amiss::Load { .. } => Some(Code::LoadShed.concern("cluster", problem)),
+                _ => Some(Code::SharesWrong.concern("cluster", problem)),
+            };
+            return health.sharing_problems().into_iter().flatten().filter_map(concern).collect();
+        }
+        let holder = self.evidence().fresh_reports().find(|report| report.holding.is_some());
+        let Some((report, primary)) = holder.map(|report| (report, &report.member.node)) else {
+            return vec![];
+        };
+        let reduced = health.fewer_acknowledge(report).map(|why| why.to_string());
+        let others = [
+            (Code::ProtectionReduced, reduced.or_else(|| health.lost_protection(report))),
+            (Code::PrimaryMisplaced, health.misplaced(primary).map(|why| why.to_string())),
+            (Code::VotersDiffer, health.undeclared_voters().map(|why| why.to_string())),
+            (Code::NoSuccessor, self.ranking().no_failover_now(primary).map(|why| why.to_string())),
+        ];
+        let others =
+            others.into_iter().filter_map(|(code, text)| Some(code.concern(primary, text?)));
+        // The view has the routes.
+        let warnings =
+            health.warnings(primary).into_iter().filter(|one| one.code != Code::RouteWarning);
+        others.chain(warnings).collect()
+    }
+
+    /// The plane's own certificates and state directory.
+    pub(crate) fn own_host(&self) -> (&[Certificate], Option<&Room>) {
+        (&self.plane.certificates, self.plane.disk_space.as_ref())
+    }
+}

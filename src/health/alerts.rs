@@ -1,0 +1,98 @@
+//! Turns a view's findings into the conditions that raise and clear alerts.
+
+use crate::engine::Engine;
+use crate::model::Span;
+use crate::model::finding::{Alert, Code, Finding, Part};
+use crate::model::notification::{Condition, EventKind};
+use crate::model::view::{ClusterState, ClusterView};
+use crate::model::writes::Writes;
+
+/// The subject of the `writes_failing` alert while no application can write.
+pub(crate) const ALL_APPLICATIONS: &str = "all applications";
+/// What a role change or a start brings about is over sooner.
+const SETTLED_AFTER: Span = Span::secs(15);
+
+/// The kind and the subject of a finding's alert.
+fn alert(finding: &Finding) -> Option<(EventKind, String)> {
+    let subject = &finding.subject;
+    Some(match finding.rule()?.alert {
+        Alert::Recorded => return None,
+        Alert::General => (EventKind::Finding, format!("{} {subject}", finding.code)),
+        Alert::Own(kind @ EventKind::WritesFailing, _) => {
+            let is_total = finding.effect.writes == Writes::No;
+            (kind, if is_total { ALL_APPLICATIONS } else { "some applications" }.into())
+        }
+        Alert::Own(kind, _) if finding.is(Code::LinkSlotAtRisk) => {
+            (kind, format!("{subject} (slot)"))
+        }
+        Alert::Own(kind, fixed) => (kind, fixed.unwrap_or(subject).to_owned()),
+    })
+}
+
+fn is_due(finding: &Finding, view: &ClusterView) -> bool {
+    let Some(rule) = finding.rule().filter(|_| !finding.is_tentative) else { return false };
+    let has_lasted = finding.since.is_none_or(|since| since.until(view.made) >= SETTLED_AFTER);
+    match rule.alert {
+        Alert::General => {
+            let is_announced = rule.is_engines && view.engine_state() != ClusterState::Healthy;
+            finding.degrades() && has_lasted && !is_announced
+        }
+        _ => has_lasted || !finding.is(Code::LinkUnhealthy) && !finding.is(Code::LinkUnknown),
+    }
+}
+
+/// Whether a part that could raise this alert has given no fresh evidence about its subject.
+fn is_unknown(view: &ClusterView, (kind, subject): &(EventKind, String)) -> bool {
+    let (word, about) = match kind {
+        EventKind::Finding => subject.split_once(' ').unwrap_or_default(),
+        _ => ("", subject.trim_end_matches(" (slot)")),
+    };
+    let raises = |code: &Code, part: Part| {
+        let is_own = matches!(code.rule().alert, Alert::Own(own, _) if own == *kind);
+        code.part() == part && (is_own || code.word() == word)
+    };
+    view.assessment.iter().flat_map(|found| &found.unknown).any(|(part, silent)| {
+        silent.as_ref().is_none_or(|silent| silent == about)
+            && Code::ALL.iter().any(|code| raises(code, *part))
+    })
+}
+
+/// The alerts that are due, and those among `raised` that are known to be over.
+pub(crate) fn conditions(
+    view: &ClusterView,
+    raised: impl IntoIterator<Item = (EventKind, String)>,
+) -> Vec<Condition> {
+    let current = view.findings.iter().filter(|finding| finding.silenced.is_none());
+    let current = Vec::from_iter(current.filter_map(|finding| Some((alert(finding)?, finding))));
+    let due = current.iter().filter(|(_, finding)| is_due(finding, view));
+    let due = due.map(|((kind, subject), finding)| Condition {
+        kind: *kind,
+        subject: subject.clone(),
+        problem: Some(match kind {
+            EventKind::WritesFailing => {
+                format!("{}: {}", finding.effect.writes.sentence(), finding.detail)
+            }
+            _ => finding.detail.clone(),
+        }),
+    });
+    let is_over = |key: &_| current.iter().all(|(own, _)| own != key) && !is_unknown(view, key);
+    let over = raised.into_iter().filter(is_over);
+    due.chain(over.map(|(kind, subject)| Condition { kind, subject, problem: None })).collect()
+}
+
+impl Engine {
+    /// What is known now about certificates, disks and backups. A node that does not report has no
+    /// conditions.
+    pub fn conditions(&self) -> Vec<Condition> {
+        use EventKind::{BackupTooOld, CertificateExpiry, LowDiskSpace};
+        let mut view = self.view().clone();
+        super::assess(&mut view, super::Sources { engine: Some(self), ..Default::default() });
+        let hosts = view.nodes.iter().map(|node| node.node.as_str()).chain(["plane"]);
+        let keys =
+            hosts.flat_map(|host| [(CertificateExpiry, host.into()), (LowDiskSpace, host.into())]);
+        let keys = keys.chain(view.backup.iter().map(|_| (BackupTooOld, "cluster".into())));
+        let mut found = conditions(&view, keys);
+        found.retain(|one| matches!(one.kind, BackupTooOld | CertificateExpiry | LowDiskSpace));
+        found
+    }
+}

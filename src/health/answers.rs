@@ -1,0 +1,88 @@
+//! Collects the parts' answers. The only way to a good one leads through `Fresh`.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use crate::model::Span;
+use crate::model::finding::{Answer, Code, Finding, Part};
+
+/// Evidence that is known to be recent enough.
+#[derive(Clone, Copy)]
+pub(super) struct Fresh<T>(T);
+
+impl<T> Fresh<T> {
+    /// `None` if the evidence is older than `limit`, or of unknown age.
+    pub(super) fn within(evidence: T, age: Option<Span>, limit: Span) -> Option<Self> {
+        (age? <= limit).then_some(Self(evidence))
+    }
+
+    /// A piece of the evidence, which is as fresh as the whole.
+    pub(super) fn part<U>(self, pick: impl FnOnce(T) -> Option<U>) -> Option<Fresh<U>> {
+        pick(self.0).map(Fresh)
+    }
+
+    pub(super) fn get(self) -> T {
+        self.0
+    }
+}
+
+/// Why a subject has no fresh evidence.
+pub(super) enum Missing {
+    /// Another finding gives the cause.
+    Explained,
+    Because(Box<Finding>),
+}
+
+impl From<Finding> for Missing {
+    fn from(finding: Finding) -> Self {
+        Self::Because(Box::new(finding))
+    }
+}
+
+pub(super) type Evidence<T> = Result<Fresh<T>, Missing>;
+/// The subjects without fresh evidence; `None` stands for all of a part's.
+pub(super) type Unknown = Vec<(Part, Option<String>)>;
+
+#[derive(Default)]
+pub(super) struct Answers {
+    findings: Vec<Finding>,
+    parts: BTreeMap<Cow<'static, str>, Answer>,
+    unknown: Unknown,
+}
+
+impl Answers {
+    /// Answers for one subject of a part, or for the whole part. It is good if `check` finds nothing.
+    pub(super) fn judge<T, F: IntoIterator<Item = Finding>>(
+        &mut self,
+        (part, subject): (Part, Option<&str>),
+        evidence: Evidence<T>,
+        check: impl FnOnce(T) -> F,
+    ) {
+        let worst = self.parts.entry(part.word().into()).or_insert(Answer::Good);
+        match evidence {
+            Ok(Fresh(evidence)) => check(evidence).into_iter().for_each(|one| self.add(part, one)),
+            Err(missing) => {
+                *worst = Answer::Unknown;
+                self.unknown.push((part, subject.map(Into::into)));
+                if let Missing::Because(finding) = missing {
+                    self.add(part, *finding);
+                }
+            }
+        }
+    }
+
+    /// Adds a finding that needs no fresh evidence, because it can only make a part worse.
+    pub(super) fn add(&mut self, part: Part, finding: Finding) {
+        self.findings.push(Finding { part: part.word().into(), ..finding });
+    }
+
+    /// The findings, each part's answer before them, and what is unknown. Nothing counts as explained
+    /// unless there is a problem to explain it.
+    pub(super) fn finish(mut self) -> (Vec<Finding>, BTreeMap<Cow<'static, str>, Answer>, Unknown) {
+        let is_explained = self.findings.iter().any(Finding::is_problem);
+        if let Some((part, subject)) = self.unknown.first().filter(|_| !is_explained) {
+            self.add(*part, Code::NotChecked.about(subject.as_deref().unwrap_or(part.word())));
+        }
+        (self.findings, self.parts, self.unknown)
+    }
+}

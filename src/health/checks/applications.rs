@@ -1,0 +1,296 @@
+//! What applications depend on besides the servers: routes, backups, jobs, links, probes, and the policy's
+//! objectives.
+
+use super::Case;
+use crate::engine::regions::after_regional_failover;
+use crate::health::answers::{Answers, Fresh, Missing};
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::link::{LinkState, LinkStatus};
+use crate::model::notification::Severity;
+use crate::model::probe::ProbeState;
+use crate::model::resilience::first_unsurvived;
+use crate::model::route::{RouteState, RouteStatus};
+use crate::model::view::ClusterState;
+use crate::model::words::joined;
+use crate::model::writes::Writes;
+use crate::model::{Span, freshness, residency};
+
+/// What the routes' test writes show. An agent that does not report is no evidence either way, so a route
+/// is judged by its other agents.
+fn through(routes: &[RouteStatus]) -> Writes {
+    let any = |state| routes.iter().any(|route| route.state == state);
+    let is_tested = |route: &RouteStatus| {
+        routes.iter().any(|other| other.name == route.name && other.state == RouteState::Routed)
+    };
+    match (any(RouteState::Failed) || any(RouteState::Paused), any(RouteState::Routed)) {
+        (true, true) => Writes::Partly,
+        (true, false) => Writes::No,
+        _ if !any(RouteState::Updating) && routes.iter().all(is_tested) => Writes::Yes,
+        _ => Writes::Unknown,
+    }
+}
+
+pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
+    let (view, writes) = (case.view, through(&case.view.routes));
+    let is_served = view.diverted_to.is_some()
+        || case.outage.as_ref().is_none_or(|o| o.effect.writes.is_possible());
+    for same in view.routes.chunk_by(|a, b| a.name == b.name) {
+        let (name, with) = (&same[0].name, |state| same.iter().find(|route| route.state == state));
+        let broken = with(RouteState::Failed).or(with(RouteState::Paused));
+        let untested =
+            with(RouteState::Updating).or(with(RouteState::Routed).is_none().then(|| &same[0]));
+        // The engine has applied the age limit to each agent's result.
+        let (subject, evidence) = match (broken, untested) {
+            _ if !is_served => (None, Err(Missing::Explained)),
+            (None, Some(route)) => {
+                let found = Code::RouteUntested.about(name).detailed(format!("route {route}"));
+                let found = if route.why.is_empty() { found.by(Action::Wait) } else { found };
+                (None, Err(during_plan(case, found.writes(writes)).into()))
+            }
+            _ => (Some(name.as_str()), case.current(same)),
+        };
+        answers.judge((Part::Routes, subject), evidence, |same| {
+            let warning = same
+                .iter()
+                .find(|route| route.state == RouteState::Routed && !route.why.is_empty());
+            let warning = warning
+                .map(|route| Code::RouteWarning.about(name).detailed(format!("route {route}")));
+            broken.map(|route| during_plan(case, failed_route(route, same, writes))).or(warning)
+        });
+    }
+    if let Some(peer) = &view.diverted_to {
+        answers.add(Part::Routes, Code::ClientsDiverted.about(peer));
+    }
+}
+
+/// A plan pauses the routes on purpose, and their first attempts after it may fail without harm.
+fn during_plan(case: &Case<'_>, finding: Finding) -> Finding {
+    let is_harmless = !finding.is(Code::RouteFailed) || case.view.state == ClusterState::Healthy;
+    match case.run() {
+        Some(_) if finding.is(Code::RoutePaused) => {
+            let summary = format!("route {} is paused for the plan", finding.subject);
+            finding.saying(summary).by(Action::Wait).tentative()
+        }
+        Some(_) if is_harmless => finding.tentative(),
+        _ => finding,
+    }
+}
+
+fn failed_route(route: &RouteStatus, all: &[RouteStatus], writes: Writes) -> Finding {
+    let (name, kind) = (&route.name, route.kind.as_str());
+    let hosts = joined(
+        all.iter().filter(|one| one.state == route.state).filter_map(|one| one.node.as_ref()),
+        ", ",
+    );
+    let program = match kind {
+        "pgbouncer" => "PgBouncer",
+        "haproxy" => "HAProxy",
+        _ => "the route",
+    };
+    let (code, fault, verb) = match route.state {
+        RouteState::Paused => (Code::RoutePaused, "is still paused", "resume"),
+        _ => (Code::RouteFailed, "has failed", "start or repair"),
+    };
+    code.about(name)
+        .saying(format!("route {name} ({kind}) {fault} on {hosts}"))
+        .because(&route.why)
+        .remedied(format!("{verb} {program} ({name})"))
+        .detailed(format!("route {route}"))
+        .writes(writes)
+        .at(if writes == Writes::No { Severity::Critical } else { Severity::Warning })
+}
+
+pub(super) fn backups(case: &Case<'_>, answers: &mut Answers) {
+    let Some(status) = &case.view.backup else { return };
+    let reader = status.node.as_ref().and_then(|node| case.node(node));
+    let read = reader.and_then(|node| Fresh::within(status, node.heartbeat_age, freshness::AGENT));
+    let evidence =
+        read.ok_or_else(|| match case.view.nodes.iter().any(|node| case.fresh(node).is_some()) {
+            true => Code::BackupUnknown.about("cluster").into(),
+            false => Missing::Explained,
+        });
+    answers.judge((Part::Backups, None), evidence, |status| {
+        let found = Code::BackupTooOld.about("cluster");
+        let problem = status.problem.as_ref()?;
+        Some(match &status.repository {
+            Some(repository) if repository.count == 0 => {
+                found.quoting(problem).by(Action::RunBackup)
+            }
+            Some(_) => found.quoting(problem),
+            None => found
+                .saying("the backup repository cannot be read")
+                .because(problem)
+                .remedied("repair the backup repository")
+                .detailed(problem),
+        })
+    });
+    for failure in &status.failures {
+        answers.add(
+            Part::Backups,
+            Code::BackupFailed.about("cluster").because(failure).detailed(failure),
+        );
+    }
+}
+
+pub(super) fn jobs(case: &Case<'_>, answers: &mut Answers) {
+    for job in &case.view.jobs {
+        answers.judge((Part::Jobs, Some(&job.name)), case.current(job), |job| {
+            let (run, name) = (job.problem()?, &job.name);
+            let summary = format!("job {name}: {}", run.state.word());
+            let detail = format!("{summary}: {}", run.summary());
+            let found = Code::JobFailed.about(name).saying(summary).because(&run.details);
+            Some(Finding { detail, ..found }.by(Action::RunJob { job: name.clone() }))
+        });
+    }
+}
+
+pub(super) fn links(case: &Case<'_>, answers: &mut Answers) {
+    for link in &case.view.links {
+        let label = link.label();
+        let evidence = match link.problem().filter(|_| link.state == LinkState::Unknown) {
+            Some(problem) => Err(Code::LinkUnknown.about(&label).detailed(problem).into()),
+            None => case.current(link),
+        };
+        answers.judge((Part::Links, Some(&label)), evidence, |link| {
+            let has_conflicts = case
+                .history
+                .is_some_and(|history| history.has_new_conflicts(&label, case.view.made));
+            let conflicts = has_conflicts.then(|| {
+                let detail =
+                    format!("link {label} has new conflicts: both clusters changed the same row");
+                Code::LinkConflicts.about(&label).detailed(detail)
+            });
+            link_problems(link, &label).into_iter().chain(conflicts)
+        });
+    }
+}
+
+fn link_problems(link: &LinkStatus, label: &str) -> Vec<Finding> {
+    let Some(problem) = link.problem() else { return vec![] };
+    let is_at_risk = link.state == LinkState::Broken
+        || link.retained_bytes > link.limit_bytes.map(|limit| limit / 2);
+    let at_risk = is_at_risk.then(|| Code::LinkSlotAtRisk.about(label).detailed(&problem));
+    let found = match link.state == LinkState::Copying && link.forbidden.is_none() {
+        true => Code::LinkCopying.about(label).detailed(&problem).by(Action::Wait),
+        false => Code::LinkUnhealthy.about(label).quoting(&problem),
+    };
+    at_risk.into_iter().chain([found]).collect()
+}
+
+pub(super) fn probes(case: &Case<'_>, answers: &mut Answers) {
+    let limit = case.plane.map_or(Span(u64::MAX), |facts| facts.probe_age_max);
+    for probe in &case.view.probes {
+        let (name, state) = (&probe.name, probe.state.word());
+        let failing = || {
+            let found = Code::ProbeFailing.about(name).saying(format!("probe {name}: {state}"));
+            let found =
+                Finding { detail: format!("probe {name} is {state}: {}", probe.why), ..found };
+            let is_unsettled =
+                case.plane.is_some_and(|facts| facts.unsettled_probes.contains(name));
+            if is_unsettled { found.tentative() } else { found }
+        };
+        let age = probe.checked.map(|at| at.until(case.view.made));
+        let evidence = match Fresh::within(probe, age, limit) {
+            _ if probe.checked.is_some() && probe.state == ProbeState::Unknown => {
+                Err(failing().unknown().into())
+            }
+            None if probe.state == ProbeState::Failed => Err(failing().into()),
+            fresh => fresh.ok_or_else(|| Code::NotChecked.about(format!("probe {name}")).into()),
+        };
+        answers.judge((Part::Probes, Some(name)), evidence, |probe| {
+            let slow = probe.budget.as_ref().filter(|budget| budget.met == Some(false));
+            let slow = slow.map(|budget| {
+                Code::ProbeSlow.about(name).detailed(format!("probe {name} has its {budget}"))
+            });
+            (probe.state != ProbeState::Healthy).then(failing).into_iter().chain(slow)
+        });
+    }
+}
+
+pub(super) fn residency(case: &Case<'_>, answers: &mut Answers) {
+    let view = case.view;
+    if case.engine.is_some_and(|engine| !engine.cluster().data_classes.is_empty()) {
+        // A node that has gone silent takes its evidence with it.
+        let is_heard = |node| view.supervisor.is_some() || case.fresh(node).is_some();
+        let evidence = if view.nodes.iter().all(is_heard) {
+            case.current(())
+        } else {
+            Err(Missing::Explained)
+        };
+        answers.judge((Part::Residency, None), evidence, |()| None);
+    }
+    if let Some(text) = residency::describe(&view.residency_violations) {
+        answers.add(Part::Residency, Code::ResidencyViolation.about("cluster").quoting(&text));
+    }
+}
+
+pub(super) fn objectives(case: &Case<'_>, answers: &mut Answers) {
+    let view = case.view;
+    if let Some((text, _)) = after_regional_failover(view) {
+        answers.add(
+            Part::Objectives,
+            Code::RegionalFailoverUnhealthy.about("cluster").quoting(&text).by(Action::Recover),
+        );
+    }
+    let Some(policy) = case.engine.map(|engine| engine.policy()) else { return };
+    // Nothing can be forecast without a primary, or during a plan.
+    let forecast = || case.primary().filter(|_| !view.losses.is_empty()).ok_or(Missing::Explained);
+    if let Some(kind) = policy.survive {
+        answers.judge((Part::Objectives, None), forecast(), |_| {
+            let loss = first_unsurvived(&view.losses, kind)?;
+            let summary =
+                format!("the cluster would not survive the loss of {} {}", kind.word(), loss.name);
+            let detail = format!("survive: {} is not met: {}", kind.word(), loss.sentence());
+            Some(Code::ResilienceLost.about("cluster").saying(summary).detailed(detail))
+        });
+    }
+    if let Some((target, facts)) = policy.rpo_target.zip(case.facts()) {
+        let evidence =
+            facts.and_then(|facts| view.primary.as_ref().map(|_| facts).ok_or(Missing::Explained));
+        answers.judge((Part::Objectives, None), evidence, |facts| {
+            // The text stays the same while the estimate changes.
+            let found = Code::RpoExceeded.about("cluster");
+            match facts.exposure {
+                Some(exposure) if exposure <= target => None,
+                Some(_) => Some(found.saying(format!(
+                    "a failover now would lose more than the target of {target} (estimate)"
+                ))),
+                None => Some(found.unknown().saying(format!(
+                    "what a failover would lose is unknown; the target is {target}"
+                ))),
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_are_judged_by_their_test_writes() {
+        use RouteState::*;
+        for (states, expected) in [
+            (&[][..], Writes::Yes),
+            (&[("a", Routed), ("a", Routed), ("a", Failed)], Writes::Partly),
+            (&[("a", Failed), ("a", Unknown)], Writes::No),
+            (&[("a", Paused)], Writes::No),
+            (&[("a", Routed), ("a", Unknown)], Writes::Yes),
+            (&[("a", Routed), ("b", Unknown)], Writes::Unknown),
+            (&[("a", Routed), ("a", Updating)], Writes::Unknown),
+        ] {
+            let route = |(name, state): &(&str, RouteState)| RouteStatus {
+                name: (*name).into(),
+                kind: "pgbouncer".into(),
+                node: None,
+                state: *state,
+                why: String::new(),
+            };
+            assert_eq!(
+                through(&states.iter().map(route).collect::<Vec<_>>()),
+                expected,
+                "{states:?}"
+            );
+        }
+    }
+}

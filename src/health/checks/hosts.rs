@@ -1,0 +1,206 @@
+//! What each host has beside its server's role: the archive, slots, certificates, disks and configuration.
+
+use super::Case;
+use crate::engine::evidence::{certificates, disk_space};
+use crate::engine::status::without_plane::chores;
+use crate::health::answers::{Answers, Evidence, Missing};
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::observation::{Certificate, NodeReport, ResourceState, Room};
+use crate::model::readiness::Serving;
+use crate::model::reason::{Amiss, Chore, NodeReason};
+use crate::model::view::NodeView;
+use crate::model::writes::Writes;
+use crate::model::{DatabaseKind, NodeId, revision};
+
+/// A file system with fewer free bytes counts as full.
+const FULL_BELOW: u64 = 1 << 20;
+
+/// The report with the agent's periodic checks of a running PostgreSQL; `None` if the node has none.
+fn surveyed<'a>(
+    case: &Case<'a>,
+    node: &'a NodeView,
+) -> Option<Evidence<(&'a NodeReport, &'a Serving)>> {
+    node.report.as_ref()?.resource.serving.as_ref()?;
+    let of_server = |report: &'a NodeReport| {
+        let runs = matches!(report.resource.state, ResourceState::Standby | ResourceState::Primary);
+        Some((report, report.resource.serving.as_ref().filter(|_| runs)?))
+    };
+    Some(case.fresh(node).and_then(|report| report.part(of_server)).ok_or(Missing::Explained))
+}
+
+/// Has a part answer for each node, with the maintenance warnings that belong to it.
+fn by_chores(case: &Case<'_>, answers: &mut Answers, part: Part) {
+    for node in &case.view.nodes {
+        let Some(evidence) = surveyed(case, node) else { continue };
+        answers.judge((part, Some(node.node.as_str())), evidence, |(report, serving)| {
+            let found = chores(report, serving)
+                .into_iter()
+                .filter_map(|chore| of_chore(&node.node, &chore));
+            found.filter(move |finding| finding.part == part.word())
+        });
+    }
+}
+
+/// `None` for what the check of the successors reports.
+fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
+    let finding = match chore {
+        Chore::Archive(fails) if fails.hangs() => Code::ArchiveFailing
+            .about(node)
+            .saying(format!("archive_command is hanging on {node}"))
+            .remedied(format!("kill archive_command on {node}; the server retries it")),
+        Chore::Archive(fails) => Code::ArchiveFailing.about(node).because(&fails.said),
+        Chore::Owes(owed) => Code::ArchiveBacklog.about(node).because(&owed.said),
+        Chore::Gaps => Code::ArchiveGaps.about(node),
+        Chore::Slot(slot) if slot.lost => Code::SlotLost
+            .about(node)
+            .saying(format!("slot {} on {node} has lost its WAL", slot.name)),
+        Chore::Slot(slot) => Code::SlotAbandoned.about(node).saying(format!(
+            "inactive slot {} retains {} MiB of WAL on {node}",
+            slot.name,
+            slot.holds >> 20
+        )),
+        Chore::Replaced { .. } | Chore::Restart { .. } => {
+            Code::RestartPending.about(node).by(Action::RestartServer { node: node.clone() })
+        }
+        Chore::Rule { .. } => Code::ConfigurationInvalid
+            .about(node)
+            .saying(format!("pg_hba.conf on {node} has an error")),
+        Chore::Unread { .. } => Code::ReloadPending
+            .about(node)
+            .remedied(format!("run SELECT pg_reload_conf() on {node}")),
+        Chore::Stale { .. } => {
+            Code::ReloadPending.about(node).remedied("run quorate reload").by(Action::Reload)
+        }
+        Chore::Libraries { .. } => Code::LibrariesMissing.about(node),
+        Chore::Forks { .. } => Code::DivergedWalKept.about(node),
+        Chore::Preloads { .. } | Chore::Lacks { .. } | Chore::NoRebuild { .. } => return None,
+    };
+    Some(finding.detailed(format!("{node}: {chore}")))
+}
+
+pub(super) fn archive(case: &Case<'_>, answers: &mut Answers) {
+    let mut servers =
+        case.view.nodes.iter().filter_map(|node| node.report.as_ref()?.resource.serving.as_ref());
+    if case.view.backup.is_some() || servers.any(Serving::archives) {
+        by_chores(case, answers, Part::Archive);
+    }
+}
+
+pub(super) fn slots(case: &Case<'_>, answers: &mut Answers) {
+    by_chores(case, answers, Part::Slots);
+}
+
+pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
+    by_chores(case, answers, Part::Configuration);
+    let settings = |node: &NodeView| Some(node.report.as_ref()?.maintenance.as_ref()?.version);
+    let newest = case.view.nodes.iter().filter_map(settings).max();
+    for node in &case.view.nodes {
+        let id = &node.node;
+        answers.judge((Part::Configuration, Some(id.as_str())), case.report(node), |report| {
+            let files =
+                (!report.stale.is_empty()).then(|| Chore::Stale { files: report.stale.clone() });
+            let line = report.resource.serving.as_ref().map(|serving| &serving.unreadable);
+            let invalid = line.filter(|line| !line.is_empty()).map(|line| {
+                let why = NodeReason::Unreadable { line: line.clone() };
+                Code::ConfigurationInvalid.about(id).detailed(format!("{id}: {why}"))
+            });
+            // It has tried to catch up with the cluster's settings, and could not.
+            let own = report
+                .maintenance
+                .as_ref()
+                .filter(|own| Some(own.version) < newest || own.is_unreadable);
+            let lacking = own.and_then(|own| own.problem.as_ref()).map(|problem| {
+                Code::SettingsLacking
+                    .about(id)
+                    .detailed(format!("{id} lacks the cluster's settings: {problem}"))
+            });
+            [files.and_then(|files| of_chore(id, &files)), invalid, lacking].into_iter().flatten()
+        });
+    }
+    let Some(facts) = case.facts() else { return };
+    let is_compared =
+        case.plane.is_some_and(|facts| facts.drift.is_some() || facts.uncompared.is_empty());
+    let evidence =
+        facts.and_then(|facts| if is_compared { Ok(facts) } else { Err(Missing::Explained) });
+    answers.judge((Part::Configuration, None), evidence, |facts| {
+        facts.drift.as_ref().map(|what| Code::ConfigurationDrift.about("cluster").quoting(what))
+    });
+}
+
+pub(super) fn revisions(case: &Case<'_>, answers: &mut Answers) {
+    let Some((_, others)) = revision::standing(case.view.revision.as_ref(), case.view) else {
+        return;
+    };
+    let has_opted_in =
+        |node: &&NodeView| node.report.as_ref().is_some_and(|report| report.revision.is_some());
+    for node in case.view.nodes.iter().filter(has_opted_in) {
+        answers.judge((Part::Revisions, Some(node.node.as_str())), case.report(node), |_| None);
+    }
+    for (host, text) in others {
+        answers.add(Part::Revisions, Code::RevisionBehind.about(host).quoting(&text));
+    }
+}
+
+fn expiring<'a>(
+    subject: &str,
+    whose: &str,
+    all: impl Iterator<Item = &'a Certificate>,
+) -> Option<Finding> {
+    let first = all.filter(|one| certificates::is_ending(one)).min_by_key(|one| one.until)?;
+    let (ends, detail) =
+        (first.ends(whose), Amiss::Certificate { whose: whose.into(), certificate: first.clone() });
+    Some(Code::CertificateExpiring.about(subject).saying(ends).detailed(detail))
+}
+
+pub(super) fn certificates(case: &Case<'_>, answers: &mut Answers) {
+    for node in case.view.nodes.iter().filter(|_| case.view.supervisor.is_none()) {
+        let id = node.node.as_str();
+        answers.judge((Part::Certificates, Some(id)), case.report(node), |report| {
+            let of_server =
+                report.resource.serving.iter().flat_map(|serving| &serving.certificates);
+            expiring(id, id, report.certificates.iter().chain(of_server))
+        });
+    }
+    if let Some(own) = case.engine.map(|engine| engine.own_host().0).filter(|own| !own.is_empty()) {
+        let key = (Part::Certificates, Some("plane"));
+        answers.judge(key, case.current(own), |own| expiring("plane", "the plane", own.iter()));
+    }
+}
+
+fn low(subject: &str, whose: &str, free: u64, path: &str) -> Finding {
+    let detail = format!("{whose} is low on disk space: {} MiB free in {path}", free >> 20);
+    Code::DiskLow.about(subject).saying(format!("{whose} is low on disk space")).detailed(detail)
+}
+
+pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
+    let (view, policy) = (case.view, case.engine.map(|engine| engine.policy()));
+    let least = policy.map_or(FULL_BELOW, |policy| policy.constraints.disk_free_min);
+    for node in view.nodes.iter().filter(|_| view.supervisor.is_none()) {
+        let id = node.node.as_str();
+        answers.judge((Part::Disks, Some(id)), case.report(node), |report| {
+            let is_full =
+                |disk: &Room| disk.what != "state" && disk.total > 0 && disk.free < FULL_BELOW;
+            let is_full = report.rooms.iter().any(is_full);
+            let space = (is_full || !disk_space::enough(report, least))
+                .then(|| disk_space::tightest(report, least))?;
+            let path = space.folder.as_ref().map_or("the data directory", |(_, path)| path);
+            let low = low(id, id, space.free.unwrap_or_default(), path);
+            // A test write needs only WAL that is already allocated, so it succeeds where no table can grow.
+            let is_written = view.primary.as_ref() == Some(&node.node)
+                && matches!(view.engine, DatabaseKind::Postgres | DatabaseKind::PostgresRedis);
+            let writes = if is_written { Writes::Unknown } else { Writes::Yes };
+            Some(if is_full {
+                Code::DiskFull.about(id).detailed(low.detail).writes(writes)
+            } else {
+                low
+            })
+        });
+    }
+    by_chores(case, answers, Part::Disks);
+    if let Some((room, policy)) = case.engine.and_then(|engine| engine.own_host().1).zip(policy) {
+        answers.judge((Part::Disks, Some("plane")), case.current(room), |room| {
+            disk_space::is_short(room, policy)
+                .then(|| low("plane", "the plane", room.free, &room.path))
+        });
+    }
+}

@@ -1,0 +1,251 @@
+//! Whether each agent reports, and whether its server works.
+
+use super::{Case, own_reason};
+use crate::health::answers::{Answers, Fresh, Missing};
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::reason::NodeReason;
+use crate::model::text::counted;
+use crate::model::topology::Role;
+use crate::model::view::{ClusterView, NodeView, Verdict};
+use crate::model::{Span, WallTime, freshness};
+
+/// A primary lists a lost standby for up to this long (`wal_sender_timeout`).
+const SENDER_TIMEOUT: Span = Span::secs(10);
+/// A recovery that reports nothing new for this long stands still.
+const RECOVERY_STILL_MAX: Span = Span::secs(120);
+
+/// The node's role: `primary`, `standby`, `witness`, `candidate` or `ex-primary`.
+pub(crate) fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
+    if view.supervisor.is_some() {
+        return node.server.as_ref().map_or("unknown", |server| &server.role);
+    }
+    let run = view.run.as_ref().filter(|run| run.outcome.is_none());
+    let last_reported_primary =
+        node.report.as_ref().is_some_and(|r| r.resource.state == ResourceState::Primary);
+    let failover = view.run.as_ref().filter(|run| !run.body.kind.is_planned());
+    let rejoined = node
+        .report
+        .as_ref()
+        .is_some_and(|r| u64::from(r.resource.position.timeline) >= view.epoch.0);
+    let replaced = failover.is_some_and(|run| run.body.demoted() == Some(&node.node)) && !rejoined;
+    let not_adopted = node.report.as_ref().is_some_and(|report| report.beside == "primary");
+    match node.role {
+        // An unreachable primary stays the primary until its lease expires.
+        _ if view.primary.as_ref() == Some(&node.node) || not_adopted => "primary",
+        _ if view.primary.is_none() && view.last_primary.as_ref() == Some(&node.node) => {
+            "ex-primary"
+        }
+        // Until it rejoins, the primary that was replaced is not a standby.
+        _ if node.verdict == Verdict::Failed && (replaced || last_reported_primary) => "ex-primary",
+        _ if run.is_some_and(|run| run.body.to.node == node.node) => "candidate",
+        Role::Primary => "primary",
+        Role::Secondary if node.non_voting => "replica",
+        Role::Witness if node.non_voting => "proxy",
+        Role::Secondary => view.engine.vocabulary().standby,
+        Role::Witness => "witness",
+    }
+}
+
+fn titled(case: &Case<'_>, node: &NodeView) -> String {
+    format!("{} {}", role(case.view, node), node.node)
+}
+
+/// Whether other servers show that this one streams, although its agent is silent. A connection to a lost
+/// host is listed for a while, so they need a newer message, or a host that answers.
+pub(super) fn streams_without_agent(case: &Case<'_>, node: &NodeView) -> bool {
+    let Some(silence) = node.heartbeat_age.filter(|age| *age > freshness::DECISION) else {
+        return false;
+    };
+    let answers = !node.closed.is_empty();
+    case.view
+        .nodes
+        .iter()
+        .filter_map(|other| Some((case.fresh(other)?.get(), other.heartbeat_age?)))
+        .any(|(report, age)| {
+            let server = &report.resource;
+            let is_newer =
+                server.upstream_age.is_some_and(|last| last + age + Span::secs(1) < silence);
+            let sends = server
+                .standbys
+                .iter()
+                .any(|standby| standby.node == node.node && standby.streams());
+            sends && (answers || silence > SENDER_TIMEOUT)
+                || server.receiving_from.as_ref() == Some(&node.node) && (answers || is_newer)
+        })
+}
+
+/// Whether all of several nodes in this one's region are down, while another region works.
+pub(super) fn lost_region(case: &Case<'_>, node: &NodeView) -> bool {
+    let is_down =
+        |node: &NodeView| case.fresh(node).is_none() && !streams_without_agent(case, node);
+    if !is_down(node) {
+        return false;
+    }
+    let (there, others): (Vec<_>, Vec<_>) =
+        case.view.nodes.iter().partition(|other| other.region() == node.region());
+    there.len() > 1
+        && there.iter().all(|node| is_down(node))
+        && there.iter().any(|node| node.verdict == Verdict::Failed)
+        && others.iter().any(|node| case.fresh(node).is_some())
+}
+
+pub(super) fn agents(case: &Case<'_>, answers: &mut Answers) {
+    for node in &case.view.nodes {
+        let evidence = case
+            .fresh(node)
+            .ok_or_else(|| silence(case, node).map_or(Missing::Explained, Into::into));
+        answers.judge((Part::Agents, Some(node.node.as_str())), evidence, |_| {
+            let is_duplicated = *own_reason(node) == NodeReason::TwoAgents;
+            is_duplicated.then(|| Code::AgentDuplicated.about(&node.node).detailed(detail(node)))
+        });
+    }
+    for (node, why) in case.plane.iter().flat_map(|facts| &facts.unreadable) {
+        answers.add(
+            Part::Agents,
+            Code::AgentUnreadable.about(node).detailed(format!("{node}: {why}")),
+        );
+    }
+}
+
+fn detail(node: &NodeView) -> String {
+    format!("{}: {}", node.node, node.why)
+}
+
+/// Why a node does not report; `None` if another finding says so.
+fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
+    let (view, id) = (case.view, &node.node);
+    let is_about =
+        |subject: &str| case.outage.as_ref().is_some_and(|outage| outage.subject == subject);
+    let is_first = view
+        .nodes
+        .iter()
+        .find(|other| other.region() == node.region())
+        .is_some_and(|first| first.node == *id);
+    let is_unreadable = case.plane.is_some_and(|facts| facts.unreadable.contains_key(id));
+    let finding = if is_about(id.as_str())
+        || is_unreadable
+        || view.nodes.iter().all(|node| node.report.is_none())
+    {
+        return None;
+    } else if lost_region(case, node) {
+        (is_first && !is_about(node.region())).then_some(())?;
+        let there =
+            Vec::from_iter(view.nodes.iter().filter(|other| other.region() == node.region()));
+        let detail = format!("{} is lost: {} down", node.region(), super::named_are(&there));
+        Code::RegionLost.about(node.region()).detailed(detail)
+    } else if streams_without_agent(case, node) {
+        Code::AgentSilent
+            .about(id)
+            .detailed(format!("the server of {id} streams, but its agent was {}", node.why))
+    } else if node.verdict == Verdict::Failed {
+        let is_fenced = view
+            .run
+            .as_ref()
+            .is_some_and(|run| run.fence.is_some() && run.body.demoted() == Some(id));
+        let fence = if is_fenced && role(view, node) == "ex-primary" { ", and fenced" } else { "" };
+        let found = Code::NodeDown.about(id).detailed(detail(node));
+        match case.history.is_some_and(|history| history.has_lost_agent(id)) {
+            true => found
+                .saying(format!("{} has lost its agent{fence}", titled(case, node)))
+                .remedied(format!("start the agent on {id}")),
+            false => found.saying(format!("{} is down{fence}", titled(case, node))),
+        }
+    } else {
+        let what = if node.report.is_some() { "is unreachable" } else { "has not reported" };
+        Code::NodeUnreachable
+            .about(id)
+            .saying(format!("{} {what}", titled(case, node)))
+            .detailed(detail(node))
+    };
+    let silent = node.heartbeat_age.filter(|_| case.history.is_some());
+    let since = silent.map(|age| WallTime(view.made.0.saturating_sub_unsigned(age.as_millis())));
+    Some(Finding { since, ..finding })
+}
+
+pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
+    for node in &case.view.nodes {
+        let id = &node.node;
+        let is_explained = case.outage.as_ref().is_some_and(|outage| outage.subject == id.as_str())
+            || case.is_planned() && !matches!(node.verdict, Verdict::Healthy);
+        let evidence =
+            case.report(node).and_then(|report: Fresh<&NodeReport>| match node.verdict {
+                _ if is_explained => Err(Missing::Explained),
+                Verdict::Unknown if *own_reason(node) == NodeReason::NotLookedAt => {
+                    Err(Code::ServerUnchecked.about(id).by(Action::Wait).into())
+                }
+                _ => Ok(report),
+            });
+        answers.judge((Part::Nodes, Some(id.as_str())), evidence, |report| {
+            let is_stranger = !node.non_voting
+                && !report.vote.votes
+                && report.shares.is_none()
+                && report.vote.voters > 0;
+            let stranger = (is_stranger && !report.cannot_save())
+                .then(|| Code::NotVoting.about(id).by(Action::Recover));
+            server(case, node, report).into_iter().chain(stranger)
+        });
+        if let Some(drained) = &node.drained {
+            let detail = format!("{id} is drained by {}: {}", drained.by, drained.reason);
+            let action = Action::Undrain { node: id.clone() };
+            answers.add(Part::Nodes, Code::NodeDrained.about(id).detailed(detail).by(action));
+        }
+    }
+}
+
+/// What the node's verdict says about its server. Other parts have the reasons that are left out.
+fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Finding> {
+    let (id, server) = (&node.node, &report.resource);
+    if node.verdict == Verdict::Healthy {
+        return None;
+    }
+    let is_serving = matches!(server.state, ResourceState::Standby | ResourceState::Primary);
+    if let Some(setback) = server.setback.as_ref().filter(|_| !is_serving) {
+        let summary =
+            format!("{id} has failed to recover {}", counted(setback.times as usize, "time"));
+        let detail = format!("{summary}; the last error: {}", setback.what);
+        return Some(
+            Code::RecoveryFailing.about(id).saying(summary).because(&setback.what).detailed(detail),
+        );
+    }
+    let finding = match own_reason(node) {
+        NodeReason::TwoAgents
+        | NodeReason::FollowsNobody { .. }
+        | NodeReason::HeldUp { .. }
+        | NodeReason::WouldRefuse { .. }
+        | NodeReason::Unreadable { .. } => return None,
+        NodeReason::TurnsAway { .. } if server.blocked.is_some() && report.holding.is_some() => {
+            return None;
+        }
+        NodeReason::Comes { .. } if case.still_for(node) >= RECOVERY_STILL_MAX => {
+            Code::RecoveryStalled.about(id).saying(format!(
+                "{id} is {}, without progress for {}",
+                server.state.word(),
+                case.still_for(node)
+            ))
+        }
+        NodeReason::Comes { .. } | NodeReason::Empty => {
+            let state = if node.why.is_empty() || server.state.word() == "stopped" {
+                "waiting for its data"
+            } else {
+                server.state.word()
+            };
+            Code::ServerRecovering
+                .about(id)
+                .saying(format!("{} is {state}", titled(case, node)))
+                .by(Action::Wait)
+        }
+        NodeReason::Stopped { .. } | NodeReason::GaveBack { .. } if !is_serving => Code::ServerDown
+            .about(id)
+            .saying(format!("{} has a stopped server", titled(case, node)))
+            .because(&server.trouble),
+        NodeReason::Hangs { .. } => Code::ServerHung.about(id),
+        NodeReason::CannotSave { said } => Code::CannotVote.about(id).because(said),
+        _ => Code::ServerUnhealthy.about(id).quoting(&format!(
+            "{}: {}",
+            titled(case, node),
+            own_reason(node)
+        )),
+    };
+    Some(finding.detailed(detail(node)))
+}

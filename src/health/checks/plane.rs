@@ -1,0 +1,128 @@
+//! The control plane's own parts: the other planes, the store, the audit log, channels and credentials.
+
+use super::Case;
+use crate::health::Budget;
+use crate::health::answers::{Answers, Missing};
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::leader::PlaneRole;
+use crate::model::notification::ChannelState;
+use crate::model::view::Maker;
+
+pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
+    if matches!(case.view.source, Maker::Agent(_)) {
+        let found = Code::NoPlane.about("plane");
+        return answers.add(
+            Part::Planes,
+            match &case.view.failover_unavailable {
+                Some(why) => found
+                    .quoting(&format!("failover is unavailable: {why}"))
+                    .remedied("check etcd and the planes"),
+                None => found,
+            },
+        );
+    }
+    let Some(facts) = case.facts() else { return };
+    let evidence = facts.map_err(|_| Code::NotChecked.about("plane").into());
+    answers.judge((Part::Planes, None), evidence, |facts| {
+        let standbys = || facts.planes.iter().filter(|plane| plane.role != PlaneRole::Leader);
+        let unready = standbys().filter_map(|plane| {
+            let why = plane
+                .problem
+                .as_deref()
+                .or((plane.role == PlaneRole::Down).then_some("it is down"))?;
+            Some(
+                Code::StandbyPlaneUnready
+                    .about(&plane.name)
+                    .detailed(format!("{} cannot take over: {why}", plane.name)),
+            )
+        });
+        let is_alone = standbys().next().is_none() && case.view.supervisor.is_none();
+        Vec::from_iter(unready.chain(is_alone.then(|| Code::SinglePlane.about("plane"))))
+    });
+}
+
+pub(super) fn store(case: &Case<'_>, answers: &mut Answers) {
+    let Some(facts) = case.facts() else { return };
+    answers.judge((Part::Store, None), facts, |facts| {
+        let unwritable = facts.etcd_unwritable.as_ref().map(|why| format!("NO FAILOVER: {why}"));
+        let found = |(code, problem): (Code, Option<&String>)| {
+            Some(code.about("plane").because(problem?).detailed(problem?))
+        };
+        [
+            (Code::EtcdUnwritable, unwritable.as_ref()),
+            (Code::StoreFailing, facts.store_failure.as_ref()),
+            (Code::EtcdSpace, facts.etcd_space.as_ref()),
+            (Code::EtcdUncompacted, facts.etcd_uncompacted.as_ref()),
+        ]
+        .map(found)
+        .into_iter()
+        .flatten()
+    });
+}
+
+pub(super) fn audit(case: &Case<'_>, answers: &mut Answers) {
+    let chain = &case.view.chain;
+    if chain.is_broken() {
+        let detail = format!("the audit log does not verify: {chain}");
+        return answers.add(Part::Audit, Code::AuditBroken.about("plane").detailed(detail));
+    }
+    let Some(facts) = case.facts() else { return };
+    let unchecked =
+        || Code::AuditUnchecked.about("plane").detailed(format!("the audit log is {chain}"));
+    let evidence =
+        facts.and_then(|facts| if chain.holds() { Ok(facts) } else { Err(unchecked().into()) });
+    answers.judge((Part::Audit, None), evidence, |_| None);
+}
+
+pub(super) fn channels(case: &Case<'_>, answers: &mut Answers) {
+    for channel in &case.view.channels {
+        let name = &channel.name;
+        answers.judge((Part::Channels, Some(name)), case.current(channel), |channel| match channel
+            .state
+        {
+            ChannelState::Ok => None,
+            ChannelState::Untested => Some(Code::ChannelUntested.about(name)),
+            ChannelState::Failing | ChannelState::Suspended => {
+                let error = channel.failures.last().map_or("", |failure| &failure.error);
+                let found = Code::ChannelFailing.about(name).because(error);
+                Some(Finding { detail: format!("channel {name} cannot deliver: {error}"), ..found })
+            }
+        });
+    }
+}
+
+pub(super) fn error_budget(case: &Case<'_>, answers: &mut Answers) {
+    let Some((budget, facts)) = case.plane.map(|facts| &facts.error_budget).zip(case.facts())
+    else {
+        return;
+    };
+    let evidence = match budget {
+        Budget::NotConfigured => return,
+        Budget::Unknown => Err(Code::NotChecked.about("the error budget").by(Action::Wait).into()),
+        Budget::Left | Budget::Exhausted(_) => facts,
+    };
+    answers.judge((Part::ErrorBudget, None), evidence, |_| match budget {
+        Budget::Exhausted(text) => Some(Code::ErrorBudgetExhausted.about("cluster").detailed(text)),
+        _ => None,
+    });
+}
+
+pub(super) fn credentials(case: &Case<'_>, answers: &mut Answers) {
+    let (Some(facts), Some(evidence)) = (case.plane, case.facts()) else { return };
+    // A node's report dates its certificates.
+    let is_heard = |node| case.view.supervisor.is_some() || case.fresh(node).is_some();
+    let evidence = evidence.and_then(|facts| {
+        case.view.nodes.iter().all(is_heard).then_some(facts).ok_or(Missing::Explained)
+    });
+    answers.judge((Part::Credentials, None), evidence, |_| None);
+    let subjects = facts
+        .other_subjects
+        .iter()
+        .map(|(node, text)| (Code::IdentityDiffers, node.as_str(), text));
+    let keys = facts.old_keys.iter().map(|(name, text)| (Code::KeyOld, name.as_str(), text));
+    let refused =
+        facts.refused.iter().map(|(who, text)| (Code::RepeatedRefusals, who.as_str(), text));
+    for (code, subject, text) in subjects.chain(keys).chain(refused) {
+        answers.add(Part::Credentials, Finding { detail: text.clone(), ..code.about(subject) });
+    }
+}

@@ -1,0 +1,251 @@
+//! Whether there is a primary, and whether it commits. What the lease shows is the engine's conclusion;
+//! this check adds the cause.
+
+use super::nodes::{lost_region, streams_without_agent};
+use super::{Case, named_are, own_reason};
+use crate::health::answers::{Answers, Missing};
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::notification::Severity;
+use crate::model::observation::{Blocked, NodeReport, ResourceState};
+use crate::model::reason::{LastLease, LastWrites, NodeReason, StateReason};
+use crate::model::rollout::RolloutState;
+use crate::model::view::{ClusterState, Maker, NodeView, Verdict};
+use crate::model::words::CheckName;
+use crate::model::writes::Writes;
+use crate::model::{DatabaseKind, NodeId, Span};
+
+pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
+    let view = case.view;
+    let shares_traffic = view.nodes.iter().any(|node| node.share.is_some());
+    let evidence = match &case.outage {
+        Some(outage) => Err(outage.clone().into()),
+        None if shares_traffic => {
+            view.nodes.iter().find_map(|node| case.fresh(node)).ok_or(Missing::Explained)
+        }
+        None => case.primary().ok_or_else(|| {
+            let subject = view.last_primary.as_ref().map_or("cluster", NodeId::as_str);
+            Code::PrimarySuspect.about(subject).by(Action::Wait).into()
+        }),
+    };
+    answers.judge((Part::Primary, None), evidence, |report| {
+        blocked(report).filter(|_| !shares_traffic)
+    });
+    let running = plan(case).filter(|_| case.outage.is_none()).map(|plan| {
+        plan.at(if view.state == ClusterState::Healthy {
+            Severity::Info
+        } else {
+            Severity::Warning
+        })
+    });
+    let undone = view.rollout.iter().filter(|rollout| {
+        matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack)
+    });
+    let undone = undone.map(|rollout| {
+        let (state, why) = (rollout.state.word(), &rollout.why);
+        Code::RolloutFailed.about("cluster").saying(format!("the rollout is {state}: {why}"))
+    });
+    running.into_iter().chain(undone).for_each(|finding| answers.add(Part::Primary, finding));
+}
+
+fn plan(case: &Case<'_>) -> Option<Finding> {
+    let plan = &case.run().filter(|_| case.is_planned())?.body;
+    Some(Code::PlanRunning.about("cluster").by(Action::Wait).saying(match &plan.diversion {
+        Some(diversion) => format!("a {diversion} is in progress"),
+        None => format!("a {} to {} is in progress", plan.kind.word(), plan.to.node),
+    }))
+}
+
+/// What keeps clients from writing to a primary that has the lease.
+fn blocked(report: &NodeReport) -> Option<Finding> {
+    let (node, blocked) = (&report.member.node, report.resource.blocked.as_ref()?);
+    let detail = StateReason::Blocked { node: node.clone(), blocked: blocked.clone() };
+    let finding = match blocked {
+        Blocked::ReadOnly { .. } => Code::WritesRefused
+            .about(node)
+            .saying(format!("{node} refuses writes: default_transaction_read_only is on")),
+        Blocked::Rejected { error, .. } => {
+            Code::WritesRefused.about(node).quoting(&format!("{node} refuses writes: {error}"))
+        }
+        Blocked::Database { database } => Code::DatabaseReadOnly.about(database),
+        Blocked::Full { limit } => Code::ConnectionsFull.about(node).saying(format!(
+            "all {limit} connections of {node} are in use; new clients are refused"
+        )),
+        // Behind a bulk write on a slow link all commits wait, and with `remote_apply` only some.
+        Blocked::Waiting { .. } => Code::CommitsSlow.about(node),
+    };
+    Some(finding.detailed(detail))
+}
+
+/// Why it is not certain that there is a primary that commits, named by its deepest known cause.
+pub(super) fn outage(case: &Case<'_>) -> Option<Finding> {
+    if matches!(case.view.source, Maker::Agent(_)) {
+        return without_plane(case);
+    }
+    let symptom = symptom(case)?;
+    let view = case.view;
+    let silent = Vec::from_iter(view.nodes.iter().filter(|node| case.fresh(node).is_none()));
+    let lacks_quorum = !silent.is_empty()
+        && !symptom.is(Code::SecondWriter)
+        && view.outlook.constraints.iter().any(|c| c.name == CheckName::Quorum && !c.passed);
+    let last = view.last_primary.as_ref().and_then(|node| case.node(node));
+    let cause = if let Some(plan) = plan(case) {
+        plan
+    } else if let Some(last) = last.filter(|last| lost_region(case, last)) {
+        let region = last.region();
+        Code::RegionLost.about(region).saying(match lacks_quorum {
+            true => format!("{region} is lost, with primary {} and the quorum", last.node),
+            false => format!("{region} is lost; primary {} is down{}", last.node, fence(case)),
+        })
+    } else if lacks_quorum {
+        let summary = format!("no quorum: {} unreachable", named_are(&silent));
+        Code::NoQuorum.about("cluster").saying(summary)
+    } else {
+        return Some(symptom);
+    };
+    Some(symptom.caused_by(cause))
+}
+
+/// The engine's conclusion as a finding.
+fn symptom(case: &Case<'_>) -> Option<Finding> {
+    let view = case.view;
+    let finding = match (&view.reason, view.state) {
+        (StateReason::NotOwned { node }, _) => {
+            return Some(Code::NotAdopted.about(node).detailed(&view.why));
+        }
+        (StateReason::SecondWriter { node, .. }, _) => {
+            return Some(Code::SecondWriter.about(node).detailed(&view.why));
+        }
+        (StateReason::Suspect { node, because }, _) => {
+            return Some(suspect(case, case.node(node)?, because.as_ref()));
+        }
+        (StateReason::Blocked { .. }, _) | (_, ClusterState::Healthy | ClusterState::Degraded) => {
+            return None;
+        }
+        (StateReason::Unseen { node, .. }, _) => Code::PrimaryUnknown
+            .about(node)
+            .saying(format!("no reachable node can see primary {node}")),
+        (_, ClusterState::Unknown) => Code::PrimaryUnknown.about("cluster").quoting(&view.why),
+        (StateReason::Failed { node, lease }, _) => {
+            let is_open = matches!(lease, LastLease::MayBeRenewed { .. });
+            failed(case, case.node(node)?).writes(if is_open {
+                Writes::Unknown
+            } else {
+                Writes::No
+            })
+        }
+        (StateReason::NoLease { node, .. }, _) => failed(case, case.node(node)?),
+        (StateReason::LetsNobodyIn { node, said }, _) => {
+            let summary = format!("primary {node} rejects all connections");
+            return Some(
+                Code::WritesRefused.about(node).saying(summary).because(said).detailed(&view.why),
+            );
+        }
+        (StateReason::CommitsWait { unaccounted, .. }, _) => {
+            let is_unhealthy = |node: &&NodeView| node.verdict != Verdict::Healthy;
+            let unhealthy = Vec::from_iter(view.nodes.iter().filter(is_unhealthy));
+            let are_down = unhealthy.iter().all(|node| case.fresh(node).is_none());
+            let word = if are_down { "unreachable" } else { "not healthy" };
+            let found = Code::CommitsBlocked.about(view.last_primary.as_ref()?);
+            match unhealthy.is_empty() {
+                true => found.quoting(&view.why),
+                false => found.saying(format!(
+                    "commits wait for a standby: {} {word}",
+                    named_are(&unhealthy)
+                )),
+            }
+            .writes(if unaccounted.is_some() { Writes::Partly } else { Writes::No })
+        }
+        (StateReason::Words(_), _) if let Some(primary) = &view.primary => {
+            Code::WritesRefused.about(primary).quoting(&view.why)
+        }
+        _ => Code::NoPrimary.about("cluster").quoting(&view.why),
+    };
+    Some(finding.detailed(&view.why).by(Action::Recover))
+}
+
+fn suspect(case: &Case<'_>, primary: &NodeView, because: Option<&NodeReason>) -> Finding {
+    let node = &primary.node;
+    let found = match because {
+        None if streams_without_agent(case, primary) => {
+            return agent_only(primary).detailed(&case.view.why);
+        }
+        None => Code::PrimarySuspect.about(node).saying(format!("primary {node} is unreachable")),
+        Some(reason) => {
+            Code::PrimarySuspect.about(node).quoting(&format!("primary {node}: {reason}"))
+        }
+    };
+    found.detailed(&case.view.why).by(if case.view.outlook.stuck {
+        Action::Recover
+    } else {
+        Action::Wait
+    })
+}
+
+/// The guard stops such a primary when its lease ends.
+fn agent_only(primary: &NodeView) -> Finding {
+    let summary =
+        format!("the agent of primary {} is silent; its server still streams", primary.node);
+    Code::AgentSilent.about(&primary.node).saying(summary).writes(Writes::Unknown)
+}
+
+fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
+    let (node, report) = (&primary.node, case.fresh(primary).map(|report| report.get()));
+    let server = match case.view.engine {
+        DatabaseKind::Redis => "Redis",
+        DatabaseKind::Postgres | DatabaseKind::PostgresRedis => "PostgreSQL",
+        DatabaseKind::Service => "the service",
+    };
+    if report.is_none() && streams_without_agent(case, primary) {
+        return agent_only(primary).at(Severity::Critical);
+    }
+    let has_lost_agent = case.history.is_some_and(|history| history.has_lost_agent(node));
+    let summary = match (report.map(|report| &report.resource.state), own_reason(primary)) {
+        (None, _) if has_lost_agent => format!("primary {node} has lost its agent{}", fence(case)),
+        (None, _) => format!("primary {node} is down{}", fence(case)),
+        (Some(ResourceState::Stopped(_)), _) => format!("{server} on {node} stopped"),
+        (Some(ResourceState::Hung), _) => format!("{server} on {node} does not respond"),
+        (_, NodeReason::GaveBack { .. }) => format!("primary {node} has stepped down"),
+        _ => format!("{node} has no lease as primary{}", fence(case)),
+    };
+    let error = report.map_or("", |report| &report.resource.trouble);
+    Code::PrimaryFailed.about(node).saying(summary).because(error)
+}
+
+/// Whether the last primary can still write, as the end of a sentence.
+fn fence(case: &Case<'_>) -> &'static str {
+    match &case.view.reason {
+        StateReason::Failed { lease: LastLease::Over, .. } => ", and fenced",
+        StateReason::Failed { lease: LastLease::MayBeRenewed { .. }, .. } => {
+            ", or behind a partition"
+        }
+        StateReason::Failed { .. } | StateReason::NoLease { writes: LastWrites::Until, .. } => {
+            ", and not fenced yet"
+        }
+        StateReason::NoLease { .. } => ", and fenced",
+        _ => "",
+    }
+}
+
+/// An agent has no verdicts, only reports. If a majority of the voters grants no lease, no node has one.
+fn without_plane(case: &Case<'_>) -> Option<Finding> {
+    let view = case.view;
+    if let Some(report) = case.primary().map(|report| report.get()) {
+        let (node, state) = (&report.member.node, &report.resource.state);
+        let summary = format!("{node} has the lease, but its server is {}", state.word());
+        return (*state != ResourceState::Primary)
+            .then(|| Code::PrimarySuspect.about(node).saying(summary));
+    }
+    let reports =
+        || view.nodes.iter().filter_map(|node| case.fresh(node)).map(|report| report.get());
+    let idle = reports().filter(|report| report.vote.votes && report.vote.lease_left == Span::ZERO);
+    let is_over =
+        idle.count() * 2 > view.voters && reports().all(|report| report.beside.is_empty());
+    Some(match view.last_primary.as_ref().and_then(|node| case.node(node)).filter(|_| is_over) {
+        Some(last) => {
+            let what =
+                if case.fresh(last).is_some() { "has no lease" } else { "is down, and fenced" };
+            Code::PrimaryFailed.about(&last.node).saying(format!("primary {} {what}", last.node))
+        }
+        None => Code::PrimaryUnknown.about("cluster").saying("no primary is known"),
+    })
+}

@@ -1,0 +1,172 @@
+//! Whether the standbys keep up, whether commits have their protection, and whether a successor could serve.
+
+use super::{Case, named, own_reason};
+use crate::health::answers::{Answers, Fresh, Missing};
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::reason::{Chore, NodeReason, Unaccounted};
+use crate::model::topology::Role;
+use crate::model::view::{NodeView, Verdict};
+use crate::model::{DatabaseKind, Span, freshness};
+
+/// A standby that is this far behind, and applies nothing for this long, stands still. Less may be the start
+/// of a record that is still being written.
+const STALLED: (u64, Span) = (64 << 10, Span::secs(30));
+
+fn standbys<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a NodeView> {
+    let view = case.view;
+    let has_primary =
+        view.engine != DatabaseKind::Service && view.nodes.iter().all(|node| node.share.is_none());
+    let primary = view.primary.as_ref().or(view.last_primary.as_ref());
+    view.nodes.iter().filter(move |node| {
+        has_primary && node.role == Role::Secondary && Some(&node.node) != primary
+    })
+}
+
+pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
+    for node in standbys(case) {
+        let key = (Part::Replication, Some(node.node.as_str()));
+        if case.view.supervisor.is_some() {
+            let age = node.heartbeat_age.filter(|_| node.verdict == Verdict::Healthy);
+            let evidence =
+                Fresh::within(node, age, freshness::SUPERVISOR).ok_or(Missing::Explained);
+            answers.judge(key, evidence, |node| {
+                node.lag_bytes.and_then(|lag| lagging(case, node, lag))
+            });
+            continue;
+        }
+        let is_standby = |report: &&NodeReport| report.resource.state == ResourceState::Standby;
+        let is_judged =
+            case.primary().is_some() && (case.run().is_none() || node.verdict == Verdict::Healthy);
+        let report =
+            case.fresh(node).and_then(|fresh| fresh.part(|report| Some(report).filter(is_standby)));
+        answers.judge(key, report.filter(|_| is_judged).ok_or(Missing::Explained), |report| {
+            standby(case, node, report)
+        });
+    }
+    let holding = case.primary().and_then(|report| report.get().holding.as_ref());
+    if let Some((doubt, node)) =
+        holding.map(|holding| &holding.doubt).zip(case.view.primary.as_ref())
+        && let Some(why) = doubt.why.clone()
+    {
+        let found = Code::DurabilityWarning
+            .about(node)
+            .quoting(&Unaccounted { node: node.clone(), why }.to_string());
+        let found = match doubt.why == doubt.inherited {
+            true => found.remedied("wait until the standbys have the earlier WAL").by(Action::Wait),
+            false => found,
+        };
+        answers.add(Part::Replication, found);
+    }
+}
+
+fn is_partitioned(case: &Case<'_>, node: &NodeView) -> bool {
+    let both = case.fresh(node).zip(case.view.primary.as_ref());
+    node.verdict != Verdict::Healthy
+        && both.is_some_and(|(report, primary)| report.get().cannot_reach(primary))
+}
+
+fn standby(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Finding> {
+    let (id, server) = (&node.node, &report.resource);
+    let detail = || format!("{id}: {}", own_reason(node));
+    if let Some(held) = server.serving.as_ref().and_then(|serving| serving.held.as_ref()) {
+        let found = Code::ReplayBlocked
+            .about(id)
+            .quoting(&format!("replay on {id} is blocked by {}", held.by));
+        let found = found.detailed(format!("{id}: {}", NodeReason::HeldUp { held: held.clone() }));
+        return Some(match held.is_paused {
+            true => found
+                .saying(format!("replay on {id} was paused with pg_wal_replay_pause()"))
+                .remedied(format!("run SELECT pg_wal_replay_resume() on {id}"))
+                .by(Action::ResumeReplay { node: id.clone() }),
+            false if held.fatal => found.by(Action::Wait),
+            false => found,
+        });
+    }
+    if is_partitioned(case, node) {
+        let all = Vec::from_iter(case.view.nodes.iter().filter(|node| is_partitioned(case, node)));
+        let summary = format!("{} cannot reach the primary", named(&all));
+        return Some(Code::Partitioned.about(id).saying(summary).detailed(detail()));
+    }
+    if server.receiving_from.is_none() {
+        let found = Code::NotStreaming.about(id).by(Action::RestartServer { node: id.clone() });
+        let role = super::role(case.view, node);
+        return Some(match server.trouble.as_str() {
+            "" | "not streaming" => {
+                found.saying(format!("{role} {id} is not streaming, perhaps a stuck WAL receiver"))
+            }
+            cause => found.quoting(&format!("{role} {id} is not streaming: {cause}")),
+        });
+    }
+    match node.replay_lag_bytes.max(node.lag_bytes) {
+        Some(lag) => lagging(case, node, lag),
+        None => Some(Code::LagUnknown.about(id)),
+    }
+}
+
+fn lagging(case: &Case<'_>, node: &NodeView, lag: u64) -> Option<Finding> {
+    let (id, still) = (&node.node, case.still_for(node));
+    if lag >= STALLED.0 && still >= STALLED.1 {
+        let detail =
+            format!("{id} has applied nothing for {still}, and is {} KiB behind", lag >> 10);
+        return Some(Code::ReplayStalled.about(id).detailed(detail));
+    }
+    let limit = case.view.rpo_bytes;
+    (lag > limit).then(|| {
+        let detail = format!(
+            "{id} is {} KiB behind, and max_lag_bytes allows {} KiB",
+            lag >> 10,
+            limit >> 10
+        );
+        Code::StandbyLagging.about(id).detailed(detail)
+    })
+}
+
+pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
+    for node in standbys(case).filter(|node| !node.non_voting) {
+        let id = &node.node;
+        let evidence = case.primary().ok_or(Missing::Explained).and(case.report(node));
+        answers.judge((Part::Successors, Some(id.as_str())), evidence, |report| {
+            let blocked =
+                report.resource.blocked.clone().map(|blocked| NodeReason::WouldRefuse { blocked });
+            let unfit =
+                blocked.map(|why| Code::SuccessorUnfit.about(id).quoting(&format!("{id} {why}")));
+            let chores =
+                if let NodeReason::Chores { list } = own_reason(node) { &list[..] } else { &[] };
+            let differs = chores.iter().filter_map(move |chore| {
+                let summary = match chore {
+                    Chore::Preloads { less, .. } => {
+                        format!("{id} does not preload {less}, as the primary does")
+                    }
+                    Chore::Lacks { lines, .. } => {
+                        format!("{id} lacks the primary's {}", lines.join(" and "))
+                    }
+                    Chore::NoRebuild { from, .. } => {
+                        format!("{id} could not be rebuilt from {from}")
+                    }
+                    _ => return None,
+                };
+                Some(
+                    Code::SuccessorDiffers
+                        .about(id)
+                        .saying(summary)
+                        .detailed(format!("{id}: {chore}")),
+                )
+            });
+            unfit.into_iter().chain(differs)
+        });
+    }
+    if let Some(off) = &case.view.automation_off {
+        let (owner, reason) = (&off.owner, &off.reason);
+        let summary = format!(
+            "automatic failover is on hold by {owner} ({})",
+            crate::model::text::shortened(reason, 24)
+        );
+        let detail = format!(
+            "automatic failover is on hold by {owner} until {}: {reason}",
+            off.until.seconds()
+        );
+        let found = Code::FailoverHeld.about("cluster").saying(summary).by(Action::EndHold);
+        answers.add(Part::Successors, Finding { detail, ..found });
+    }
+}

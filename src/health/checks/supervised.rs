@@ -1,0 +1,109 @@
+//! The members of a cluster that another tool runs, as that tool reports them.
+
+use super::Case;
+use crate::health::answers::{Answers, Evidence, Fresh, Missing};
+use crate::model::finding::{Code, Finding, Part};
+use crate::model::notification::Severity;
+use crate::model::supervised::{Server, Slots, Tool};
+use crate::model::view::{ClusterState, NodeView, Verdict};
+use crate::model::writes::Writes;
+use crate::model::{Span, freshness};
+
+/// A standby leader that does not stream may restore from an archive, which brings a segment this often.
+const RESTORE_INTERVAL_MAX: Span = Span::secs(300);
+
+fn tool(case: &Case<'_>) -> Option<Tool> {
+    case.view.supervisor.as_ref().map(|by| by.tool)
+}
+
+/// The last observation, which is as old as the newest answer in it.
+fn observed(case: &Case<'_>) -> Option<Fresh<()>> {
+    let age = case.view.nodes.iter().filter_map(|node| node.heartbeat_age).min();
+    Fresh::within(
+        (),
+        age.filter(|_| case.view.state != ClusterState::Unknown),
+        freshness::SUPERVISOR,
+    )
+}
+
+pub(super) fn leader(case: &Case<'_>, answers: &mut Answers) {
+    let (view, name) = (case.view, tool(case).map_or("", Tool::name));
+    let slots = view.supervisor.as_ref().and_then(|by| by.slots);
+    let evidence = match (slots, view.state, &view.primary) {
+        (None, ClusterState::Critical, Some(leader)) => {
+            Err(Code::PrimaryFailed.about(leader).quoting(&view.why))
+        }
+        (None, ClusterState::Critical, None) => {
+            Err(Code::NoPrimary.about("cluster").quoting(&view.why))
+        }
+        _ => observed(case).ok_or_else(|| Code::SupervisorSilent.about(name).detailed(&view.why)),
+    };
+    let evidence = evidence.map_err(|found| match found.is(Code::SupervisorSilent) {
+        true => found.into(),
+        false => found.remedied(format!("check whether {name} fails over")).into(),
+    });
+    answers.judge((Part::Primary, None), evidence, |()| unserved(slots?));
+}
+
+/// The hash slots of a Redis Cluster.
+fn unserved(Slots { total, served, unknown }: Slots) -> Option<Finding> {
+    let found =
+        Code::NoPrimary.about("cluster").saying(format!("{served} of {total} slots are served"));
+    let found = found.remedied("bring the failed masters back");
+    match served {
+        _ if served == total => None,
+        _ if served + unknown == total => {
+            Some(found.unknown().at(Severity::Warning).writes(Writes::Unknown))
+        }
+        0 => Some(found),
+        _ => Some(found.writes(Writes::Partly)),
+    }
+}
+
+pub(super) fn members(case: &Case<'_>, answers: &mut Answers) {
+    for node in &case.view.nodes {
+        let id = &node.node;
+        let evidence: Evidence<Option<&Server>> = match node.verdict {
+            Verdict::Unknown => Err(Missing::Explained),
+            _ => observed(case)
+                .and_then(|fresh| fresh.part(|()| Some(node.server.as_ref())))
+                .ok_or(Missing::Explained),
+        };
+        answers.judge((Part::Members, Some(id.as_str())), evidence, |server| match node.verdict {
+            Verdict::Healthy => server.and_then(|server| source(case, node, server)),
+            _ => Some(Code::MemberUnhealthy.about(id).quoting(&format!("{id}: {}", node.why))),
+        });
+    }
+}
+
+/// Whether the leader of a standby cluster receives WAL. Patroni before 3.0.4 does not say whether it
+/// streams, so progress has to show it.
+fn source(case: &Case<'_>, node: &NodeView, server: &Server) -> Option<Finding> {
+    let progress = case.history.map(|history| history.still_for(node, case.view.made));
+    let advances =
+        progress.is_some_and(|(still, has_moved)| has_moved && still < RESTORE_INTERVAL_MAX);
+    (server.is_standby_leader() && server.state != "streaming" && !advances).then(|| {
+        let detail = format!(
+            "{} is not streaming from the source cluster, and has not been seen to advance",
+            node.node
+        );
+        Code::SourceSilent.about(&node.node).detailed(detail)
+    })
+}
+
+pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
+    let Some(leader) = case.view.primary.as_ref().filter(|_| tool(case) != Some(Tool::Etcd)) else {
+        return;
+    };
+    let others = Vec::from_iter(case.view.nodes.iter().filter(|node| node.node != *leader));
+    answers.judge((Part::Successors, None), observed(case).ok_or(Missing::Explained), |()| {
+        let obstacle = |node: &&NodeView| {
+            Some(format!("{}: {}", node.node, node.server.as_ref()?.obstacles.first()?))
+        };
+        let obstacles: Vec<String> = others.iter().map(obstacle).collect::<Option<_>>()?;
+        let detail = format!("no member could take over from {leader}: {}", obstacles.join("; "));
+        (!obstacles.is_empty()).then(|| {
+            Code::NoSuccessor.about(leader).detailed(detail).remedied("let one member be promoted")
+        })
+    });
+}

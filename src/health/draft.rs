@@ -1,0 +1,154 @@
+//! Builds a finding from its rule's defaults.
+
+use crate::config::rbac::Privilege;
+use crate::model::finding::{Action, Answer, Code, Finding};
+use crate::model::notification::Severity;
+use crate::model::text::shortened;
+use crate::model::writes::Writes;
+
+/// The errors of the operating system that say most about a failure.
+const ROOT_CAUSES: [&str; 9] = [
+    "Permission denied",
+    "No space left on device",
+    "Read-only file system",
+    "Disk quota exceeded",
+    "Input/output error",
+    "No such file or directory",
+    "Connection refused",
+    "No route to host",
+    "Connection timed out",
+];
+/// How the messages of agents and of the engine introduce their advice.
+const HINTS: [&str; 3] = [" (hint: ", "; hint: ", ". Hint: "];
+/// The most characters of another program's message in a summary.
+const QUOTED_MAX: usize = 120;
+
+impl Code {
+    pub(crate) fn about(self, subject: impl ToString) -> Finding {
+        let (rule, subject) = (self.rule(), subject.to_string());
+        let summary = rule.summary.replace("{}", &subject);
+        Finding {
+            code: self.word().into(),
+            part: self.part().word().into(),
+            severity: rule.severity,
+            answer: rule.answer,
+            since: None,
+            detail: summary.clone(),
+            summary,
+            effect: rule.effect,
+            action: Action::Manual,
+            remedy: rule.remedy.replace("{}", &subject),
+            permission: None,
+            silenced: None,
+            is_tentative: false,
+            subject,
+        }
+    }
+}
+
+/// A message without its hint, and the hint.
+fn without_hint(message: &str) -> (&str, Option<&str>) {
+    match HINTS.iter().find_map(|start| Some((start, message.split_once(start)?))) {
+        Some((start, (fact, hint))) if start.contains('(') => {
+            (fact, Some(hint.rsplit_once(')').map_or(hint, |(hint, _)| hint)))
+        }
+        Some((_, (fact, hint))) => (fact, Some(hint)),
+        None => (message, None),
+    }
+}
+
+impl Finding {
+    /// Replaces the summary, and the detail unless it has its own.
+    pub(super) fn saying(mut self, summary: impl Into<String>) -> Self {
+        let summary = summary.into();
+        if self.detail == self.summary {
+            self.detail.clone_from(&summary);
+        }
+        Self { summary, ..self }
+    }
+
+    /// Sets the detail. A hint in it becomes the remedy.
+    pub(super) fn detailed(mut self, detail: impl ToString) -> Self {
+        self.detail = detail.to_string();
+        if let (_, Some(hint)) = without_hint(&self.detail) {
+            let is_command = ["quorate ", "SELECT ", "ALTER "].iter().any(|c| hint.starts_with(c));
+            self.remedy = if is_command { format!("run {hint}") } else { hint.to_owned() };
+        }
+        self
+    }
+
+    /// Takes a message as the detail, and its first clause as the summary.
+    pub(super) fn quoting(self, message: &str) -> Self {
+        let first = without_hint(message).0.split("; ").next().unwrap_or_default();
+        self.saying(shortened(first, QUOTED_MAX)).detailed(message)
+    }
+
+    /// Adds the root cause in an error to the summary, if it has a known one.
+    pub(super) fn because(mut self, error: &str) -> Self {
+        if let Some(cause) = ROOT_CAUSES.iter().find(|cause| error.contains(*cause)) {
+            self.summary = format!("{}: {cause}", self.summary);
+        }
+        self
+    }
+
+    pub(super) fn remedied(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: remedy.into(), ..self }
+    }
+
+    pub(super) fn by(self, action: Action) -> Self {
+        let privilege = match action {
+            Action::Wait | Action::Manual => None,
+            Action::Recover => Some(Privilege::GeneratePlan),
+            Action::Reload => Some(Privilege::ConfigurePolicy),
+            Action::RestartServer { .. }
+            | Action::ResumeReplay { .. }
+            | Action::TerminateSession { .. }
+            | Action::Undrain { .. }
+            | Action::EndHold
+            | Action::RunBackup
+            | Action::RunJob { .. } => Some(Privilege::Operate),
+        };
+        Self { action, permission: privilege.map(|privilege| privilege.word().into()), ..self }
+    }
+
+    pub(super) fn writes(mut self, writes: Writes) -> Self {
+        self.effect.writes = writes;
+        self
+    }
+
+    pub(super) fn at(self, severity: Severity) -> Self {
+        Self { severity, ..self }
+    }
+
+    pub(super) fn unknown(self) -> Self {
+        Self { answer: Answer::Unknown, ..self }
+    }
+
+    /// Lets it only show for now.
+    pub(super) fn tentative(self) -> Self {
+        Self { severity: Severity::Info, is_tentative: true, ..self }
+    }
+
+    /// The same finding under another code, which keeps its weight and its effect on writes.
+    pub(super) fn caused_by(self, cause: Finding) -> Self {
+        let Self { severity, answer, detail, action, permission, effect, .. } = self;
+        Self { severity, answer, detail, action, permission, ..cause }.writes(effect.writes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_gives_the_summary_and_the_remedy() {
+        for (message, summary, remedy) in [
+            ("a is odd (hint: call f(x))", "a is odd", "call f(x)"),
+            ("no backup. Hint: quorate backup run", "no backup", "run quorate backup run"),
+            ("a is odd; b too", "a is odd", "see quorate why"),
+        ] {
+            let found = Code::ClusterDegraded.about("cluster").quoting(message);
+            assert_eq!([found.summary, found.remedy, found.detail], [summary, remedy, message]);
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! What the findings need memory for: since when each has lasted, which subjects keep failing, and which
+//! nodes stand still. It is kept in memory only, and begins again with its plane.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use super::answers::Unknown;
+use crate::model::finding::{Answer, Code, Finding, Part};
+use crate::model::notification::Severity;
+use crate::model::view::{ClusterView, NodeView};
+use crate::model::writes::Writes;
+use crate::model::{Lsn, NodeId, Span, WallTime};
+
+/// A subject flaps after this many failures within this time.
+const FLAPS: (usize, Span) = (3, Span::secs(300));
+/// It has stopped flapping once it has worked for this long.
+const STEADY_AFTER: Span = Span::secs(60);
+/// A failure after a shorter recovery belongs to the previous one.
+const RECOVERY_MIN: Span = Span::secs(2);
+/// New conflicts on a link are shown for this long.
+const CONFLICTS_SHOWN_FOR: Span = Span::secs(10);
+/// The parts whose problems stay while their node is silent.
+const LASTING: [Part; 5] =
+    [Part::Archive, Part::Slots, Part::Certificates, Part::Disks, Part::Configuration];
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct History {
+    /// The findings of the last view.
+    last: Vec<Finding>,
+    /// By subject.
+    failures: BTreeMap<String, Failures>,
+    progress: BTreeMap<NodeId, Progress>,
+    /// The nodes whose server outlived their agent, until that reports again.
+    lost_agents: Vec<String>,
+    /// For each link, its count of conflicts and when that last rose.
+    conflicts: BTreeMap<String, (u64, Option<WallTime>)>,
+}
+
+#[derive(Clone, Debug)]
+struct Failures {
+    began: Vec<WallTime>,
+    /// The latest, and when it was last seen.
+    last: Finding,
+    seen: WallTime,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    mark: u64,
+    since: WallTime,
+    has_moved: bool,
+}
+
+/// Changes whenever a node applies WAL, or its recovery reports progress.
+fn progress_mark(node: &NodeView) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    node.server.as_ref().and_then(|server| server.position).map(|at| at.lsn.0).hash(&mut hasher);
+    if let Some(server) = node.report.as_ref().map(|report| &report.resource) {
+        let applied = if server.replayed > Lsn(0) { server.replayed } else { server.position.lsn };
+        (applied.0, server.state.word(), &server.trouble).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+impl History {
+    /// Takes in a view that has its findings.
+    pub(crate) fn remember(&mut self, view: &ClusterView) {
+        let now = view.made;
+        let is_failure = |one: &&Finding| one.rule().is_some_and(|rule| rule.is_failure);
+        for finding in view.problems().filter(|one| one.degrades()).filter(is_failure) {
+            self.note_failure(finding, now);
+        }
+        self.failures.retain(|_, failures| failures.seen.until(now) <= FLAPS.1);
+        for node in &view.nodes {
+            let mark = progress_mark(node);
+            let first = Progress { mark, since: now, has_moved: false };
+            let known = self.progress.entry(node.node.clone()).or_insert(first);
+            // A node that has all WAL has nothing to apply.
+            if known.mark != mark || node.replay_lag_bytes.or(node.lag_bytes) == Some(0) {
+                *known = Progress { has_moved: known.has_moved || known.mark != mark, ..first };
+            }
+        }
+        let is_silent = |name: &String| {
+            let mut unknown = view.assessment.iter().flat_map(|found| &found.unknown);
+            unknown.any(|(part, node)| *part == Part::Agents && node.as_ref() == Some(name))
+        };
+        self.lost_agents.retain(is_silent);
+        for finding in view.findings.iter().filter(|one| one.is(Code::AgentSilent)) {
+            if !self.lost_agents.contains(&finding.subject) {
+                self.lost_agents.push(finding.subject.clone());
+            }
+        }
+        for (link, count) in view.links.iter().filter_map(|link| Some((link, link.conflicts?))) {
+            let (known, rose) = self.conflicts.entry(link.label()).or_insert((count, None));
+            *rose = if std::mem::replace(known, count) < count { Some(now) } else { *rose };
+        }
+        self.last.clone_from(&view.findings);
+    }
+
+    fn note_failure(&mut self, finding: &Finding, now: WallTime) {
+        let first = || Failures { began: vec![now], last: finding.clone(), seen: now };
+        let failures = self.failures.entry(finding.subject.clone()).or_insert_with(first);
+        let was_well = self
+            .last
+            .iter()
+            .all(|one| one.subject != finding.subject || !one.degrades() || one.is(Code::Flapping));
+        let is_new = was_well && failures.seen.until(now) >= RECOVERY_MIN;
+        if is_new {
+            failures.began.retain(|at| at.until(now) <= FLAPS.1);
+            failures.began.push(now);
+        }
+        // The recovery that follows says less than the failure.
+        if is_new || !finding.is(Code::ServerRecovering) {
+            failures.last = finding.clone();
+        }
+        failures.seen = now;
+    }
+
+    /// Adds what only memory shows, and dates the findings. Each only shows until its grace has passed.
+    pub(super) fn complete(&self, findings: &mut Vec<Finding>, unknown: &Unknown, now: WallTime) {
+        findings.extend(self.flapping(now));
+        let is_unknown = |one: &&Finding| {
+            let is_its = |(part, subject): &(Part, Option<String>)| {
+                LASTING.contains(part)
+                    && one.part == part.word()
+                    && subject.as_ref() == Some(&one.subject)
+            };
+            one.is_problem() && !one.is(Code::NotChecked) && unknown.iter().any(is_its)
+        };
+        // Only good evidence clears a finding.
+        findings.extend(
+            self.last
+                .iter()
+                .filter(is_unknown)
+                .map(|one| Finding { answer: Answer::Unknown, ..one.clone() }.writes(Writes::Yes)),
+        );
+        for finding in findings {
+            let is_same =
+                |one: &&Finding| one.code == finding.code && one.subject == finding.subject;
+            let before = self.last.iter().find(is_same).and_then(|one| one.since);
+            let since = *finding.since.insert(before.or(finding.since).unwrap_or(now));
+            if finding.rule().is_some_and(|rule| since.until(now) < rule.grace) {
+                (finding.severity, finding.is_tentative) = (Severity::Info, true);
+            }
+        }
+    }
+
+    fn flapping(&self, now: WallTime) -> impl Iterator<Item = Finding> {
+        self.failures.iter().filter_map(move |(subject, Failures { began, last, seen })| {
+            (began.len() >= FLAPS.0 && seen.until(now) < STEADY_AFTER).then_some(())?;
+            let minutes = began[0].until(began[began.len() - 1]).as_millis().div_ceil(60_000);
+            let within =
+                if minutes <= 1 { "a minute".into() } else { format!("{minutes} minutes") };
+            let summary = format!("{subject} failed {} times in {within}", began.len());
+            let detail = format!("{summary}; the last time: {}", last.detail);
+            let found = Code::Flapping.about(subject).saying(summary);
+            Some(Finding { part: last.part.clone(), since: Some(began[0]), detail, ..found })
+        })
+    }
+
+    /// How long the node has shown no progress, and whether it has ever shown any.
+    pub(super) fn still_for(&self, node: &NodeView, now: WallTime) -> (Span, bool) {
+        match self.progress.get(&node.node) {
+            Some(known) if known.mark == progress_mark(node) => {
+                (known.since.until(now), known.has_moved)
+            }
+            known => (Span::ZERO, known.is_some()),
+        }
+    }
+
+    pub(super) fn has_lost_agent(&self, node: &NodeId) -> bool {
+        self.lost_agents.iter().any(|name| name == node.as_str())
+    }
+
+    pub(super) fn has_new_conflicts(&self, link: &str, now: WallTime) -> bool {
+        let rose = self.conflicts.get(link).and_then(|(_, rose)| *rose);
+        rose.is_some_and(|at| at.until(now) < CONFLICTS_SHOWN_FOR)
+    }
+}

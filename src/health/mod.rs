@@ -1,0 +1,136 @@
+//! Decides a cluster's health, once, for every reader. No I/O.
+//!
+//! `assess` takes the engine's view and the plane's `Facts`, and has each configured `Part` answer (`checks`).
+//! A part is good only if `Answers::judge` gets fresh evidence in which the check finds nothing. `History`
+//! adds what takes memory: since when, what repeats and what stands still. The ranked findings then give the
+//! view its state, and `alerts` the notifications.
+//!
+//! Findings describe, and never decide. The engine keeps a state of its own for that.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+pub(crate) mod alerts;
+mod answers;
+mod checks;
+mod draft;
+mod facts;
+mod history;
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+
+use self::answers::Answers;
+use self::checks::Case;
+pub(crate) use self::checks::role;
+pub(crate) use self::facts::{Budget, Facts};
+pub(crate) use self::history::History;
+use crate::engine::Engine;
+use crate::model::finding::{Answer, Assessment, Code, Finding, Part, Silence};
+use crate::model::notification::Severity;
+use crate::model::reason::StateReason;
+use crate::model::view::{ClusterState, ClusterView};
+use crate::model::writes::Writes;
+
+/// What is known besides the view. A client knows none of it.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Sources<'a> {
+    /// The engine that drew the view.
+    pub(crate) engine: Option<&'a Engine>,
+    pub(crate) plane: Option<&'a Facts>,
+    pub(crate) history: Option<&'a History>,
+}
+
+/// Gives a view its findings, and the state that follows from them.
+pub(crate) fn assess(view: &mut ClusterView, sources: Sources<'_>) {
+    let (findings, assessment) = findings(view, sources);
+    let (state, reason) = state(view, &findings);
+    if let Some(reason) = reason {
+        view.say(state, reason);
+    }
+    if sources.engine.is_some() {
+        let is_listed = |one: &&Finding| one.degrades() && one.rule().is_some_and(|r| r.is_warning);
+        view.warnings = findings.iter().filter(is_listed).map(|one| one.detail.clone()).collect();
+    }
+    (view.findings, view.assessment) = (findings, Some(assessment));
+}
+
+/// The findings, worst first.
+fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessment) {
+    let (case, mut answers) = (Case::new(view, sources), Answers::default());
+    Part::ALL.iter().for_each(|part| checks::ask(*part, &case, &mut answers));
+    let (mut findings, mut parts, unknown) = answers.finish();
+    findings.extend(unexplained(view, &findings));
+    if let Some(history) = sources.history {
+        history.complete(&mut findings, &unknown, view.made);
+    }
+    sources.engine.iter().for_each(|engine| silence(&mut findings, &engine.policy().silences));
+    findings.sort_by_key(|one| {
+        (Reverse(one.severity), !one.is_problem(), !one.stops_writes(), Code::named(&one.code))
+    });
+    for finding in &findings {
+        let worst = parts.entry(finding.part.clone()).or_insert(Answer::Good);
+        *worst = finding.answer.max(*worst);
+    }
+    let worst = |of_routes: bool| {
+        let own = findings.iter().filter(|one| (one.part == Part::Routes.word()) == of_routes);
+        own.map(|one| one.effect.writes).max().unwrap_or(Writes::Yes)
+    };
+    let (database_writes, routes) = (worst(false), worst(true));
+    let writes = if view.diverted_to.is_some() { routes } else { database_writes.max(routes) };
+    (findings, Assessment { engine_state: view.state, writes, database_writes, parts, unknown })
+}
+
+/// A finding may risk writes although its code seldom does, as when a lost region had the primary.
+fn silence(findings: &mut [Finding], silences: &[Silence]) {
+    for finding in findings.iter_mut().filter(|finding| !finding.effect.is_vital()) {
+        let is_its = |one: &&Silence| one.code == finding.code && one.subject == finding.subject;
+        if let Some(silence) = silences.iter().find(is_its) {
+            (finding.severity, finding.silenced) = (Severity::Info, Some(silence.reason.clone()));
+        }
+    }
+}
+
+/// The engine's own reason, if no finding accounts for its state. An older plane sends nothing else.
+fn unexplained(view: &ClusterView, findings: &[Finding]) -> Option<Finding> {
+    let (code, least) = match view.state {
+        ClusterState::Healthy => return None,
+        ClusterState::Degraded => (Code::ClusterDegraded, Severity::Warning),
+        ClusterState::Critical => (Code::NoPrimary, Severity::Critical),
+        ClusterState::Unknown => (Code::PrimaryUnknown, Severity::Critical),
+    };
+    findings
+        .iter()
+        .all(|one| one.severity < least)
+        .then(|| code.about("cluster").quoting(&view.why))
+}
+
+/// The state of the worst finding, and its reason unless the engine's stands.
+fn state(view: &ClusterView, findings: &[Finding]) -> (ClusterState, Option<StateReason>) {
+    let worst = findings.first().filter(|worst| worst.degrades());
+    let state = worst.map_or(ClusterState::Healthy, Finding::state);
+    let of_plane = [Code::EtcdUnwritable, Code::StoreFailing, Code::AgentUnreadable];
+    let trouble = findings.iter().find(|one| one.degrades() && of_plane.iter().any(|c| one.is(*c)));
+    let reason = match (trouble, worst) {
+        (Some(trouble), _) if view.state == ClusterState::Healthy => {
+            StateReason::Plane { trouble: trouble.detail.clone() }
+        }
+        (Some(trouble), _) => {
+            StateReason::Plane { trouble: format!("{}; {}", trouble.detail, view.why) }
+        }
+        _ if state == view.state => return (state, None),
+        (None, Some(worst)) => StateReason::Words(worst.detail.clone()),
+        (None, None) => StateReason::Words("every problem is silenced".into()),
+    };
+    (state, Some(reason))
+}
+
+impl ClusterView {
+    /// This view with findings. One from an older release, or straight from an engine, gets them here.
+    pub(crate) fn assessed(&self) -> Cow<'_, Self> {
+        if self.assessment.is_some() {
+            return Cow::Borrowed(self);
+        }
+        let mut view = self.clone();
+        assess(&mut view, Sources::default());
+        Cow::Owned(view)
+    }
+}

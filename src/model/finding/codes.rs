@@ -1,0 +1,287 @@
+//! The parts of a cluster, and the table of findings. Among findings of one severity, the table's order is
+//! the ranking: causes come before their symptoms.
+//!
+//! The words are promised to users. `docs/troubleshooting.md` is generated from the table.
+
+use super::DataEffect::{AtRisk, Backups};
+use super::rule::{Rule, advice, critical, info, warning};
+use crate::model::notification::EventKind::*;
+use crate::model::writes::Writes::{Partly, Unknown};
+
+macro_rules! parts {
+    ($($name:ident $word:literal,)*) => {
+        /// A source of evidence. Each that is configured has to answer.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Part { $($name,)* }
+
+        impl Part {
+            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
+
+            pub(crate) fn word(self) -> &'static str {
+                match self { $(Self::$name => $word,)* }
+            }
+        }
+    };
+}
+
+parts! {
+    Primary "primary",
+    Agents "agents",
+    Nodes "nodes",
+    Members "members",
+    Replication "replication",
+    Successors "successors",
+    Routes "routes",
+    Planes "planes",
+    Store "store",
+    Audit "audit",
+    Archive "archive",
+    Backups "backups",
+    Jobs "jobs",
+    Slots "slots",
+    Links "links",
+    Certificates "certificates",
+    Disks "disks",
+    Configuration "configuration",
+    Revisions "revisions",
+    Probes "probes",
+    Channels "channels",
+    Residency "residency",
+    Objectives "objectives",
+    ErrorBudget "error_budget",
+    Credentials "credentials",
+}
+
+impl Part {
+    /// Whether its subjects are nodes, regions or the plane.
+    pub(crate) fn is_of_hosts(self) -> bool {
+        use Part::*;
+        matches!(
+            self,
+            Agents
+                | Nodes
+                | Replication
+                | Successors
+                | Archive
+                | Slots
+                | Certificates
+                | Disks
+                | Configuration
+        )
+    }
+}
+
+macro_rules! codes {
+    ($($name:ident $word:literal $part:ident => $rule:expr,)*) => {
+        /// A kind of finding.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Code { $($name,)* }
+
+        impl Code {
+            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
+
+            pub(crate) const WORDS: &[&str] = &[$($word),*];
+
+            pub(crate) fn named(word: &str) -> Option<Self> {
+                match word { $($word => Some(Self::$name),)* _ => None }
+            }
+
+            pub(crate) fn word(self) -> &'static str {
+                match self { $(Self::$name => $word,)* }
+            }
+
+            pub(crate) fn part(self) -> Part {
+                match self { $(Self::$name => Part::$part,)* }
+            }
+
+            pub(crate) fn rule(self) -> &'static Rule {
+                match self { $(Self::$name => &const { $rule },)* }
+            }
+        }
+    };
+}
+
+codes! {
+    PlanRunning "plan_running" Primary => info("a planned change is in progress", "wait for it to end").engine(),
+    SecondWriter "second_writer" Primary =>
+        critical("a server on {} accepts writes without the lease", "stop that server on {}").writes(Unknown).data(AtRisk),
+    NoQuorum "no_quorum" Primary => critical("too few voters are reachable", "bring the voters back").blocks(),
+    PrimaryFailed "primary_failed" Primary => critical("primary {} has failed", "fail over, or bring {} back").failure(),
+    NoPrimary "no_primary" Primary => critical("there is no primary", "take the first recovery option of quorate why"),
+    NotAdopted "not_adopted" Primary =>
+        critical("{} is not adopted yet", "run quorate adopt on {}").unknown().writes(Unknown).blocks(),
+    PrimaryUnknown "primary_unknown" Primary =>
+        critical("it is unknown whether there is a primary", "bring the nodes or the network back").unknown().writes(Unknown),
+    PrimarySuspect "primary_suspect" Primary =>
+        warning("primary {} may have failed", "wait for the verdict of the observers").unknown().writes(Unknown).engine(),
+    CommitsBlocked "commits_blocked" Primary => critical("commits on {} wait for a standby", "bring a standby back"),
+    WritesRefused "writes_refused" Primary => critical("{} refuses writes", "remove the cause in the server's message"),
+    DatabaseReadOnly "database_read_only" Primary =>
+        warning("database {} is read-only", "reset default_transaction_read_only for {}").writes(Partly).engine(),
+    ConnectionsFull "connections_full" Primary =>
+        warning("{} has no free connection for new clients", "close idle sessions on {}, or raise max_connections").writes(Partly).engine(),
+    CommitsSlow "commits_slow" Primary =>
+        warning("commits on {} wait for a slow standby", "check the standbys' replay, disks and network").writes(Unknown).engine(),
+    LoadShed "load_shed" Primary => warning("part of the load is not served", "bring a node back, or add capacity").writes(Partly).engine(),
+    DiskFull "disk_full" Disks =>
+        warning("the disk of {} is full", "free disk space on {}").writes(Unknown).engine().alerts(LowDiskSpace),
+
+    NoPlane "no_plane" Planes =>
+        warning("no control plane is reachable, so there is no failover", "start the control plane, or repair the network to it").blocks(),
+    EtcdUnwritable "etcd_unwritable" Store =>
+        warning("etcd refuses writes, so there is no failover", "repair etcd; see quorate store status").blocks().incident(),
+    StoreFailing "store_failing" Store =>
+        warning("the plane cannot record decisions", "repair the disk of the plane's state directory").blocks().incident(),
+    SupervisorSilent "supervisor_silent" Members =>
+        critical("{} does not answer", "check {}, and the network to it").unknown().writes(Unknown),
+
+    RegionLost "region_lost" Agents => warning("{} is lost", "bring {} back").weakens().engine(),
+    Flapping "flapping" Nodes => warning("{} keeps failing", "check the network and the logs of {}").weakens().incident(),
+    AgentUnreadable "agent_unreadable" Agents =>
+        warning("the plane cannot read the reports of {}", "run compatible releases on {} and the plane").weakens().engine(),
+    AgentSilent "agent_silent" Agents =>
+        warning("the agent of {} is silent; its server still streams", "start the agent on {}").weakens().engine().failure(),
+    NodeDown "node_down" Agents => warning("{} is down", "bring {} back").weakens().engine().failure(),
+    NodeUnreachable "node_unreachable" Agents =>
+        warning("{} is unreachable", "check the host of {}, and the network to it").unknown().weakens().engine(),
+    AgentDuplicated "agent_duplicated" Agents =>
+        warning("two agents report as {}", "stop the clone of {}").data(AtRisk).engine(),
+    Partitioned "partitioned" Replication =>
+        warning("{} cannot reach the primary", "repair the network from {} to the primary").weakens().engine().failure(),
+    RecoveryFailing "recovery_failing" Nodes =>
+        warning("{} fails to recover", "remove the cause in the last error of {}").weakens().engine(),
+    RecoveryStalled "recovery_stalled" Nodes =>
+        warning("the recovery of {} shows no progress", "read the server's and the agent's logs on {}").weakens().engine(),
+    ServerDown "server_down" Nodes =>
+        warning("the server of {} is stopped", "read the server's log on {} if its agent does not restart it").weakens().engine().failure(),
+    ServerHung "server_hung" Nodes =>
+        warning("the server of {} does not respond", "check the disk and the load of {}").weakens().engine().failure(),
+    ServerUnhealthy "server_unhealthy" Nodes => warning("{} is unhealthy", "read the agent's log on {}").weakens().engine(),
+    CannotVote "cannot_vote" Nodes =>
+        warning("{} cannot save its votes", "make the state directory of {} writable").weakens().engine(),
+    ServerRecovering "server_recovering" Nodes => warning("{} is recovering", "wait for {} to recover").weakens().engine().failure(),
+    ServerUnchecked "server_unchecked" Nodes =>
+        warning("the server of {} is not checked yet", "wait for its agent").unknown().engine(),
+    MemberUnhealthy "member_unhealthy" Members =>
+        warning("member {} is unhealthy", "read the logs of {}").weakens().engine().failure(),
+    SourceSilent "source_silent" Members =>
+        warning("standby leader {} is not known to receive WAL", "check the source cluster, and the server's log on {}").unknown().incident(),
+    SupervisorWarning "supervisor_warning" Members => warning("{} reports a problem", "check {}").weakens().engine(),
+    ReplayBlocked "replay_blocked" Replication => warning("replay is blocked on {}", "unblock replay on {}").weakens().engine(),
+    NotStreaming "not_streaming" Replication =>
+        warning("{} is not streaming", "restart the server of {}").weakens().engine().failure(),
+    ReplayStalled "replay_stalled" Replication =>
+        warning("replay stands still on {}", "check the disk and the server's log on {}").weakens().incident(),
+    StandbyLagging "standby_lagging" Replication =>
+        warning("{} lags by more than max_lag_bytes", "check the network, the disk and the load of {}").weakens().after(30),
+    LagUnknown "lag_unknown" Replication => warning("the lag of {} is unknown", "read the agent's log on {}").unknown().after(30),
+
+    RouteFailed "route_failed" Routes =>
+        warning("route {} has failed", "start or repair route {}").writes(Partly).alerts(WritesFailing).failure(),
+    RoutePaused "route_paused" Routes =>
+        warning("route {} is still paused", "resume PgBouncer ({})").writes(Partly).alerts(WritesFailing),
+    RouteUntested "route_untested" Routes =>
+        warning("route {} is not tested", "check route {}, and its agents").unknown().writes(Unknown),
+    RouteWarning "route_warning" Routes => warning("route {} leads some clients elsewhere", "correct route {}").engine(),
+
+    ProtectionReduced "protection_reduced" Replication =>
+        warning("commits on {} have less protection than configured", "bring the standbys back").data(AtRisk).engine(),
+    DurabilityWarning "durability_warning" Replication =>
+        warning("{} may acknowledge commits that no standby has", "undo the setting that the warning names").data(AtRisk).engine(),
+    SharesWrong "shares_wrong" Primary => warning("the traffic shares are not as configured", "see quorate why").engine(),
+    NoSuccessor "no_successor" Successors => warning("no standby could take over from {}", "see quorate why").blocks().engine(),
+    OtherManager "other_manager" Successors =>
+        warning("another failover tool watches {}", "remove the cluster from that tool").blocks().engine(),
+    SuccessorUnfit "successor_unfit" Successors =>
+        warning("{} could not serve as primary", "remove the obstacle on {}").weakens().engine(),
+    SuccessorDiffers "successor_differs" Successors =>
+        warning("{} lacks what the primary has", "configure {} like the primary").weakens(),
+    VotersDiffer "voters_differ" Nodes =>
+        warning("the voters differ from cluster.yaml", "add or remove the voter with quorate node").engine(),
+    NotVoting "not_voting" Nodes => info("{} is not a voter", "readmit {}").weakens(),
+    DiskLow "disk_low" Disks => warning("{} is low on disk space", "free disk space on {}").engine().alerts(LowDiskSpace),
+    ArchiveFailing "archive_failing" Archive =>
+        warning("WAL archiving is failing on {}", "repair the archive or archive_command on {}").data(Backups).after(15).incident().failure(),
+    ArchiveBacklog "archive_backlog" Archive =>
+        warning("WAL of {} is not archived yet", "repair archive_command on {}").data(Backups).after(60),
+    ArchiveGaps "archive_gaps" Archive =>
+        info("the archive lacks timeline history files", "set restore_command on {}").data(Backups),
+    AuditBroken "audit_broken" Audit =>
+        warning("the audit log does not verify", "run quorate audit verify").alerts_as(AuditBroken, "plane"),
+    AuditUnchecked "audit_unchecked" Audit =>
+        warning("the audit log is not verified", "check the plane's store if this lasts").unknown(),
+    ResidencyViolation "residency_violation" Residency =>
+        warning("data is kept where its class forbids it", "move the copy, or change the residency rules").alerts_as(ResidencyViolation, "cluster"),
+    PrimaryMisplaced "primary_misplaced" Residency =>
+        warning("primary {} violates data residency", "switch over to an allowed region").engine(),
+    CertificateExpiring "certificate_expiring" Certificates =>
+        warning("a certificate of {} expires soon", "replace the certificate of {}").engine().alerts(CertificateExpiry),
+    ClockSkew "clock_skew" Agents => warning("the clock of {} differs from the plane's", "check NTP on {}").weakens().engine(),
+    DnsFailing "dns_failing" Agents => warning("DNS lookups are slow or fail on {}", "check the name servers of {}").engine(),
+    BackupFailed "backup_failed" Backups =>
+        warning("a backup or its verification has failed", "remove the cause, and run it again").data(Backups).recorded(),
+    BackupTooOld "backup_too_old" Backups =>
+        warning("the backups are missing, damaged or too old", "take a backup").data(Backups).alerts_as(BackupTooOld, "cluster"),
+    BackupUnknown "backup_unknown" Backups =>
+        warning("no agent has read the backup repository lately", "check pgBackRest on the primary if this lasts").unknown(),
+    SlotLost "slot_lost" Slots => warning("a slot on {} has lost its WAL", "reinitialise its consumer, and drop the slot"),
+    SlotAbandoned "slot_abandoned" Slots =>
+        warning("an inactive slot retains WAL on {}", "start its consumer, or drop the slot").after(60),
+    SlotBlocksVacuum "slot_blocks_vacuum" Slots => warning("a slot on {} holds back VACUUM", "drop the slot on {}").engine(),
+    SlotNotCopied "slot_not_copied" Slots =>
+        warning("{} has no copy of a logical slot", "see the logical slots in the manual if this lasts").weakens().engine(),
+    LinkSlotAtRisk "link_slot_at_risk" Links =>
+        warning("link {} is losing its slot", "start its subscription, or create the link again").alerts(LinkUnhealthy),
+    LinkUnhealthy "link_unhealthy" Links =>
+        warning("link {} is not streaming properly", "see quorate link status").alerts(LinkUnhealthy).listed().failure(),
+    LinkUnknown "link_unknown" Links =>
+        warning("the state of link {} is unknown", "check the primaries of both clusters").unknown().alerts(LinkUnhealthy).listed(),
+    LinkCopying "link_copying" Links => warning("link {} is making its first copy", "wait for the copy").recorded(),
+    LinkConflicts "link_conflicts" Links =>
+        info("link {} has new conflicts", "let only one cluster write each row").alerts(LinkConflict),
+    RevisionBehind "revision_behind" Revisions =>
+        warning("{} does not run the newest revision", "see quorate config history").alerts_as(ConfigurationDrift, "revision").listed().after(10),
+    ConfigurationDrift "configuration_drift" Configuration =>
+        warning("a critical setting differs between hosts", "see quorate config drift").alerts_as(ConfigurationDrift, "cluster").listed().after(10),
+    SettingsLacking "settings_lacking" Configuration =>
+        warning("{} lacks the cluster's settings", "see quorate settings show").alerts_as(ConfigurationDrift, "settings").listed(),
+    IdentityDiffers "identity_differs" Credentials =>
+        warning("the certificate of {} has another subject", "correct certificate_dn in allowlist.yaml").alerts(ConfigurationDrift).listed(),
+    ConfigurationInvalid "configuration_invalid" Configuration =>
+        warning("a configuration file of {} has an error", "correct that line, then reload").weakens(),
+    StandbyPlaneUnready "standby_plane_unready" Planes =>
+        warning("plane {} cannot take over", "see quorate store status").weakens().alerts_as(PlaneProblem, "standby").listed(),
+    EtcdSpace "etcd_space" Store =>
+        warning("etcd is nearly full", "defragment etcd, or raise its quota").alerts_as(PlaneProblem, "etcd space").listed(),
+    EtcdUncompacted "etcd_uncompacted" Store =>
+        warning("etcd cannot be compacted", "allow the plane to compact etcd").alerts_as(PlaneProblem, "etcd compaction").listed(),
+    RegionalFailoverUnhealthy "regional_failover_unhealthy" Objectives =>
+        warning("applications fail after the failover between regions", "repair them, or switch back").alerts_as(RegionalFailoverUnhealthy, "cluster").listed(),
+    ResilienceLost "resilience_lost" Objectives =>
+        warning("the policy's survive is not met", "see quorate resilience").weakens().alerts_as(ResilienceLost, "cluster").listed().after(5),
+    RpoExceeded "rpo_exceeded" Objectives =>
+        warning("a failover may lose more than rpo_target_ms", "check the standbys' lag").data(AtRisk).alerts_as(RpoExceeded, "cluster").listed().after(5),
+    JobFailed "job_failed" Jobs => warning("job {} has failed", "remove the cause, and run job {} again").recorded(),
+    ProbeFailing "probe_failing" Probes => warning("probe {} fails", "check the service behind probe {}").alerts(ProbeFailing).failure(),
+    ProbeSlow "probe_slow" Probes =>
+        warning("probe {} exceeds its latency budget", "check the service behind probe {}").alerts(LatencyBudgetExhausted),
+    ChannelFailing "channel_failing" Channels => warning("channel {} cannot deliver", "see quorate notify status").after(30),
+    ErrorBudgetExhausted "error_budget_exhausted" ErrorBudget =>
+        warning("the error budget is exhausted", "postpone planned changes").alerts_as(ErrorBudgetExhausted, "cluster"),
+    NotChecked "not_checked" Agents => warning("{} has not been checked lately", "read the logs if this lasts").unknown(),
+    ClusterDegraded "cluster_degraded" Primary => warning("the engine reports another problem", "see quorate why").engine(),
+
+    FailoverHeld "failover_held" Successors => info("automatic failover is on hold", "end the hold when the work is done").blocks(),
+    NodeDrained "node_drained" Nodes => info("{} is drained", "undrain {} when the work is done").weakens(),
+    ClientsDiverted "clients_diverted" Routes => info("clients are diverted to {}", "return them with quorate link divert --back"),
+    RolloutFailed "rollout_failed" Primary => info("the rollout was rolled back", "remove the cause, and start it again").recorded(),
+    RestartPending "restart_pending" Configuration => info("the server of {} needs a restart", "restart the server of {}"),
+    ReloadPending "reload_pending" Configuration => info("{} has changed files that are not applied", "reload them on {}"),
+    LibrariesMissing "libraries_missing" Configuration => info("{} lacks libraries that functions need", "install them on {}"),
+    DivergedWalKept "diverged_wal_kept" Disks => info("{} keeps much diverged WAL", "see quorate fork list, and prune it"),
+    RepeatedRefusals "repeated_refusals" Credentials =>
+        info("requests of {} keep being refused", "see quorate audit").alerts(RepeatedRefusals),
+    KeyOld "key_old" Credentials => advice("the {} is due for rotation", "replace it").alerts(KeyRotationDue),
+    ChannelUntested "channel_untested" Channels => advice("channel {} has delivered nothing yet", "run quorate notify test {}"),
+    SinglePlane "single_plane" Planes => advice("there is one control plane", "run a second one, with etcd"),
+}

@@ -1,0 +1,257 @@
+//! Findings: what is wrong with a cluster, or not known about it. `health` computes the list, and every
+//! reader takes the state, the cause and the next action from it.
+//!
+//! A finding's `Code` names its `Rule`, which says whether it degrades the cluster, raises an alert or only
+//! shows. Codes and parts are stored as words, so that a client can show those of a later release.
+
+mod codes;
+mod rule;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::codes::{Code, Part};
+pub(crate) use self::rule::{Alert, Rule};
+use super::notification::Severity;
+use super::view::{ClusterState, ClusterView};
+use super::words::joined;
+use super::writes::Writes;
+use super::{NodeId, WallTime};
+
+/// The most findings in a one-line status.
+const CAUSES_MAX: usize = 3;
+
+/// One problem of a cluster, or one piece of advice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Finding {
+    /// Its stable name, such as `archive_failing`.
+    pub code: Cow<'static, str>,
+    /// What it is about: a node, a region, a route, a link, `plane` or `cluster`.
+    pub subject: String,
+    pub(crate) part: Cow<'static, str>,
+    /// `Info` leaves the cluster's state as it is.
+    pub(crate) severity: Severity,
+    pub(crate) answer: Answer,
+    /// When it was first seen; `None` in a view that was made without memory.
+    pub(crate) since: Option<WallTime>,
+    /// One short line.
+    pub(crate) summary: String,
+    /// The whole message, which does not need the summary.
+    pub(crate) detail: String,
+    pub(crate) effect: Effect,
+    pub(crate) action: Action,
+    /// The action as an instruction.
+    pub(crate) remedy: String,
+    /// The permission in `rbac.yaml` that the action needs; `None` if it is done outside quorate.
+    pub(crate) permission: Option<String>,
+    /// The policy's reason for silencing it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) silenced: Option<String>,
+    /// It has not lasted long enough to count.
+    #[serde(skip)]
+    pub(crate) is_tentative: bool,
+}
+
+/// What the evidence says about a part. The order is from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Answer {
+    Good,
+    /// Good, but it could be set up better.
+    Advice,
+    Unknown,
+    Bad,
+}
+
+/// What a finding means for applications.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Effect {
+    /// Whether they could write if this were the only finding.
+    pub(crate) writes: Writes,
+    pub(crate) data: DataEffect,
+    pub(crate) failover: FailoverEffect,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DataEffect {
+    None,
+    /// A restore might lack commits.
+    Backups,
+    /// Acknowledged commits could be lost.
+    AtRisk,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum FailoverEffect {
+    None,
+    /// There are fewer successors, or one would serve worse.
+    Weakened,
+    Blocked,
+}
+
+/// What to do about a finding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub(crate) enum Action {
+    /// quorate is dealing with it.
+    Wait,
+    /// Take the best of the view's recovery options.
+    Recover,
+    RestartServer {
+        node: NodeId,
+    },
+    ResumeReplay {
+        node: NodeId,
+    },
+    TerminateSession {
+        node: NodeId,
+        pid: i32,
+    },
+    Undrain {
+        node: NodeId,
+    },
+    EndHold,
+    Reload,
+    RunBackup,
+    RunJob {
+        job: String,
+    },
+    /// Work outside quorate, or an action of a later release.
+    #[serde(other)]
+    Manual,
+}
+
+impl Action {
+    /// The command that carries it out, if quorate has one.
+    pub(crate) fn command(&self) -> Option<String> {
+        Some(match self {
+            Self::RestartServer { node } => format!("quorate node restart {node}"),
+            Self::Undrain { node } => format!("quorate node undrain {node}"),
+            Self::EndHold => "quorate hold --end".into(),
+            Self::Reload => "quorate reload".into(),
+            Self::RunBackup => "quorate backup run".into(),
+            Self::RunJob { job } => format!("quorate schedule run {job}"),
+            Self::Wait
+            | Self::Recover
+            | Self::ResumeReplay { .. }
+            | Self::TerminateSession { .. }
+            | Self::Manual => return None,
+        })
+    }
+}
+
+impl Finding {
+    /// `None` for a code of a later release.
+    pub(crate) fn rule(&self) -> Option<&'static Rule> {
+        Code::named(&self.code).map(Code::rule)
+    }
+
+    pub(crate) fn is(&self, code: Code) -> bool {
+        self.code == code.word()
+    }
+
+    /// Whether it makes the cluster's state worse than healthy.
+    pub(crate) fn degrades(&self) -> bool {
+        self.severity > Severity::Info
+    }
+
+    /// Whether it is more than advice, and not silenced.
+    pub(crate) fn is_problem(&self) -> bool {
+        self.answer != Answer::Advice && self.silenced.is_none()
+    }
+
+    /// Whether some applications are known to be unable to write because of it.
+    pub(crate) fn stops_writes(&self) -> bool {
+        matches!(self.effect.writes, Writes::No | Writes::Partly)
+    }
+
+    /// The cluster's state if this were the only finding.
+    pub(crate) fn state(&self) -> ClusterState {
+        match (self.severity, self.answer) {
+            (Severity::Info, _) => ClusterState::Healthy,
+            (Severity::Warning, _) => ClusterState::Degraded,
+            (Severity::Critical, Answer::Unknown) => ClusterState::Unknown,
+            (Severity::Critical, _) => ClusterState::Critical,
+        }
+    }
+}
+
+/// What the findings of a view add up to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Assessment {
+    /// The state that the engine decides by.
+    pub(crate) engine_state: ClusterState,
+    pub(crate) writes: Writes,
+    /// The same for a client that uses no route.
+    pub(crate) database_writes: Writes,
+    /// The worst answer of each configured part.
+    pub(crate) parts: BTreeMap<Cow<'static, str>, Answer>,
+    /// The subjects that gave no fresh evidence; `None` stands for all of a part's.
+    #[serde(skip)]
+    pub(crate) unknown: Vec<(Part, Option<String>)>,
+}
+
+/// A policy's decision that a finding about one subject only shows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Silence {
+    pub(crate) code: String,
+    pub(crate) subject: String,
+    pub(crate) reason: String,
+}
+
+/// A problem that only the engine can see, because it takes the checks of a failover.
+#[derive(Clone, Debug)]
+pub(crate) struct Concern {
+    pub(crate) code: Code,
+    pub(crate) subject: String,
+    pub(crate) text: String,
+}
+
+impl Code {
+    pub(crate) fn concern(self, subject: impl ToString, text: impl ToString) -> Concern {
+        Concern { code: self, subject: subject.to_string(), text: text.to_string() }
+    }
+}
+
+impl ClusterView {
+    /// The state that decisions rest on. Unlike `state`, it ignores backups, links, the plane and whatever
+    /// else no role change depends on.
+    pub fn engine_state(&self) -> ClusterState {
+        self.assessment.as_ref().map_or(self.state, |found| found.engine_state)
+    }
+
+    /// The findings that are more than advice, and not silenced; worst first.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| finding.is_problem())
+    }
+
+    /// The messages of the worst findings that degrade the cluster, or else why it is healthy.
+    pub(crate) fn causes(&self) -> String {
+        let mut causes =
+            Vec::from_iter(self.problems().filter(|one| one.degrades()).map(|one| &one.detail));
+        causes.dedup();
+        match causes.split_at_checked(CAUSES_MAX) {
+            _ if causes.is_empty() => self.why.clone(),
+            Some((first, more @ [_, ..])) => {
+                format!("{}; and {} more", joined(first, "; "), more.len())
+            }
+            _ => joined(causes, "; "),
+        }
+    }
+
+    pub(crate) fn finding(&self, code: Code) -> Option<&Finding> {
+        self.problems().find(|finding| finding.is(code))
+    }
+
+    /// A part's worst answer; `None` if it is not configured.
+    pub(crate) fn answer(&self, part: Part) -> Option<Answer> {
+        self.assessment.as_ref()?.parts.get(part.word()).copied()
+    }
+}

@@ -1,0 +1,18 @@
+//! How long each kind of evidence describes the present.
+
+use super::Span;
+
+/// A report by which a node may be chosen, or a vote counted.
+pub(crate) const DECISION: Span = Span::secs(2);
+/// A peer's report, in the view that an agent gives without a plane.
+pub(crate) const PEER: Span = Span::secs(3);
+/// A node's own account of its health, however irregular its heartbeats were.
+pub(crate) const NODE: Span = Span::secs(4);
+/// What a primary reports about its links and logical slots.
+pub(crate) const LOGICAL: Span = Span::secs(5);
+/// An observation of a supervised cluster.
+pub(crate) const SUPERVISOR: Span = Span::secs(5);
+/// What the plane has found out about itself.
+pub(crate) const PLANE: Span = Span::secs(5);
+/// What an agent reports beside its server, such as routes and backups.
+pub(crate) const AGENT: Span = Span::secs(10);

@@ -1,0 +1,24 @@
+//! Estimates how much time a failover would lose now.
+
+use super::Plane;
+use crate::engine::regions;
+use crate::model::Span;
+use crate::model::exposure::WalClock;
+
+#[derive(Debug, Default)]
+pub(super) struct Exposure {
+    clock: WalClock,
+    /// `None` if it is unknown.
+    pub(super) time: Option<Span>,
+}
+
+impl Plane {
+    /// Called on a timer.
+    pub(super) fn estimate_exposure(&mut self) {
+        let (view, exposure) = (self.controller.engine().view(), &mut self.observed.exposure);
+        let estimate = exposure.clock.estimate(&self.config.cluster, view);
+        let is_safe =
+            view.confined_to.is_none() && regions::loss(view).is_some_and(|loss| loss.within(0));
+        exposure.time = if is_safe { Some(Span::ZERO) } else { estimate };
+    }
+}

@@ -1,0 +1,86 @@
+//! Gathers what only the plane knows about the cluster's health. `health` draws the conclusions.
+
+use std::collections::BTreeMap;
+
+use super::Plane;
+use crate::health::Facts;
+use crate::model::leader::PlaneRole;
+use crate::model::view::ClusterView;
+use crate::model::{NodeId, Span, WallTime};
+use crate::os;
+use crate::plane::drift::Drift;
+
+/// What the plane collects between two views.
+#[derive(Debug, Default)]
+pub(super) struct Observed {
+    pub(super) drift: Drift,
+    pub(super) exposure: super::exposure::Exposure,
+    /// The subject of the certificate with which each node last connected.
+    pub(super) subjects: BTreeMap<NodeId, String>,
+    /// Why an agent's messages cannot be read, until its next readable report.
+    pub(super) unreadable: BTreeMap<NodeId, String>,
+    pub(super) last_loss: Option<WallTime>,
+}
+
+impl Plane {
+    pub(super) fn compare_settings(&mut self) {
+        let running = self.running();
+        self.observed.drift.compare(&running.setup.cluster, running.sources.texts());
+        self.controller.drift.clone_from(&self.observed.drift.found);
+    }
+
+    /// The view with its findings, from the facts as they are now.
+    pub(super) fn assess(&mut self) -> ClusterView {
+        self.controller.show_facts(self.facts());
+        self.controller.assess()
+    }
+
+    fn facts(&self) -> Facts {
+        let (running, observed) = (self.running(), &self.observed);
+        let (planes, mut places) = (self.storage.planes.borrow().clone(), self.config.places());
+        let standbys =
+            planes.iter().filter(|plane| plane.role != PlaneRole::Leader && plane.can_take_over());
+        places.planes.extend(standbys.map(|plane| plane.region.clone()));
+        let other_subject = |(node, subject): (&NodeId, &String)| {
+            Some((
+                node.clone(),
+                running.setup.allowlist.pins().other_subject(node.as_str(), subject)?,
+            ))
+        };
+        let probes = running.probes.iter().map(|probe| probe.interval + probe.timeout);
+        let unsettled =
+            self.prober.trackers().into_iter().filter(|probe| probe.is_alarming().is_none());
+        let has_agents = self.supervision.is_none();
+        Facts {
+            at: os::wall(),
+            chain: self.audit_log.verdict(),
+            planes,
+            places,
+            channels: self.notifications.notifier.status(),
+            revision: running.sources.revision_state(),
+            store_failure: Some(self.trouble.clone()).filter(|trouble| !trouble.is_empty()),
+            etcd_unwritable: self.storage.unwritable(),
+            etcd_space: self.storage.space.borrow().clone(),
+            etcd_uncompacted: self
+                .storage
+                .term
+                .as_ref()
+                .and_then(|term| term.health().uncompacted.clone()),
+            unreadable: observed.unreadable.clone(),
+            drift: observed.drift.found.clone(),
+            has_cluster_drift: observed.drift.has_cluster_difference,
+            uncompared: observed
+                .drift
+                .unreported(&self.config.cluster)
+                .filter(|_| has_agents)
+                .collect(),
+            other_subjects: observed.subjects.iter().filter_map(other_subject).collect(),
+            old_keys: self.watch.old_keys.clone(),
+            refused: self.watch.repeated_refusals(self.now()),
+            unsettled_probes: unsettled.map(|probe| probe.status.name).collect(),
+            probe_age_max: Span(probes.max().unwrap_or_default().0 * 3),
+            exposure: observed.exposure.time,
+            error_budget: self.error_budget(),
+        }
+    }
+}

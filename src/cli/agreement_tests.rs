@@ -373,6 +373,28 @@ fn faults(part: Part) -> (Change, Change, Code) {
     }
 }
 
+#[test]
+fn what_a_successor_lacks_is_a_finding_and_a_line_of_the_plan() {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    let lacking = vec!["the Redis user web".into()];
+    let differences =
+        vec![crate::model::drift::Difference { from: "n1".into(), to: "n2".into(), lacking }];
+    _ = plane.controller.input(plane.now, plane.wall(), Input::Differences(differences));
+    evidence.node(2).backup.as_mut().unwrap().unwritable = Some("[13] Permission denied".into());
+    let view = plane.pass(&evidence, Span::secs(2));
+    let expected = ["n2 lacks the Redis user web", "n2 cannot write to the backup repository"];
+    assert!(
+        view.problems().zip(expected).filter(|(one, text)| one.summary.starts_with(text)).count()
+            == 2
+    );
+    assert_eq!((view.state, view.engine_state()), (ClusterState::Degraded, ClusterState::Healthy));
+    let proposal = crate::model::plan::Proposal { to: Some("n2".into()), ..Default::default() };
+    let order = crate::engine::PersonOrder::Propose(proposal);
+    _ = plane.controller.input(plane.now, plane.wall(), Input::Person { who: "a".into(), order });
+    let plan = plane.controller.view().plan.unwrap().blast_radius.join("\n");
+    assert!(expected.iter().all(|text| plan.contains(text)), "{plan}");
+}
+
 fn fail_archive(evidence: &mut Evidence) {
     let said = "cp: cannot create regular file: Permission denied".into();
     evidence.serving(1).archive =

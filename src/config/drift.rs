@@ -45,7 +45,8 @@ const CRITICAL: [&str; 10] = [
     "postgresql.shared_preload_libraries",
 ];
 /// Parts of keys whose differences change how a cluster behaves after a failover.
-const WARNING: [&str; 8] = [
+const WARNING: [&str; 9] = [
+    "redis_users.",
     "policy.",
     "allowlist.",
     "agent.plane",
@@ -77,7 +78,7 @@ pub fn settings(texts: &Texts) -> Settings {
         }
         (text.is_some() || name != "agent").then(|| (name.to_owned(), keys))
     };
-    Settings { sections: FILES.into_iter().filter_map(section).collect(), unknown: None }
+    Settings { sections: FILES.into_iter().filter_map(section).collect(), ..Settings::default() }
 }
 
 fn flatten(key: String, value: &Value, into: &mut BTreeMap<String, Setting>) {
@@ -127,7 +128,7 @@ pub(crate) fn critical(mut settings: Settings) -> Settings {
     for (name, section) in &mut settings.sections {
         section.retain(|key, _| severity(&format!("{name}.{key}"), false) == Severity::Critical);
     }
-    settings
+    Settings { hba: None, ..settings }
 }
 
 /// Compares each process with the first that has the same section. The most severe come first.
@@ -167,8 +168,34 @@ pub fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
             }
         }
     }
+    found.extend(compare_hba(cluster, processes));
     found.sort_by(|a, b| b.severity.cmp(&a.severity).then_with(|| a.key.cmp(&b.key)));
     found
+}
+
+/// The clients that one server admits and the first does not, or the other way round.
+fn compare_hba(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
+    let only_rules =
+        |process: &Process| Settings { hba: process.settings.hba.clone(), ..Settings::default() };
+    let mut servers = processes.iter().filter(|process| process.settings.hba.is_some());
+    let Some(first) = servers.next() else { return vec![] };
+    let of_pair = |(a, b): (&Process, &Process)| {
+        let drift = |rule| Drift {
+            cluster: cluster.clone(),
+            key: "postgresql.pg_hba".into(),
+            node_a: a.name.clone(),
+            node_b: b.name.clone(),
+            region_a: a.region.clone(),
+            region_b: b.region.clone(),
+            value_a: Some(rule),
+            value_b: None,
+            severity: Severity::Warning,
+        };
+        Vec::from_iter(
+            super::access_rules::lacking(&only_rules(a), &only_rules(b)).into_iter().map(drift),
+        )
+    };
+    servers.flat_map(|other| [(first, other), (other, first)]).flat_map(of_pair).collect()
 }
 
 fn is_witness(process: &Process) -> bool {

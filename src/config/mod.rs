@@ -8,6 +8,7 @@
 //! This module deliberately has no machine-dependent defaults and opens no connections. Only a
 //! policy with `layers` reads environment variables.
 
+pub(crate) mod access_rules;
 pub mod agent;
 pub mod allowlist;
 mod backup;

@@ -55,6 +55,8 @@ pub enum Input {
     Certificates(Vec<Certificate>),
     /// The free disk space in the plane's state directory.
     Room(Room),
+    /// What each server lacks to admit the clients of each other.
+    Differences(Vec<crate::model::drift::Difference>),
     /// News from the tool that runs a supervised cluster.
     Supervisor(crate::model::supervised::Event),
     /// What the probes say about the running rollout.
@@ -75,6 +77,7 @@ impl Input {
             Input::Refused(_) => "refused",
             Input::Certificates(_) => "certificates",
             Input::Room(_) => "room",
+            Input::Differences(_) => "settings",
             Input::Supervisor(_) => "supervisor",
             Input::Gates(_) => "probes",
             Input::Wakeup => "time",

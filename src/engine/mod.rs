@@ -452,6 +452,7 @@ impl Engine {
                 judge = true;
                 self.plane.disk_space = Some(found);
             }
+            Input::Differences(found) => self.plane.differences = found,
             Input::Supervisor(event) => {
                 judge = true;
                 self.assessor().receive_supervisor_event(event);

@@ -32,6 +32,9 @@ pub(super) struct PlaneState {
     /// The free disk space in the plane's state directory.
     #[serde(rename = "own_room")]
     pub(super) disk_space: Option<Room>,
+    /// What the plane has found by comparing the servers' settings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) differences: Vec<crate::model::drift::Difference>,
 }
 
 /// What was last seen of the primary, which is all that remains once it has failed.

@@ -23,8 +23,34 @@ pub enum Setting {
 pub struct Settings {
     /// By section (`policy`, `postgresql` and so on), and then by key.
     pub sections: BTreeMap<String, BTreeMap<String, Setting>>,
+    /// A PostgreSQL server's rules for network connections, in order; `None` if they are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hba: Option<Vec<HbaRule>>,
     /// Why a section could not be read.
     pub unknown: Option<String>,
+}
+
+/// A line of `pg_hba.conf`, without its options, which may hold secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HbaRule {
+    /// `host`, `hostssl` and so on.
+    pub(crate) kind: String,
+    pub(crate) databases: Vec<String>,
+    pub(crate) users: Vec<String>,
+    /// A network as `ADDRESS/BITS`, a host name, or a keyword such as `all`.
+    pub(crate) address: String,
+    pub(crate) method: String,
+}
+
+/// What one server has and another lacks, although replication does not carry it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Difference {
+    pub(crate) from: super::NodeId,
+    pub(crate) to: super::NodeId,
+    /// One line for each thing that `to` lacks.
+    pub(crate) lacking: Vec<String>,
 }
 
 /// A setting that differs between two processes.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::config::access_rules;
 use crate::config::drift::{self, Process};
 use crate::config::sources::Texts;
-use crate::model::drift::Settings;
+use crate::model::drift::{Difference, Settings};
 use crate::model::notification::Severity;
 use crate::model::text::counted;
 use crate::model::topology::Cluster;
@@ -27,6 +28,7 @@ impl Drift {
     pub(super) fn report(&mut self, node: NodeId, mut settings: Settings) {
         // A server that is down is taken to have its last settings.
         let before = self.agents.remove(&node).filter(|_| settings.unknown.is_some());
+        settings.hba = settings.hba.or_else(|| before.as_ref()?.hba.clone());
         for (name, section) in before.into_iter().flat_map(|before| before.sections) {
             settings.sections.entry(name).or_insert(section);
         }
@@ -47,6 +49,21 @@ impl Drift {
             let (key, a, b) = (&first.key, &first.node_a, &first.node_b);
             format!("{key} differs between {a} and {b}; see `quorate config drift`")
         });
+    }
+
+    /// What each server lacks to admit the clients of each other.
+    pub(super) fn access(&self, cluster: &Cluster) -> Vec<Difference> {
+        let known =
+            || cluster.data_nodes().filter_map(|node| self.agents.get_key_value(&node.node_id));
+        let compare = |((from, first), (to, second)): ((&NodeId, _), (&NodeId, _))| {
+            let lacking = access_rules::lacking(first, second);
+            (!lacking.is_empty()).then(|| Difference {
+                from: from.clone(),
+                to: to.clone(),
+                lacking,
+            })
+        };
+        known().flat_map(|from| known().map(move |to| (from, to))).filter_map(compare).collect()
     }
 
     /// The nodes whose agents have sent no settings.
@@ -87,7 +104,7 @@ mod tests {
             let keys = keys.map(|(key, value)| (key.to_owned(), Setting::Text(value.into())));
             drift::critical(Settings {
                 sections: [("postgresql".into(), keys.into())].into(),
-                unknown: None,
+                ..Settings::default()
             })
         };
         let mut found = Drift::default();

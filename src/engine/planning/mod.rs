@@ -22,4 +22,5 @@ mod redis_primary;
 pub(super) mod resume;
 pub(super) mod slots;
 pub(super) mod stalemate;
+mod succession;
 pub(super) mod triggers;

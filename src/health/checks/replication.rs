@@ -153,7 +153,13 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
                         .detailed(format!("{id}: {chore}")),
                 )
             });
-            unfit.into_iter().chain(differs)
+            let lacks = case.engine.zip(case.view.primary.as_ref());
+            let lacks =
+                lacks.map_or(vec![], |(engine, primary)| engine.successor_lacks(primary, id));
+            let lacks = lacks
+                .into_iter()
+                .map(move |text| Code::SuccessorDiffers.about(id).quoting(&text).because(&text));
+            unfit.into_iter().chain(differs).chain(lacks)
         });
     }
     if let Some(off) = &case.view.automation_off {

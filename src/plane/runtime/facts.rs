@@ -27,6 +27,11 @@ impl Plane {
         let running = self.running();
         self.observed.drift.compare(&running.setup.cluster, running.sources.texts());
         self.controller.drift.clone_from(&self.observed.drift.found);
+        // A plan names what its target lacks, so the engine has to know.
+        let access = self.observed.drift.access(&running.setup.cluster);
+        if self.trouble.is_empty() && access != self.controller.engine().differences() {
+            self.input(crate::engine::Input::Differences(access));
+        }
     }
 
     /// The view with its findings, from the facts as they are now.

@@ -63,7 +63,10 @@ impl Database for Both {
     }
 
     fn add_settings<'a>(&'a self, settings: &'a mut Settings) -> BoxFuture<'a, ()> {
-        self.postgres.add_settings(settings)
+        Box::pin(async {
+            self.postgres.add_settings(settings).await;
+            self.redis.add_settings(settings).await;
+        })
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

@@ -9,6 +9,7 @@ use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
 use crate::config::redis::RedisConfig;
 use crate::model::NodeId;
+use crate::model::drift::Settings;
 use crate::os;
 
 pub(in crate::agent) struct Redis {
@@ -65,6 +66,10 @@ impl Database for Redis {
     fn spawn(&mut self, _config: &AgentConfig, port: Port) -> std::io::Result<()> {
         let setup = self.setup.take().ok_or(std::io::Error::other("Redis is not prepared"))?;
         os::on_own_thread("redis", move || super::run(setup, port))
+    }
+
+    fn add_settings<'a>(&'a self, settings: &'a mut Settings) -> BoxFuture<'a, ()> {
+        Box::pin(super::users::add(&self.config, settings))
     }
 
     fn stop_for_restart(&self, pid: u32) -> BoxFuture<'static, ()> {

@@ -17,6 +17,7 @@ mod poll;
 mod roles;
 mod server;
 pub(crate) mod unmanaged;
+mod users;
 
 pub use server::find_program;
 

@@ -218,6 +218,7 @@ fn blast_radius(planner: &Planner<'_>, kind: PlanKind, from: &NodeId, to: &NodeI
             if followers.len() == 1 { "follows" } else { "follow" }
         ));
     }
+    words.extend(planner.limits().successor_lacks(from, to));
     words.extend(replay_warning(planner, to));
     words.extend(planner.ranking().slot_warnings(from, to));
     words.extend(collation_warning(planner, to));

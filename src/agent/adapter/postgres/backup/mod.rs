@@ -32,6 +32,8 @@ use crate::model::restore::RestoreStage;
 
 /// How often the repository is read, unless that takes more than a tenth of the time.
 const INTERVAL: Duration = Duration::from_secs(60);
+/// How often a standby checks that it could write to the repository, while it could.
+const WRITE_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 enum Job {
@@ -186,9 +188,19 @@ async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
     // A new primary may have WAL that the former one did not archive, and must not wait to find out.
     let role =
         || (is_in_production(&postgres.data_dir), files::newest_timeline(&postgres.data_dir));
+    let mut written: Option<Instant> = None;
     loop {
         let (began, was) = (Instant::now(), role());
         read_repository(config, state).await;
+        // A primary's archiver shows whether it can write.
+        if was.0 || written.is_none_or(|at| at.elapsed() >= WRITE_INTERVAL) {
+            let tried = async { PgBackRest::of(config)?.try_writing(&config.node.node_id).await };
+            let failure = if was.0 { None } else { tried.await.err() };
+            let has_backup =
+                matches!(&state.borrow().report.repository, Some(Ok(read)) if read.count > 0);
+            written = (failure.is_none() && has_backup && !was.0).then_some(began);
+            state.send_modify(|state| state.report.unwritable = failure);
+        }
         let has_gap = matches!(&state.borrow().report.repository, Some(Ok(read)) if read.has_gap);
         let interval = if has_gap { INTERVAL / 6 } else { INTERVAL }.max(began.elapsed() * 10);
         while began.elapsed() < interval && role() == was {

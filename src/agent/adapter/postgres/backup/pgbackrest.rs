@@ -17,8 +17,9 @@ use crate::model::text::visible;
 use crate::model::{TimelineHistory, WallTime};
 use crate::os;
 
-/// The commands that only read, each with its time limit in seconds.
-const READS: [(&str, u64); 3] = [("info", 45), ("repo-get", 45), ("repo-ls", 300)];
+/// The commands that touch no data directory, each with its time limit in seconds.
+const READS: [(&str, u64); 5] =
+    [("info", 45), ("repo-get", 45), ("repo-ls", 300), ("repo-put", 45), ("repo-rm", 45)];
 
 /// Commits a WAL record.
 pub(super) const COMMIT: &str = "SET synchronous_commit = local; \
@@ -233,6 +234,21 @@ impl<'a> PgBackRest<'a> {
             catalog = self.catalog(None).await?;
         }
         Ok(Repository { has_wal_time: archiver.is_some(), ..catalog.report(archiver.flatten()) })
+    }
+
+    /// Writes an empty file beside the archived WAL of each repository, and removes it.
+    pub(super) async fn try_writing(&self, node: &crate::model::NodeId) -> Result<(), String> {
+        let stanza = self.info().await?;
+        for (repo, id) in Vec::from_iter(stanza.archives()) {
+            let (repo, path) = (
+                format!("--repo={repo}"),
+                format!("archive/{}/{id}/quorate-{node}", self.settings.stanza),
+            );
+            self.run("repo-put", &[repo.clone(), "--raw".into(), path.clone()]).await?;
+            // An archiver never removes a file, so it may lack that right.
+            let _ = self.run("repo-rm", &[repo, path]).await;
+        }
+        Ok(())
     }
 
     pub(super) async fn back_up(&self, task: BackupTask) -> Result<String, String> {

@@ -1,6 +1,7 @@
 //! The settings that the server is running with, for `quorate config drift`.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Kind;
@@ -8,12 +9,14 @@ use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{settings, without_secrets};
 use crate::config::agent::PostgresConfig;
 use crate::config::drift;
-use crate::model::drift::{Setting, Settings};
+use crate::model::drift::{HbaRule, Setting, Settings};
 
 const READ_MAX: Duration = Duration::from_secs(3);
 /// `reset_val` is a value before this session's own options changed it.
 const QUERY: &str = "SELECT name::text, coalesce(reset_val, '') || coalesce(' ' || unit, '') AS value, \
     vartype, source FROM pg_catalog.pg_settings";
+const HBA: &str = "SELECT type, database, user_name, auth_method, address, netmask \
+    FROM pg_catalog.pg_hba_file_rules WHERE error IS NULL AND address IS NOT NULL LIMIT 2000";
 /// These differ between servers by design, or depend on the role.
 const PER_NODE: [&str; 12] = [
     "cluster_name",
@@ -32,13 +35,18 @@ const PER_NODE: [&str; 12] = [
 
 pub(in crate::agent) async fn add(postgres: &PostgresConfig, found: &mut Settings) {
     match tokio::time::timeout(READ_MAX, of_server(postgres)).await {
-        Ok(Ok(section)) => _ = found.sections.insert("postgresql".into(), section),
+        Ok(Ok((section, hba))) => {
+            found.sections.insert("postgresql".into(), section);
+            found.hba = Some(hba);
+        }
         Ok(Err(why)) => found.unknown = Some(without_secrets(&why)),
         Err(_) => found.unknown = Some("the server did not answer within 3 s".into()),
     }
 }
 
-async fn of_server(postgres: &PostgresConfig) -> Result<BTreeMap<String, Setting>, String> {
+async fn of_server(
+    postgres: &PostgresConfig,
+) -> Result<(BTreeMap<String, Setting>, Vec<HbaRule>), String> {
     let session = Session::connect(postgres).await.map_err(|error| error.to_string())?;
     let rows = session.query(QUERY, &[]).await.map_err(|error| error.to_string())?;
     let version = rows.iter().find(|row| row.get::<_, String>("name") == "server_version_num");
@@ -56,7 +64,23 @@ async fn of_server(postgres: &PostgresConfig) -> Result<BTreeMap<String, Setting
         let value = shown(&name, &value, kind == "string");
         section.insert(name, value);
     }
-    Ok(section)
+    let rules = session.query(HBA, &[]).await.map_err(|error| error.to_string())?;
+    let rule = |row: &tokio_postgres::Row| {
+        let mask = row.get::<_, Option<String>>("netmask").and_then(|mask| mask.parse().ok());
+        let bits = mask.map(|mask| match mask {
+            IpAddr::V4(mask) => format!("/{}", mask.to_bits().count_ones()),
+            IpAddr::V6(mask) => format!("/{}", mask.to_bits().count_ones()),
+        });
+        let address = row.get::<_, String>("address") + &bits.unwrap_or_default();
+        HbaRule {
+            kind: row.get(0),
+            databases: row.get(1),
+            users: row.get(2),
+            address,
+            method: row.get(3),
+        }
+    };
+    Ok((section, rules.iter().map(rule).collect()))
 }
 
 /// A value as it may leave the agent.

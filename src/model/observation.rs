@@ -447,6 +447,9 @@ pub struct ResourceFacts {
     /// Why clients' writes do not go through although the database accepts writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
+    /// On a primary: the sessions whose statements have run for 10 s, and wait for a lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock_waits: Option<LockWaits>,
     /// While commits are blocked: the standbys that acknowledge nothing, although they may be streaming.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<NodeId>,
@@ -474,6 +477,15 @@ pub struct ResourceFacts {
     /// The Redis beside this PostgreSQL, in a cluster that has both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub companion: Option<Box<Companion>>,
+}
+
+/// Sessions that wait for locks, and the one that they wait for. It holds no query text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LockWaits {
+    pub(crate) sessions: u32,
+    /// Its pid, and its application and state; `None` for a prepared transaction.
+    pub(crate) blocker: Option<(i32, String)>,
 }
 
 /// A checkpoint before a planned stop, run while clients are still served.

@@ -6,7 +6,7 @@ use super::{Case, named_are, own_reason};
 use crate::health::answers::{Answers, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::notification::Severity;
-use crate::model::observation::{Blocked, NodeReport, ResourceState};
+use crate::model::observation::{Blocked, LockWaits, NodeReport, ResourceState};
 use crate::model::reason::{LastLease, LastWrites, NodeReason, StateReason};
 use crate::model::rollout::RolloutState;
 use crate::model::view::{ClusterState, Maker, NodeView, Verdict};
@@ -28,7 +28,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         }),
     };
     answers.judge((Part::Primary, None), evidence, |report| {
-        blocked(report).filter(|_| !shares_traffic)
+        [blocked(report), lock_waits(report)].into_iter().flatten().filter(|_| !shares_traffic)
     });
     let running = plan(case).filter(|_| case.outage.is_none()).map(|plan| {
         plan.at(if view.state == ClusterState::Healthy {
@@ -74,6 +74,21 @@ fn blocked(report: &NodeReport) -> Option<Finding> {
         Blocked::Waiting { .. } => Code::CommitsSlow.about(node),
     };
     Some(finding.detailed(detail))
+}
+
+fn lock_waits(report: &NodeReport) -> Option<Finding> {
+    let (node, LockWaits { sessions, blocker }) =
+        (&report.member.node, report.resource.lock_waits.as_ref()?);
+    let waiting =
+        if *sessions == 1 { "1 session waits".into() } else { format!("{sessions} sessions wait") };
+    let found = Code::LockWaits.about(node);
+    Some(match blocker {
+        Some((pid, what)) => found
+            .saying(format!("{waiting} for a lock of pid {pid} ({what})"))
+            .remedied(format!("end that session on {node}; SELECT pg_terminate_backend({pid})"))
+            .by(Action::TerminateSession { node: node.clone(), pid: *pid }),
+        None => found.saying(format!("{waiting} for a lock, perhaps of a prepared transaction")),
+    })
 }
 
 /// Why it is not certain that there is a primary that commits, named by its deepest known cause.

@@ -184,6 +184,8 @@ codes! {
         warning("route {} is not tested", "check route {}, and its agents").unknown().writes(Unknown),
     RouteWarning "route_warning" Routes => warning("route {} leads some clients elsewhere", "correct route {}").engine(),
 
+    LockWaits "lock_waits" Primary =>
+        warning("sessions on {} wait for a lock", "end the transaction that holds it").after(5).incident(),
     ProtectionReduced "protection_reduced" Replication =>
         warning("commits on {} have less protection than configured", "bring the standbys back").data(AtRisk).engine(),
     DurabilityWarning "durability_warning" Replication =>

@@ -73,6 +73,7 @@ impl Driver {
         self.facts.receiving_from =
             self.upstream.following.as_ref().filter(|_| streams).map(|u| u.node.clone());
         self.facts.standbys.clear();
+        self.facts.lock_waits = None;
         // Streaming is covered by the lag check. A detached standby that knows its end of WAL is
         // ready for promotion.
         let ready = poll.streaming || poll.received.is_some() || poll.exhausted;
@@ -91,6 +92,7 @@ impl Driver {
         self.facts.sync_setting.clone_from(&poll.moving.sync);
         self.facts.sessions = poll.sessions;
         self.facts.standbys.clone_from(&poll.standbys);
+        self.facts.lock_waits.clone_from(&poll.lock_waits);
         self.facts.unsynced = false;
         self.facts.receiving_from = None;
         self.facts.upstream_age = None;

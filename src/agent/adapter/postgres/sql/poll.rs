@@ -5,7 +5,7 @@ use super::{LookError, Row, Session, millis};
 use crate::agent::adapter::postgres::replication::receivers::Connection;
 use crate::agent::adapter::postgres::settings::Moving;
 use crate::agent::adapter::postgres::settings::overrides::{OwnSetting, own_settings};
-use crate::model::observation::StandbyFacts;
+use crate::model::observation::{LockWaits, StandbyFacts};
 use crate::model::{Lsn, NodeId, Span};
 use crate::os;
 
@@ -80,6 +80,8 @@ pub struct PrimaryLook {
     pub newest: Option<i64>,
     /// The connection limit for ordinary roles if it is reached; otherwise `None`.
     pub full: Option<u32>,
+    /// The sessions that have long been waiting for locks.
+    pub lock_waits: Option<LockWaits>,
     /// The PIDs of the sessions that are waiting for a synchronous standby.
     pub waiters: Vec<i32>,
     /// The transaction of each of those: its id, or else when it began; 0 if unknown.
@@ -175,6 +177,9 @@ const PRIMARY: &str = "\
         (extract(epoch FROM min(xact_start)) * 1000000)::bigint AS transaction, \
         (extract(epoch FROM greatest(max(backend_start), max(xact_start))) * 1000000)::bigint \
             AS newest, \
+        array_agg(pid ORDER BY query_start) FILTER (WHERE wait_event_type = 'Lock' \
+            AND wait_event NOT IN ('advisory', 'virtualxid') \
+            AND query_start < clock_timestamp() - interval '10 s') AS locked, \
         array_agg(pid) FILTER (WHERE wait_event = 'SyncRep') AS waiters, \
         array_agg(coalesce(backend_xid::text::bigint, \
             (extract(epoch FROM xact_start) * 1000000)::bigint, 0)) \
@@ -259,6 +264,7 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
         oldest: (row.get("session"), row.get("transaction")),
         newest: row.get("newest"),
         full,
+        lock_waits: lock_waits(client, &row).await?,
         waiters: row.get::<_, Option<Vec<i32>>>("waiters").unwrap_or_default(),
         waiting_transactions: row
             .get::<_, Option<Vec<i64>>>("waiting_transactions")
@@ -266,6 +272,18 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
         sessions: sessions(&row),
         standbys,
     }))
+}
+
+/// Advisory locks and `CREATE INDEX CONCURRENTLY` wait by design, and are not counted. The blocker is
+/// looked up only for the first few, because that stalls the lock manager for a moment.
+async fn lock_waits(client: &Session, row: &Row) -> Result<Option<LockWaits>, LookError> {
+    const BLOCKER: &str = "SELECT pid, concat_ws(', ', nullif(left(application_name, 40), ''), state) \
+        FROM pg_stat_activity WHERE pid IN (SELECT unnest(pg_blocking_pids(w)) FROM unnest($1::int4[]) w) \
+        ORDER BY wait_event_type IS NOT DISTINCT FROM 'Lock', xact_start LIMIT 1";
+    let Some(waiting) = row.get::<_, Option<Vec<i32>>>("locked") else { return Ok(None) };
+    let found = client.query(BLOCKER, &[&&waiting[..waiting.len().min(3)]]).await?;
+    let blocker = found.first().map(|row| (row.get(0), row.get(1)));
+    Ok(Some(LockWaits { sessions: u32::try_from(waiting.len()).unwrap_or(u32::MAX), blocker }))
 }
 
 /// Returns the connection limit for ordinary roles if it is reached. The agent can use reserved

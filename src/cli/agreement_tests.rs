@@ -395,6 +395,22 @@ fn what_a_successor_lacks_is_a_finding_and_a_line_of_the_plan() {
     assert!(expected.iter().all(|text| plan.contains(text)), "{plan}");
 }
 
+#[test]
+fn a_frozen_pooler_is_unknown_at_once_and_its_outage_begins_with_its_last_write() {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    let last_success = Some(plane.wall());
+    evidence.node(3).routes.get_mut("pool").unwrap().is_overdue = true;
+    assert_eq!(plane.pass(&evidence, Span::secs(10)).writes(), Writes::Unknown);
+    let route = evidence.node(3).routes.get_mut("pool").unwrap();
+    (route.result, route.last_success) = (Some(Err("no result".into())), last_success);
+    for _ in 0..10 {
+        plane.step(&evidence);
+        _ = plane.controller.observe(plane.now, plane.wall(), &[]);
+    }
+    let outage = plane.controller.open_incident().unwrap().application_outage(plane.wall());
+    assert_eq!(outage.as_millis().div_ceil(500), 30);
+}
+
 fn fail_archive(evidence: &mut Evidence) {
     let said = "cp: cannot create regular file: Permission denied".into();
     evidence.serving(1).archive =

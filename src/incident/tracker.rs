@@ -184,12 +184,12 @@ impl Incidents {
 
     /// Opens an incident if the database accepts writes, but no route leads to it.
     fn watch_routes(&mut self, now: Observation<'_>) {
-        let is_route = |one: &&Finding| one.part == Part::Routes.word() && one.degrades();
-        let failed = now.view.problems().find(is_route).filter(|_| now.view.is_unrouted());
+        let failed = failed_route(now.view);
         self.watch.unrouted = failed.map(|_| self.watch.unrouted.unwrap_or(now.wall));
         let lasting = self.watch.unrouted.filter(|from| from.until(now.wall) >= CRITICAL_FOR);
         if let Some((route, from)) = failed.zip(lasting).filter(|_| self.watch.open.is_none()) {
             let title = format!("applications cannot write through route {}", route.subject);
+            let from = route.since.map_or(from, |since| since.min(from));
             self.begin(now, title).application_outages.push(Outage { from, until: None });
         }
     }
@@ -326,6 +326,12 @@ fn causes(view: &ClusterView) -> impl Iterator<Item = &Finding> {
     view.problems().filter(|one| one.degrades() && one.rule().is_some_and(|rule| rule.is_incident))
 }
 
+/// The route that keeps every application from a writable database.
+fn failed_route(view: &ClusterView) -> Option<&Finding> {
+    let is_route = |one: &&Finding| one.part == Part::Routes.word() && one.degrades();
+    view.problems().find(is_route).filter(|_| view.is_unrouted())
+}
+
 /// The state by those findings. It is critical only while the database itself takes no writes.
 pub(super) fn state(view: &ClusterView) -> ClusterState {
     match view.engine_state() {
@@ -412,8 +418,9 @@ impl Incident {
                 last.until.get_or_insert(end.unwrap_or(now.wall).max(last.from));
             }
         } else {
-            let from =
-                database.map(|last| last.from).or((writes == Writes::No).then_some(now.wall));
+            // A route's outage begins with its last good write.
+            let since = failed_route(now.view).and_then(|route| route.since).unwrap_or(now.wall);
+            let from = database.map(|last| last.from).or((writes == Writes::No).then_some(since));
             all.extend(from.map(|from| Outage { from, until: None }));
         }
         all.extend(self.outages.iter().filter(|outage| outage.until.is_some()));

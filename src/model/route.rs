@@ -147,6 +147,12 @@ pub struct RouteReport {
     pub to: Option<NodeId>,
     /// The result of the update; `None` until the first attempt has ended.
     pub result: Option<Result<Written, String>>,
+    /// The next check has begun and not ended for too long, so `result` is no evidence.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_overdue: bool,
+    /// While the route fails: when a test write last went through it, by the agent's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_success: Option<super::WallTime>,
     /// The last pause of its pooler, and the plan that asked for it.
     pub pause: Option<(Digest, Pause)>,
     /// What leads some clients elsewhere although the route works.

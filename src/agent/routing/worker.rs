@@ -13,13 +13,15 @@ use super::{
 use crate::agent::http::RouterFacts;
 use crate::model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
 use crate::model::topology::{Cluster, Role};
-use crate::model::{DatabaseKind, Digest, Epoch, NodeId, Span};
+use crate::model::{DatabaseKind, Digest, Epoch, NodeId, Span, WallTime};
 use crate::os;
 
 /// The delay after a failed attempt doubles from the first of these to the second.
 const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 /// A route that works is read back, and tested with a write, this often.
 const TEST_INTERVAL: Duration = Duration::from_secs(5);
+/// A check that takes longer makes the last result unknown, as when the pooler is frozen.
+const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
 /// How often a standby checks that it could take a route over, while it could.
 const TAKEOVER_INTERVAL: Duration = Duration::from_secs(30);
@@ -37,6 +39,7 @@ pub(super) struct Worker {
     /// The last target that the route was updated to, and when a test write last went through it.
     updated: Option<(Target, Option<Instant>)>,
     takeover_checked: Option<Instant>,
+    last_success: Option<WallTime>,
     peer: Option<PeerPrimary>,
 }
 
@@ -58,6 +61,7 @@ impl Worker {
             report: RouteReport::default(),
             updated: None,
             takeover_checked: None,
+            last_success: None,
             peer: None,
         }
     }
@@ -89,7 +93,7 @@ impl Worker {
                 watchers.0.wait_for(|facts| target_of(&cluster, &me, &route, facts) != target);
             let work = async {
                 let began = Instant::now();
-                let next = if self.follow(target.as_ref()).await {
+                let next = if self.follow_in_time(target.as_ref()).await {
                     retry = RETRY.0;
                     began + self.recheck_interval()
                 } else {
@@ -127,6 +131,28 @@ impl Worker {
         self.reports.send_if_modified(|all| {
             all.insert(self.route.name.clone(), self.report.clone()).as_ref() != Some(&self.report)
         });
+    }
+
+    /// Like `follow`, and reports while it is overdue.
+    async fn follow_in_time(&mut self, target: Option<&Target>) -> bool {
+        let (reports, name) = (self.reports.clone(), self.route.name.clone());
+        let mark = |is_overdue| {
+            reports.send_if_modified(|all| {
+                all.get_mut(&name).is_some_and(|own| {
+                    std::mem::replace(&mut own.is_overdue, is_overdue) != is_overdue
+                })
+            })
+        };
+        let mut attempt = std::pin::pin!(self.follow(target));
+        loop {
+            match timeout(OVERDUE_AFTER, &mut attempt).await {
+                Ok(works) => {
+                    mark(false);
+                    return works;
+                }
+                Err(_) => mark(true),
+            };
+        }
     }
 
     /// One attempt; `false` if it failed.
@@ -179,6 +205,7 @@ impl Worker {
                     target.node
                 ),
             }
+            self.report.last_success = self.last_success.filter(|_| result.is_err());
             self.report.result = Some(result);
             self.publish();
         }
@@ -258,6 +285,7 @@ impl Worker {
             ));
         }
         self.updated = Some((target.clone(), Some(Instant::now())));
+        self.last_success = Some(os::wall());
         Ok(Some(written))
     }
 

@@ -127,6 +127,9 @@ impl<'a> Routing<'a> {
         }
         let diversion = self.diversion();
         let report = report.filter(|report| report.diversion == diversion);
+        if report.is_some_and(|report| report.is_overdue && matches!(report.result, Some(Ok(_)))) {
+            return (RouteState::Updating, "its check does not return".into());
+        }
         // The agent has compared the test write with the peer's primary.
         match report.filter(|_| diversion.to.is_some()).and_then(|report| report.result.as_ref()) {
             Some(Ok(_)) => return (RouteState::Routed, String::new()),

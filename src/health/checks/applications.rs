@@ -13,7 +13,7 @@ use crate::model::route::{RouteState, RouteStatus};
 use crate::model::view::ClusterState;
 use crate::model::words::joined;
 use crate::model::writes::Writes;
-use crate::model::{Span, freshness, residency};
+use crate::model::{Span, WallTime, freshness, residency};
 
 /// What the routes' test writes show. An agent that does not report is no evidence either way, so a route
 /// is judged by its other agents.
@@ -44,7 +44,11 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
             _ if !is_served => (None, Err(Missing::Explained)),
             (None, Some(route)) => {
                 let found = Code::RouteUntested.about(name).detailed(format!("route {route}"));
-                let found = if route.why.is_empty() { found.by(Action::Wait) } else { found };
+                let found = if route.why.is_empty() {
+                    found.remedied("wait for the route's test write").by(Action::Wait)
+                } else {
+                    found.quoting(&format!("route {name} is not tested: {}", route.why))
+                };
                 (None, Err(during_plan(case, found.writes(writes)).into()))
             }
             _ => (Some(name.as_str()), case.current(same)),
@@ -55,12 +59,28 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
                 .find(|route| route.state == RouteState::Routed && !route.why.is_empty());
             let warning = warning
                 .map(|route| Code::RouteWarning.about(name).detailed(format!("route {route}")));
-            broken.map(|route| during_plan(case, failed_route(route, same, writes))).or(warning)
+            let failed = broken.map(|route| Finding {
+                since: last_success(case, same),
+                ..failed_route(route, same, writes)
+            });
+            failed.map(|failed| during_plan(case, failed)).or(warning)
         });
     }
     if let Some(peer) = &view.diverted_to {
         answers.add(Part::Routes, Code::ClientsDiverted.about(peer));
     }
+}
+
+/// When a write last went through a route that has failed. An agent's clock is compared only with itself.
+fn last_success(case: &Case<'_>, route: &[RouteStatus]) -> Option<WallTime> {
+    let of_agent = |route: &RouteStatus| {
+        let node = case.node(route.node.as_ref()?)?;
+        let report = node.report.as_ref()?;
+        let age =
+            report.routes.get(&route.name)?.last_success?.until(report.sent) + node.heartbeat_age?;
+        Some(WallTime(case.view.made.0.saturating_sub_unsigned(age.as_millis())))
+    };
+    route.iter().filter_map(of_agent).max()
 }
 
 /// A plan pauses the routes on purpose, and their first attempts after it may fail without harm.

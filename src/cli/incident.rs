@@ -139,7 +139,7 @@ async fn list(client: &Client, period: Period, format: Format) -> Result<Outcome
             incident.id.clone(),
             incident.opened.seconds(),
             incident.status.word().into(),
-            number::span(incident.application_outage(os::wall())),
+            incident.at_least().to_owned() + &number::span(incident.application_outage(os::wall())),
             incident.loss.as_ref().map_or("-".into(), |loss| loss.short()),
             incident.commander.clone().unwrap_or_else(|| "-".into()),
             format!("{drill}{}", incident.title),

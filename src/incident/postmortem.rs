@@ -41,7 +41,7 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
         format!("{} (after {})", at.seconds(), number::span(incident.opened.until(at)))
     };
     let ongoing = incident.outages.last().is_some_and(|outage| outage.until.is_none());
-    let outage = match number::span(incident.outage(now)) {
+    let outage = match incident.at_least().to_owned() + &number::span(incident.outage(now)) {
         _ if incident.outages.is_empty() => "none observed".to_owned(),
         length if ongoing => format!("{length} so far"),
         length => length,
@@ -62,8 +62,10 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
     }
     if incident.application_outage(now) > incident.outage(now) {
         let lasts = incident.application_outages.last().is_some_and(|last| last.until.is_none());
-        let (length, so_far) =
-            (number::span(incident.application_outage(now)), if lasts { " so far" } else { "" });
+        let (length, so_far) = (
+            incident.at_least().to_owned() + &number::span(incident.application_outage(now)),
+            if lasts { " so far" } else { "" },
+        );
         facts.insert(3, ("Applications", format!("could not write for {length}{so_far}")));
     }
     facts.extend(incident.acknowledged.map(|at| ("Acknowledged", after(at))));

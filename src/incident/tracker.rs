@@ -75,6 +75,11 @@ pub struct Watch {
     /// Since when failed routes have kept every application from a writable database.
     #[serde(skip)]
     unrouted: Option<WallTime>,
+    /// Whether this plane has seen the database accept writes since it started.
+    #[serde(skip)]
+    has_seen_writes: bool,
+    /// The last primary, as of the last observation.
+    primary: Option<crate::model::NodeId>,
 }
 
 /// The incidents of one cluster.
@@ -113,6 +118,12 @@ impl Incidents {
         let view = &*now.view.assessed();
         let (now, state, was_open) =
             (Observation { view, ..now }, state(view), self.watch.open.is_some());
+        let was_out = self
+            .watch
+            .open
+            .as_ref()
+            .is_some_and(|open| open.outages.last().is_some_and(|last| last.until.is_none()));
+        let outages = self.watch.open.as_ref().map_or(0, |open| open.outages.len());
         let (first_call, before) = (self.watch.seen.is_none(), self.seen().unwrap_or(0));
         for ChainedRecord { number, hash, record, .. } in records {
             self.watch.seen = Some((*number, hash.clone()));
@@ -159,6 +170,8 @@ impl Incidents {
             (open.records.last, open.records.last_hash) = (newest, hash);
             open.name_cause(now);
             open.follow(now);
+            open.outage_is_lower_bound |=
+                !self.watch.has_seen_writes && !was_out && open.outages.len() > outages;
             open.follow_applications(now);
             if !was_open {
                 let text = format!("{} opened: {}", open.id, open.title);
@@ -172,6 +185,8 @@ impl Incidents {
                 events.extend(self.resolve(now.wall));
             }
         }
+        self.watch.has_seen_writes |= view.database_writes().is_possible();
+        self.watch.primary.clone_from(&view.last_primary);
         let suspect = view.nodes.iter().any(|node| node.verdict == Verdict::Suspect);
         // A cluster that has only just become degraded may be showing the first sign of an outage.
         let settled = state == ClusterState::Healthy
@@ -219,7 +234,12 @@ impl Incidents {
             let node = record.text.split(": ").next().unwrap_or_default();
             open.diverged.push((node.to_owned(), diverged));
         }
-        if record.rule == rules::ROLE_TAKEN {
+        // A PostgreSQL primary resumes by itself only with all of its WAL.
+        let has_resumed =
+            self.watch.primary.as_ref().is_some_and(|last| last.as_str() == record.actor)
+                && now.view.engine == crate::model::DatabaseKind::Postgres
+                && now.view.supervisor.is_none();
+        if record.rule == rules::ROLE_TAKEN && !has_resumed {
             let why = format!("{} became primary without a plan of this plane", record.actor);
             open.add_loss(LossAccount::Unknown { why });
         }
@@ -257,6 +277,7 @@ impl Incidents {
                 resolved: None,
                 outages: vec![],
                 application_outages: vec![],
+                outage_is_lower_bound: false,
                 diverged: vec![],
                 loss: None,
                 plans: vec![],
@@ -271,7 +292,14 @@ impl Incidents {
         let (Some(outcome), at) = (run.outcome, run.ended.unwrap_or(now.wall)) else { return };
         if (run.body.kind, outcome) == (PlanKind::Failover, Outcome::Verified) {
             let (outage, drill) = (run.rto.unwrap_or_default(), now.drill.map(ToOwned::to_owned));
-            self.watch.last_failover = Some(LastFailover { at, outage, drill });
+            let is_first = |open: &&Incident| open.plans.is_empty();
+            let outage_is_lower_bound =
+                self.watch.open.as_ref().filter(is_first).is_some_and(|open| {
+                    open.outage_is_lower_bound
+                        || !self.watch.has_seen_writes && open.outages.is_empty()
+                });
+            self.watch.last_failover =
+                Some(LastFailover { at, outage, outage_is_lower_bound, drill });
         }
         let Some(open) = &mut self.watch.open else { return };
         if let Some(rto) = run.rto {
@@ -310,7 +338,11 @@ impl Incidents {
         let mut incident = self.watch.open.take()?;
         (incident.status, incident.resolved) = (IncidentStatus::Resolved, Some(wall));
         let (outage, loss) = (incident.application_outage(wall), incident.loss_text());
-        let text = format!("{} resolved: outage {outage}, data loss {loss}", incident.id);
+        let text = format!(
+            "{} resolved: outage {}{outage}, data loss {loss}",
+            incident.id,
+            incident.at_least()
+        );
         let event = Event::of(rules::INCIDENT_RESOLVED, "plane", text, &incident);
         if self.past.len() >= PAST_MAX {
             let closed = self.past.iter().position(|past| past.status == IncidentStatus::Closed);

@@ -201,6 +201,9 @@ pub struct Incident {
     /// route succeeds, so they include `outages`. Empty in an incident from an earlier release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub application_outages: Vec<Outage>,
+    /// An outage began while no plane was watching, so it was at least as long as recorded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outage_is_lower_bound: bool,
     /// The diverged WAL that each node had when it returned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub diverged: Vec<(String, super::observation::Diverged)>,
@@ -235,6 +238,11 @@ impl Incident {
         Span(self.outages_of_applications().iter().map(|outage| outage.length(now).0).sum())
     }
 
+    /// What goes before the length of its outage.
+    pub(crate) fn at_least(&self) -> &'static str {
+        if self.outage_is_lower_bound { "at least " } else { "" }
+    }
+
     /// The data loss in a few words.
     pub fn loss_text(&self) -> String {
         self.loss.as_ref().map_or("not assessed (no failover)".into(), LossAccount::short)
@@ -248,6 +256,9 @@ pub struct LastFailover {
     pub at: WallTime,
     /// The time without writes.
     pub outage: Span,
+    /// The outage began while no plane was watching.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outage_is_lower_bound: bool,
     /// The id of the drill that caused it; `None` for a real failure.
     pub drill: Option<String>,
 }
@@ -265,6 +276,13 @@ pub struct IncidentsView {
 }
 
 impl IncidentsView {
+    /// What goes before the downtime of an executed plan.
+    pub(crate) fn at_least(&self, plan: &Digest) -> &'static str {
+        let is_its =
+            |incident: &&Incident| incident.plans.first().is_some_and(|first| first.plan == *plan);
+        self.recent.iter().find(is_its).map_or("", Incident::at_least)
+    }
+
     /// The open incident, if there is one.
     pub fn open(&self) -> Option<&Incident> {
         self.recent.first().filter(|incident| incident.status == IncidentStatus::Open)

@@ -51,9 +51,14 @@ pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
     let lasts =
         outage.filter(|outage| outage.until.is_none()).map(|outage| outage.length(view.made));
     match (answer, &view.primary, lasts.or(view.nobody_for)) {
-        (Writes::No, _, Some(age)) => {
-            sentence.say(Ink::Text, format!(", for {}", number::lasting(age + since)))
-        }
+        (Writes::No, _, Some(age)) => sentence.say(
+            Ink::Text,
+            format!(
+                ", for {}{}",
+                view.incidents.open().map_or("", |open| open.at_least()),
+                number::lasting(age + since)
+            ),
+        ),
         (Writes::Yes, ..) if let Some(peer) = &view.diverted_to => {
             sentence.say(Ink::Text, format!(", diverted to cluster {peer}"))
         }

@@ -163,7 +163,11 @@ fn of_incident(incident: &Incident, now: WallTime) -> Vec<String> {
     let drill = if incident.drill.is_some() { " (drill)" } else { "" };
     let (id, status, outage) =
         (&incident.id, incident.status.word(), number::span(incident.application_outage(now)));
-    vec![format!("{id}{drill} {status}; outage {outage}; loss {}", incident.loss_text())]
+    vec![format!(
+        "{id}{drill} {status}; outage {}{outage}; loss {}",
+        incident.at_least(),
+        incident.loss_text()
+    )]
 }
 
 fn of_change(change: &RoleChange) -> Vec<String> {

@@ -105,14 +105,16 @@ pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::
     let sentence = sentence.then(1, " · ").say(Ink::Muted, what);
     let mut cost = Said::new();
     if let Some(rto) = run.rto {
-        let limit = number::span(view.rto);
+        let (limit, least) = (number::span(view.rto), view.incidents.at_least(&run.plan));
         // The policy's target applies to the time after approval, not to the wait for it.
         let read = run.times.filter(|t| t.decide > Span::secs(1));
-        let words = read.map_or(format!("downtime {} (target {limit})", number::span(rto)), |t| {
-            let [all, act] = [rto, t.act].map(number::span);
-            let over = if t.act > view.rto { format!(", target {limit}") } else { String::new() };
-            format!("downtime {all} (run {act}{over})")
-        });
+        let words =
+            read.map_or(format!("downtime {least}{} (target {limit})", number::span(rto)), |t| {
+                let [all, act] = [rto, t.act].map(number::span);
+                let over =
+                    if t.act > view.rto { format!(", target {limit}") } else { String::new() };
+                format!("downtime {least}{all} (run {act}{over})")
+            });
         cost = cost.say(Ink::Text, words);
     }
     if let Some(loss) = &run.rpo {
@@ -294,10 +296,13 @@ fn proofs(model: &Model, run: &RunView, width: usize) -> Panel<'static> {
         }
     }
     if let Some(rto) = run.rto {
-        let sentence = Said::text(format!(
-            "{} from last contact with the old primary to verification of the new one",
-            number::span(rto)
-        ));
+        let sentence = Said::text(match view.incidents.at_least(&run.plan) {
+            "" => format!(
+                "{} from last contact with the old primary to verification of the new one",
+                number::span(rto)
+            ),
+            least => format!("{least}{}: it began while no plane was watching", number::span(rto)),
+        });
         lines.extend(parts::labelled(model, "DOWNTIME", Ink::Strong, &sentence, 13, width));
     }
     if run.verification.is_empty() {

@@ -258,3 +258,38 @@ fn a_drill_needs_the_policys_consent_and_never_runs_on_production() {
             && history.drills.items[0].left[0].contains("quorate drill end")
     );
 }
+
+#[test]
+fn an_outage_that_began_while_the_plane_was_down_is_a_lower_bound() {
+    for is_watched in [true, false] {
+        let mut site = Site::automatic();
+        site.inject(Fault::PowerOff(vec![Whom::Primary]));
+        if !is_watched {
+            site.restart_plane(Span::secs(20));
+        }
+        site.watch(30);
+        let view = site.view();
+        let (incident, last) =
+            (&view.incidents.recent[0], view.incidents.last_failover.as_ref().unwrap());
+        assert_eq!([incident.outage_is_lower_bound, last.outage_is_lower_bound], [!is_watched; 2]);
+        assert_eq!(view.incidents.at_least(&view.run.unwrap().plan).is_empty(), is_watched);
+    }
+}
+
+#[test]
+fn a_primary_that_resumes_by_itself_adds_no_unknown_loss() {
+    let mut site = Site::automatic();
+    let all = || nodes(&["node-1", "node-2", "node-3", "node-4", "node-5"]);
+    let declare = IncidentRequest::Declare { title: "power cut".into() };
+    site.send("ann", CallRequest::Incident(declare)).unwrap();
+    site.watch(1);
+    site.inject(Fault::PowerOff(all()));
+    site.0.planes[0].reload_from_json();
+    site.0.kill_plane(0);
+    site.inject(Fault::PowerOn(all()));
+    site.pass(Span::secs(40));
+    site.0.start_plane(0);
+    site.watch(5);
+    assert_eq!(site.records(crate::engine::rules::ROLE_TAKEN).len(), 1);
+    assert_eq!(site.incidents()[0].loss, None);
+}

@@ -46,7 +46,7 @@ nodes:
 ";
 const MANAGED: &str = "
 routes: [{name: pool, nodes: [n3], client: {address: 'h:1'}, pgbouncer: {file: f, databases: {a: ''}}}]
-backup: {stanza: s}";
+backup: {stanza: s, max_wal_age_s: 3600}";
 const SUPERVISED: &str = "supervisor: {tool: patroni, endpoints: ['http://a']}";
 const POLICY: &str = "
 policy_id: p
@@ -82,8 +82,13 @@ fn good_report(node: &str) -> NodeReport {
     report.revision = Some(parsed(json!({"number": 1, "digest": "d"})));
     let newest = Backup { label: "l".into(), kind: "full".into(), ended: WallTime(0), bytes: 1 };
     let recoverable = Some((WallTime(0), WallTime(0)));
-    let repository =
-        Repository { count: 1, newest: Some(newest), recoverable, ..Default::default() };
+    let repository = Repository {
+        count: 1,
+        newest: Some(newest),
+        recoverable,
+        has_wal_time: true,
+        ..Default::default()
+    };
     report.backup =
         Some(BackupReport { repository: Some(Ok(repository)), ..Default::default() }.into());
     let (to, result) = (Some("n1".into()), Some(Ok(Written::default())));

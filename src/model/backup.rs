@@ -121,6 +121,9 @@ pub struct TaskReport {
 pub struct BackupReport {
     /// The repository as last read; `None` before that, and on a witness.
     pub repository: Option<Result<Repository, String>>,
+    /// When that was, by the agent's clock; `None` from an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_at: Option<WallTime>,
     /// On a standby: why it could not write to the repository when it last tried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unwritable: Option<String>,

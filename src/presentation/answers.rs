@@ -213,7 +213,9 @@ fn may_lose(view: &ClusterView, loss: &LossAccount, has_failed: bool) -> String 
 /// How far a restore would get, if a finding says that it may lack commits.
 fn restorable(view: &ClusterView) -> Option<String> {
     view.problems().find(|finding| finding.effect.data == DataEffect::Backups)?;
-    let range = view.backup.as_ref().and_then(|backup| backup.repository.as_ref()?.recoverable);
+    let range = view.backup.as_ref().and_then(|backup| {
+        backup.repository.as_ref().filter(|read| read.has_wal_time)?.recoverable
+    });
     Some(match range {
         Some((_, until)) if until.until(view.made) < Span::secs(12 * 3_600) => {
             format!("a restore ends at {} UTC", until.clock().trim_end_matches('Z'))

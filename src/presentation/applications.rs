@@ -125,7 +125,13 @@ pub fn backup(status: &BackupStatus, now: WallTime) -> Row {
             format!("last backup {} ago ({})", number::since(newest.ended.until(now)), newest.kind)
         }),
         range.map(|(from, until)| {
-            format!("recoverable from {} to about {}", from.seconds(), until.seconds())
+            let is_exact = repository.is_some_and(|repository| repository.has_wal_time);
+            format!(
+                "recoverable from {} to {} {}",
+                from.seconds(),
+                if is_exact { "about" } else { "at least" },
+                until.seconds()
+            )
         }),
     ]);
     Row { what: "backup", name: "pgBackRest".into(), state, ink, details }

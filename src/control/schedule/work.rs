@@ -236,14 +236,21 @@ impl Controller {
         unreported_since: &mut Option<WallTime>,
         wall: WallTime,
     ) -> Option<Ending> {
-        let own = self.engine.view().nodes.iter().find(|own| own.node == *node);
+        let view = self.engine.view();
+        let own = view.nodes.iter().find(|own| own.node == *node);
         let report = own
-            .filter(|own| own.heartbeat_age.is_some_and(|age| age < Span::secs(10)))
+            .filter(|own| own.heartbeat_age.is_some_and(|age| age < crate::model::freshness::AGENT))
             .and_then(|own| own.report.as_ref());
         let Some(task) = report
             .and_then(|report| report.backup.as_ref()?.task.as_ref())
             .filter(|task| task.id == id)
         else {
+            // A backup cannot outlive the primary that it reads.
+            let is_replaced = run.kind == Work::Backup(BackupTask::Full).word()
+                && view.last_primary.as_ref() != Some(node);
+            if is_replaced {
+                return Some((JobState::Interrupted, format!("{node} is no longer the primary")));
+            }
             let (limit, why) = match report {
                 Some(_) => (UNREPORTED_MAX, "was restarted, or never got the task"),
                 None => (SILENCE_MAX, "is unreachable"),

@@ -10,7 +10,7 @@ use crate::model::notification::Severity;
 use crate::model::probe::ProbeState;
 use crate::model::resilience::first_unsurvived;
 use crate::model::route::{RouteState, RouteStatus};
-use crate::model::view::ClusterState;
+use crate::model::view::{ClusterState, NodeView};
 use crate::model::words::joined;
 use crate::model::writes::Writes;
 use crate::model::{Span, WallTime, freshness, residency};
@@ -123,7 +123,16 @@ fn failed_route(route: &RouteStatus, all: &[RouteStatus], writes: Writes) -> Fin
 pub(super) fn backups(case: &Case<'_>, answers: &mut Answers) {
     let Some(status) = &case.view.backup else { return };
     let reader = status.node.as_ref().and_then(|node| case.node(node));
-    let read = reader.and_then(|node| Fresh::within(status, node.heartbeat_age, freshness::AGENT));
+    let is_recent = |node: &&NodeView| {
+        let read = node
+            .report
+            .as_ref()
+            .and_then(|report| Some(report.backup.as_ref()?.read_at?.until(report.sent)));
+        read.is_none_or(|age| age <= freshness::REPOSITORY)
+    };
+    let read = reader
+        .filter(is_recent)
+        .and_then(|node| Fresh::within(status, node.heartbeat_age, freshness::AGENT));
     let evidence =
         read.ok_or_else(|| match case.view.nodes.iter().any(|node| case.fresh(node).is_some()) {
             true => Code::BackupUnknown.about("cluster").into(),
@@ -131,7 +140,11 @@ pub(super) fn backups(case: &Case<'_>, answers: &mut Answers) {
         });
     answers.judge((Part::Backups, None), evidence, |status| {
         let found = Code::BackupTooOld.about("cluster");
-        let problem = status.problem.as_ref()?;
+        let Some(problem) = &status.problem else {
+            let is_known = status.repository.as_ref().is_some_and(|read| read.has_wal_time);
+            return (!is_known && case.primary().is_some())
+                .then(|| Code::ArchiveEndUnknown.about("cluster"));
+        };
         Some(match &status.repository {
             Some(repository) if repository.count == 0 => {
                 found.quoting(problem).by(Action::RunBackup)

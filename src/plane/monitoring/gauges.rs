@@ -133,6 +133,7 @@ fn applications(view: &ClusterView, page: &mut Metrics) {
         let newest =
             repository.and_then(|repository| repository.newest.as_ref()).map(|newest| newest.ended);
         let (from, until) = repository.and_then(|repository| repository.recoverable).unzip();
+        let until = until.filter(|_| repository.is_some_and(|repository| repository.has_wal_time));
         for (name, help, time) in [
             (
                 "quorate_backup_last_timestamp_seconds",

@@ -163,7 +163,10 @@ impl Backups {
 
 async fn read_repository(config: &AgentConfig, state: &watch::Sender<State>) {
     let repository = async { PgBackRest::of(config)?.repository().await }.await;
-    state.send_modify(|state| state.report.repository = Some(repository));
+    state.send_modify(|state| {
+        (state.report.repository, state.report.read_at) =
+            (Some(repository), Some(crate::os::wall()))
+    });
 }
 
 /// What was read from one repository says nothing about the next.
@@ -201,8 +204,8 @@ async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
             written = (failure.is_none() && has_backup && !was.0).then_some(began);
             state.send_modify(|state| state.report.unwritable = failure);
         }
-        let has_gap = matches!(&state.borrow().report.repository, Some(Ok(read)) if read.has_gap);
-        let interval = if has_gap { INTERVAL / 6 } else { INTERVAL }.max(began.elapsed() * 10);
+        let is_changing = matches!(&state.borrow().report.repository, Some(Ok(read)) if read.has_gap || was.0 && read.count > 0 && !read.has_wal_time);
+        let interval = if is_changing { INTERVAL / 6 } else { INTERVAL }.max(began.elapsed() * 10);
         while began.elapsed() < interval && role() == was {
             tokio::time::sleep(Duration::from_secs(2)).await;
         }

@@ -298,7 +298,9 @@ fn faults(part: Part) -> (Change, Change, Code) {
             |e| e.facts().chain = ChainVerdict::Broken { how: "at record 3".into() },
             Code::AuditBroken,
         ),
-        Part::Archive => (lose_primary, fail_archive, Code::ArchiveFailing),
+        Part::Archive => {
+            (|e| e.serving(1).age = Some(Span::secs(600)), fail_archive, Code::ArchiveFailing)
+        }
         Part::Backups => (
             |e| e.reports.iter_mut().for_each(|report| report.backup = None),
             |e| e.node(1).backup.as_mut().unwrap().repository = Some(Ok(Repository::default())),

@@ -73,6 +73,14 @@ impl Answers {
 
     /// Adds a finding that needs no fresh evidence, because it can only make a part worse.
     pub(super) fn add(&mut self, part: Part, finding: Finding) {
+        // Several parts may rest on the same check.
+        if self.findings.iter().any(|one| {
+            one.code == finding.code
+                && one.detail == finding.detail
+                && one.subject == finding.subject
+        }) {
+            return;
+        }
         self.findings.push(Finding { part: part.word().into(), ..finding });
     }
 

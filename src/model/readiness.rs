@@ -9,6 +9,10 @@ use super::{NodeId, Span};
 /// The agent's findings on whether its database could serve as primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Serving {
+    /// The age of the periodic checks behind most of these, rounded down to 10 s so that it seldom changes a
+    /// report; `None` from an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age: Option<Span>,
     /// What blocks replay on this standby, if anything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<Held>,

@@ -3,14 +3,14 @@
 use super::Case;
 use crate::engine::evidence::{certificates, disk_space};
 use crate::engine::status::without_plane::chores;
-use crate::health::answers::{Answers, Evidence, Missing};
+use crate::health::answers::{Answers, Evidence, Fresh, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::observation::{Certificate, NodeReport, ResourceState, Room};
 use crate::model::readiness::Serving;
 use crate::model::reason::{Amiss, Chore, NodeReason};
 use crate::model::view::NodeView;
 use crate::model::writes::Writes;
-use crate::model::{DatabaseKind, NodeId, revision};
+use crate::model::{DatabaseKind, NodeId, Span, freshness, revision};
 
 /// A file system with fewer free bytes counts as full.
 const FULL_BELOW: u64 = 1 << 20;
@@ -25,7 +25,13 @@ fn surveyed<'a>(
         let runs = matches!(report.resource.state, ResourceState::Standby | ResourceState::Primary);
         Some((report, report.resource.serving.as_ref().filter(|_| runs)?))
     };
-    Some(case.fresh(node).and_then(|report| report.part(of_server)).ok_or(Missing::Explained))
+    let Some(fresh) = case.fresh(node).and_then(|report| report.part(of_server)) else {
+        return Some(Err(Missing::Explained));
+    };
+    // An older agent does not date them.
+    let age = fresh.get().1.age.or(Some(Span::ZERO));
+    let unchecked = || Code::NotChecked.about(&node.node).by(Action::Wait).into();
+    Some(Fresh::within(fresh.get(), age, freshness::SURVEY).ok_or_else(unchecked))
 }
 
 /// Has a part answer for each node, with the maintenance warnings that belong to it.

@@ -215,7 +215,11 @@ impl Driver {
             let PeerProbeResult { node, ended, refused, no_session, .. } = tried.borrow().clone();
             Some(Reach { node, age: now.since(ended), refused: refused?, no_session })
         };
+        // Before the first checks, they count as a day old.
+        let age =
+            self.downstream.slots.0.map_or(86_400, |at| now.since(at).as_millis() / 10_000 * 10);
         Serving {
+            age: Some(Span::secs(age)),
             held: held.filter(|h| !h.by.is_empty()),
             apply_delay: if self.resource.writable {
                 String::new()

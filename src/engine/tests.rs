@@ -203,6 +203,7 @@ pub(crate) fn report(node: &str) -> NodeReport {
         replayed: Lsn(100),
         lag_bytes: 0,
         lag: None,
+        replay_lag: None,
     };
     NodeReport {
         routes: Default::default(),

@@ -76,7 +76,7 @@ impl History {
             let first = Progress { mark, since: now, has_moved: false };
             let known = self.progress.entry(node.node.clone()).or_insert(first);
             // A node that has all WAL has nothing to apply.
-            if known.mark != mark || node.replay_lag_bytes.or(node.lag_bytes) == Some(0) {
+            if known.mark != mark || node.total_lag() == Some(0) {
                 *known = Progress { has_moved: known.has_moved || known.mark != mark, ..first };
             }
         }

@@ -714,6 +714,9 @@ pub struct StandbyFacts {
     pub lag_bytes: u64,
     /// How long the last flush acknowledgement took.
     pub lag: Option<Span>,
+    /// How old the WAL is that it replays, once that is a second or more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replay_lag: Option<Span>,
 }
 
 /// One agent's probe of another.

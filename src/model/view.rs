@@ -300,6 +300,10 @@ impl NodeView {
     pub fn region(&self) -> &str {
         self.place.split('/').next().unwrap_or_default()
     }
+    /// How much WAL it has yet to replay, or else to flush.
+    pub(crate) fn total_lag(&self) -> Option<u64> {
+        self.replay_lag_bytes.max(self.lag_bytes)
+    }
     /// Sets the verdict and its reason.
     pub fn say(&mut self, verdict: Verdict, reason: NodeReason) {
         (self.verdict, self.why, self.reason) = (verdict, reason.to_string(), reason);

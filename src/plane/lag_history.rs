@@ -43,7 +43,7 @@ impl LagHistory {
             worst.extend(std::iter::repeat_n(None, added));
             if let Some(newest) = worst.back_mut() {
                 *newest =
-                    (*newest).max(node.lag_bytes.map(|lag| NonZeroU64::MIN.saturating_add(lag)));
+                    (*newest).max(node.total_lag().map(|lag| NonZeroU64::MIN.saturating_add(lag)));
             }
         }
     }

@@ -48,6 +48,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         replayed: Lsn(100),
         lag_bytes: 0,
         lag: None,
+        replay_lag: None,
     };
     let probe = |i: usize| PeerProbe {
         node: name(i),

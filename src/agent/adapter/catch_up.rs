@@ -79,6 +79,7 @@ mod tests {
             replayed: Lsn(*lsn),
             lag_bytes: 0,
             lag: None,
+            replay_lag: None,
         };
         flushed.iter().map(of).collect()
     }

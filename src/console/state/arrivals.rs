@@ -133,7 +133,7 @@ fn note_traces(model: &mut Model, seen: &Seen) {
     for node in &seen.view.nodes {
         let key = (cluster.clone(), node.node.clone());
         let begin = || Trace::begin(&node.lag_history, seen.at);
-        model.lags.entry(key.clone()).or_insert_with(begin).note(seen.at, node.lag_bytes);
+        model.lags.entry(key.clone()).or_insert_with(begin).note(seen.at, node.total_lag());
         let phi = seen.view.phi_limits.map(|_| node.phi_milli);
         model.phis.entry(key).or_default().note(seen.at, phi);
     }

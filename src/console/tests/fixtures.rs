@@ -271,6 +271,7 @@ pub(super) fn pay_ledger() -> ClusterView {
             replayed: Lsn(0),
             lag_bytes: 0,
             lag: None,
+            replay_lag: None,
         };
         report.resource.standbys =
             [("pg-dub-2", "quorum"), ("pg-fra-1", "quorum"), ("pg-fra-2", "async")]

@@ -1,4 +1,4 @@
-//! Charts of the standbys' lag over the last ten minutes or the last day, with the policy's lag
+//! Charts of the standbys' replay lag over the last ten minutes or the last day, with the policy's lag
 //! limit, and of the write throughput. ratatui draws the chart; this module adds gaps and a
 //! square-root scale, which keeps lags of a few pages and of megabytes both visible.
 
@@ -91,9 +91,14 @@ pub(super) fn lag<'a>(
     let rate =
         writes.rate.map_or("unknown".into(), |rate| format!("{}/s", parts::lag(rate, u64::MAX)));
     let panel = Panel::later("lag", "REPLICATION LAG", height(model), lines);
+    let primary = view.nodes.iter().find(|node| view.primary.as_ref() == Some(&node.node));
+    let senders = primary.and_then(|node| crate::presentation::nodes::current(node, model.since()));
     let legend = |panel: Panel<'a>, ((node, _), ink): (&(&NodeId, _), Ink)| {
-        panel
-            .fact(ink, format!("{} {}  ", model.glyphs.full(), super::page::fit(node.as_str(), 12)))
+        let own = senders
+            .and_then(|report| report.resource.standbys.iter().find(|one| one.node == **node));
+        let time = own.and_then(|own| own.replay_lag).map(|lag| format!(" {}", number::since(lag)));
+        let name = super::page::fit(node.as_str(), 12);
+        panel.fact(ink, format!("{} {name}{}  ", model.glyphs.full(), time.unwrap_or_default()))
     };
     Some(
         all.iter()

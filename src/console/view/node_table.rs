@@ -229,6 +229,7 @@ fn cell(
         },
         Column::Replay => match nodes::current(node, since).and(node.replay_lag_bytes) {
             None => (Ink::Unknown, "unknown".into()),
+            Some(lag) if lag > view.rpo_bytes => (Ink::Bad, format!("{}!", number::bytes(lag))),
             Some(lag) => (Ink::Text, parts::lag(lag, u64::MAX)),
         },
         Column::Trend => {

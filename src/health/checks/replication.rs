@@ -98,7 +98,7 @@ fn standby(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Find
             cause => found.quoting(&format!("{role} {id} is not streaming: {cause}")),
         });
     }
-    match node.replay_lag_bytes.max(node.lag_bytes) {
+    match node.total_lag() {
         Some(lag) => lagging(case, node, lag),
         None => Some(Code::LagUnknown.about(id)),
     }

@@ -688,6 +688,7 @@ impl World {
             replayed: s.flushed,
             lag_bytes: db.end.bytes_since(s.flushed),
             lag: None,
+            replay_lag: None,
         });
         let witness = here.node.role == Role::Witness;
         let resource = ResourceFacts {

@@ -242,6 +242,7 @@ impl World {
                     replayed: there,
                     lag_bytes: end.bytes_since(there),
                     lag: store.took[peer],
+                    replay_lag: None,
                 }
             })
             .collect()

@@ -145,6 +145,7 @@ impl Driver {
                 replayed: Lsn(replica.offset),
                 lag_bytes: end.bytes_since(Lsn(replica.offset)),
                 lag: None,
+                replay_lag: None,
             });
         }
         self.resource.followers = followers(&standbys);

@@ -415,6 +415,7 @@ impl Driver {
             replayed: *at,
             lag_bytes: position.lsn.bytes_since(*at),
             lag: None,
+            replay_lag: None,
         };
         self.facts.standbys = status.standbys.iter().map(standby).collect();
         if !status.primary {

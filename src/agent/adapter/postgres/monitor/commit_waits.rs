@@ -73,6 +73,7 @@ mod tests {
             replayed: Lsn(replayed),
             lag_bytes: 0,
             lag: None,
+            replay_lag: None,
         };
         let mut poll =
             PrimaryLook { flushed: Lsn(end), standbys: vec![standby], ..PrimaryLook::default() };

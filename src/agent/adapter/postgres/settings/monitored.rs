@@ -158,6 +158,7 @@ mod tests {
                 replayed: Lsn(*lsn),
                 lag_bytes: 0,
                 lag: None,
+                replay_lag: None,
             })
             .collect()
     }

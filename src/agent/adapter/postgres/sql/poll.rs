@@ -194,6 +194,7 @@ const STANDBYS: &str = "\
     coalesce(sent_lsn, '0/0')::text AS sent, coalesce(flush_lsn, '0/0')::text AS flushed, \
     coalesce(replay_lsn, '0/0')::text AS replayed, \
     (extract(epoch FROM flush_lag) * 1000)::bigint AS lag, \
+    (floor(extract(epoch FROM replay_lag)) * 1000)::bigint AS replay_lag, \
     coalesce(clock_timestamp() - reply_time < interval '2.5 s', false) AS answers, \
     pid, (extract(epoch FROM backend_start) * 1000000)::bigint AS began, \
     coalesce(host(client_addr), 'the local socket') AS place \
@@ -242,6 +243,7 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
                 replayed: lsn(r, "replayed"),
                 lag_bytes: written.bytes_since(flushed),
                 lag: millis(r, "lag"),
+                replay_lag: millis(r, "replay_lag").filter(|lag| *lag >= Span::secs(1)),
             }
         })
         .collect();

@@ -108,7 +108,11 @@ impl Recovery<'_> {
         }
         // Options that may lose nothing come first, then those that accept data loss, then those
         // that only prolong an outage.
+        // A Redis that has stopped has lost its data, so its return is no alternative to a failover.
+        let is_volatile = !self.evidence().database().durable_writes;
         options.sort_by_key(|w| match &w.act {
+            Act::Propose(what) if is_volatile && !what.resume => 0,
+            Act::Mend { .. } | Act::Start { .. } if is_volatile => 1,
             Act::Propose(what) if what.accept_unknown_loss => 1,
             _ if matches!(w.ground, Ground::Alone { .. }) => 1,
             Act::Dismiss { .. } if self.evidence().fresh_reports().all(|r| r.holding.is_none()) => {

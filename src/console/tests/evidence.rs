@@ -26,6 +26,7 @@ fn incident() -> Incident {
         acknowledged: None,
         resolved: None,
         application_outages: vec![],
+        outage_is_lower_bound: false,
         diverged: vec![],
         outages: vec![Outage { from: WallTime(fixtures::NOW.0 - 83_000), until: None }],
         loss: None,

@@ -296,13 +296,16 @@ fn proofs(model: &Model, run: &RunView, width: usize) -> Panel<'static> {
         }
     }
     if let Some(rto) = run.rto {
-        let sentence = Said::text(match view.incidents.at_least(&run.plan) {
-            "" => format!(
-                "{} from last contact with the old primary to verification of the new one",
-                number::span(rto)
-            ),
-            least => format!("{least}{}: it began while no plane was watching", number::span(rto)),
-        });
+        let sentence =
+            Said::text(match model.view().map_or("", |view| view.incidents.at_least(&run.plan)) {
+                "" => format!(
+                    "{} from last contact with the old primary to verification of the new one",
+                    number::span(rto)
+                ),
+                least => {
+                    format!("{least}{}: it began while no plane was watching", number::span(rto))
+                }
+            });
         lines.extend(parts::labelled(model, "DOWNTIME", Ink::Strong, &sentence, 13, width));
     }
     if run.verification.is_empty() {

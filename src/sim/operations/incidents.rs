@@ -279,7 +279,7 @@ fn an_outage_that_began_while_the_plane_was_down_is_a_lower_bound() {
 #[test]
 fn a_primary_that_resumes_by_itself_adds_no_unknown_loss() {
     let mut site = Site::automatic();
-    let all = || nodes(&["node-1", "node-2", "node-3", "node-4", "node-5"]);
+    let all = || nodes(&["node-1", "node-2", "node-3", "node-4", "witness-1"]);
     let declare = IncidentRequest::Declare { title: "power cut".into() };
     site.send("ann", CallRequest::Incident(declare)).unwrap();
     site.watch(1);

@@ -91,6 +91,13 @@ impl Column for Option<String> {
     }
 }
 
+impl Column for Vec<String> {
+    fn of<I: RowIndex + Display>(row: &tokio_postgres::Row, at: I) -> Result<Self, Error> {
+        let texts = row.try_get::<_, Vec<Text>>(at)?;
+        Ok(texts.into_iter().map(|text| text.0).collect())
+    }
+}
+
 struct Text(String);
 
 impl<'a> FromSql<'a> for Text {

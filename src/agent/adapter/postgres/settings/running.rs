@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Kind;
-use crate::agent::adapter::postgres::session::Session;
+use crate::agent::adapter::postgres::session::{Row, Session};
 use crate::agent::adapter::postgres::{settings, without_secrets};
 use crate::config::agent::PostgresConfig;
 use crate::config::drift;
@@ -65,7 +65,7 @@ async fn of_server(
         section.insert(name, value);
     }
     let rules = session.query(HBA, &[]).await.map_err(|error| error.to_string())?;
-    let rule = |row: &tokio_postgres::Row| {
+    let rule = |row: &Row| {
         let mask = row.get::<_, Option<String>>("netmask").and_then(|mask| mask.parse().ok());
         let bits = mask.map(|mask| match mask {
             IpAddr::V4(mask) => format!("/{}", mask.to_bits().count_ones()),

@@ -32,6 +32,8 @@ fn receive(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
             });
             let backup = BackupReport {
                 repository: Some(Ok(repository.clone())),
+                read_at: None,
+                unwritable: None,
                 restore,
                 task: None,
                 copy: None,
@@ -103,6 +105,8 @@ fn failures_after(
     let hear = |world: &mut World, task| {
         let backup = BackupReport {
             repository: Some(Ok(repository.clone())),
+            read_at: None,
+            unwritable: None,
             restore: None,
             task,
             copy: None,
@@ -143,8 +147,12 @@ fn a_recovery_ends_with_the_archive_only_where_the_plan_says_so() {
         let range = Some((WallTime(-9_000), WallTime(-5_000)));
         let repository = Repository { recoverable: range, has_gap, ..Default::default() };
         for node in ["n1", "n2", "n3"] {
-            let backup =
-                BackupReport { repository: Some(Ok(repository.clone())), ..Default::default() };
+            let backup = BackupReport {
+                repository: Some(Ok(repository.clone())),
+                read_at: None,
+                unwritable: None,
+                ..Default::default()
+            };
             let mut reported = NodeReport { backup: Some(Box::new(backup)), ..report(node) };
             reported.holding.take_if(|_| !has_primary);
             world.receive(reported);

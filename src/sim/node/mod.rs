@@ -731,6 +731,7 @@ impl World {
             setback: agent.setback.clone(),
             refuses: String::new(),
             replays_first: None,
+            lock_waits: None,
             serving: None,
             found: agent.found.clone(),
         };

@@ -17,6 +17,7 @@ use crate::incident::{Incidents, Observation};
 use crate::model::backup::{Backup, BackupReport, Repository};
 use crate::model::finding::{Alert, Answer, Code, Part};
 use crate::model::fleet::ClusterSummary;
+use crate::model::flows::Flow;
 use crate::model::history::Configuration;
 use crate::model::link::{LinkState, LinkStatus};
 use crate::model::notification::{ChannelState, ChannelStatus, EventKind};
@@ -199,6 +200,7 @@ impl Plane {
             let seen = supervised::Observation {
                 epoch: 1,
                 leader: Some("n1".into()),
+                votes: 3,
                 servers,
                 ..Default::default()
             };
@@ -348,7 +350,7 @@ fn faults(part: Part) -> (Change, Change, Code) {
         ),
         Part::Revisions => (
             lose_standby,
-            |e| e.node(2).revision.as_mut().unwrap().number = 2,
+            |e| e.node(2).revision = Some(parsed(json!({"number": 2, "digest": "e"}))),
             Code::RevisionBehind,
         ),
         Part::Probes => {
@@ -361,7 +363,10 @@ fn faults(part: Part) -> (Change, Change, Code) {
         ),
         Part::Residency => (
             lose_standby,
-            |e| e.link.forbidden = Some("local is not allowed there".into()),
+            |e| {
+                e.link.onward =
+                    vec![Flow::new("repository", "repo1 of far", Some(&"abroad".into()), None)]
+            },
             Code::ResidencyViolation,
         ),
         Part::Objectives => {

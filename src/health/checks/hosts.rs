@@ -143,6 +143,7 @@ pub(super) fn revisions(case: &Case<'_>, answers: &mut Answers) {
         answers.judge((Part::Revisions, Some(node.node.as_str())), case.report(node), |_| None);
     }
     for (host, text) in others {
+        let host = host.strip_prefix("the ").unwrap_or(&host);
         answers.add(Part::Revisions, Code::RevisionBehind.about(host).quoting(&text));
     }
 }

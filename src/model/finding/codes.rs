@@ -289,3 +289,48 @@ codes! {
     ChannelUntested "channel_untested" Channels => advice("channel {} has delivered nothing yet", "run quorate notify test {}"),
     SinglePlane "single_plane" Planes => advice("there is one control plane", "run a second one, with etcd"),
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Alert, Answer};
+    use super::*;
+    use crate::model::Span;
+    use crate::model::notification::Severity;
+
+    const HEADING: &str = "## Finding codes\n";
+
+    fn row(code: Code) -> String {
+        let rule = code.rule();
+        let notes = [
+            Some(rule.severity.word()),
+            (rule.grace > Span::ZERO).then(|| format!("after {} s", rule.grace.as_millis() / 1000)),
+            (rule.answer == Answer::Unknown).then(|| "unknown".into()),
+            (rule.is_incident && rule.severity > Severity::Info).then(|| "incident".into()),
+            rule.effect.is_vital().then(|| "vital".into()),
+        ];
+        let notes = Vec::from_iter(notes.into_iter().flatten()).join(", ");
+        let event = match rule.alert {
+            Alert::Own(kind, _) => format!("`{}`", kind.word()),
+            Alert::General | Alert::Recorded => String::new(),
+        };
+        let [summary, remedy] = [rule.summary, rule.remedy].map(|text| text.replace("{}", "X"));
+        format!("| `{}` | {summary} | {remedy} | {notes} | {event} |\n", code.word())
+    }
+
+    /// `UPDATE_GOLDEN=1` writes the table again.
+    #[test]
+    fn the_manual_has_the_table() {
+        let path = "docs/troubleshooting.md";
+        let stored = std::fs::read_to_string(path).unwrap();
+        let (start, _) =
+            stored.split_once("| Code |").filter(|_| stored.contains(HEADING)).unwrap();
+        let rows = String::from_iter(Code::ALL.iter().copied().map(row));
+        let page = format!(
+            "{start}| Code | Meaning | Remedy | Severity | Own event |\n|---|---|---|---|---|\n{rows}"
+        );
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
+            std::fs::write(path, &page).unwrap();
+        }
+        assert!(std::fs::read_to_string(path).unwrap() == page, "{path}: set UPDATE_GOLDEN=1");
+    }
+}

@@ -167,7 +167,9 @@ impl Status<'_> {
             .filter(|node| !row.nodes.contains(node) && self.evidence().is_reachable(node));
         let mut checks = self.limits().constraints(from, PlanKind::Failover, true).into_iter();
         if healthy.count() < self.policy.min_healthy_nodes.min(cluster.voters().count() - 1)
-            || checks.any(|check| !check.passed && check.name != CheckName::Incumbent)
+            || checks.any(|check| {
+                !check.passed && ![CheckName::Incumbent, CheckName::Strategy].contains(&check.name)
+            })
         {
             row.needs(Returns::Operator, Hint::Policy);
         }

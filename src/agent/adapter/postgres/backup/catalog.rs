@@ -154,7 +154,9 @@ impl Stanza {
 
     fn unreadable(&self) -> Option<String> {
         let Repo { key, status, .. } = self.repo.iter().find(|repo| repo.status.code > 4)?;
-        Some(format!("repo{key} cannot be used: {}", visible(&status.message)))
+        // The deepest cause is the last line before the hints.
+        let cause = status.message.lines().rfind(|line| !line.starts_with("HINT:"));
+        Some(format!("repo{key} cannot be used: {}", visible(cause.unwrap_or_default())))
     }
 
     /// Every backup, oldest first.

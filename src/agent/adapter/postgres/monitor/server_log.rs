@@ -241,6 +241,11 @@ fn archivers(log: &str) -> String {
     let own = lines[..at].iter().rev().take(10).take_while(|line| !servers(line)).copied();
     // pgBackRest and WAL-G print severities too, with one space, and more lines after the error.
     let grave = own.clone().find(|line| line.contains("ERROR:"));
+    // An error that ends in a colon has its causes below it, and the deepest is the last.
+    let cause = own.clone().find(|line| !line.contains("HINT:") && line.contains("Error"));
+    if let Some((error, cause)) = grave.filter(|line| is_text && line.ends_with(':')).zip(cause) {
+        return format!("{} {}", error.trim(), cause.trim());
+    }
     let own = grave.or_else(|| own.take(1).find(|line| !line.trim().is_empty()));
     let message = lines[at][begins..].split('"').next().unwrap_or_default();
     own.filter(|_| is_text).unwrap_or(message).trim().to_owned()
@@ -451,6 +456,12 @@ mod tests {
         assert_eq!(archivers(&format!("{failed}t FATAL:  {killed}\n")), killed);
         let tool = "ERROR: [103]: unable to find a valid repository\n       HINT: does it exist?\n";
         assert_eq!(Some(&*archivers(&[tool, failed].concat())), tool.lines().next());
+        let nested = "ERROR: [103]: no repository:\n  repo1: [FileOpenError] no info file:\n  \
+            FileOpenError: [13] Permission denied\n  HINT: is it there?\n";
+        assert_eq!(
+            archivers(&[nested, failed].concat()),
+            "ERROR: [103]: no repository: FileOpenError: [13] Permission denied"
+        );
         for statement in ["t STATEMENT:  INSERT INTO salaries VALUES (1)\n", "\tVALUES (1)\n"] {
             let message = archivers(&[statement, failed].concat());
             assert_eq!(message, "archive command failed with exit code 1");

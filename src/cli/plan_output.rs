@@ -5,9 +5,9 @@ use color_eyre::eyre::eyre;
 
 use super::files::Files;
 use super::output::{self, Format, Output, say};
+use crate::model::Digest;
 use crate::model::plan::{Plan, PlanKind, Proposal};
 use crate::model::view::{self, RunView};
-use crate::model::{Digest, Epoch, NodeId};
 
 /// Prints or saves a pending plan, with what to do next.
 pub(super) fn present_pending(
@@ -85,13 +85,15 @@ pub(super) fn print_new_steps(run: &RunView, told: &mut Vec<String>) {
     }
 }
 
-pub(super) fn print_result(run: &RunView, epoch: Epoch, primary: Option<&NodeId>) {
+pub(super) fn print_result(run: &RunView, view: &view::ClusterView) {
+    let (epoch, primary) = (view.epoch, view.primary.as_ref());
     let outcome = run.outcome.map_or("", view::Outcome::word);
     say!("");
     for part @ (name, _, found) in &run.verification {
         say!("  {} {name:<12} {found}", crate::model::words::mark(part));
     }
-    let rto = run.rto.map_or("unknown".into(), |t| t.to_string());
+    let rto =
+        run.rto.map_or("unknown".into(), |t| format!("{}{t}", view.incidents.at_least(&run.plan)));
     let rpo = run.rpo.as_ref().map_or("unknown".into(), ToString::to_string);
     if !run.verification.is_empty() {
         say!("  confidence {} of 100 ({})", run.confidence, view::band(run.confidence));

@@ -10,6 +10,7 @@ use super::{ROOMY_ROWS, chart, node_table, parts, piece, states, topology};
 use crate::console::input::command::Action;
 use crate::model::Span;
 use crate::model::finding::Part;
+use crate::model::recovery::{Act, WayOut};
 use crate::model::topology::Strategy;
 use crate::model::view::{AtDeadline, ClusterView, Maker, NodeView, Phase, Verdict};
 use crate::presentation::phases::Stop;
@@ -31,8 +32,9 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         && view.run.as_ref().is_none_or(|r| r.outcome.is_some())
         && view.phase.age + model.since() >= SLOW_DECISION;
     let yours = lingers || matches!(attention(view), Attention::Yours | Attention::Stopped);
-    // In a drill, the best option would give the answer away.
-    let options = if recovery_options::anything(view) && view.drill.is_none() {
+    // The Problems panel has the manual fixes. In a drill, the best option would give the answer away.
+    let is_choice = |option: &WayOut| !matches!(option.act, Act::Wait | Act::Mend { .. });
+    let options = if view.phase.ways_out.iter().any(is_choice) && view.drill.is_none() {
         recovery_options::ways(view, &model.door().plane)
     } else {
         vec![]

@@ -82,7 +82,11 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
     let open = view.runbooks.joinable().next_back();
     let leads = |run: &&RunbookRun| match &view.plan {
         Some(_) => {
-            follows_the_plan(run) && outage.is_none_or(|outage| outage.action == Action::Recover)
+            let has_plan = run.current.as_ref().is_some_and(|current| current.plan.is_some());
+            let restores = |outage: &Finding| {
+                outage.action == Action::Recover && (has_plan || is_response(view, run, outage))
+            };
+            follows_the_plan(run) && outage.is_none_or(restores)
         }
         None => outage.is_none_or(|outage| is_response(view, run, outage)),
     };
@@ -149,9 +153,12 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
 /// Whether a run deals with this outage: it began after it, or its runbook is meant for it.
 fn is_response(view: &ClusterView, run: &RunbookRun, outage: &Finding) -> bool {
     let mut runbooks = view.runbooks.available.iter();
+    // An outage may have had another cause at first.
+    let began = view.incidents.open().and_then(|open| open.outages_of_applications().last());
+    let began = began.filter(|last| last.until.is_none()).map(|last| last.from);
     runbooks.any(|runbook| runbook.id == run.runbook && runbook.suggested)
         || view.drill.is_some()
-        || outage.since.is_some_and(|since| since <= run.started)
+        || outage.since.into_iter().chain(began).any(|since| since <= run.started)
 }
 
 /// The remedy of a finding.

@@ -209,3 +209,18 @@ fn an_automatic_failover_resolves_one_run_and_pauses_another() {
     let continued = site.runbook("ann", RunbookRequest::Step { at, input: StepInput::Retry });
     assert_eq!(continued.unwrap().state, RunState::Running);
 }
+
+#[test]
+fn restoring_writes_comes_before_the_step_of_an_unrelated_runbook() {
+    use crate::presentation::next_step::{User, of_cluster};
+    let next = |site: &Site| {
+        let user = User { name: "ann", may: crate::access::permissions::Permissions::ALL };
+        of_cluster(&site.view(), user, Span::ZERO).text
+    };
+    let mut site = Site::manual();
+    site.start("ann", "planned-maintenance", &[]).unwrap();
+    site.pass(Span::secs(1));
+    assert!(next(&site).starts_with("You: do step"), "{}", next(&site));
+    site.lose_primary();
+    assert!(next(&site).contains("the failover to"), "{}", next(&site));
+}

@@ -554,6 +554,11 @@ fn a_finding_outlasts_its_nodes_silence_and_only_shows_during_its_grace() {
         "healthy"
     );
 
+    evidence.node(1).backup.as_mut().unwrap().repository = Some(Err("Permission denied".into()));
+    evidence.reports[1..].iter_mut().for_each(|report| report.backup = None);
+    let unread = answers::data(&plane.pass(&evidence, Span::secs(2))).to_string();
+    assert!(unread.ends_with("a restore may end at 00:00:00 UTC"), "{unread}");
+
     evidence.reports.remove(0);
     let silent = plane.pass(&evidence, Span::secs(9));
     let (before, now) = (
@@ -562,6 +567,13 @@ fn a_finding_outlasts_its_nodes_silence_and_only_shows_during_its_grace() {
     );
     assert_eq!((now.answer, now.since), (Answer::Unknown, before.since));
     assert!(alerts::conditions(&silent, raised(&late)).iter().all(|one| one.problem.is_some()));
+}
+
+#[test]
+fn a_manual_strategy_is_not_forecast_as_a_blocked_failover() {
+    let view = Plane::start(false, "").step(&Evidence::good(false));
+    assert_eq!(view.losses[0].hint, Some(crate::model::resilience::Hint::Manual));
+    assert_eq!(answers::data(&view).to_string(), "Safe: no loss if n1 fails");
 }
 
 #[test]
@@ -581,7 +593,11 @@ fn a_node_that_keeps_failing_stays_a_finding_between_its_failures() {
     let (mut plane, good) = (Plane::start(false, ""), Evidence::good(false));
     let mut cut = good.clone();
     cut.reports.remove(1);
+    let mut ailing = good.clone();
+    faults(Part::Disks).1(&mut ailing);
     let mut cause = || {
+        // A failure may begin with a lesser problem.
+        plane.step(&ailing);
         plane.pass(&cut, Span::secs(8));
         answers::cause(&plane.pass(&good, Span::secs(8))).to_string()
     };

@@ -34,14 +34,17 @@ pub(crate) struct History {
     lost_agents: Vec<String>,
     /// For each link, its count of conflicts and when that last rose.
     conflicts: BTreeMap<String, (u64, Option<WallTime>)>,
+    /// How far a restore could get when the repository was last read.
+    pub(super) restorable_until: Option<WallTime>,
 }
 
 #[derive(Clone, Debug)]
 struct Failures {
     began: Vec<WallTime>,
-    /// The latest, and when it was last seen.
     last: Finding,
+    /// When the subject last had a problem that began with a failure.
     seen: WallTime,
+    is_over: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +69,13 @@ impl History {
     /// Takes in a view that has its findings.
     pub(crate) fn remember(&mut self, view: &ClusterView) {
         let now = view.made;
+        for (subject, failures) in self.failures.iter_mut().filter(|(_, known)| !known.is_over) {
+            let is_its = |one: &Finding| one.subject == *subject && !one.is(Code::Flapping);
+            match view.problems().any(|one| one.degrades() && is_its(one)) {
+                true => failures.seen = now,
+                false => failures.is_over = failures.seen.until(now) >= RECOVERY_MIN,
+            }
+        }
         let is_failure = |one: &&Finding| one.rule().is_some_and(|rule| rule.is_failure);
         for finding in view.problems().filter(|one| one.degrades()).filter(is_failure) {
             self.note_failure(finding, now);
@@ -94,17 +104,14 @@ impl History {
             let (known, rose) = self.conflicts.entry(link.label()).or_insert((count, None));
             *rose = if std::mem::replace(known, count) < count { Some(now) } else { *rose };
         }
+        self.restorable_until = view.assessment.as_ref().and_then(|found| found.restorable_until);
         self.last.clone_from(&view.findings);
     }
 
     fn note_failure(&mut self, finding: &Finding, now: WallTime) {
-        let first = || Failures { began: vec![now], last: finding.clone(), seen: now };
+        let first = || Failures { began: vec![], last: finding.clone(), seen: now, is_over: true };
         let failures = self.failures.entry(finding.subject.clone()).or_insert_with(first);
-        let was_well = self
-            .last
-            .iter()
-            .all(|one| one.subject != finding.subject || !one.degrades() || one.is(Code::Flapping));
-        let is_new = was_well && failures.seen.until(now) >= RECOVERY_MIN;
+        let is_new = std::mem::take(&mut failures.is_over);
         if is_new {
             failures.began.retain(|at| at.until(now) <= FLAPS.1);
             failures.began.push(now);
@@ -146,7 +153,7 @@ impl History {
     }
 
     fn flapping(&self, now: WallTime) -> impl Iterator<Item = Finding> {
-        self.failures.iter().filter_map(move |(subject, Failures { began, last, seen })| {
+        self.failures.iter().filter_map(move |(subject, Failures { began, last, seen, .. })| {
             (began.len() >= FLAPS.0 && seen.until(now) < STEADY_AFTER).then_some(())?;
             let minutes = began[0].until(began[began.len() - 1]).as_millis().div_ceil(60_000);
             let within =

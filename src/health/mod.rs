@@ -76,7 +76,16 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
     };
     let (database_writes, routes) = (worst(false), worst(true));
     let writes = if view.diverted_to.is_some() { routes } else { database_writes.max(routes) };
-    (findings, Assessment { engine_state: view.state, writes, database_writes, parts, unknown })
+    let restorable_until = match view.backup.as_ref().and_then(|status| status.repository.as_ref())
+    {
+        Some(read) => read.recoverable.filter(|_| read.has_wal_time).map(|(_, until)| until),
+        None => sources.history.and_then(|history| history.restorable_until),
+    };
+    let engine_state = view.state;
+    (
+        findings,
+        Assessment { engine_state, writes, database_writes, parts, restorable_until, unknown },
+    )
 }
 
 /// A finding may risk writes although its code seldom does, as when a lost region had the primary.

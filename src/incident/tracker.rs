@@ -9,6 +9,7 @@ use crate::model::incident::{
 };
 use crate::model::loss::LossAccount;
 use crate::model::plan::{PlanKind, StepKind};
+use crate::model::reason::StateReason;
 use crate::model::record::{ChainedRecord, Record};
 use crate::model::view::{ClusterState, ClusterView, Outcome, Phase, RunView, Verdict};
 use crate::model::writes::Writes;
@@ -154,7 +155,7 @@ impl Incidents {
         } else if state == ClusterState::Critical {
             let limit = if self.watch.served { CRITICAL_FOR } else { DEGRADED_FOR };
             if lasts >= limit && running.is_none() && view.last_primary.is_some() {
-                self.begin(now, title(&view.why)).stop_writes(since);
+                self.begin(now, title(view, &view.why)).stop_writes(since);
             }
         } else if let Some(cause) = lasting.filter(|_| !was_open) {
             let records = &mut self.begin(now, cause.summary.clone()).records;
@@ -219,7 +220,7 @@ impl Incidents {
                 || is_planned(now.view, record.wall);
             if !expected || self.watch.open.is_some() {
                 let why = record.text.splitn(3, ": ").last().unwrap_or_default();
-                self.begin(now, title(why)).stop_writes(record.wall);
+                self.begin(now, title(now.view, why)).stop_writes(record.wall);
             }
         }
         let Some(open) = &mut self.watch.open else { return };
@@ -384,8 +385,15 @@ fn tidy(outages: &mut Vec<Outage>) {
 }
 
 /// The first clause of a state's reason. The rest describes a moment, and would mislead later.
-fn title(why: &str) -> String {
-    why.split(": ").next().unwrap_or(why).to_owned()
+fn title(view: &ClusterView, why: &str) -> String {
+    // A missing lease is only a symptom.
+    let first = match causes(view).next() {
+        Some(cause) if matches!(view.reason, StateReason::NoLease { .. }) => {
+            cause.summary.split([':', ',']).next()
+        }
+        _ => why.split(": ").next(),
+    };
+    first.unwrap_or_default().to_owned()
 }
 
 /// Whether a switchover or failback was under way at `wall`.

@@ -7,7 +7,7 @@
 use super::headline::{Label, Line, Mark};
 use super::number;
 use super::text::{Ink, SPARE, Said};
-use crate::model::finding::{Answer, Code, DataEffect, Finding};
+use crate::model::finding::{Answer, Code, DataEffect, Finding, Part};
 use crate::model::loss::LossAccount;
 use crate::model::notification::Severity;
 use crate::model::outlook::{IfDied, Then};
@@ -125,7 +125,11 @@ pub(crate) fn cause(view: &ClusterView) -> Said {
     let obstacle =
         blocks.iter().find_map(|code| view.finding(*code)).filter(|_| view.primary.is_none());
     let is_other = |other: &&Finding| other.summary != first.summary;
-    match (obstacle.filter(is_other), problems.filter(|one| one.degrades()).find(is_other)) {
+    // The first has named the nodes that do not report.
+    let names_silent = first.is(Code::NoQuorum) || first.is(Code::CommitsBlocked);
+    let adds =
+        |other: &&Finding| other.degrades() && !(names_silent && other.part == Part::Agents.word());
+    match (obstacle.filter(is_other), problems.filter(adds).find(is_other)) {
         (Some(obstacle), _) => phrase.then(0, "; ").say(Ink::Text, &obstacle.summary),
         (None, Some(second)) => phrase.then(1, "; ").say(Ink::Text, &second.summary),
         (None, None) => phrase,
@@ -213,14 +217,13 @@ fn may_lose(view: &ClusterView, loss: &LossAccount, has_failed: bool) -> String 
 /// How far a restore would get, if a finding says that it may lack commits.
 fn restorable(view: &ClusterView) -> Option<String> {
     view.problems().find(|finding| finding.effect.data == DataEffect::Backups)?;
-    let range = view.backup.as_ref().and_then(|backup| {
-        backup.repository.as_ref().filter(|read| read.has_wal_time)?.recoverable
-    });
-    Some(match range {
-        Some((_, until)) if until.until(view.made) < Span::secs(12 * 3_600) => {
-            format!("a restore ends at {} UTC", until.clock().trim_end_matches('Z'))
+    let is_read = view.backup.as_ref().is_some_and(|backup| backup.repository.is_some());
+    let ends = if is_read { "a restore ends" } else { "a restore may end" };
+    Some(match view.assessment.as_ref()?.restorable_until {
+        Some(until) if until.until(view.made) < Span::secs(12 * 3_600) => {
+            format!("{ends} at {} UTC", until.clock().trim_end_matches('Z'))
         }
-        Some((_, until)) => format!("a restore ends at {}", until.seconds()),
+        Some(until) => format!("{ends} at {}", until.seconds()),
         None => "a restore may be incomplete".into(),
     })
 }

@@ -55,6 +55,7 @@ impl Cluster {
             .args(["status", "--identity"])
             .arg(identity)
             .args(arguments)
+            .env("COLUMNS", "1000")
             .output()
             .unwrap();
         let message = [output.stdout, output.stderr].concat();

@@ -44,9 +44,11 @@ fn a_truncated_or_rechained_store_is_detected_until_the_loss_is_accepted() {
             cluster.lab().kill_plane().unwrap();
             cluster.lab().start_plane().unwrap();
             cluster.until("the alarm", 60, |view| {
-                view.chain.is_broken() && view.state == quorate::model::view::ClusterState::Healthy
+                view.chain.is_broken()
+                    && view.engine_state() == quorate::model::view::ClusterState::Healthy
             });
             assert_eq!(cluster.quorate(&["audit", "verify"]).0, 5);
+            assert_eq!(cluster.quorate(&["status", "--check"]).0, 6);
         }
         assert!(cluster.runs(&["audit"]).contains(words));
         let file = cluster.directory.path().join(words).display().to_string();

@@ -63,7 +63,7 @@ fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
 #[test]
 fn a_silent_standby_that_still_streams_has_lost_only_its_agent() {
     use crate::model::{Span, reason::*, view::Verdict};
-    for (seconds, words) in [(3, "pg-dub-2 is down"), (11, "agent of pg-dub-2 is silent")] {
+    for (seconds, words) in [(3, "pg-dub-2 is unreachable"), (11, "agent of pg-dub-2 is silent")] {
         let mut view = fixtures::pay_ledger();
         let (node, age) = (&mut view.nodes[1], Some(Span::secs(seconds)));
         (node.verdict, node.heartbeat_age) = (Verdict::Failed, age);

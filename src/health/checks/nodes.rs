@@ -66,13 +66,19 @@ pub(super) fn streams_without_agent(case: &Case<'_>, node: &NodeView) -> bool {
             let server = &report.resource;
             let is_newer =
                 server.upstream_age.is_some_and(|last| last + age + Span::secs(1) < silence);
-            let sends = server
-                .standbys
-                .iter()
-                .any(|standby| standby.node == node.node && standby.streams());
+            let sends = sends_to(report, node);
             sends && (answers || silence > SENDER_TIMEOUT)
                 || server.receiving_from.as_ref() == Some(&node.node) && (answers || is_newer)
         })
+}
+
+fn sends_to(report: &NodeReport, node: &NodeView) -> bool {
+    report.resource.standbys.iter().any(|standby| standby.node == node.node && standby.streams())
+}
+
+/// Whether the primary still has a connection from this node, which may or may not be alive.
+fn is_listed(case: &Case<'_>, node: &NodeView) -> bool {
+    case.primary().is_some_and(|report| sends_to(report.get(), node))
 }
 
 /// Whether all of several nodes in this one's region are down, while another region works.
@@ -138,7 +144,7 @@ fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
         Code::AgentSilent
             .about(id)
             .detailed(format!("the server of {id} streams, but its agent was {}", node.why))
-    } else if node.verdict == Verdict::Failed {
+    } else if node.verdict == Verdict::Failed && !is_listed(case, node) {
         let is_fenced = view
             .run
             .as_ref()
@@ -147,7 +153,7 @@ fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
         let found = Code::NodeDown.about(id).detailed(detail(node));
         match case.history.is_some_and(|history| history.has_lost_agent(id)) {
             true => found
-                .saying(format!("{} has lost its agent{fence}", titled(case, node)))
+                .saying(format!("{} is without its agent{fence}", titled(case, node)))
                 .remedied(format!("start the agent on {id}")),
             false => found.saying(format!("{} is down{fence}", titled(case, node))),
         }

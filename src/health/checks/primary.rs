@@ -215,15 +215,25 @@ fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
     }
     let has_lost_agent = case.history.is_some_and(|history| history.has_lost_agent(node));
     let summary = match (report.map(|report| &report.resource.state), own_reason(primary)) {
-        (None, _) if has_lost_agent => format!("primary {node} has lost its agent{}", fence(case)),
+        (None, _) if has_lost_agent => {
+            format!("primary {node} is without its agent{}", fence(case))
+        }
         (None, _) => format!("primary {node} is down{}", fence(case)),
         (Some(ResourceState::Stopped(_)), _) => format!("{server} on {node} stopped"),
         (Some(ResourceState::Hung), _) => format!("{server} on {node} does not respond"),
         (_, NodeReason::GaveBack { .. }) => format!("primary {node} has stepped down"),
         _ => format!("{node} has no lease as primary{}", fence(case)),
     };
-    let error = report.map_or("", |report| &report.resource.trouble);
-    Code::PrimaryFailed.about(node).saying(summary).because(error)
+    let stopped =
+        report.filter(|report| matches!(report.resource.state, ResourceState::Stopped(_)));
+    let found = Code::PrimaryFailed.about(node).saying(summary);
+    match stopped {
+        Some(report) => found.because(&report.resource.trouble),
+        None if has_lost_agent => {
+            found.remedied(format!("fail over, or start the agent on {node}"))
+        }
+        None => found,
+    }
 }
 
 /// Whether the last primary can still write, as the end of a sentence.

@@ -143,7 +143,7 @@ codes! {
         warning("the agent of {} is silent; its server still streams", "start the agent on {}").weakens().engine().failure(),
     NodeDown "node_down" Agents => warning("{} is down", "bring {} back").weakens().engine().failure(),
     NodeUnreachable "node_unreachable" Agents =>
-        warning("{} is unreachable", "check the host of {}, and the network to it").unknown().weakens().engine(),
+        warning("{} is unreachable", "check the host of {}, and the network to it").unknown().weakens().engine().failure(),
     AgentDuplicated "agent_duplicated" Agents =>
         warning("two agents report as {}", "stop the clone of {}").data(AtRisk).engine(),
     Partitioned "partitioned" Replication =>

@@ -192,6 +192,9 @@ pub struct Assessment {
     pub(crate) database_writes: Writes,
     /// The worst answer of each configured part.
     pub(crate) parts: BTreeMap<Cow<'static, str>, Answer>,
+    /// How far a restore could get when the backup repository was last read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restorable_until: Option<WallTime>,
     /// The subjects that gave no fresh evidence; `None` stands for all of a part's.
     #[serde(skip)]
     pub(crate) unknown: Vec<(Part, Option<String>)>,

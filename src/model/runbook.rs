@@ -382,6 +382,9 @@ pub struct CurrentStep {
     pub command: Option<String>,
     /// The plan that a `move` step follows.
     pub plan: Option<Digest>,
+    /// Whether a `move` step accepts unknown data loss.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_unknown_loss: bool,
     /// The four stages of a `move` step.
     pub stages: Vec<Stage>,
 }

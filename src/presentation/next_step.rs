@@ -278,10 +278,7 @@ pub(crate) fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> Ne
             task(user.may.has(Permission::Operate), "run ", "request")
         }
         (Awaits::Request, _) => {
-            let loses = current
-                .stages
-                .first()
-                .is_some_and(|stage| stage.detail.contains("accepting unknown data loss"));
+            let loses = current.accepts_unknown_loss;
             let may =
                 user.may.has(Permission::Plan) && (!loses || user.may.has(Permission::AcceptLoss));
             task(may, "request the plan of ", "request")

@@ -56,6 +56,7 @@ impl Run {
             check: None,
             command: None,
             plan: self.attempt.plan.as_ref().map(|bound| bound.digest.clone()),
+            accepts_unknown_loss: false,
             stages: vec![],
         };
         match &step.body {
@@ -84,6 +85,7 @@ impl Run {
             }
             StepBody::Move(change) => {
                 (current.awaits, current.stages) = self.stages(change, now, facts);
+                current.accepts_unknown_loss = change.accept_unknown_loss;
                 let simulate = change.simulate.as_ref().filter(|_| self.awaits_simulation());
                 current.check = simulate.map(|simulate| check(simulate, None, now));
             }

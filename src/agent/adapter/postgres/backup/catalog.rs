@@ -331,7 +331,7 @@ impl Catalog {
             count: self.stanza.backup.len(),
             newest: newest.map(Entry::summary),
             recoverable: newest.and_then(range),
-            has_wal_time: false,
+            has_wal_time: archived.is_some() || gap.is_some(),
             timeline: newest_timeline(&self.segments),
             oldest: self.stanza.backup.first().map(Entry::usable_from),
             has_gap: gap.is_some(),

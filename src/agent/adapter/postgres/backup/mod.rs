@@ -24,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use self::marker::Marker;
 use self::pgbackrest::PgBackRest;
 pub(crate) use self::server::CONFIGURATION as RECOVERY_CONFIGURATION;
+use super::session::Session;
 use crate::agent::adapter::postgres::{files, is_in_production};
 use crate::config::AgentConfig;
 use crate::model::WallTime;
@@ -191,7 +192,7 @@ async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
     // A new primary may have WAL that the former one did not archive, and must not wait to find out.
     let role =
         || (is_in_production(&postgres.data_dir), files::newest_timeline(&postgres.data_dir));
-    let mut written: Option<Instant> = None;
+    let (mut written, mut switched): (Option<Instant>, _) = (None, None);
     loop {
         let (began, was) = (Instant::now(), role());
         read_repository(config, state).await;
@@ -204,7 +205,18 @@ async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
             written = (failure.is_none() && has_backup && !was.0).then_some(began);
             state.send_modify(|state| state.report.unwritable = failure);
         }
-        let is_changing = matches!(&state.borrow().report.repository, Some(Ok(read)) if read.has_gap || was.0 && read.count > 0 && !read.has_wal_time);
+        let (has_gap, lacks_time) = match &state.borrow().report.repository {
+            Some(Ok(read)) => (read.has_gap, was.0 && read.count > 0 && !read.has_wal_time),
+            _ => (false, false),
+        };
+        // How far the archive reaches is known once this primary has archived a whole segment.
+        if lacks_time
+            && switched.replace(was) != Some(was)
+            && let Ok(session) = Session::connect(postgres).await
+        {
+            let _ = session.execute("SELECT pg_switch_wal()").await;
+        }
+        let is_changing = has_gap || lacks_time;
         let interval = if is_changing { INTERVAL / 6 } else { INTERVAL }.max(began.elapsed() * 10);
         while began.elapsed() < interval && role() == was {
             tokio::time::sleep(Duration::from_secs(2)).await;

@@ -233,9 +233,7 @@ impl<'a> PgBackRest<'a> {
         if is_primary && self.archive_missing(&catalog).await {
             catalog = self.catalog(None).await?;
         }
-        // A new primary's archiver knows nothing until it has archived a segment.
-        let archived = archiver.flatten();
-        Ok(Repository { has_wal_time: archived.is_some(), ..catalog.report(archived) })
+        Ok(catalog.report(archiver.flatten()))
     }
 
     /// Writes an empty file beside the archived WAL of each repository, and removes it.

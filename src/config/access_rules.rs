@@ -69,7 +69,8 @@ fn is_between_servers(rules: &[HbaRule], client: Client<'_>) -> bool {
 
 fn rules_lacking(first: &[HbaRule], second: &[HbaRule]) -> Vec<String> {
     let mut lacking = vec![];
-    for HbaRule { kind, databases, users, address, .. } in first {
+    // A narrower rule of `second` may turn away some of the clients of a wide one.
+    for HbaRule { kind, databases, users, address, .. } in first.iter().chain(second) {
         let databases = databases.iter().filter(|database| *database != "replication");
         for (database, user) in
             databases.flat_map(|database| users.iter().map(move |user| (database, user)))
@@ -81,14 +82,16 @@ fn rules_lacking(first: &[HbaRule], second: &[HbaRule]) -> Vec<String> {
                     || own == "trust"
                     || [own, wanted].iter().all(|one| PASSWORD_METHODS.contains(one))
             });
-            if !admits && !is_between_servers(first, client) {
-                lacking.push(format!(
-                    "the pg_hba.conf rule \"{kind} {database} {user} {address} {wanted}\""
-                ));
+            if admits || [first, second].iter().any(|rules| is_between_servers(rules, client)) {
+                continue;
+            }
+            let rule =
+                format!("the pg_hba.conf rule \"{kind} {database} {user} {address} {wanted}\"");
+            if !lacking.contains(&rule) {
+                lacking.push(rule);
             }
         }
     }
-    lacking.dedup();
     lacking
 }
 
@@ -150,6 +153,7 @@ mod tests {
             (APP, "host all web 0.0.0.0/0 reject; host all all 0.0.0.0/0 md5", 1),
             ("host all all all reject; host a b all md5", APP, 0),
             ("host a,b c,d app.example.com md5", "host a all app.example.com md5", 2),
+            ("host all all 10.0.0.0/8 md5", "host a b 10.1.0.0/16 reject; host all all all md5", 1),
             (PEER, APP, 0),
             (&format!("{PEER}; host shop web 10.0.0.2/32 md5"), APP, 1),
         ] {

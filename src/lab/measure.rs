@@ -143,6 +143,7 @@ pub fn is_calm(view: &ClusterView) -> bool {
     let has_candidate = view.supervisor.is_none()
         || view.outlook.candidates.iter().any(|candidate| candidate.eligible);
     view.engine_state() == ClusterState::Healthy
+        && view.warnings.is_empty()
         && has_candidate
         && view.phase.phase == Phase::Steady
         && !view.nodes.iter().any(|n| refused(n) || behind(n) || restarted(n))

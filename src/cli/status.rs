@@ -222,6 +222,11 @@ fn details(view: &ClusterView, from_plane: bool) {
     }
     let last = headline::changed_without_plan(view, Span::ZERO)
         .or_else(|| headline::moved(view, Span::ZERO));
+    let is_settling = view.phase.phase == crate::model::view::Phase::Stabilising;
+    if let Some(run) = view.run.as_ref().filter(|_| is_settling && last.is_none()) {
+        let by = run.authority.as_ref().map(|authority| format!(", {authority}"));
+        print("last change", &format!("{}{}", run.body.title(), by.unwrap_or_default()));
+    }
     for line in last.into_iter().chain([headline::cost(view, Span::ZERO)]) {
         print(line.label.word(), &line.said.without_offer_of(":run").to_string());
     }

@@ -589,6 +589,30 @@ fn a_silenced_finding_stays_listed_and_reaches_no_other_reader() {
 }
 
 #[test]
+fn a_second_problem_of_a_degraded_cluster_has_its_own_alert() {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    let general = |view: &ClusterView| {
+        Vec::from_iter(raised(view).into_iter().filter(|(kind, _)| *kind == EventKind::Finding))
+    };
+    faults(Part::Nodes).1(&mut evidence);
+    assert_eq!(general(&plane.pass(&evidence, Span::secs(20))), []);
+    evidence.node(3).resource.receiving_from = None;
+    let later = general(&plane.pass(&evidence, Span::secs(20)));
+    assert!(later.contains(&(EventKind::Finding, "not_streaming n3".into())), "{later:?}");
+}
+
+#[test]
+fn a_stopped_server_neither_repeats_its_hosts_findings_nor_keeps_them() {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    faults(Part::Disks).1(&mut evidence);
+    faults(Part::Nodes).1(&mut evidence);
+    let count = |view: ClusterView| view.problems().filter(|one| one.is(Code::DiskLow)).count();
+    assert_eq!(count(plane.pass(&evidence, Span::secs(5))), 1);
+    evidence.node(2).rooms.clear();
+    assert_eq!(count(plane.pass(&evidence, Span::secs(1))), 0);
+}
+
+#[test]
 fn a_node_that_keeps_failing_stays_a_finding_between_its_failures() {
     let (mut plane, good) = (Plane::start(false, ""), Evidence::good(false));
     let mut cut = good.clone();

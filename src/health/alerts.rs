@@ -34,7 +34,13 @@ fn is_due(finding: &Finding, view: &ClusterView) -> bool {
     let has_lasted = finding.since.is_none_or(|since| since.until(view.made) >= SETTLED_AFTER);
     match rule.alert {
         Alert::General => {
-            let is_announced = rule.is_engines && view.engine_state() != ClusterState::Healthy;
+            // A change of the engine's state names only what is wrong at that time.
+            let degraded = view.assessment.as_ref().and_then(|found| found.degraded_since);
+            let is_later = degraded
+                .zip(finding.since)
+                .is_some_and(|(at, since)| at.until(since) >= SETTLED_AFTER);
+            let is_announced =
+                rule.is_engines && view.engine_state() != ClusterState::Healthy && !is_later;
             finding.degrades() && has_lasted && !is_announced
         }
         _ => has_lasted || !finding.is(Code::LinkUnhealthy) && !finding.is(Code::LinkUnknown),

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use super::answers::Unknown;
 use crate::model::finding::{Answer, Code, Finding, Part};
 use crate::model::notification::Severity;
-use crate::model::view::{ClusterView, NodeView};
+use crate::model::view::{ClusterView, NodeView, RunView};
 use crate::model::writes::Writes;
 use crate::model::{Lsn, NodeId, Span, WallTime};
 
@@ -17,11 +17,18 @@ const FLAPS: (usize, Span) = (3, Span::secs(300));
 const STEADY_AFTER: Span = Span::secs(60);
 /// A failure after a shorter recovery belongs to the previous one.
 const RECOVERY_MIN: Span = Span::secs(2);
+/// The nodes, routes and links have followed a role change after this long.
+const SETTLED_AFTER: Span = Span::secs(30);
 /// New conflicts on a link are shown for this long.
 const CONFLICTS_SHOWN_FOR: Span = Span::secs(10);
-/// The parts whose problems stay while their node is silent.
-const LASTING: [Part; 5] =
-    [Part::Archive, Part::Slots, Part::Certificates, Part::Disks, Part::Configuration];
+/// The parts whose problems stay while there is no evidence, and the part that shows when there is none.
+const LASTING: [(Part, Part); 5] = [
+    (Part::Archive, Part::Archive),
+    (Part::Slots, Part::Slots),
+    (Part::Certificates, Part::Agents),
+    (Part::Disks, Part::Agents),
+    (Part::Configuration, Part::Agents),
+];
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
@@ -36,6 +43,8 @@ pub(crate) struct History {
     conflicts: BTreeMap<String, (u64, Option<WallTime>)>,
     /// How far a restore could get when the repository was last read.
     pub(super) restorable_until: Option<WallTime>,
+    /// Since when the engine has been degraded.
+    pub(super) degraded_since: Option<WallTime>,
 }
 
 #[derive(Clone, Debug)]
@@ -65,6 +74,27 @@ fn progress_mark(node: &NodeView) -> u64 {
     hasher.finish()
 }
 
+/// Whether a finding is a failure of its subject, and not the work of a plan, a drain or another node's failure.
+fn is_own_failure(view: &ClusterView, finding: &Finding) -> bool {
+    let is_recent = |run: &&RunView| run.ended.is_none_or(|at| at.until(view.made) < SETTLED_AFTER);
+    let run = view.run.as_ref().filter(is_recent);
+    let mut nodes = view.nodes.iter();
+    let is_drained =
+        nodes.any(|node| node.drained.is_some() && node.node.as_str() == finding.subject);
+    let is_sure = [Code::PrimaryFailed, Code::AgentSilent, Code::NodeDown];
+    let is_caused = match run {
+        Some(run) if run.body.kind.is_planned() || run.body.restore.is_some() => true,
+        _ if run.is_some() || view.primary.is_none() => {
+            !is_sure.iter().any(|code| finding.is(*code))
+        }
+        _ => false,
+    };
+    finding.degrades()
+        && finding.rule().is_some_and(|rule| rule.is_failure)
+        && !is_drained
+        && !is_caused
+}
+
 impl History {
     /// Takes in a view that has its findings.
     pub(crate) fn remember(&mut self, view: &ClusterView) {
@@ -76,8 +106,7 @@ impl History {
                 false => failures.is_over = failures.seen.until(now) >= RECOVERY_MIN,
             }
         }
-        let is_failure = |one: &&Finding| one.rule().is_some_and(|rule| rule.is_failure);
-        for finding in view.problems().filter(|one| one.degrades()).filter(is_failure) {
+        for finding in view.problems().filter(|one| is_own_failure(view, one)) {
             self.note_failure(finding, now);
         }
         self.failures.retain(|_, failures| failures.seen.until(now) <= FLAPS.1);
@@ -105,6 +134,7 @@ impl History {
             *rose = if std::mem::replace(known, count) < count { Some(now) } else { *rose };
         }
         self.restorable_until = view.assessment.as_ref().and_then(|found| found.restorable_until);
+        self.degraded_since = view.assessment.as_ref().and_then(|found| found.degraded_since);
         self.last.clone_from(&view.findings);
     }
 
@@ -126,21 +156,20 @@ impl History {
     /// Adds what only memory shows, and dates the findings. Each only shows until its grace has passed.
     pub(super) fn complete(&self, findings: &mut Vec<Finding>, unknown: &Unknown, now: WallTime) {
         findings.extend(self.flapping(now));
-        let is_unknown = |one: &&Finding| {
-            let is_its = |(part, subject): &(Part, Option<String>)| {
-                LASTING.contains(part)
-                    && one.part == part.word()
-                    && subject.as_ref() == Some(&one.subject)
-            };
-            one.is_problem() && !one.is(Code::NotChecked) && unknown.iter().any(is_its)
+        let is_unknown = |part: Part, node: &String| {
+            unknown.iter().any(|(own, subject)| *own == part && subject.as_ref() == Some(node))
+        };
+        let lasts = |one: &&Finding| {
+            let rests_on = LASTING.iter().find(|(part, _)| one.part == part.word());
+            rests_on.is_some_and(|(_, source)| is_unknown(*source, &one.subject))
+                && one.is_problem()
+                && !one.is(Code::NotChecked)
+                && findings.iter().all(|now| now.code != one.code || now.subject != one.subject)
         };
         // Only good evidence clears a finding.
-        findings.extend(
-            self.last
-                .iter()
-                .filter(is_unknown)
-                .map(|one| Finding { answer: Answer::Unknown, ..one.clone() }.writes(Writes::Yes)),
-        );
+        let stale = |one: &Finding| Finding { answer: Answer::Unknown, ..one.clone() };
+        let lasting = Vec::from_iter(self.last.iter().filter(lasts).map(stale));
+        findings.extend(lasting.into_iter().map(|one| one.writes(Writes::Yes)));
         for finding in findings {
             let is_same =
                 |one: &&Finding| one.code == finding.code && one.subject == finding.subject;

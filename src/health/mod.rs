@@ -82,9 +82,19 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
         None => sources.history.and_then(|history| history.restorable_until),
     };
     let engine_state = view.state;
+    let degraded_since = (engine_state == ClusterState::Degraded)
+        .then(|| sources.history.and_then(|history| history.degraded_since).unwrap_or(view.made));
     (
         findings,
-        Assessment { engine_state, writes, database_writes, parts, restorable_until, unknown },
+        Assessment {
+            engine_state,
+            writes,
+            database_writes,
+            parts,
+            restorable_until,
+            degraded_since,
+            unknown,
+        },
     )
 }
 

@@ -72,7 +72,10 @@ pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
             Said::new().say(Ink::Strong, "This is a standby cluster, so applications can only read")
         }
         (Writes::Yes, Some(primary), _) if view.nodes.iter().all(|node| node.share.is_none()) => {
-            sentence.say(Ink::Text, format!(" to {primary}"))
+            // Nothing writes to a supervised cluster as a test.
+            let tool =
+                view.supervisor.as_ref().map(|by| format!(", according to {}", by.tool.name()));
+            sentence.say(Ink::Text, format!(" to {primary}{}", tool.unwrap_or_default()))
         }
         (Writes::Unknown, Some(primary), _)
             if view
@@ -176,7 +179,11 @@ pub(crate) fn data(view: &ClusterView) -> Said {
             (Ink::Bad, format!("The failover lost up to {}", number::bytes(*bytes)))
         }
         Some(LossAccount::None { .. }) if view.primary.is_some() => {
-            (Ink::Good, if is_urgent { "None lost" } else { "None lost in the failover" }.into())
+            let kind = view.run.as_ref().map_or("failover", |run| run.body.kind.word());
+            (
+                Ink::Good,
+                if is_urgent { "None lost".into() } else { format!("None lost in the {kind}") },
+            )
         }
         _ => return Said::new().say(ink, now),
     };

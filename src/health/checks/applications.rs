@@ -15,6 +15,9 @@ use crate::model::words::joined;
 use crate::model::writes::Writes;
 use crate::model::{Span, WallTime, freshness, residency};
 
+/// An agent resumes its pooler this soon after a plan is aborted.
+const RESUMED_WITHIN: Span = Span::secs(3);
+
 /// What the routes' test writes show. An agent that does not report is no evidence either way, so a route
 /// is judged by its other agents.
 fn through(routes: &[RouteStatus]) -> Writes {
@@ -78,7 +81,7 @@ fn last_success(case: &Case<'_>, route: &[RouteStatus]) -> Option<WallTime> {
         let report = node.report.as_ref()?;
         let age =
             report.routes.get(&route.name)?.last_success?.until(report.sent) + node.heartbeat_age?;
-        Some(WallTime(case.view.made.0.saturating_sub_unsigned(age.as_millis())))
+        case.began(age)
     };
     route.iter().filter_map(of_agent).max()
 }
@@ -86,7 +89,13 @@ fn last_success(case: &Case<'_>, route: &[RouteStatus]) -> Option<WallTime> {
 /// A plan pauses the routes on purpose, and their first attempts after it may fail without harm.
 fn during_plan(case: &Case<'_>, finding: Finding) -> Finding {
     let is_harmless = !finding.is(Code::RouteFailed) || case.view.state == ClusterState::Healthy;
+    let ended = case.view.run.as_ref().and_then(|run| run.ended);
     match case.run() {
+        None if finding.is(Code::RoutePaused)
+            && ended.is_some_and(|at| at.until(case.view.made) < RESUMED_WITHIN) =>
+        {
+            finding.tentative()
+        }
         Some(_) if finding.is(Code::RoutePaused) => {
             let summary = format!("route {} is paused for the plan", finding.subject);
             finding.saying(summary).by(Action::Wait).tentative()
@@ -231,12 +240,13 @@ pub(super) fn probes(case: &Case<'_>, answers: &mut Answers) {
             fresh => fresh.ok_or_else(|| Code::NotChecked.about(format!("probe {name}")).into()),
         };
         answers.judge((Part::Probes, Some(name)), evidence, |probe| {
-            let slow = probe.budget.as_ref().filter(|budget| budget.met == Some(false));
-            let slow = slow.map(|budget| {
-                Code::ProbeSlow.about(name).detailed(format!("probe {name} has its {budget}"))
-            });
-            (probe.state != ProbeState::Healthy).then(failing).into_iter().chain(slow)
+            (probe.state != ProbeState::Healthy).then(failing)
         });
+        // A check without an answer spends the budget too.
+        if let Some(budget) = probe.budget.as_ref().filter(|budget| budget.met == Some(false)) {
+            let detail = format!("probe {name} has its {budget}");
+            answers.add(Part::Probes, Code::ProbeSlow.about(name).detailed(detail));
+        }
     }
 }
 

@@ -39,9 +39,11 @@ fn by_chores(case: &Case<'_>, answers: &mut Answers, part: Part) {
     for node in &case.view.nodes {
         let Some(evidence) = surveyed(case, node) else { continue };
         answers.judge((part, Some(node.node.as_str())), evidence, |(report, serving)| {
-            let found = chores(report, serving)
-                .into_iter()
-                .filter_map(|chore| of_chore(&node.node, &chore));
+            let found = chores(report, serving).into_iter().filter_map(|chore| {
+                let since =
+                    if let Chore::Archive(fails) = &chore { case.began(fails.age) } else { None };
+                Some(Finding { since, ..of_chore(&node.node, &chore)? })
+            });
             found.filter(move |finding| finding.part == part.word())
         });
     }

@@ -17,7 +17,7 @@ use crate::model::finding::{Code, Concern, Finding, Part};
 use crate::model::observation::NodeReport;
 use crate::model::reason::NodeReason;
 use crate::model::view::{ClusterView, NodeView, RunView};
-use crate::model::{NodeId, Span, freshness};
+use crate::model::{NodeId, Span, WallTime, freshness};
 
 /// The most nodes named in one sentence.
 const NAMED_MAX: usize = 3;
@@ -119,6 +119,11 @@ impl<'a> Case<'a> {
     fn current<T>(&self, evidence: T) -> Evidence<T> {
         let age = self.plane.map_or(Span::ZERO, |facts| facts.at.until(self.view.made));
         Fresh::within(evidence, Some(age), freshness::PLANE).ok_or(Missing::Explained)
+    }
+
+    /// When something of this age began. Without a history, no finding is dated.
+    fn began(&self, age: Span) -> Option<WallTime> {
+        self.history.map(|_| WallTime(self.view.made.0.saturating_sub_unsigned(age.as_millis())))
     }
 
     /// The plan that is being carried out.

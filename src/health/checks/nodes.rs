@@ -8,10 +8,12 @@ use crate::model::reason::NodeReason;
 use crate::model::text::counted;
 use crate::model::topology::Role;
 use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::{Span, WallTime, freshness};
+use crate::model::{Span, freshness};
 
 /// A primary lists a lost standby for up to this long (`wal_sender_timeout`).
 const SENDER_TIMEOUT: Span = Span::secs(10);
+/// The old primary has started again this soon after a switchover.
+const REJOINS_WITHIN: Span = Span::secs(10);
 /// A recovery that reports nothing new for this long stands still.
 const RECOVERY_STILL_MAX: Span = Span::secs(120);
 
@@ -164,9 +166,7 @@ fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
             .saying(format!("{} {what}", titled(case, node)))
             .detailed(detail(node))
     };
-    let silent = node.heartbeat_age.filter(|_| case.history.is_some());
-    let since = silent.map(|age| WallTime(view.made.0.saturating_sub_unsigned(age.as_millis())));
-    Some(Finding { since, ..finding })
+    Some(Finding { since: node.heartbeat_age.and_then(|age| case.began(age)), ..finding })
 }
 
 pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
@@ -197,6 +197,14 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
             answers.add(Part::Nodes, Code::NodeDrained.about(id).detailed(detail).by(action));
         }
     }
+}
+
+fn was_just_demoted(case: &Case<'_>, node: &NodeView) -> bool {
+    case.view.run.as_ref().is_some_and(|run| {
+        run.body.kind.is_planned()
+            && run.body.demoted() == Some(&node.node)
+            && run.ended.is_some_and(|at| at.until(case.view.made) < REJOINS_WITHIN)
+    })
 }
 
 /// What the node's verdict says about its server. Other parts have the reasons that are left out.
@@ -239,6 +247,14 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
             Code::ServerRecovering
                 .about(id)
                 .saying(format!("{} is {state}", titled(case, node)))
+                .by(Action::Wait)
+        }
+        NodeReason::Stopped { .. } | NodeReason::GaveBack { .. }
+            if was_just_demoted(case, node) =>
+        {
+            Code::ServerRecovering
+                .about(id)
+                .saying(format!("{id} is rejoining as a standby"))
                 .by(Action::Wait)
         }
         NodeReason::Stopped { .. } | NodeReason::GaveBack { .. } if !is_serving => Code::ServerDown

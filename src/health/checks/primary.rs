@@ -4,7 +4,7 @@
 use super::nodes::{lost_region, streams_without_agent};
 use super::{Case, named_are, own_reason};
 use crate::health::answers::{Answers, Missing};
-use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::finding::{Action, Answer, Code, Finding, Part};
 use crate::model::notification::Severity;
 use crate::model::observation::{Blocked, LockWaits, NodeReport, ResourceState};
 use crate::model::reason::{LastLease, LastWrites, NodeReason, StateReason};
@@ -99,7 +99,11 @@ pub(super) fn outage(case: &Case<'_>) -> Option<Finding> {
     let symptom = symptom(case)?;
     let view = case.view;
     let silent = Vec::from_iter(view.nodes.iter().filter(|node| case.fresh(node).is_none()));
-    let lacks_quorum = !silent.is_empty()
+    // A plane that has only just started, or hears nobody, knows nothing about the quorum.
+    let is_lost =
+        |node: &&NodeView| node.heartbeat_age.is_some() || node.verdict == Verdict::Failed;
+    let lacks_quorum = (1..view.nodes.len()).contains(&silent.len())
+        && (symptom.answer == Answer::Bad || silent.iter().all(is_lost))
         && !symptom.is(Code::SecondWriter)
         && view.outlook.constraints.iter().any(|c| c.name == CheckName::Quorum && !c.passed);
     let last = view.last_primary.as_ref().and_then(|node| case.node(node));

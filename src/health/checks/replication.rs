@@ -122,6 +122,16 @@ fn lagging(case: &Case<'_>, node: &NodeView, lag: u64) -> Option<Finding> {
     })
 }
 
+/// What the primary lacks to admit the clients of the node that it replaced.
+fn locked_out(case: &Case<'_>) -> Option<Finding> {
+    let (former, primary) = (case.view.run.as_ref()?.body.demoted()?, case.view.primary.as_ref()?);
+    let mut all = case.engine?.differences().iter();
+    let difference = all.find(|one| (&one.from, &one.to) == (former, primary))?;
+    let detail = format!("{primary} lacks {}, which {former} has", difference.named());
+    let found = Code::PrimaryDiffers.about(primary).detailed(detail);
+    Some(found.remedied(format!("add on {primary} what {former} has")))
+}
+
 pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
     for node in standbys(case).filter(|node| !node.non_voting) {
         let id = &node.node;
@@ -139,7 +149,7 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
                         format!("{id} does not preload {less}, as the primary does")
                     }
                     Chore::Lacks { lines, .. } => {
-                        format!("{id} lacks the primary's {}", lines.join(" and "))
+                        format!("{id} lacks a setting of the primary: {}", lines.join(" and "))
                     }
                     Chore::NoRebuild { from, .. } => {
                         format!("{id} could not be rebuilt from {from}")
@@ -162,6 +172,7 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
             unfit.into_iter().chain(differs).chain(lacks)
         });
     }
+    locked_out(case).into_iter().for_each(|finding| answers.add(Part::Successors, finding));
     if let Some(off) = &case.view.automation_off {
         let (owner, reason) = (&off.owner, &off.reason);
         let summary = format!(

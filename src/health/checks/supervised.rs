@@ -38,11 +38,36 @@ pub(super) fn leader(case: &Case<'_>, answers: &mut Answers) {
         }
         _ => observed(case).ok_or_else(|| Code::SupervisorSilent.about(name).detailed(&view.why)),
     };
-    let evidence = evidence.map_err(|found| match found.is(Code::SupervisorSilent) {
-        true => found.into(),
-        false => found.remedied(format!("check whether {name} fails over")).into(),
+    let obstacle = case.concerns.iter().find(|concern| concern.code == Code::SupervisorWarning);
+    let evidence = evidence.map_err(|found| match obstacle {
+        _ if found.is(Code::SupervisorSilent) => found.into(),
+        Some(obstacle) => {
+            let summary = format!("{}: {}", found.summary, obstacle.text);
+            found
+                .saying(summary)
+                .remedied(format!("remove that cause, so that {name} can act"))
+                .into()
+        }
+        None => found.remedied(format!("check whether {name} fails over")).into(),
     });
-    answers.judge((Part::Primary, None), evidence, |()| unserved(slots?));
+    answers
+        .judge((Part::Primary, None), evidence, |()| slots.map_or_else(|| stalled(case), unserved));
+}
+
+/// Commits wait for a synchronous standby until the tool has replaced it.
+fn stalled(case: &Case<'_>) -> Option<Finding> {
+    let is_synchronous = |node: &&NodeView| {
+        node.server.as_ref().is_some_and(|own| matches!(&*own.sync, "sync" | "quorum"))
+    };
+    let standbys = Vec::from_iter(case.view.nodes.iter().filter(is_synchronous));
+    let is_out = |node: &&NodeView| !matches!(node.verdict, Verdict::Healthy | Verdict::Degraded);
+    let leader = case
+        .view
+        .primary
+        .as_ref()
+        .filter(|_| !standbys.is_empty() && standbys.iter().all(is_out))?;
+    let summary = format!("commits on {leader} may wait for {}", super::named(&standbys));
+    Some(Code::CommitsSlow.about(leader).saying(summary))
 }
 
 /// The hash slots of a Redis Cluster.

@@ -198,6 +198,8 @@ codes! {
         warning("{} could not serve as primary", "remove the obstacle on {}").weakens().engine(),
     SuccessorDiffers "successor_differs" Successors =>
         warning("{} lacks what the primary has", "configure {} like the primary").weakens(),
+    PrimaryDiffers "primary_differs" Successors =>
+        warning("primary {} locks out clients that the former one admitted", "configure {} like the former primary"),
     VotersDiffer "voters_differ" Nodes =>
         warning("the voters differ from cluster.yaml", "add or remove the voter with quorate node").engine(),
     NotVoting "not_voting" Nodes => info("{} is not a voter", "readmit {}").weakens(),
@@ -235,7 +237,7 @@ codes! {
     SlotNotCopied "slot_not_copied" Slots =>
         warning("{} has no copy of a logical slot", "see the logical slots in the manual if this lasts").weakens().engine(),
     LinkSlotAtRisk "link_slot_at_risk" Links =>
-        warning("link {} is losing its slot", "start its subscription, or create the link again").alerts(LinkUnhealthy),
+        warning("link {} is losing its slot", "start its subscription, or create the link again").alerts(LinkUnhealthy).after(5),
     LinkUnhealthy "link_unhealthy" Links =>
         warning("link {} is not streaming properly", "see quorate link status").alerts(LinkUnhealthy).listed().failure(),
     LinkUnknown "link_unknown" Links =>

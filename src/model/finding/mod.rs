@@ -195,6 +195,9 @@ pub struct Assessment {
     /// How far a restore could get when the backup repository was last read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) restorable_until: Option<WallTime>,
+    /// Since when `engine_state` has been degraded.
+    #[serde(skip)]
+    pub(crate) degraded_since: Option<WallTime>,
     /// The subjects that gave no fresh evidence; `None` stands for all of a part's.
     #[serde(skip)]
     pub(crate) unknown: Vec<(Part, Option<String>)>,

@@ -293,3 +293,26 @@ fn a_primary_that_resumes_by_itself_adds_no_unknown_loss() {
     assert_eq!(site.records(crate::engine::rules::ROLE_TAKEN).len(), 1);
     assert_eq!(site.incidents()[0].loss, None);
 }
+
+#[test]
+fn switchovers_are_not_failures_and_a_new_primary_is_compared_with_the_former() {
+    use crate::model::finding::Code;
+    let mut site =
+        Site::new(MANUAL, "rbac: {roles: [{name: planner, permissions: []}]}", Library::default());
+    for to in ["node-2", "node-1"].repeat(3) {
+        let proposal = Proposal { to: Some(to.into()), ..Proposal::default() };
+        let plan = site.propose("ann", proposal).unwrap();
+        site.execute("ann", &plan).unwrap();
+        site.watch(12);
+        assert_eq!(site.view().primary, Some(to.into()));
+    }
+    assert_eq!((site.view().state, site.incidents().len()), (ClusterState::Healthy, 0));
+
+    let lacking = vec!["the Redis user web".into()];
+    let found =
+        crate::model::drift::Difference { from: "node-2".into(), to: "node-1".into(), lacking };
+    site.0.plane_step(0, |controller, now, wall| {
+        ((), controller.input(now, wall, crate::engine::Input::Differences(vec![found])))
+    });
+    assert_eq!(site.view().finding(Code::PrimaryDiffers).unwrap().subject, "node-1");
+}

@@ -26,6 +26,7 @@ mod duplicate_hosts;
 mod evidence;
 mod failover;
 mod fencing;
+mod findings;
 mod forecasts;
 mod host_settings;
 mod idle;

@@ -267,7 +267,8 @@ fn two_regions_without_a_witness_are_recovered_by_runbook() {
         cluster.lab().start_agent(node).unwrap();
         comes_true("the readmission", 90, || cluster.quorate(&["node", "readmit", node]).0 == 0);
     }
-    let whole = cluster.until("a healthy cluster", 90, |view| view.state == ClusterState::Healthy);
+    let whole =
+        cluster.until("a healthy cluster", 90, |view| view.engine_state() == ClusterState::Healthy);
     assert_eq!((whole.voters, &*primary_region(&whole)), (4, "region-2"));
     nothing_lost(&load.end(&cluster));
 }

@@ -165,7 +165,7 @@ fn a_switchover_through_pgbouncer_fails_no_transaction_and_never_stays_paused() 
             && view.runbooks.suggested().any(|runbook| runbook.id == "routing-failed")
     });
     assert!(
-        stranded.state == ClusterState::Degraded
+        stranded.state == ClusterState::Critical
             && stranded.primary.is_some_and(|new| new != primary)
     );
     cluster.runs(&["runbook", "start", "routing-failed"]);
@@ -382,7 +382,7 @@ fn a_dead_or_frozen_pgbouncer_is_an_outage_for_applications() {
         room.wait("without writes");
         let status: serde_json::Value =
             serde_json::from_str(&cluster.runs(&["status", "--output", "json"])).unwrap();
-        assert_eq!((&status["state"], &status["writes"]), (&"degraded".into(), &"no".into()));
+        assert_eq!((&status["state"], &status["writes"]), (&"critical".into(), &"no".into()));
         assert_eq!(cluster.quorate(&["status", "--check"]).0, 7);
         let _ = kill_process(pooler, Signal::CONT);
         cluster.lab().start_pgbouncer().unwrap();

@@ -165,7 +165,8 @@ fn paused_replay_is_reported_and_does_not_block_a_failover() {
     let mut cluster = Cluster::start(quick());
     let (primary, others) = cluster.others();
     cluster.sql(&others[0], &["SELECT pg_wal_replay_pause()"]).unwrap();
-    let view = cluster.until("the pause is reported", 30, |v| v.state == ClusterState::Degraded);
+    let view =
+        cluster.until("the pause is reported", 30, |v| v.engine_state() == ClusterState::Degraded);
     let why = cluster.why_of(&view, &others[0]);
     assert!(why.contains("pg_wal_replay_resume"), "{why}");
     assert!(!view.why.contains("failover is not possible"), "{}", view.why);
@@ -305,9 +306,8 @@ fn a_missing_archive_command_is_reported_and_audited_without_its_secrets() {
         let why = cluster.why_of(v, &primary);
         why.contains("WAL archiving is failing") && why.contains("wal-h: not found")
     });
-    // The standbys have warnings too, because they do not archive. The primary's come first.
-    let status = cluster.runs(&["status", "--output", "table"]);
-    assert!(status.contains(&format!("accepts writes; {primary}: WAL archiving")), "{status}");
+    cluster
+        .until("the finding", 30, |v| v.findings.iter().any(|one| one.code == "archive_failing"));
     let output = cluster.on_host(&primary, "doctor", &[]).0;
     assert!(output.contains("wal-h wal-push") && !output.contains("s3cr3t"), "{output}");
     let mended = "ALTER SYSTEM SET archive_command = 'true'";

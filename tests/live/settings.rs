@@ -245,7 +245,7 @@ fn a_file_that_breaks_reloads_is_reported_in_advance() {
     let file = cluster.file(standby, "data/postgresql.conf");
     let before = std::fs::read_to_string(&file).unwrap();
     cluster.append(standby, "data/postgresql.conf", "max_conections = 300");
-    let seen = cluster.until("the warning", 30, |v| v.state == ClusterState::Degraded);
+    let seen = cluster.until("the warning", 30, |v| v.engine_state() == ClusterState::Degraded);
     let output = seen.nodes.iter().find(|n| n.node.as_str() == standby).unwrap().why.clone();
     assert!(output.contains("postgresql.conf:") && output.contains("max_conections"), "{output}");
     std::fs::write(file, before).unwrap();
@@ -498,7 +498,7 @@ fn a_standby_that_cannot_be_detached_still_votes() {
     let file = cluster.file("node-3", "data/postgresql.conf");
     let before = std::fs::read_to_string(&file).unwrap();
     cluster.append("node-3", "data/postgresql.conf", "max_conections = 300");
-    cluster.until("the warning", 30, |v| v.state == ClusterState::Degraded);
+    cluster.until("the warning", 30, |v| v.engine_state() == ClusterState::Degraded);
     let refused = cluster.refusal("node-3").unwrap();
     assert!(refused.contains("configuration"), "{refused}");
     cluster.lab().kill("node-1", What::Host).unwrap();

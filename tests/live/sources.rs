@@ -206,7 +206,8 @@ fn a_managed_setting_is_reverted_from_every_source() {
                     && !matches!(source, Source::File | Source::Included)
                 {
                     let seen = cluster.until("a durability warning", 20, |v| {
-                        durability_warning(v).is_some() && v.state == ClusterState::Degraded
+                        durability_warning(v).is_some()
+                            && v.engine_state() == ClusterState::Degraded
                     });
                     assert!(
                         durability_warning(&seen)
@@ -283,7 +284,7 @@ fn asynchronous_commit_overrides_are_reported_with_a_hint() {
     for (set, reset, whose) in guarded.flat_map(session_sources) {
         cluster.sql(&primary, &[set]).unwrap();
         let seen = cluster.until(whose, 20, |v| {
-            v.state == ClusterState::Degraded
+            v.engine_state() == ClusterState::Degraded
                 && durability_warning(v).is_some_and(|d| d.contains(whose))
         });
         assert!(seen.why.contains("durability warning on"), "{}", seen.why);

@@ -2,7 +2,7 @@
 
 use super::Case;
 use crate::health::answers::{Answers, Evidence, Fresh, Missing};
-use crate::model::finding::{Code, Finding, Part};
+use crate::model::finding::{Code, Concern, Finding, Part};
 use crate::model::notification::Severity;
 use crate::model::supervised::{Server, Slots, Tool};
 use crate::model::view::{ClusterState, NodeView, Verdict};
@@ -50,8 +50,9 @@ pub(super) fn leader(case: &Case<'_>, answers: &mut Answers) {
         }
         None => found.remedied(format!("check whether {name} fails over")).into(),
     });
-    answers
-        .judge((Part::Primary, None), evidence, |()| slots.map_or_else(|| stalled(case), unserved));
+    answers.judge((Part::Primary, None), evidence, |()| {
+        slots.map_or_else(|| stalled(case), |slots| unserved(slots, obstacle))
+    });
 }
 
 /// Commits wait for a synchronous standby until the tool has replaced it.
@@ -71,7 +72,7 @@ fn stalled(case: &Case<'_>) -> Option<Finding> {
 }
 
 /// The hash slots of a Redis Cluster.
-fn unserved(Slots { total, served, unknown }: Slots) -> Option<Finding> {
+fn unserved(Slots { total, served, unknown }: Slots, cause: Option<&Concern>) -> Option<Finding> {
     let found =
         Code::NoPrimary.about("cluster").saying(format!("{served} of {total} slots are served"));
     let found = found.remedied("bring the failed masters back");
@@ -80,8 +81,13 @@ fn unserved(Slots { total, served, unknown }: Slots) -> Option<Finding> {
         _ if served + unknown == total => {
             Some(found.unknown().at(Severity::Warning).writes(Writes::Unknown))
         }
-        0 => Some(found),
-        _ => Some(found.writes(Writes::Partly)),
+        // By default, no shard serves while one is down.
+        _ => Some(match cause {
+            Some(cause) => found
+                .detailed(format!("{}; {served} of {total} slots are served", cause.text))
+                .saying(&cause.text),
+            None => found,
+        }),
     }
 }
 

@@ -162,11 +162,11 @@ codes! {
     ServerRecovering "server_recovering" Nodes => warning("{} is recovering", "wait for {} to recover").weakens().engine().failure(),
     ServerUnchecked "server_unchecked" Nodes =>
         warning("the server of {} is not checked yet", "wait for its agent").unknown().engine(),
+    SupervisorWarning "supervisor_warning" Members => warning("{} reports a problem", "check {}").weakens().engine(),
     MemberUnhealthy "member_unhealthy" Members =>
         warning("member {} is unhealthy", "read the logs of {}").weakens().engine().failure(),
     SourceSilent "source_silent" Members =>
         warning("standby leader {} is not known to receive WAL", "check the source cluster, and the server's log on {}").unknown().incident(),
-    SupervisorWarning "supervisor_warning" Members => warning("{} reports a problem", "check {}").weakens().engine(),
     ReplayBlocked "replay_blocked" Replication => warning("replay is blocked on {}", "unblock replay on {}").weakens().engine(),
     NotStreaming "not_streaming" Replication =>
         warning("{} is not streaming", "restart the server of {}").weakens().engine().failure(),

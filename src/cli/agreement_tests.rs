@@ -176,6 +176,13 @@ impl Plane {
         let setup = Setup { cluster, policy, allowlist, library, sends_messages: false, jobs };
         let controller = Controller::start(setup, None, Timestamp(1), WallTime(0)).0;
         let mut plane = Self { controller, now: Timestamp(1), sequence: 0 };
+        let mut starting = Evidence::good(is_supervised);
+        starting
+            .reports
+            .iter_mut()
+            .skip(1)
+            .for_each(|one| one.resource.state = ResourceState::Starting);
+        plane.pass(&starting, Span::secs(2));
         plane.pass(&Evidence::good(is_supervised), Span::secs(8));
         plane
     }

@@ -1,13 +1,13 @@
 //! What the findings need memory for: since when each has lasted, which subjects keep failing, and which
 //! nodes stand still. It is kept in memory only, and begins again with its plane.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use super::answers::Unknown;
 use crate::model::finding::{Answer, Code, Finding, Part};
 use crate::model::notification::Severity;
-use crate::model::view::{ClusterView, NodeView, RunView};
+use crate::model::view::{ClusterView, NodeView, RunView, Verdict};
 use crate::model::writes::Writes;
 use crate::model::{Lsn, NodeId, Span, WallTime};
 
@@ -37,6 +37,8 @@ pub(crate) struct History {
     /// By subject.
     failures: BTreeMap<String, Failures>,
     progress: BTreeMap<NodeId, Progress>,
+    /// The nodes that have been healthy. The first start of a node is not a failure.
+    started: BTreeSet<NodeId>,
     /// The nodes whose server outlived their agent, until that reports again.
     lost_agents: Vec<String>,
     /// For each link, its count of conflicts and when that last rose.
@@ -107,10 +109,16 @@ impl History {
             }
         }
         for finding in view.problems().filter(|one| is_own_failure(view, one)) {
-            self.note_failure(finding, now);
+            let mut nodes = view.nodes.iter().map(|node| &node.node);
+            if nodes.all(|node| node.as_str() != finding.subject || self.started.contains(node)) {
+                self.note_failure(finding, now);
+            }
         }
         self.failures.retain(|_, failures| failures.seen.until(now) <= FLAPS.1);
         for node in &view.nodes {
+            if node.verdict == Verdict::Healthy && !self.started.contains(&node.node) {
+                self.started.insert(node.node.clone());
+            }
             let mark = progress_mark(node);
             let first = Progress { mark, since: now, has_moved: false };
             let known = self.progress.entry(node.node.clone()).or_insert(first);

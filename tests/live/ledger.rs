@@ -260,7 +260,7 @@ fn is_denied(view: &ClusterView) -> bool {
     let reported = primary.filter(|n| n.heartbeat_age.is_some_and(|age| age <= Span::secs(1)));
     let holding = reported.and_then(|n| n.report.as_ref()?.holding.as_ref());
     // With a second writer, or an outage of Redis alone, PostgreSQL is known to accept writes.
-    view.state == ClusterState::Critical
+    view.engine_state() == ClusterState::Critical
         && !matches!(view.reason, StateReason::SecondWriter { .. })
         && !view.why.contains("Redis")
         && holding.is_some_and(|h| h.doubt.why == h.doubt.inherited)

@@ -53,6 +53,13 @@ pub(super) fn leader(case: &Case<'_>, answers: &mut Answers) {
     answers.judge((Part::Primary, None), evidence, |()| {
         slots.map_or_else(|| stalled(case), |slots| unserved(slots, obstacle))
     });
+    if slots.is_some() && observed(case).is_some() && view.votes < view.quorum {
+        let (votes, voters, quorum) = (view.votes, view.voters, view.quorum);
+        let summary =
+            format!("{votes} of {voters} masters reachable, and a failover needs {quorum}");
+        let found = Code::NoQuorum.about("cluster").saying(summary);
+        answers.add(Part::Primary, found.remedied("bring the failed masters back"));
+    }
 }
 
 /// Commits wait for a synchronous standby until the tool has replaced it.

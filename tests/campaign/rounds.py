@@ -58,7 +58,9 @@ class Round:
 
     def start(self):
         self.spawn(self.watch)
-        assert comes_true(self.is_healthy, 120), f"the new installation is not healthy: {self.view and self.view['why']}"
+        # Without a first backup, there is no stanza to archive to.
+        is_ready = lambda: self.is_healthy(but=("archive_failing", "backup_too_old"))
+        assert comes_true(is_ready, 120), f"the new installation is not healthy: {self.view and self.view['why']}"
         if "repository" in self.hosts:
             self.quorate("backup", "run").check_returncode()
         setup = self.installation.setup
@@ -77,9 +79,11 @@ class Round:
         assert comes_true(lambda: len(self.history.writes) > 30 and self.is_healthy(), 60), "the clients cannot write"
         time.sleep(IDLE_AFTER_S * (self.seed % 10 == 9))
 
-    def is_healthy(self):
+    def is_healthy(self, but=("backup_failed",)):
+        """A failed backup stays a finding until someone takes another."""
         view, now = self.view, time.time()
-        return (view and (view["state"], view["writes"], view["phase"]["phase"]) == ("healthy", "yes", "steady")
+        return (view and (view["writes"], view["phase"]["phase"]) == ("yes", "steady")
+                and all(one["severity"] == "info" or one["code"] in but for one in view["findings"])
                 and not view.get("failover_unavailable") and now - view["made"] / 1000 < 3
                 and all(self.history.served(database, now - 1, now) for database in self.history.databases()))
 

@@ -56,6 +56,15 @@ fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
             .about(node)
             .saying(format!("archive_command is hanging on {node}"))
             .remedied(format!("kill archive_command on {node}; the server retries it")),
+        Chore::Archive(fails)
+            if fails.said.contains("FileMissingError") && fails.said.contains("archive.info") =>
+        {
+            Code::ArchiveFailing
+                .about(node)
+                .saying(format!("WAL archiving is failing on {node}: pgBackRest has no stanza"))
+                .remedied("take a first backup, or else mount the repository")
+                .by(Action::RunBackup)
+        }
         Chore::Archive(fails) => Code::ArchiveFailing.about(node).because(&fails.said),
         Chore::Owes(owed) => Code::ArchiveBacklog.about(node).because(&owed.said),
         Chore::Gaps => Code::ArchiveGaps.about(node),

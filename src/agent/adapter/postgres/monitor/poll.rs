@@ -92,7 +92,7 @@ impl Driver {
         self.facts.sync_setting.clone_from(&poll.moving.sync);
         self.facts.sessions = poll.sessions;
         self.facts.standbys.clone_from(&poll.standbys);
-        self.facts.lock_waits.clone_from(&poll.lock_waits);
+        self.facts.lock_waits = poll.lock_waits.as_deref().cloned();
         self.facts.unsynced = false;
         self.facts.receiving_from = None;
         self.facts.upstream_age = None;

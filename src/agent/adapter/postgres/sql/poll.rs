@@ -81,7 +81,7 @@ pub struct PrimaryLook {
     /// The connection limit for ordinary roles if it is reached; otherwise `None`.
     pub full: Option<u32>,
     /// The sessions that have long been waiting for locks.
-    pub lock_waits: Option<LockWaits>,
+    pub lock_waits: Option<Box<LockWaits>>,
     /// The PIDs of the sessions that are waiting for a synchronous standby.
     pub waiters: Vec<i32>,
     /// The transaction of each of those: its id, or else when it began; 0 if unknown.
@@ -266,7 +266,7 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
         oldest: (row.get("session"), row.get("transaction")),
         newest: row.get("newest"),
         full,
-        lock_waits: lock_waits(client, &row).await?,
+        lock_waits: lock_waits(client, &row).await?.map(Box::new),
         waiters: row.get::<_, Option<Vec<i32>>>("waiters").unwrap_or_default(),
         waiting_transactions: row
             .get::<_, Option<Vec<i64>>>("waiting_transactions")

@@ -310,7 +310,7 @@ async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Res
             if let Some(outcome) = run.outcome {
                 match Format::or_default(format) {
                     Format::Json => output::json(run),
-                    Format::Table => print_result(run, &view),
+                    Format::Table => print_result(run, view),
                 }
                 return Ok(exit_for(outcome));
             }

@@ -91,6 +91,8 @@ async fn agent(
         let (up, stream) = tokio::sync::mpsc::channel(16);
         let request = client.request(tokio_stream::wrappers::ReceiverStream::new(stream));
         if let Ok(mut down) = AttachClient::new(client.channel()).attach(request).await {
+            // A cluster is not healthy until its settings have been compared.
+            let _ = up.send(wire::seal("from-agent", &FromAgent::Settings(Box::default()))).await;
             let mut beat = tokio::time::interval(interval);
             loop {
                 tokio::select! {

@@ -12,6 +12,7 @@ use super::{Lab, LabError, What};
 use crate::config::Identity;
 use crate::engine::PersonOrder;
 use crate::model::NodeId;
+use crate::model::finding::{Code, Finding};
 use crate::model::observation::ResourceState;
 use crate::model::plan::Proposal;
 use crate::model::view::{ClusterState, ClusterView, NodeView, Phase, Verdict};
@@ -142,8 +143,14 @@ pub fn is_calm(view: &ClusterView) -> bool {
     // Patroni names its synchronous standby a moment after that has begun to acknowledge commits.
     let has_candidate = view.supervisor.is_none()
         || view.outlook.candidates.iter().any(|candidate| candidate.eligible);
+    // Links, drift and the like. A standby plane may be down on purpose.
+    let is_unsettled = |one: &Finding| {
+        one.degrades()
+            && one.rule().is_some_and(|rule| rule.is_warning)
+            && !one.is(Code::StandbyPlaneUnready)
+    };
     view.engine_state() == ClusterState::Healthy
-        && view.warnings.is_empty()
+        && !view.problems().any(is_unsettled)
         && has_candidate
         && view.phase.phase == Phase::Steady
         && !view.nodes.iter().any(|n| refused(n) || behind(n) || restarted(n))

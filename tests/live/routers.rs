@@ -164,8 +164,10 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
     comes_true("both standbys serve readers", 20, || {
         NODES.iter().filter(|n| cluster.code(n, "/replica?lag=16MB") == 200).count() == 2
     });
-    comes_true("readers reach a standby", 10, || reads(0) == Ok(vec!["t".into()]));
-    assert!((0..8).map(reads).all(|answer| answer == Ok(vec!["t".into()])));
+    // HAProxy drops the new primary from the readers only after three checks.
+    comes_true("readers reach only standbys", 10, || {
+        (0..8).map(reads).all(|answer| answer == Ok(vec!["t".into()]))
+    });
 }
 
 #[test]

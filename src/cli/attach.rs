@@ -158,7 +158,7 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
         }
     } else {
         super::console::need_terminal()?;
-        super::log_to_file("console");
+        super::logging::to_file("console");
         let options = Options { read_only: true, ..common.look.options()? };
         let (views, inbox) = mpsc::channel(1);
         runtime.spawn(async move {

@@ -137,7 +137,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         return Ok(Outcome::Done);
     }
     need_terminal()?;
-    super::log_to_file("console");
+    super::logging::to_file("console");
     runtime()?
         .block_on(console::run(Source::Identities(identities), options))
         .map_err(|e| eyre!(e))?;
@@ -163,7 +163,7 @@ pub(super) fn alone(arguments: &DemoArguments) -> Result<Outcome> {
     let options = Options { cluster: arguments.cluster.clone(), ..arguments.look.options()? };
     need_terminal()?;
     let simulated = super::lab::must_simulate()?;
-    super::log_to_file("lab");
+    super::logging::to_file("lab");
     let directory = tempfile::Builder::new().prefix("quorate-").tempdir()?.keep();
     let program = std::env::current_exe()?;
     let strategy = if arguments.manual { Strategy::Manual } else { Strategy::Automatic };

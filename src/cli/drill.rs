@@ -261,7 +261,7 @@ fn guided(
     options: console::Options,
     elsewhere: &[(String, String)],
 ) -> Result<DrillReport> {
-    super::log_to_file("drill");
+    super::logging::to_file("drill");
     let ((steps, inbox), (sender, mut inputs)) =
         (mpsc::channel(32), mpsc::channel::<DrillInput>(8));
     let work = async move {

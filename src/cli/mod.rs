@@ -36,6 +36,7 @@ mod incident;
 mod init;
 mod lab;
 mod link;
+mod logging;
 mod manual;
 mod node;
 mod notify;
@@ -347,18 +348,22 @@ pub fn main() -> ExitCode {
         eprintln!("quorate: {why}; run it on the server");
         return ExitCode::from(1);
     }
+    let is_service =
+        matches!(arguments.command, Some(Command::Agent { .. } | Command::Plane { .. }));
     let result = match arguments.command {
         Some(Command::Agent { config }) => {
-            log();
+            logging::to_stderr();
             agent(&config)
         }
         Some(Command::Plane { config }) => {
-            log();
+            logging::to_stderr();
             plane(&config)
         }
-        Some(Command::Guard { state_dir }) => crate::agent::fencing::guard::run(&state_dir)
-            .map(|()| Outcome::Done)
-            .map_err(Into::into),
+        Some(Command::Guard { state_dir }) => {
+            logging::to_stderr();
+            let ended = crate::agent::fencing::guard::run(&state_dir);
+            ended.map(|()| Outcome::Done).map_err(Into::into)
+        }
         Some(Command::PauseGuard) => runtime().map_err(Into::into).and_then(|runtime| {
             let resumed = runtime.block_on(crate::agent::routing::pause_guard::run());
             resumed.map(|()| Outcome::Done).map_err(color_eyre::eyre::Error::msg)
@@ -442,7 +447,8 @@ pub fn main() -> ExitCode {
                 eprintln!("quorate: refused (role): {refused}");
                 return ExitCode::from(3);
             }
-            eprintln!("quorate: {}", output::lines(&format!("{error:#}")));
+            let priority = if is_service && crate::os::logs_to_journal() { "<3>" } else { "" };
+            eprintln!("{priority}quorate: {}", output::lines(&format!("{error:#}")));
             ExitCode::from(1)
         }
     }
@@ -455,47 +461,6 @@ impl Command {
             self,
             Agent { .. } | Plane { .. } | Guard { .. } | Doctor(_) | Adopt(_) | Release(_)
         )
-    }
-}
-
-fn log() {
-    log_to(std::io::stderr);
-}
-
-/// Each event is one line, whatever text of a user or a server it contains.
-fn log_to(writer: impl for<'a> tracing_subscriber::fmt::MakeWriter<'a> + Send + Sync + 'static) {
-    use tracing_subscriber::field::MakeExt as _;
-    let fields = tracing_subscriber::fmt::format::debug_fn(|line, field, value| {
-        let value = format!("{value:?}");
-        match (field.name(), crate::model::text::visible(&value)) {
-            ("message", message) => write!(line, "{message}"),
-            (name, value) => write!(line, "{name}={value}"),
-        }
-    });
-    let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
-        .unwrap_or_else(|_| "info".into());
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(writer)
-        .with_ansi(false)
-        .fmt_fields(fields.delimited(" "))
-        .init();
-}
-
-/// Logs to a file, so that log lines do not corrupt the console's screen.
-fn log_to_file(name: &str) {
-    let directory = directories::ProjectDirs::from("", "", "quorate")
-        .and_then(|d| d.state_dir().map(ToOwned::to_owned));
-    let Some(directory) = directory else { return };
-    let file = std::fs::create_dir_all(&directory).and_then(|()| {
-        std::fs::OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(directory.join(format!("{name}.log")))
-    });
-    // Without a log the console still works.
-    if let Ok(file) = file {
-        log_to(std::sync::Mutex::new(file));
     }
 }
 

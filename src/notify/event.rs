@@ -65,7 +65,7 @@ impl Event {
 /// What a channel remembers of the records before its cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Context {
+pub(crate) struct Context {
     /// The open incident's id and key.
     incident: Option<(String, String)>,
     /// The newest plan's summary, and whether it is a planned role change.
@@ -100,7 +100,7 @@ impl Context {
         wanted.then_some(event)
     }
 
-    fn classify(&mut self, ChainedRecord { number, record, .. }: &ChainedRecord) -> Event {
+    fn follow_plan(&mut self, record: &Record) {
         if record.kind == "plan"
             && let Some(plan) = Plan::from_evidence(&record.data)
         {
@@ -113,6 +113,21 @@ impl Context {
         }
         let starts = matches!(record.rule, rules::PLAN_RUNS | rules::EXECUTED);
         self.executing = starts || self.executing && record.kind != "outcome";
+    }
+
+    /// Writes the next record to the process's log, with the severity that a channel would get.
+    pub(crate) fn log(&mut self, record: &Record) {
+        self.follow_plan(record);
+        let Record { rule, text, .. } = record;
+        match self.kind_of(record).1 {
+            Severity::Critical => tracing::error!(rule, "{text}"),
+            Severity::Warning => tracing::warn!(rule, "{text}"),
+            Severity::Info => tracing::info!(rule, "{text}"),
+        }
+    }
+
+    fn classify(&mut self, ChainedRecord { number, record, .. }: &ChainedRecord) -> Event {
+        self.follow_plan(record);
         self.drill |= record.rule == rules::DRILL_STARTED;
         let (kind, severity) = self.kind_of(record);
         let text = match &self.plan {

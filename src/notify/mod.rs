@@ -10,7 +10,7 @@
 //! the log is, and never waits for it.
 
 pub mod alerts;
-mod event;
+pub(crate) mod event;
 mod payload;
 mod progress;
 mod transport;

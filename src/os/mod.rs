@@ -36,6 +36,12 @@ use rustix::time::ClockId;
 
 use crate::model::{Span, Timestamp, WallTime};
 
+/// Whether standard error leads to journald (systemd.exec(5), `JOURNAL_STREAM`).
+pub(crate) fn logs_to_journal() -> bool {
+    let both = std::env::var("JOURNAL_STREAM").ok().zip(rustix::fs::fstat(std::io::stderr()).ok());
+    both.is_some_and(|(journal, own)| journal == format!("{}:{}", own.st_dev, own.st_ino))
+}
+
 /// Refuses to manage or inspect servers on a system without `/proc`, where none would be found.
 pub(crate) fn require_linux(what: &str) -> Result<(), String> {
     cfg!(target_os = "linux").then_some(()).ok_or_else(|| format!("{what} needs Linux"))

@@ -133,6 +133,15 @@ fn watch(deadline: &Deadline<Folders>, state_dir: &Path) {
             now.since(until).0
         );
         let _ = std::fs::write(evidence(state_dir), text);
+        // A log that blocks must not delay the next deadline.
+        let _ = std::thread::Builder::new().spawn(move || {
+            let survivors = remaining.len();
+            tracing::error!(
+                killed,
+                survivors,
+                "the lease was not renewed: the guard killed the server"
+            );
+        });
     }
 }
 
@@ -160,7 +169,9 @@ impl Guard {
         let mut command = std::process::Command::new("/proc/self/exe");
         command.arg("guard").arg("--state-dir").arg(state_dir);
         command.stdin(Stdio::null()).stdout(Stdio::null());
-        command.stderr(words.map_or_else(|_| Stdio::null(), Stdio::from));
+        if !os::logs_to_journal() {
+            command.stderr(words.map_or_else(|_| Stdio::null(), Stdio::from));
+        }
         std::os::unix::process::CommandExt::arg0(&mut command, "quorate");
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let _ = std::fs::remove_file(socket(state_dir));

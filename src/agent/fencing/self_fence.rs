@@ -33,7 +33,7 @@ impl Fence {
                 let late = os::now().since(at);
                 tracing::error!(
                     killed,
-                    ?remaining,
+                    survivors = remaining.len(),
                     "lease expired: the database was killed {late} after its deadline"
                 );
             }

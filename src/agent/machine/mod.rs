@@ -99,6 +99,27 @@ pub enum Goal {
     },
 }
 
+impl Goal {
+    /// What the server is to do, to follow "the server will".
+    pub(crate) fn words(&self) -> String {
+        match self {
+            Self::Stopped(Manner::Graceful) => "stop cleanly".into(),
+            Self::Stopped(Manner::Kill) => "be killed".into(),
+            Self::HandOver { successor } => format!("hand over to {successor}"),
+            Self::Standby { upstream: Some(Upstream { node, epoch, .. }), .. } => {
+                format!("stream from {node} in epoch {epoch}")
+            }
+            Self::Standby { may_init: true, .. } => "start with a new database".into(),
+            Self::Standby { .. } => "wait as a standby without a primary".into(),
+            Self::Primary { epoch, sync } => {
+                let standbys = synchronous_set::describe_sync_set(sync);
+                format!("be the primary of epoch {epoch}, with commits that wait for {standbys}")
+            }
+            Self::Sharing { units, .. } => format!("serve {units} units of load"),
+        }
+    }
+}
+
 /// How to stop the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Manner {

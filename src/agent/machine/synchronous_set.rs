@@ -143,7 +143,7 @@ pub(super) fn without(set: &SyncSet, gone: &Member) -> SyncSet {
     left
 }
 
-fn describe_sync_set(set: &SyncSet) -> String {
+pub(super) fn describe_sync_set(set: &SyncSet) -> String {
     if set.k == 0 {
         return "no standby".into();
     }

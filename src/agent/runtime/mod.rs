@@ -48,7 +48,7 @@ use super::adapter::unmanaged::{BEGUN, UNMANAGED_POLL_INTERVAL, UnmanagedServer}
 use super::fencing::guard_supervisor::{Keeper, Kept};
 use super::fencing::self_fence::Fence;
 use super::http::{self, RouterFacts};
-use super::machine::{Effect, Found, Goal, LeaseState, Machine, Output, Setup};
+use super::machine::{Effect, Found, Goal, LeaseState, Machine, Manner, Output, Setup};
 use super::routing::Routing;
 use super::start_error::other;
 use crate::config::AgentConfig;
@@ -595,7 +595,12 @@ impl Agent {
         if self.withheld.as_ref().is_some_and(|(_, goal)| self.may_pursue(goal))
             && let Some((id, goal)) = self.withheld.take()
         {
-            tracing::info!(id, goal = ?goal, "goal");
+            match self.machine.tenure() {
+                LeaseState::Ending { why, .. } if goal == Goal::Stopped(Manner::Kill) => {
+                    tracing::warn!("the server will {}: {why}", goal.words());
+                }
+                _ => tracing::info!("the server will {}", goal.words()),
+            }
             self.adapter.goal.send_replace((id, goal));
         }
     }

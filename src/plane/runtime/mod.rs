@@ -175,6 +175,7 @@ struct Plane {
     /// A failure of the store, after which the loop ends.
     broken: Option<StoreError>,
     rotations: jobs::Rotations,
+    logged: crate::notify::event::Context,
     watch: credentials::CredentialWatch,
 }
 
@@ -250,6 +251,7 @@ pub(super) async fn serve(
         transfers: Default::default(),
         watch: Default::default(),
         rotations: Default::default(),
+        logged: Default::default(),
         trouble: String::new(),
         broken: None,
         day: LagHistory::default(),
@@ -498,7 +500,7 @@ impl Plane {
         match self.store.append(&batch) {
             Ok(receipt) => {
                 for record in decision.records() {
-                    tracing::info!(rule = record.rule, "{}", record.text);
+                    self.logged.log(record);
                 }
                 let advanced = Controller::advances_runs(&decision);
                 for effect in decision.release(&receipt) {

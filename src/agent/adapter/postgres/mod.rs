@@ -59,6 +59,7 @@ use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::machine::{Goal, Manner, Resource};
 use crate::config::agent::{PostgresConfig, Route};
 use crate::model::observation::{Blocked, ResourceFacts, ResourceState, Setback};
+use crate::model::record::shape;
 use crate::model::topology::Unsynchronised;
 use crate::model::{NodeId, Span, SyncSet};
 use crate::os;
@@ -221,7 +222,10 @@ impl Driver {
                     self.tell().await;
                 }
                 Err(failure) => {
-                    tracing::warn!(goal = ?goal, "could not reach the goal: {}", failure.0);
+                    let is_repeated = shape(&self.resource.failure) == shape(&failure.0);
+                    if !is_repeated && failure.0 != lifecycle::standby::REBUILT {
+                        tracing::warn!("the server cannot {}: {}", goal.words(), failure.0);
+                    }
                     self.facts.trouble.clone_from(&failure.0);
                     let before = self.facts.setback.take();
                     if failure.0 != lifecycle::standby::REBUILT {

@@ -325,7 +325,10 @@ async fn serve(
         }
         let ended =
             matches!(agent.machine.tenure(), LeaseState::None) && agent.server_pid.is_none();
-        if agent.leaving.as_mut().is_some_and(|leaving| leaving.is_over(ended)) {
+        let was_last_primary =
+            || agent.machine.record().last_won().is_some_and(|won| won.holder == agent.setup.me);
+        if agent.leaving.as_mut().is_some_and(|leaving| leaving.is_over(ended, was_last_primary()))
+        {
             break;
         }
         if agent.report_due {

@@ -12,6 +12,8 @@ use crate::os;
 const SHUTDOWN_MAX: Span = Span::secs(40);
 /// Time for the last messages to be sent.
 const SEND_GRACE: Span = Span::millis(300);
+/// How long a former primary waits for a successor. A plane on this host stops only afterwards.
+const SUCCESSOR_GRACE: Span = Span::secs(3);
 /// How often progress is checked.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -42,11 +44,12 @@ impl Leaving {
 
     /// Whether the agent may exit. `ended` is true if the server has stopped and this node holds no
     /// lease.
-    pub(crate) fn is_over(&mut self, ended: bool) -> bool {
+    pub(crate) fn is_over(&mut self, ended: bool, awaits_successor: bool) -> bool {
         let now = os::now();
         if ended {
             self.ended.get_or_insert(now);
         }
-        now >= self.until || self.ended.is_some_and(|at| now.since(at) >= SEND_GRACE)
+        let grace = if awaits_successor { SUCCESSOR_GRACE } else { SEND_GRACE };
+        now >= self.until || self.ended.is_some_and(|at| now.since(at) >= grace)
     }
 }

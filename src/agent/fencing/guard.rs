@@ -46,8 +46,8 @@ pub fn evidence(state_dir: &Path) -> PathBuf {
     state_dir.join("guard.evidence")
 }
 
-/// The guard's main function. Serves until the state directory is removed, but never exits while
-/// armed.
+/// The guard's main function. Serves until the state directory is removed, or the program is and no
+/// agent is connected. It never exits while armed.
 ///
 /// # Errors
 /// If the socket cannot be created.
@@ -106,10 +106,14 @@ fn parse(text: &str) -> Option<Armed> {
     Some(Armed { until: Timestamp(until.parse().ok()?), folders: directories.ok()? })
 }
 
-fn watch(deadline: &Deadline<Folders>, state_dir: &Path) {
+fn watch(deadline: &Arc<Deadline<Folders>>, state_dir: &Path) {
     loop {
         let (until, directories) = deadline.passed(|| {
-            if !state_dir.exists() {
+            // This thread and the listener each have a reference, and so has each connection.
+            let is_uninstalled = Arc::strong_count(deadline) == 2
+                && std::env::current_exe()
+                    .is_ok_and(|program| program.try_exists().is_ok_and(|is| !is));
+            if !state_dir.exists() || is_uninstalled {
                 // The node was removed, so no agent will connect again.
                 std::process::exit(0);
             }

@@ -1,6 +1,7 @@
 //! Offline validation: reads files the way the services do, without starting them.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::de::IgnoredAny;
@@ -151,8 +152,19 @@ fn check_plane(path: &Path, plane: &PlaneConfig) -> Result<(), Problem> {
     check_certificate(&plane.tls, ("plane", plane.allowlist.pins()), Credentials::unfit_for_node)
 }
 
-/// Reads the passwords and certificates of the routes that this agent updates.
+/// Reads the password files of the servers, and the logins of the routes that this agent updates.
 fn check_logins(path: &Path, agent: &AgentConfig) -> Result<(), Problem> {
+    let passfile = agent.postgres.as_ref().and_then(|own| own.replication_passfile.as_ref());
+    let redis = agent.redis.as_ref().and_then(|own| own.password_file.as_ref());
+    let sentinel = agent.sentinel.as_ref().and_then(|own| own.password_file.as_ref());
+    for file in [passfile, redis, sentinel].into_iter().flatten() {
+        let found = std::fs::File::open(file).and_then(|open| open.metadata());
+        let found =
+            found.map_err(|error| Problem::file(file, format!("cannot be read: {error}")))?;
+        if Some(file) == passfile && found.mode() & 0o077 != 0 {
+            return Err(Problem::file(file, "is ignored by libpq unless its mode is 0600"));
+        }
+    }
     let is_own = |route: &&Route| {
         if route.nodes.is_empty() {
             agent.node.role != Role::Witness

@@ -136,6 +136,8 @@ fn a_check_finds_what_would_stop_a_service_or_isolate_it() {
         (changed("plane/policy.yaml", "automatic", "automatc"), "policy.yaml:4"),
         (changed("nodes/db1/allowlist.yaml", "\"vote\"", "veto"), "vote is in the cluster"),
         (changed("nodes/db1/agent.yaml", "\"db1\"", "\"no\""), "issued to \"db1\""),
+        (changed("nodes/db1/agent.yaml", "agent/passfile", "absent"), "absent: cannot be read"),
+        (changed("nodes/db1/agent.yaml", "agent/passfile", "policy.yaml"), "mode is 0600"),
         (changed("users/oncall/identity.yaml", "oncall", "other"), "issued to \"oncall\""),
     ] {
         assert!(problem.contains(cause), "{cause}: {problem}");

@@ -139,10 +139,12 @@ struct PostgresEntry {
     log_file: Option<PathBuf>,
     /// The directory of the server's Unix socket, through which the agent connects. Required.
     socket_dir: PathBuf,
-    /// The PostgreSQL superuser for the agent's connections and for replication. Default:
-    /// `postgres`.
+    /// The PostgreSQL superuser for the agent's connections. Default: `postgres`.
     #[serde(default = "postgres")]
     user: String,
+    /// The superuser for connections to the other nodes' servers: streaming, cloning and rewinding.
+    /// Default: `user`.
+    replication_user: Option<String>,
     /// The database that the agent connects to. Default: `postgres`.
     #[serde(default = "postgres")]
     database: String,
@@ -200,6 +202,8 @@ pub struct PostgresConfig {
     pub port: u16,
     /// The superuser that the agent connects as, through the Unix socket.
     pub user: String,
+    /// The superuser for connections to other servers; `None` for `user`.
+    pub replication_user: Option<String>,
     /// The database it connects to.
     pub database: String,
     /// A libpq password file for replication connections.
@@ -253,6 +257,11 @@ pub struct AgentConfig {
 }
 
 impl PostgresConfig {
+    /// The role that logs in to the other nodes' servers.
+    pub(crate) fn peer_user(&self) -> &str {
+        self.replication_user.as_ref().unwrap_or(&self.user)
+    }
+
     /// Whether `directory` is the socket directory, after resolving links such as `/var/run` to
     /// `/run`.
     pub fn is_socket_dir(&self, directory: &str) -> bool {
@@ -424,6 +433,7 @@ impl AgentConfig {
             socket_dir: relative_to(path, &p.socket_dir),
             port: node.postgres_port,
             user: p.user,
+            replication_user: p.replication_user,
             database: p.database,
             replication_passfile: p.replication_passfile.map(|f| relative_to(path, &f)),
             replication_options: p.replication_options,

@@ -151,7 +151,7 @@ pub(super) async fn login_problem(
          stream, clone and rewind; hint: fix pg_hba.conf there, or the password file here \
          (replication_passfile; variables set only in the agent's unit are not visible to this \
          check)",
-        postgres.user
+        postgres.peer_user()
     ))
 }
 

@@ -59,7 +59,10 @@ pub async fn give_back(
         let by = by.map_or(String::new(), |f| {
             format!(", with the password file {}: keep it, or provide your own", f.display())
         });
-        done.push(format!("primary_conninfo points to {upstream}, as user {}{by}", postgres.user));
+        done.push(format!(
+            "primary_conninfo points to {upstream}, as user {}{by}",
+            postgres.peer_user()
+        ));
     }
     let session = Session::connect(postgres).await;
     if let Ok(session) = &session {

@@ -482,7 +482,7 @@ pub(crate) fn conninfo(
         "{host} port={port} user={} application_name={name} options='{SENDER}{logins}'{}{} \
             connect_timeout=2 \
             tcp_user_timeout=4000 keepalives_idle=1 keepalives_interval=1 keepalives_count=3",
-        quoted(&config.user),
+        quoted(config.peer_user()),
         passfile.unwrap_or_default(),
         options.unwrap_or_default()
     ))

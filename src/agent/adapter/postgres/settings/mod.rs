@@ -485,6 +485,7 @@ mod tests {
             database: "postgres".into(),
             replication_passfile: None,
             replication_options: None,
+            replication_user: None,
             initdb_args: vec![],
             forks_max_mb: 0,
             clone_max_mb_s: None,

@@ -249,6 +249,13 @@ pub struct SyncStage {
     pub sets: Vec<SyncSet>,
 }
 
+impl SyncStage {
+    /// Whether its epoch began without a synchronous standby, and has had none since.
+    pub(crate) fn has_had_no_standby(&self) -> bool {
+        self.number == 0 && self.sets == [SyncSet::default()]
+    }
+}
+
 impl From<SyncSet> for SyncStage {
     fn from(set: SyncSet) -> Self {
         Self { number: 0, sets: vec![set] }

@@ -30,6 +30,12 @@ const SERVICE_MAX: Span = Span::secs(5);
 const WAITS: &str = "beside";
 /// Marker file in the state directory: an operator has started the adoption.
 pub const BEGUN: &str = "begun";
+/// The contents of that file if the server had no standby then.
+pub(crate) const ALONE: &str = "alone\n";
+
+pub(crate) fn was_adopted_alone(state_dir: &Path) -> bool {
+    os::read_text(state_dir.join(BEGUN)).is_ok_and(|text| text == ALONE)
+}
 
 /// The takeover runbooks test for its first words.
 const ROLE_CHANGED: &str = "its role differs from cluster.yaml; hint: switch back, or correct the \

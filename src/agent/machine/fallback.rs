@@ -111,8 +111,28 @@ impl Machine {
         Some(self.fallback_set(is_usable).unwrap_or_else(|| current.clone()))
     }
 
+    /// Notes that the adopted server had no standby, so that its commits do not wait for the first clones.
+    pub(crate) fn adopt_alone(&mut self) {
+        self.was_adopted_alone = true;
+    }
+
+    /// Whether no standby has caught up since such an adoption. The first that does begins another stage,
+    /// which the voters store, so this cannot become true again.
+    pub(super) fn awaits_first_standby(&self) -> bool {
+        self.was_adopted_alone
+            && match self.voter.record().last_held() {
+                Some(won) => won.holder == self.setup.me && won.sync.has_had_no_standby(),
+                None => {
+                    self.attempt.as_ref().is_some_and(|attempt| attempt.reason == Reason::Found)
+                }
+            }
+    }
+
     /// The synchronous set to claim an epoch with: a fallback if the wanted standbys are gone.
     pub(super) fn first_sync_set(&self) -> SyncSet {
+        if self.setup.synchronous_standbys > 0 && self.awaits_first_standby() {
+            return SyncSet::default();
+        }
         let wanted = self.sync_set();
         let attempt = self.attempt.as_ref();
         if !self.falls_back() || attempt.is_some_and(|attempt| attempt.reason == Reason::Found) {

@@ -244,3 +244,24 @@ fn the_failure_domain_applies_once_no_voter_is_too_old() {
         );
     }
 }
+
+#[test]
+fn a_server_that_was_adopted_alone_commits_alone_only_until_its_first_standby() {
+    use super::tests::{record, setup};
+    let claimed = |is_adopted_alone, holder, stage| {
+        let mut record = record("n1");
+        record.history[0].holder = member(holder);
+        record.history[0].sync =
+            crate::model::SyncStage { number: stage, sets: vec![SyncSet::default()] };
+        let setup = Setup { synchronous_standbys: 2, ..setup("n1") };
+        let (mut machine, _) = Machine::start(at(0), setup, record, &Found::default());
+        machine.was_adopted_alone = is_adopted_alone;
+        let _ = machine.reply(at(1), &"n2".into(), hello(member("n2")));
+        machine.resource = writable(&machine);
+        (machine.first_sync_set().k, machine.desired_sync_set(at(2), &SyncSet::default()).k)
+    };
+    assert_eq!(claimed(true, "n1", 0), (0, 1), "a restart during the first clones");
+    assert_eq!(claimed(true, "n1", 4).0, 2, "a standby has caught up before");
+    assert_eq!(claimed(true, "n2", 0).0, 2, "there has been another primary");
+    assert_eq!(claimed(false, "n1", 0).0, 2, "the host was replaced");
+}

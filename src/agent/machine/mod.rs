@@ -343,6 +343,7 @@ pub struct Machine {
     /// An unmanaged server runs here. Its state is unknown, and no epoch is claimed.
     beside: bool,
     adopted: bool,
+    was_adopted_alone: bool,
     /// The unmanaged server is writable, but another node is the bootstrap node.
     contests: bool,
     now: Timestamp,
@@ -419,6 +420,7 @@ impl Machine {
             rebuilt: 0,
             beside: found.beside,
             adopted: found.adopted,
+            was_adopted_alone: false,
             contests: false,
             now,
         };

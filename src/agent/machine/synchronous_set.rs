@@ -40,9 +40,10 @@ impl Machine {
                 || sync.members.contains(m) && now.since(self.received[*m]) < OFFLINE_GRACE
         };
         let left: Members = all.members.iter().filter(stays).cloned().collect();
-        let more = all.k > sync.k && self.resource.backed && self.receiving(now, &all) >= all.k;
+        let next = if self.awaits_first_standby() { all.k.min(1) } else { all.k };
+        let more = next > sync.k && self.resource.backed && self.receiving(now, &all) >= next;
         // Do not limit k by the current voters: while a standby is readmitted there may be none.
-        let k = if more { all.k } else { sync.k.min(self.setup.synchronous_standbys) };
+        let k = if more { next } else { sync.k.min(self.setup.synchronous_standbys) };
         let members = if k > 0 && left.len() >= k { left } else { sync.members.clone() };
         self.fallback_target(now, sync).unwrap_or(SyncSet { members, k })
     }

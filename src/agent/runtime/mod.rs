@@ -44,7 +44,9 @@ use self::start::{adopt, fence_unrecorded, setup};
 use super::adapter;
 use super::adapter::backup::{Backups, switch};
 use super::adapter::database::{self, Database};
-use super::adapter::unmanaged::{BEGUN, UNMANAGED_POLL_INTERVAL, UnmanagedServer};
+use super::adapter::unmanaged::{
+    BEGUN, UNMANAGED_POLL_INTERVAL, UnmanagedServer, was_adopted_alone,
+};
 use super::fencing::guard_supervisor::{Keeper, Kept};
 use super::fencing::self_fence::Fence;
 use super::http::{self, RouterFacts};
@@ -209,8 +211,11 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
             .map_err(|e| other("cannot start the agent's threads", e))?;
     let mut setup = setup(&config, record.saved());
     setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
-    let (machine, output) =
+    let (mut machine, output) =
         Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
+    if joins.is_none() && was_adopted_alone(&config.state_dir) {
+        machine.adopt_alone();
+    }
     let (answers_in, mut answers) = mpsc::channel(64);
     let peers = Peers::start(&config, &credentials, &answers_in)?;
     let (adapter, port) = adapter::pair();
@@ -586,6 +591,9 @@ impl Agent {
         let adopted = beside.is_begun() || founded;
         tracing::info!("the unmanaged server has stopped: from now on this agent starts it");
         self.beside = None;
+        if was_adopted_alone(&self.config.state_dir) {
+            self.machine.adopt_alone();
+        }
         let output = self.machine.alone(os::now(), adopted);
         self.perform(output);
         self.hand_over_goal();

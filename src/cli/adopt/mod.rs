@@ -22,7 +22,7 @@ use serde::Serialize;
 use crate::agent::adapter::postgres::Programs;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::redis::unmanaged::PlainRedis;
-use crate::agent::adapter::unmanaged::BEGUN;
+use crate::agent::adapter::unmanaged::{ALONE, BEGUN};
 use crate::cli::doctor::{Finding, Verdict};
 use crate::cli::output::{Format, say};
 use crate::cli::{Outcome, doctor, output};
@@ -74,6 +74,8 @@ struct Preflight {
     missing: Vec<String>,
     /// Warnings that do not block adoption.
     beware: Vec<String>,
+    /// The primary has no standby yet, and commits alone until one is cloned.
+    alone: bool,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -106,7 +108,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             return Ok(Outcome::Refused);
         }
         match arguments.begin {
-            Some(_) => begin(&config, arguments.at_next_stop).await,
+            Some(_) => begin(&config, &look, arguments.at_next_stop).await,
             None => Ok(Outcome::Done),
         }
     })
@@ -177,8 +179,16 @@ async fn inspect(config: &AgentConfig) -> Preflight {
         }
     }
     let node = config.node.node_id.clone();
-    let mut found =
-        Preflight { node, server: "", streams: vec![], agents, findings, missing, beware };
+    let mut found = Preflight {
+        node,
+        server: "",
+        streams: vec![],
+        agents,
+        findings,
+        missing,
+        beware,
+        alone: false,
+    };
     if let Some(postgres) = &config.postgres {
         postgres::inspect(config, postgres, beside, &mut found).await;
     }
@@ -258,7 +268,7 @@ async fn is_under_way(config: &AgentConfig) -> bool {
     config.state_dir.join(BEGUN).exists() && own.is_ok_and(is_unfinished)
 }
 
-async fn begin(config: &AgentConfig, at_next_stop: bool) -> Result<Outcome> {
+async fn begin(config: &AgentConfig, look: &Preflight, at_next_stop: bool) -> Result<Outcome> {
     if config.node.role != Role::Primary {
         eprintln!("quorate: refused (role): start the adoption on the primary's host");
         return Ok(Outcome::Refused);
@@ -275,7 +285,9 @@ async fn begin(config: &AgentConfig, at_next_stop: bool) -> Result<Outcome> {
     }
     // Once the marker file exists, the agent takes over after any kind of stop.
     let marker = config.state_dir.join(BEGUN);
-    let write = || os::write_durably(&marker, "").map_err(|e| eyre!("{}: {e}", marker.display()));
+    let contents = if look.alone { ALONE } else { "" };
+    let write =
+        || os::write_durably(&marker, contents).map_err(|e| eyre!("{}: {e}", marker.display()));
     if at_next_stop {
         write()?;
         eprintln!(

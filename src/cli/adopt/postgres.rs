@@ -8,8 +8,9 @@ use color_eyre::Result;
 use super::{Preflight, differences};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{
-    Programs, sql, try_login, unarchived, waits_for_its_archiver, waits_for_receivers,
+    Programs, files, sql, try_login, unarchived, waits_for_its_archiver, waits_for_receivers,
 };
+use crate::agent::adapter::unmanaged::UnmanagedServer;
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::model::topology::Role;
@@ -40,6 +41,16 @@ pub(super) async fn inspect(
     };
     let bootstrap_node = config.node.role == Role::Primary;
     match (server, bootstrap_node) {
+        ("", false) if !files::has_data(&postgres.data_dir) => {
+            return beware.push("this node has no data, and is cloned after the adoption".into());
+        }
+        ("", _) if UnmanagedServer::is_awaited(config) => {
+            return missing.push(format!(
+                "PostgreSQL is stopped in {}, and the agent does not start it before the adoption; \
+                 hint: start it with its own unit",
+                postgres.data_dir.display()
+            ));
+        }
         ("", _) => missing.push(format!(
             "PostgreSQL is not running in {}: there is nothing to adopt; the agent starts a \
              stopped server itself",
@@ -85,7 +96,10 @@ pub(super) async fn inspect(
     };
     let streaming = streams.iter().filter(|s| s.split(' ').any(|w| w == "streaming")).count();
     let wanted = config.cluster.synchronous_standbys;
-    if server == "primary" && streaming < wanted {
+    found.alone = server == "primary" && wanted > 0 && beside == 0;
+    if found.alone {
+        beware.push("commits are only on this host until a standby has been cloned".into());
+    } else if server == "primary" && streaming < wanted {
         missing.push(format!(
             "synchronous_standbys is {wanted}, but the number of streaming standbys is \
              {streaming}: set up more standbys first (pg_basebackup), or start with \

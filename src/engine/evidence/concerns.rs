@@ -2,7 +2,7 @@
 
 use crate::engine::Engine;
 use crate::model::finding::{Code, Concern};
-use crate::model::observation::{Certificate, Room};
+use crate::model::observation::{Certificate, ResourceState, Room};
 use crate::model::reason::Amiss;
 use crate::model::view::ClusterState;
 
@@ -35,8 +35,14 @@ impl Engine {
             return vec![];
         };
         let reduced = health.fewer_acknowledge(report).map(|why| why.to_string());
+        let is_new = report.sync_stage().is_some_and(|stage| stage.has_had_no_standby())
+            && self
+                .evidence()
+                .fresh_reports()
+                .any(|other| other.resource.state == ResourceState::Rebuilding);
+        let code = if is_new { Code::NotProtectedYet } else { Code::ProtectionReduced };
         let others = [
-            (Code::ProtectionReduced, reduced.or_else(|| health.lost_protection(report))),
+            (code, reduced.or_else(|| health.lost_protection(report))),
             (Code::PrimaryMisplaced, health.misplaced(primary).map(|why| why.to_string())),
             (Code::VotersDiffer, health.undeclared_voters().map(|why| why.to_string())),
             (Code::NoSuccessor, self.ranking().no_failover_now(primary).map(|why| why.to_string())),

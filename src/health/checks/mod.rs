@@ -70,7 +70,10 @@ pub(super) fn ask(part: Part, case: &Case<'_>, answers: &mut Answers) {
     for Concern { code, subject, text } in
         case.concerns.iter().filter(|one| one.code.part() == part)
     {
-        let finding = code.about(subject);
+        let finding = match code {
+            Code::NotProtectedYet => code.about(subject).by(crate::model::finding::Action::Wait),
+            _ => code.about(subject),
+        };
         let is_specific =
             matches!(code, Code::SuccessorUnfit | Code::SupervisorWarning | Code::ServerUnhealthy);
         answers.add(part, if is_specific { finding.quoting(text) } else { finding.detailed(text) });

@@ -159,6 +159,8 @@ codes! {
     ServerUnhealthy "server_unhealthy" Nodes => warning("{} is unhealthy", "read the agent's log on {}").weakens().engine(),
     CannotVote "cannot_vote" Nodes =>
         warning("{} cannot save its votes", "make the state directory of {} writable").weakens().engine(),
+    NotProtectedYet "not_protected_yet" Replication =>
+        warning("no protection yet: only {} has the data", "wait for a standby to catch up").data(AtRisk).blocks().engine(),
     ServerRecovering "server_recovering" Nodes => warning("{} is recovering", "wait for {} to recover").weakens().engine().failure(),
     ServerUnchecked "server_unchecked" Nodes =>
         warning("the server of {} is not checked yet", "wait for its agent").unknown().engine(),

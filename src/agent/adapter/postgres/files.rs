@@ -59,6 +59,14 @@ pub(super) fn write_first(data_dir: &Path, own: &[(&str, Option<&str>)]) -> std:
     })
 }
 
+/// Writes a file durably. An error names it.
+fn write(path: &Path, contents: impl AsRef<[u8]>) -> std::io::Result<()> {
+    let named = |error: std::io::Error| {
+        std::io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
+    };
+    os::write_durably(path, contents).map_err(named)
+}
+
 fn rewrite_auto(data_dir: &Path, change: impl Fn(&str) -> String) -> std::io::Result<()> {
     // The cluster's settings are written from another thread than the role's.
     static WRITING: std::sync::Mutex<()> = std::sync::Mutex::new(());
@@ -66,7 +74,7 @@ fn rewrite_auto(data_dir: &Path, change: impl Fn(&str) -> String) -> std::io::Re
     let auto = data_dir.join(AUTO);
     let text = read_or_empty(&auto)?;
     let next = change(&text);
-    if next == text { Ok(()) } else { os::write_durably(&auto, bytes_of(&next)) }
+    if next == text { Ok(()) } else { write(&auto, bytes_of(&next)) }
 }
 
 /// Removes the lines written by this agent, or an older one, that would mask the user's own values.
@@ -77,7 +85,7 @@ fn rewrite_auto(data_dir: &Path, change: impl Fn(&str) -> String) -> std::io::Re
 pub fn uncover_user_values(data_dir: &Path) -> std::io::Result<()> {
     let included = data_dir.join(INCLUDED);
     if included.exists() && read_or_empty(&included)? != INCLUDED_TEXT {
-        os::write_durably(&included, INCLUDED_TEXT)?;
+        write(&included, INCLUDED_TEXT)?;
     }
     write_own(data_dir, &[("restore_command", None)])
 }
@@ -90,7 +98,7 @@ pub fn forget_options(data_dir: &Path) -> std::io::Result<()> {
     let path = data_dir.join("postmaster.opts");
     let text = read_or_empty(&path)?;
     match without_agent_options(&text) {
-        Some(plain) if plain != text => os::write_durably(&path, bytes_of(&plain)),
+        Some(plain) if plain != text => write(&path, bytes_of(&plain)),
         _ => Ok(()),
     }
 }
@@ -177,7 +185,7 @@ fn read_or_empty(path: &Path) -> std::io::Result<String> {
 /// # Errors
 /// If the file cannot be written.
 pub fn signal_standby(data_dir: &Path) -> std::io::Result<()> {
-    os::write_durably(&data_dir.join(STANDBY_SIGNAL), "")
+    write(&data_dir.join(STANDBY_SIGNAL), "")
 }
 
 /// Whether the data directory has been initialized.

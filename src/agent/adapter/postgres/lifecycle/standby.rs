@@ -53,7 +53,7 @@ impl Driver {
                 tracing::warn!("pg_rewind did not complete: {}; the node must be cloned", why.0);
             }
         }
-        let runs = self.adopt();
+        let runs = self.adopt() && !self.kill_if_data_dir_moved().await;
         if !runs {
             // A stopped server receives no WAL, even if it then fails to start.
             self.resource.deaf = upstream.is_none();

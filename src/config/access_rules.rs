@@ -62,7 +62,7 @@ fn is_between_servers(rules: &[HbaRule], client: Client<'_>) -> bool {
     is_host
         && client.address != "all"
         && rules.iter().filter(replicates).any(|rule| {
-            ["all", "postgres"].contains(&client.user)
+            ["all", "postgres", super::hba::ROUTE_USER].contains(&client.user)
                 || rule.users.iter().any(|user| user == client.user)
         })
 }

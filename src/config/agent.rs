@@ -156,6 +156,11 @@ struct PostgresEntry {
     /// `sslmode=verify-full sslrootcert=/etc/ssl/ca.pem`. Default: none.
     #[serde(default)]
     replication_options: Option<String>,
+    /// Whether the agent maintains a block in `pg_hba.conf`, with the other nodes and the
+    /// [`pg_hba` rules](applications.md#access-rules) of `cluster.yaml`. It needs `replication_passfile`.
+    /// Default: `false`.
+    #[serde(default)]
+    manage_pg_hba: bool,
     /// Additional arguments for `initdb`, used when the agent creates a new database. Default:
     /// `[--auth-local=peer, --auth-host=scram-sha-256]`.
     #[serde(default = "initdb_args")]
@@ -211,6 +216,8 @@ pub struct PostgresConfig {
     /// Additional libpq parameters for every connection to a peer's database, such as
     /// `sslmode=verify-full sslrootcert=/etc/ssl/ca.pem`.
     pub replication_options: Option<String>,
+    /// Whether the agent maintains its block in `pg_hba.conf`.
+    pub manage_pg_hba: bool,
     /// Arguments for `initdb` when a new database is created.
     pub initdb_args: Vec<String>,
     /// Disk space for saved diverged WAL before the oldest is removed, in MiB.
@@ -257,6 +264,11 @@ pub struct AgentConfig {
 }
 
 impl PostgresConfig {
+    /// The path of `postgresql.conf`.
+    pub(crate) fn main_file(&self) -> PathBuf {
+        self.config_file.clone().unwrap_or_else(|| self.data_dir.join("postgresql.conf"))
+    }
+
     /// The role that logs in to the other nodes' servers.
     pub(crate) fn peer_user(&self) -> &str {
         self.replication_user.as_ref().unwrap_or(&self.user)
@@ -292,6 +304,13 @@ impl File {
             format!("resource does not match cluster.yaml, which has engine: {}", engine.word())
         } else if postgres && self.postgres.is_none() {
             "expected a postgres: section with data_dir and socket_dir".into()
+        } else if self
+            .postgres
+            .as_ref()
+            .is_some_and(|p| p.manage_pg_hba && p.replication_passfile.is_none())
+        {
+            "manage_pg_hba needs replication_passfile, because the nodes' lines ask for a password"
+                .into()
         } else if redis && self.redis.is_none() {
             "expected a redis: section with data_dir".into()
         } else if !redis && self.redis.is_some() {
@@ -437,6 +456,7 @@ impl AgentConfig {
             database: p.database,
             replication_passfile: p.replication_passfile.map(|f| relative_to(path, &f)),
             replication_options: p.replication_options,
+            manage_pg_hba: p.manage_pg_hba,
             initdb_args: p.initdb_args,
             forks_max_mb: p.forks_max_mb.0,
             // The range that `pg_basebackup` accepts; any other value means no limit.

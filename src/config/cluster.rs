@@ -96,6 +96,10 @@ pub(super) struct File {
     receivers: std::collections::BTreeMap<String, String>,
     /// Where the key for the volumes and backups is [kept](sovereignty.md). Default: unknown.
     encryption_key_region: Option<String>,
+    /// At most 500 [lines for `pg_hba.conf`](applications.md#access-rules), for the hosts that have
+    /// `manage_pg_hba`. Default: none.
+    #[serde(default)]
+    pg_hba: Vec<Spanned<String>>,
 }
 
 #[derive(Deserialize)]
@@ -366,6 +370,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         encryption_key_region: file.encryption_key_region.clone(),
         logical_slots: file.logical_slots.as_ref().map(|key| key.value),
         links: vec![],
+        pg_hba: vec![],
     };
     for (entry, node) in nodes.iter().zip(&cluster.nodes) {
         super::layout::check_non_voting(&cluster, node)
@@ -384,6 +389,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     let backup = file.backup.map(|entry| entry.check(path, &cluster)).transpose()?;
     Ok(Cluster {
         routes: super::routes::check(path, &file.routes, &cluster)?,
+        pg_hba: super::hba::check(path, &file.pg_hba, &cluster)?,
         backup,
         links,
         ..cluster

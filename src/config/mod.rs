@@ -15,6 +15,7 @@ mod backup;
 pub mod cluster;
 mod constraints;
 pub mod drift;
+pub(crate) mod hba;
 pub mod identity;
 mod layers;
 mod layout;

@@ -251,6 +251,7 @@ pub(crate) fn report(node: &str) -> NodeReport {
         certificates: vec![],
         beside: String::new(),
         other_manager: None,
+        hba_problem: None,
         maintenance: None,
         revision: None,
         has_active_manager: false,

@@ -53,6 +53,9 @@ pub struct NodeReport {
     /// Patroni is not paused for that server, or a Sentinel may be monitoring it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_active_manager: bool,
+    /// Why `pg_hba.conf` lacks lines that `cluster.yaml` asks for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hba_problem: Option<String>,
     /// The revision that the agent runs; `None` if it has not opted in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<super::revision::RevisionState>,

@@ -190,6 +190,9 @@ pub struct Cluster {
     /// Where the key for the volumes and backups is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption_key_region: Option<String>,
+    /// The applications' lines for `pg_hba.conf`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pg_hba: Vec<String>,
 }
 
 impl Cluster {
@@ -235,6 +238,7 @@ impl Cluster {
             links: _,
             receivers: _,
             encryption_key_region: _,
+            pg_hba: _,
         } = self;
         let is_same = |(old, new): (&Node, &Node)| {
             let Node { region, site, status, priority, capacity, .. } = new.clone();

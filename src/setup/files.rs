@@ -11,6 +11,8 @@ use super::authority::{Authority, Issued};
 
 const PUBLIC: u32 = 0o644;
 const SECRET: u32 = 0o600;
+/// The extension of what a file or directory was before quorate changed it.
+pub(crate) const ASIDE: &str = "before-quorate";
 
 /// Files that are written together: each one's relative path, contents and mode.
 #[derive(Default)]
@@ -81,18 +83,30 @@ fn create(path: &Path, mode: u32) -> io::Result<File> {
 }
 
 /// Replaces a file atomically and keeps its owner and mode, so that a running service can read it.
-pub(super) fn replace(path: &Path, contents: &str) -> Result<(), SetupError> {
+pub(crate) fn replace(
+    path: &Path,
+    contents: &(impl AsRef<[u8]> + ?Sized),
+) -> Result<(), SetupError> {
     let replace = || -> io::Result<()> {
         let path = path.canonicalize()?;
         let old = path.metadata()?;
         let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
         std::os::unix::fs::fchown(&new, Some(old.uid()), Some(old.gid()))?;
         new.as_file().set_permissions(old.permissions())?;
-        new.write_all(contents.as_bytes())?;
+        new.write_all(contents.as_ref())?;
         new.as_file().sync_all()?;
         Ok(new.persist(&path).map(drop)?)
     };
     replace().map_err(|error| SetupError::file(path, format!("cannot be replaced: {error}")))
+}
+
+/// The first of `PATH.before-quorate`, `PATH.before-quorate.2` and so on that does not exist.
+pub(crate) fn aside(path: &Path) -> PathBuf {
+    let first = path.with_added_extension(ASIDE);
+    let later = (2..u32::MAX).map(|number| first.with_added_extension(number.to_string()));
+    let free =
+        [first.clone()].into_iter().chain(later).find(|name| name.symlink_metadata().is_err());
+    free.unwrap_or(first)
 }
 
 /// Gives a directory and everything in it to a user and group, without following links.

@@ -55,6 +55,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
         logical_slots: None,
         links: vec![],
         encryption_key_region: None,
+        pg_hba: vec![],
         receivers: Default::default(),
     }
 }

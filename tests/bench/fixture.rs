@@ -116,6 +116,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         certificates: vec![],
         beside: String::new(),
         other_manager: None,
+        hba_problem: None,
         logical: None,
         maintenance: None,
         revision: None,

@@ -12,6 +12,7 @@ mod attach;
 mod audit_heads;
 mod endpoints;
 pub mod grpc;
+pub(crate) mod hba;
 pub(super) mod heartbeat;
 pub mod host_checks;
 mod inputs;
@@ -122,6 +123,7 @@ struct Agent {
     /// The state for HTTP health checks.
     routers: watch::Sender<RouterFacts>,
     routing: Routing,
+    hba_problem: watch::Receiver<Option<String>>,
     maintainer: maintenance::Maintainer,
     logical: logical::Logical,
     restoring: restore::Restoring,
@@ -268,6 +270,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let mut agent = Agent {
         config,
         reloaded: reloader.running(),
+        hba_problem: hba::start(reloader.running())
+            .map_err(|e| other("cannot start the agent's threads", e))?,
         reloader,
         machine,
         setup,

@@ -146,6 +146,9 @@ impl Reloader {
         if let Some(why) = self.0.credentials.refused_by(new.allowlist.pins()) {
             return Err(invalid(why));
         }
+        if source == Source::User {
+            super::hba::check(&running, &new).map_err(invalid)?;
+        }
         let receiver = Receiver { node: Some(&running.node.node_id), wall: os::wall(), source };
         let archive = Archive::in_directory(&running.state_dir);
         let Some(applied) =

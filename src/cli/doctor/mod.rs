@@ -253,8 +253,7 @@ async fn database(config: &AgentConfig, postgres: &PostgresConfig, findings: &mu
             return findings.push(finding.but(Verdict::Wrong, error.to_string()));
         }
     };
-    let main = postgres.config_file.clone();
-    let main = main.unwrap_or_else(|| postgres.data_dir.join("postgresql.conf"));
+    let main = postgres.main_file();
     if postgres.data_dir.join("PG_VERSION").exists() && !main.exists() {
         findings.push(Finding::new("programs", "postgresql.conf", "missing").but(
             Verdict::Wrong,

@@ -176,6 +176,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         certificates: vec![],
         beside: String::new(),
         other_manager: None,
+        hba_problem: None,
         maintenance: None,
         revision: None,
         has_active_manager: false,

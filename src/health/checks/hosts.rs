@@ -131,7 +131,12 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
                     .about(id)
                     .detailed(format!("{id} lacks the cluster's settings: {problem}"))
             });
-            [files.and_then(|files| of_chore(id, &files)), invalid, lacking].into_iter().flatten()
+            let rules = report.hba_problem.as_ref().map(|why| {
+                Code::AccessRulesStale.about(id).because(why).detailed(format!("{id}: {why}"))
+            });
+            [files.and_then(|files| of_chore(id, &files)), invalid, lacking, rules]
+                .into_iter()
+                .flatten()
         });
     }
     let Some(facts) = case.facts() else { return };

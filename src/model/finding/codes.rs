@@ -198,6 +198,8 @@ codes! {
         warning("another failover tool watches {}", "remove the cluster from that tool").blocks().engine(),
     SuccessorUnfit "successor_unfit" Successors =>
         warning("{} could not serve as primary", "remove the obstacle on {}").weakens().engine(),
+    AccessRulesStale "access_rules_stale" Configuration =>
+        warning("pg_hba.conf on {} does not follow cluster.yaml", "remove the cause on {}; its agent tries again").weakens(),
     SuccessorDiffers "successor_differs" Successors =>
         warning("{} lacks what the primary has", "configure {} like the primary").weakens(),
     PrimaryDiffers "primary_differs" Successors =>

@@ -753,6 +753,7 @@ impl World {
             certificates: vec![],
             beside: String::new(),
             other_manager: None,
+            hba_problem: None,
             maintenance: None,
             revision: None,
             has_active_manager: false,

@@ -156,6 +156,22 @@ pub(crate) fn configured_value(file: &Path, name: &str) -> Option<String> {
     find(file, name, 0)
 }
 
+/// The value that the server's files give a setting; `None` for its default.
+pub(crate) fn value_at_start(
+    postgres: &crate::config::agent::PostgresConfig,
+    name: &str,
+) -> Option<String> {
+    auto_value(&postgres.data_dir, name).or_else(|| configured_value(&postgres.main_file(), name))
+}
+
+/// Whether the files turn on a setting that is off by default.
+pub(crate) fn is_on_at_start(postgres: &crate::config::agent::PostgresConfig, name: &str) -> bool {
+    let is_off = |value: String| {
+        ["off", "false", "no", "0"].iter().any(|off| off.starts_with(&value.to_lowercase()))
+    };
+    !value_at_start(postgres, name).is_none_or(is_off)
+}
+
 /// The lines of a configuration file: name and value, with or without `=` between them.
 pub fn entries(text: &str) -> impl Iterator<Item = (String, String)> {
     let plain = |value: &str| match value.strip_prefix('\'') {

@@ -486,6 +486,7 @@ mod tests {
             replication_passfile: None,
             replication_options: None,
             replication_user: None,
+            manage_pg_hba: false,
             initdb_args: vec![],
             forks_max_mb: 0,
             clone_max_mb_s: None,

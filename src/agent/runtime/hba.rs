@@ -1,0 +1,101 @@
+//! Keeps the agent's block in `pg_hba.conf` up to date, on a thread of its own.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::agent::adapter::postgres::files::{is_on_at_start, value_at_start};
+use crate::config::agent::PostgresConfig;
+use crate::config::{AgentConfig, hba};
+use crate::model::conf::{bytes_of, text_of};
+use crate::os;
+use crate::setup::files;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+
+pub(crate) fn file(postgres: &PostgresConfig) -> PathBuf {
+    postgres.data_dir.join(value_at_start(postgres, "hba_file").unwrap_or("pg_hba.conf".into()))
+}
+
+/// Refuses a new rule that could admit no client on this host.
+pub(super) fn check(running: &AgentConfig, new: &AgentConfig) -> Result<(), String> {
+    let Some(postgres) =
+        running.postgres.as_ref().filter(|own| own.manage_pg_hba && own.main_file().exists())
+    else {
+        return Ok(());
+    };
+    for rule in new.cluster.pg_hba.iter().filter(|rule| !running.cluster.pg_hba.contains(rule)) {
+        let fields = hba::fields(rule);
+        let verifies_clients = fields[4] == "cert" || fields.len() > 5;
+        if fields[0] == "hostssl" && !is_on_at_start(postgres, "ssl") {
+            return Err(format!("pg_hba: {rule:?} needs ssl = on"));
+        } else if verifies_clients
+            && value_at_start(postgres, "ssl_ca_file").unwrap_or_default().is_empty()
+        {
+            return Err(format!("pg_hba: {rule:?} needs ssl_ca_file"));
+        }
+    }
+    Ok(())
+}
+
+/// The result says why the block is out of date.
+pub(super) fn start(
+    mut running: watch::Receiver<Arc<AgentConfig>>,
+) -> std::io::Result<watch::Receiver<Option<String>>> {
+    let (problem, reported) = watch::channel(None);
+    let Some(postgres) = running.borrow().postgres.clone() else { return Ok(reported) };
+    os::on_own_thread("pg_hba", async move || {
+        loop {
+            let config = Arc::clone(&running.borrow_and_update());
+            let found = update(&config, &postgres).await.err();
+            if problem.send_replace(found.clone()) != found {
+                found.inspect(|why| tracing::warn!("pg_hba.conf is out of date: {why}"));
+            }
+            tokio::select! {
+                changed = running.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(INTERVAL), if postgres.manage_pg_hba => {}
+            }
+        }
+    })?;
+    Ok(reported)
+}
+
+async fn update(config: &AgentConfig, postgres: &PostgresConfig) -> Result<(), String> {
+    if !postgres.manage_pg_hba {
+        let why = "cluster.yaml has pg_hba rules, but agent.yaml lacks postgres.manage_pg_hba";
+        return if config.cluster.pg_hba.is_empty() { Ok(()) } else { Err(why.into()) };
+    }
+    let (mut addresses, mut result) = (BTreeMap::new(), Ok(()));
+    for node in &config.cluster.nodes {
+        let found = crate::wire::resolver::system().resolve(&node.agent_address, LOOKUP_MAX).await;
+        let found = found.inspect_err(|error| result = Err(error.to_string())).unwrap_or_default();
+        let mut found = Vec::from_iter(found.iter().map(std::net::SocketAddr::ip));
+        found.sort_unstable();
+        addresses.insert(&node.node_id, found);
+    }
+    let path = file(postgres);
+    // A rewind or a clone may be replacing the directory.
+    if path.starts_with(&postgres.data_dir) && os::postmaster(&postgres.data_dir).is_none() {
+        return result;
+    }
+    let about = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
+    let old = text_of(&std::fs::read(&path).map_err(|error| about(&error))?);
+    let lines =
+        hba::lines(&config.cluster, postgres, &old, |node| addresses[&node.node_id].clone());
+    let new = hba::with_block(&old, &lines).map_err(|why| about(&why))?;
+    if new != old {
+        let original = path.with_added_extension(files::ASIDE);
+        if !original.exists() {
+            std::fs::copy(&path, original).map_err(|error| about(&error))?;
+        }
+        files::replace(&path, &bytes_of(&new)).map_err(|error| error.to_string())?;
+        os::postmaster(&postgres.data_dir)
+            .inspect(|pid| os::signal(*pid, rustix::process::Signal::HUP));
+        tracing::info!("updated quorate's block in {}", path.display());
+    }
+    result
+}

@@ -1,0 +1,220 @@
+//! The `pg_hba` rules of `cluster.yaml`, and the block of `pg_hba.conf` that an agent maintains.
+//!
+//! The block is first in the file, and the nodes' lines are first in the block. No other rule can
+//! therefore lock out replication. Rules for the Unix socket, which the agent uses, are refused.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use super::Problem;
+use super::agent::PostgresConfig;
+use super::problem::Spanned;
+use crate::model::topology::{Cluster, Node, Role};
+
+/// The role that `quorate install` creates for the test writes of routes.
+pub(crate) const ROUTE_USER: &str = "quorate_route";
+const BEGIN: &str = "# BEGIN quorate";
+const END: &str = "# END quorate";
+const METHODS: [&str; 4] = ["scram-sha-256", "md5", "cert", "reject"];
+const RULES_MAX: usize = 500;
+/// Older servers refuse the whole file for a token of 256 bytes.
+const TOKEN_BYTES_MAX: usize = 255;
+
+/// Splits at each separator that is outside double quotes.
+fn split(text: &str, separators: &[char]) -> Vec<String> {
+    let mut is_quoted = false;
+    let parts = text.split(|letter| {
+        is_quoted ^= letter == '"';
+        !is_quoted && separators.contains(&letter)
+    });
+    parts.map(Into::into).collect()
+}
+
+/// The type, databases, users, address, method and options of a rule.
+pub(crate) fn fields(rule: &str) -> Vec<String> {
+    split(rule, &[' ', '\t']).into_iter().filter(|field| !field.is_empty()).collect()
+}
+
+/// Excludes `@file` and `/pattern`, which could fail on the host.
+fn is_name(token: &str) -> bool {
+    let quoted = token.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let name = quoted.unwrap_or(token.strip_prefix('+').unwrap_or(token));
+    let is_allowed = |letter: char| match quoted {
+        Some(_) => !letter.is_control() && !"\"\\".contains(letter),
+        None => letter.is_alphanumeric() || "_-.$@".contains(letter),
+    };
+    (1..TOKEN_BYTES_MAX).contains(&name.len())
+        && !name.starts_with(['@', '/'])
+        && name.chars().all(is_allowed)
+}
+
+fn is_address(text: &str) -> bool {
+    let Some((address, bits)) = text.split_once('/') else {
+        // PostgreSQL reads 10.1 and 0x0a000001 as addresses that lack a mask.
+        let last = text.rsplit('.').next().unwrap_or_default();
+        return text.len() < TOKEN_BYTES_MAX
+            && last.starts_with(|letter: char| letter.is_ascii_alphabetic())
+            && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter));
+    };
+    let both =
+        address.parse::<IpAddr>().ok().zip(bits.parse::<u8>().ok().filter(|_| bits.len() <= 3));
+    both.is_some_and(|(address, bits)| bits <= if address.is_ipv4() { 32 } else { 128 })
+}
+
+/// The rule with single spaces.
+fn check_rule(rule: &str) -> Result<String, String> {
+    let fields = fields(rule.trim());
+    let words = Vec::from_iter(fields.iter().map(String::as_str));
+    let [
+        kind @ ("host" | "hostssl" | "hostnossl"),
+        databases,
+        users,
+        address,
+        method,
+        ref options @ ..,
+    ] = words[..]
+    else {
+        return Err(
+            "expected host, hostssl or hostnossl, and then DATABASE USER ADDRESS METHOD".into()
+        );
+    };
+    let mut names = [databases, users].into_iter().flat_map(|list| split(list, &[',']));
+    let is_option = |option: &&&str| match option.split_once('=') {
+        Some(("clientcert", "verify-full")) => true,
+        Some(("clientcert", "verify-ca")) => method != "cert",
+        Some(("map", name)) => method == "cert" && is_name(name) && option.len() < TOKEN_BYTES_MAX,
+        _ => false,
+    };
+    Err(if let Some(name) = names.find(|name| !is_name(name)) {
+        format!("{name:?} is not a name; files, patterns and spaces after commas are not supported")
+    } else if !is_address(address) {
+        format!("{address:?} is neither a network, such as 10.0.0.0/24, nor a host name")
+    } else if !METHODS.contains(&method) {
+        format!("the method {method:?} is not one of {}", METHODS.join(", "))
+    } else if let Some(option) = options.iter().find(|option| !is_option(option)) {
+        format!("the option {option:?} is not supported with {method}")
+    } else if kind != "hostssl" && (method == "cert" || !options.is_empty()) {
+        "a client certificate needs hostssl".into()
+    } else {
+        return Ok(words.join(" "));
+    })
+}
+
+pub(super) fn check(
+    path: &Path,
+    rules: &[Spanned<String>],
+    cluster: &Cluster,
+) -> Result<Vec<String>, Problem> {
+    let one = |(index, rule): (usize, &Spanned<String>)| {
+        let checked = match index {
+            _ if !cluster.has_managed_postgres() => {
+                Err("it needs PostgreSQL nodes with agents".into())
+            }
+            RULES_MAX.. => Err(format!("the limit is {RULES_MAX} rules")),
+            _ => check_rule(&rule.value),
+        };
+        checked.map_err(|why| Problem::at(path, rule, format!("pg_hba: {why}")))
+    };
+    rules.iter().enumerate().map(one).collect()
+}
+
+/// The lines of the block. A node whose `addresses` are not known keeps those that it has in `file`.
+pub(crate) fn lines(
+    cluster: &Cluster,
+    postgres: &PostgresConfig,
+    file: &str,
+    addresses: impl Fn(&Node) -> Vec<IpAddr>,
+) -> Vec<String> {
+    let options = postgres.replication_options.as_deref().unwrap_or_default();
+    let needs_tls = ["sslmode=require", "sslmode=verify"].iter().any(|mode| options.contains(mode));
+    let kind = if needs_tls { "hostssl" } else { "host" };
+    // An older role may have an MD5 password. This method uses SCRAM if it has not.
+    let method = if postgres.replication_user.is_some() { "scram-sha-256" } else { "md5" };
+    let user = postgres.peer_user().replace('"', "\"\"");
+    let has_route =
+        cluster.routes.iter().any(|route| route.client.user.as_deref() == Some(ROUTE_USER));
+    let route =
+        |address: &str| has_route.then(|| format!("host all {ROUTE_USER} {address} scram-sha-256"));
+    let mut lines = vec![];
+    for node in &cluster.nodes {
+        let (addresses, label) = (addresses(node), format!(" # node {}", node.node_id));
+        if addresses.is_empty() {
+            let block = file.lines().skip_while(|line| !line.starts_with(BEGIN));
+            let block = block.take_while(|line| !line.starts_with(END));
+            lines.extend(block.filter(|line| line.ends_with(&label)).map(String::from));
+        }
+        for address in addresses {
+            let address = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
+            let peer = (node.role != Role::Witness)
+                .then(|| format!("{kind} all,replication \"{user}\" {address} {method}"));
+            lines.extend(peer.into_iter().chain(route(&address)).map(|line| line + &label));
+        }
+    }
+    // A connection to the virtual IP comes from that address.
+    lines.into_iter().chain(route("samehost")).chain(cluster.pg_hba.iter().cloned()).collect()
+}
+
+/// The file with these lines as its block. Everything else is kept byte for byte.
+pub(crate) fn with_block(file: &str, lines: &[String]) -> Result<String, String> {
+    let mut text = format!(
+        "{BEGIN}: the agent rewrites this block; see pg_hba in cluster.yaml\n{}\n{END}\n",
+        lines.join("\n")
+    );
+    let mut open = None;
+    for (number, line) in (1..).zip(file.split_inclusive('\n')) {
+        match (open, line.starts_with(BEGIN), line.starts_with(END)) {
+            (None, true, _) => open = Some(number),
+            (None, _, true) => return Err(format!("line {number} has no {BEGIN:?} before it")),
+            (None, ..) => text += line,
+            (Some(_), true, _) => break,
+            (Some(_), _, is_end) => open = open.filter(|_| !is_end),
+        }
+    }
+    open.map_or(Ok(text), |number| Err(format!("line {number} has no {END:?} after it")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_rule_that_every_server_can_load_is_accepted() {
+        assert_eq!(check_rule(" host\tshop  web ::/0 md5\n").unwrap(), "host shop web ::/0 md5");
+        for rule in [
+            "hostssl shop,\"my db\" +staff,zoë .example.com cert map=staff",
+            "hostssl all all samenet scram-sha-256 clientcert=verify-ca",
+            "hostnossl all all all reject",
+        ] {
+            assert_eq!(check_rule(rule).unwrap(), rule);
+        }
+        for (rule, cause) in [
+            ("local all all reject", "expected host"),
+            ("host all all all trust", "method"),
+            ("host all all all md5\nhost all all all trust", "method"),
+            ("host all \"a\nb\" all md5", "not a name"),
+            ("host all, all all md5 trust", "not a name"),
+            ("host all @/etc/passwd all md5", "not a name"),
+            ("host all \"/(\" all md5", "not a name"),
+            ("host all a#b all md5", "not a name"),
+            ("host all all 10.0.0.1 md5", "network"),
+            ("host all all 10.0.0.0/33 md5", "network"),
+            ("host all all all cert", "needs hostssl"),
+            ("hostssl all all all md5 map=x", "option"),
+            ("host all all all md5 \\", "option"),
+        ] {
+            assert!(check_rule(rule).unwrap_err().contains(cause), "{rule}");
+        }
+    }
+
+    #[test]
+    fn the_block_moves_to_the_top_and_nothing_else_changes() {
+        let (own, line) = ("# mine\r\nlocal all all peer", |text: &str| [text.to_owned()]);
+        let first = with_block(own, &line("old")).unwrap();
+        assert_eq!(with_block(&first, &line("old")).unwrap(), first);
+        let second = with_block(&format!("above\n{first}"), &line("new")).unwrap();
+        assert_eq!(second.split_once('\n').unwrap().1, format!("new\n{END}\nabove\n{own}"));
+        for marker in [BEGIN, END] {
+            assert!(with_block(&first.replace(marker, "#"), &[]).unwrap_err().contains(marker));
+        }
+    }
+}

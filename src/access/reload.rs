@@ -127,7 +127,11 @@ pub(crate) fn review_revisions(
         shared,
         reloaders: reloaders.map(str::to_owned).collect(),
         files,
-        needs_restart: later.into_iter().map(|change| change.file).collect(),
+        needs_restart: later
+            .into_iter()
+            .map(|change| change.file)
+            .filter(|file| !sources::is_same(file, before.get(file), after.get(file)))
+            .collect(),
         restart_keys,
         contents: digest_of(after),
         sign_off,

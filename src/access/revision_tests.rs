@@ -88,7 +88,7 @@ impl Host {
             Receiver { node: Some(&node), wall, source },
         );
         applied.map_err(|refusal| refusal.why)?.ok_or("nothing to apply")?;
-        Archive::in_directory(self.0.path()).keep(&request.revisions).unwrap();
+        Archive::in_directory(self.0.path()).keep(&request.revisions, new.sources).unwrap();
         Ok(change)
     }
 
@@ -265,4 +265,21 @@ fn a_new_path_command_or_query_needs_the_hosts_permission() {
 fn a_stored_revision_of_version_1_keeps_its_signature() {
     let stored = Archive::in_directory("tests/formats/0.4.0".as_ref()).get(1).unwrap();
     assert_eq!(author(&stored, &allowlist_of(&stored).unwrap(), None).unwrap().reason, "sample");
+}
+
+#[test]
+fn files_that_were_only_copied_and_new_opt_ins_are_no_pending_changes() {
+    let (host, more) = (Host::with(&base()), users(&["ann", "bob", "eve"]));
+    host.offer(&[&next(&base(), ("allowlist.yaml", &more), &["ann"])], EXPIRY, Source::Host)
+        .unwrap();
+    let sources = AgentConfig::read(&host.0.path().join("agent.yaml")).unwrap().sources;
+    let pending = |file: &str, text: &str| {
+        std::fs::write(host.0.path().join(file), text).unwrap();
+        (sources.overridden().count(), sources.changed().len())
+    };
+    let opted_in = AGENT.replace("paths: [", "paths: [more, ");
+    assert_ne!(opted_in, AGENT);
+    assert_eq!(pending("agent.yaml", &opted_in), (0, 0));
+    assert_eq!(pending("agent.yaml", &opted_in.replace("db1", "db2")), (0, 1));
+    assert_eq!(pending("allowlist.yaml", &users(&["ann"])), (1, 1));
 }

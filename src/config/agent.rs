@@ -367,7 +367,7 @@ impl AgentConfig {
         };
         let ((cluster, policy, allowlist), sources) = if let Some(revision) = revision {
             let parsed = revisions::parse(&revision, &sources)?;
-            let sources = sources.with_layers(&parsed.0).with_revision(revision);
+            let sources = sources.with_layers(&parsed.0).with_revision(revision, &state_dir);
             (parsed, sources)
         } else {
             let cluster = super::cluster::read(&relative_to(path, &file.cluster))?;

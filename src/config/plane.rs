@@ -426,7 +426,7 @@ impl PlaneConfig {
             cluster,
             policy,
             allowlist,
-            sources: self.sources.with_revision(revision),
+            sources: self.sources.with_revision(revision, &self.state_dir),
             ..self
         })
     }

@@ -63,6 +63,11 @@ impl Archive {
         Self(state_dir.join("revisions"))
     }
 
+    /// The directory with copies of the host's own shared files.
+    pub(crate) fn replaced(&self) -> PathBuf {
+        self.0.with_extension("replaced")
+    }
+
     pub(crate) fn get(&self, number: u64) -> Result<Revision, Problem> {
         let path = self.0.join(format!("{number}.json"));
         let revision: Revision = super::read_json(&path)?;

@@ -35,6 +35,8 @@ pub struct Sources {
     allowed: Option<Allowed>,
     /// The revision that takes the place of the shared files, and the start of its digest.
     revision: Option<Arc<(Revision, String)>>,
+    /// Has the host's own shared files as they were when it accepted that revision.
+    replaced: PathBuf,
 }
 
 impl Sources {
@@ -60,7 +62,8 @@ impl Sources {
         self.allowed.as_ref()
     }
 
-    pub(super) fn with_revision(mut self, revision: Revision) -> Self {
+    pub(super) fn with_revision(mut self, revision: Revision, state_dir: &Path) -> Self {
+        self.replaced = Archive::in_directory(state_dir).replaced();
         let digest = revision.digest().short().to_owned();
         self.revision = Some(Arc::new((revision, digest)));
         Self { texts: self.overlaid(self.texts.clone()), ..self }
@@ -131,7 +134,8 @@ impl Sources {
                     .metadata()
                     .and_then(|file| file.modified())
                     .is_ok_and(|at| at > made)
-                    && self.read_own(name) != self.read(name)
+                    && ![self.read(name), read(&self.replaced.join(name))]
+                        .contains(&self.read_own(name))
             })
         };
         FILES.into_iter().filter(is_edited).map(|name| self.path(name))
@@ -144,7 +148,7 @@ impl Sources {
         }
     }
 
-    fn read_own(&self, name: &str) -> Option<Arc<str>> {
+    pub(crate) fn read_own(&self, name: &str) -> Option<Arc<str>> {
         match self.cluster.as_ref().filter(|_| name == POLICY) {
             Some(cluster) => Some(Merged::read(self.path(name), cluster).ok()?.text.into()),
             None => read(self.path(name)),
@@ -171,7 +175,7 @@ impl Sources {
         let changed = self
             .paths
             .iter()
-            .filter(|(name, _)| self.read(name).as_ref() != self.texts.get(**name));
+            .filter(|(name, _)| !is_same(name, self.read(name).as_ref(), self.texts.get(**name)));
         changed.map(|(_, path)| path.display().to_string()).collect()
     }
 
@@ -200,6 +204,20 @@ impl Sources {
 /// Line endings are normalised, so that copies which differ only in them have the same digest.
 fn read(path: &Path) -> Option<Arc<str>> {
     super::read_text(path).ok().map(|text| text.replace("\r\n", "\n").into())
+}
+
+/// Whether two versions of a file differ at most in the opt-ins, which an agent reads when it needs them.
+pub(crate) fn is_same(name: &str, one: Option<&Arc<str>>, other: Option<&Arc<str>>) -> bool {
+    let split = |text: Option<&Arc<str>>| {
+        let mut keys: BTreeMap<String, serde_json::Value> =
+            super::parse(name.as_ref(), text?).ok()?;
+        Some((["revisions_may_use", "allow_settings"].map(|key| keys.remove(key)), keys))
+    };
+    one == other
+        || name == "agent.yaml"
+            && split(one)
+                .zip(split(other))
+                .is_some_and(|(one, other)| one.0 != other.0 && one.1 == other.1)
 }
 
 /// Whether a change of this file may need a restart.

@@ -2,7 +2,8 @@
 
 use crate::config::Problem;
 use crate::config::revisions::Archive;
-use crate::model::revision::Revision;
+use crate::config::sources::Sources;
+use crate::model::revision::{FILES, Revision};
 
 impl Archive {
     /// Fails if the disk would not take this revision.
@@ -15,7 +16,13 @@ impl Archive {
     }
 
     /// The newest goes first, because only it was checked against this host's own files.
-    pub(crate) fn keep(&self, chain: &[Revision]) -> Result<(), Problem> {
+    pub(crate) fn keep(&self, chain: &[Revision], own: &Sources) -> Result<(), Problem> {
+        for name in FILES.into_iter().filter(|_| !chain.is_empty()) {
+            // Without its copy, a file that is newer than the revision only counts as edited.
+            let _ = std::fs::create_dir_all(self.replaced());
+            let _ =
+                own.read_own(name).map(|text| std::fs::write(self.replaced().join(name), &*text));
+        }
         let write = |revision: &Revision| {
             std::fs::create_dir_all(&self.0)?;
             crate::os::write_durably(

@@ -165,7 +165,7 @@ impl Reloader {
             &applied,
             self.0.applied.borrow().iter().flat_map(|earlier| &earlier.sign_off),
         )?;
-        archive.keep(&request.revisions).map_err(invalid)?;
+        archive.keep(&request.revisions, &new.sources).map_err(invalid)?;
         let cluster = if change.applies_cluster() { new.cluster } else { running.cluster.clone() };
         tracing::info!("reloaded {}", visible(&applied.to_string()));
         self.0.credentials.repin(new.allowlist.pins());

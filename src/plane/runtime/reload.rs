@@ -157,7 +157,7 @@ impl Plane {
             return Ok(change);
         };
         let new = running.after(&change, new);
-        Archive::in_directory(&self.config.state_dir).keep(chain).map_err(invalid)?;
+        Archive::in_directory(&self.config.state_dir).keep(chain, &new.sources).map_err(invalid)?;
         let mut used: Vec<Approval> =
             store::parsed(self.store.local(), USED_SIGN_OFFS).map_err(invalid)?.unwrap_or_default();
         check_unused(&applied, &used)?;

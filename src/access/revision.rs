@@ -250,7 +250,30 @@ enum Use<'a> {
     /// With its purpose, because a password that goes to another server is a new use of its file.
     Path(&'a Path, String),
     Command(&'a [String]),
+    /// A virtual IP whose programs run through sudo.
+    VirtualIp(std::net::Ipv4Addr),
     Sql(&'a str),
+}
+
+impl Use<'_> {
+    /// The key of `revisions_may_use` and the entry that it lacks; `None` if this is allowed.
+    fn lacking(&self, allowed: &Allowed) -> Option<(&'static str, String)> {
+        match self {
+            Use::Path(path, _) if !allowed.has_path(path) => {
+                Some(("paths", path.display().to_string()))
+            }
+            Use::Command([program, ..]) if !allowed.has_command(program) => {
+                Some(("commands", program.clone()))
+            }
+            Use::VirtualIp(address)
+                if !allowed.virtual_ips.contains(address) && !allowed.has_command("sudo") =>
+            {
+                Some(("virtual_ips", address.to_string()))
+            }
+            Use::Sql(_) if !allowed.sql => Some(("sql", "true".into())),
+            _ => None,
+        }
+    }
 }
 
 fn uses<'a>(cluster: &'a Cluster, node: &NodeId) -> Vec<Use<'a>> {
@@ -287,6 +310,7 @@ fn uses<'a>(cluster: &'a Cluster, node: &NodeId) -> Vec<Use<'a>> {
                 path(backend.state_file.as_ref(), "file"),
             ]),
             Method::Dns(name) => found.push(path(Some(&name.key_file), &format!("{name:?}"))),
+            Method::VirtualIp(ip) if ip.uses_sudo() => found.push(Some(Use::VirtualIp(ip.address))),
             Method::VirtualIp(address) => found
                 .push((!address.run_with.is_empty()).then_some(Use::Command(&address.run_with))),
             Method::Command(command) => found.push(Some(Use::Command(command))),
@@ -322,15 +346,12 @@ fn check_allowed(
     let Some(node) = node else { return Ok(()) };
     let before = uses(running, node);
     for added in uses(new, node).into_iter().filter(|found| !before.contains(found)) {
-        let (what, key) = match added {
-            Use::Path(path, _) if !allowed.has_path(path) => {
-                (format!("the path {}", path.display()), "paths")
-            }
-            Use::Command([program, ..]) if !allowed.has_command(program) => {
-                (format!("the command {program}"), "commands")
-            }
-            Use::Sql(_) if !allowed.sql => ("a change of SQL".into(), "sql"),
-            _ => continue,
+        let Some((key, entry)) = added.lacking(allowed) else { continue };
+        let what = match added {
+            Use::Path(..) => format!("the path {entry}"),
+            Use::Command(_) => format!("the command {entry}"),
+            Use::VirtualIp(_) => format!("the command sudo for {entry}"),
+            Use::Sql(_) => "a change of SQL".into(),
         };
         return Err(format!(
             "this host does not allow {what}. Hint: set revisions_may_use.{key} in its agent.yaml"

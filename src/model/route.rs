@@ -114,6 +114,12 @@ pub struct VirtualIp {
     pub run_with: Vec<String>,
 }
 
+impl VirtualIp {
+    pub(crate) fn uses_sudo(&self) -> bool {
+        self.run_with == ["sudo", "-n"]
+    }
+}
+
 impl Route {
     /// Its kind, as in `cluster.yaml`.
     pub fn kind(&self) -> &'static str {

@@ -86,8 +86,8 @@ pub(crate) fn review_revisions(
         let path = new.sources.path("allowlist.yaml").display();
         return Err(invalid(format!(
             "{path}: {name} is part of the cluster, and would no longer be allowed to connect. \
-             Hint: to retire a node, run `quorate node remove`, delete it from cluster.yaml and \
-             restart"
+             Hint: to retire a node, run `quorate node remove`, and first delete it from \
+             cluster.yaml alone"
         )));
     }
     let (later, files): (Vec<_>, Vec<_>) =

@@ -209,6 +209,10 @@ pub(crate) fn authorize(
     check_deliverable(new.cluster, &last.files).map_err(invalid)?;
     check_allowed((running.cluster, new.cluster), receiver.node, allowed).map_err(invalid)?;
     change.files = sources::diff(&own.files, &last.files);
+    // The process restarts itself for that, unless its own file has changed too.
+    if running.cluster.differs_in_nodes(new.cluster) && change.needs_restart == ["cluster.yaml"] {
+        change.needs_restart.clear();
+    }
     if change.sign_off.is_some()
         && !is_catching_up
         && change.files.iter().any(|file| file.truncated)

@@ -474,6 +474,7 @@ fn agent(config: &std::path::Path) -> color_eyre::Result<Outcome> {
     // Fencing kills every process whose working directory is in the data directory, which would
     // include this process and its guard.
     std::env::set_current_dir("/")?;
+    crate::os::processes::reap_inherited();
     use crate::agent::runtime::{StartError, run};
     // One thread runs the lease and the network, and another the database, so a hung data disk
     // cannot delay a vote and an idle node has no cross-thread wakeups.

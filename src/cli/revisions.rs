@@ -224,7 +224,7 @@ async fn deliver(
     report.skipped = skipped;
     report.back_test(&Client::of(identity)?).await;
     if format == Format::Table {
-        report.print_changes();
+        report.print_changes(true);
     }
     if let Some(reason) =
         delivery.reason.as_ref().filter(|_| !delivery.dry_run && report.failure().is_none())

@@ -70,7 +70,7 @@ impl Sources {
     }
 
     /// These texts, with the revision's in place of the shared ones.
-    pub(super) fn overlaid(&self, mut texts: Texts) -> Texts {
+    pub(crate) fn overlaid(&self, mut texts: Texts) -> Texts {
         for name in FILES.into_iter().filter(|_| self.revision.is_some()) {
             texts.remove(name);
             texts.extend(self.read(name).map(|text| (name.into(), text)));
@@ -122,6 +122,18 @@ impl Sources {
             digest,
             problem: waits.then(|| "cluster.yaml needs a restart".into()),
         })
+    }
+
+    /// The revision's cluster, if it waits for a restart only because of its nodes.
+    pub(crate) fn with_new_nodes(&self, running: &Cluster) -> Option<Cluster> {
+        let text = self
+            .revision()?
+            .files
+            .get(CLUSTER)
+            .filter(|text| Some(*text) != self.texts.get(CLUSTER))?;
+        super::cluster::parse(self.path(CLUSTER), text)
+            .ok()
+            .filter(|new| running.differs_in_nodes(new))
     }
 
     /// The host's own files that were edited although a revision had taken their place.

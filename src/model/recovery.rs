@@ -145,7 +145,7 @@ pub enum Ground {
     OffForGood,
     /// It was reinstalled, and does not vote.
     Reinstalled,
-    /// It was removed, and does not vote.
+    /// It is new or was removed, and does not vote.
     Removed,
     /// An operator drained the node.
     Drained {

@@ -195,6 +195,11 @@ pub struct Cluster {
     pub pg_hba: Vec<String>,
 }
 
+/// Whether these changed keys are the nodes, and what follows from their number.
+pub(crate) fn are_node_keys(keys: &[String]) -> bool {
+    keys == ["nodes"] || keys == ["quorum_size", "nodes"]
+}
+
 impl Cluster {
     /// The links with both directions, which all have the same peer.
     pub(crate) fn active_active(&self) -> impl Iterator<Item = &super::link::Link> {
@@ -270,6 +275,11 @@ impl Cluster {
             ("supervisor", (supervisor.is_some() || new.supervisor.is_some()) && self != new),
         ];
         keys.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key.into()).collect()
+    }
+
+    /// Whether only its list of nodes keeps `new` from being reloaded. A process restarts itself for that.
+    pub(crate) fn differs_in_nodes(&self, new: &Self) -> bool {
+        are_node_keys(&self.restart_keys(new))
     }
 
     /// The declaration of `node`.

@@ -315,6 +315,17 @@ pub fn children(raw: u32) -> Vec<u32> {
     children_of(&[raw])
 }
 
+/// Waits for the children that this process had before it replaced its program. A server that stayed a
+/// zombie would keep the next one from starting.
+pub(crate) fn reap_inherited() {
+    use rustix::process::{WaitOptions, waitpid};
+    for child in few_children(std::process::id()).into_iter().filter_map(pid) {
+        std::thread::spawn(move || {
+            rustix::io::retry_on_intr(|| waitpid(Some(child), WaitOptions::empty()))
+        });
+    }
+}
+
 /// Like `children`, without scanning all processes. Only for a process with one thread and few
 /// children.
 pub fn few_children(raw: u32) -> Vec<u32> {

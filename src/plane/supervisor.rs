@@ -556,7 +556,7 @@ async fn keep_running(
     loop {
         let (began, own, first) =
             (tokio::time::Instant::now(), surroundings.clone(), started.take());
-        let ended = match config {
+        let ended = match config.clone() {
             Ok(config) => on_own_thread(&id, move || runtime::serve(config, own, first)).await,
             Err(problem) => Err(StartError::Other((problem.to_string(), drop(first)).0)),
         };
@@ -565,6 +565,9 @@ async fn keep_running(
             // The supervisor stops every cluster, and the next leader continues.
             let _ = surroundings.stop.changed().await;
             return Ok(());
+        }
+        if ended.is_ok() && surroundings.stop.has_changed().is_ok() {
+            continue;
         }
         if let Err(StartError::Store(_)) = ended {
             surroundings.storage.give_way();

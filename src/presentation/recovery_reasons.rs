@@ -109,9 +109,9 @@ pub fn words(option: &WayOut) -> Said {
             affected_nodes(act)
         )),
         (Ground::Removed, act) => because(
-            format!("{} does not vote: it was removed", affected_nodes(act)),
+            format!("{} is not a voter", affected_nodes(act)),
             "; ",
-            "readmit it to restore its vote",
+            "add it to give it a vote",
         ),
         (Ground::Drained { holds: true }, act) => because(
             format!("{} is primary but drained", affected_nodes(act)),

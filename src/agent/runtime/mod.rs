@@ -18,6 +18,7 @@ pub mod host_checks;
 mod inputs;
 mod logical;
 mod maintenance;
+mod node_list;
 pub mod peers;
 pub(super) mod reload;
 mod restore;
@@ -123,6 +124,7 @@ struct Agent {
     /// The state for HTTP health checks.
     routers: watch::Sender<RouterFacts>,
     routing: Routing,
+    has_new_nodes: watch::Receiver<bool>,
     hba_problem: watch::Receiver<Option<String>>,
     maintainer: maintenance::Maintainer,
     logical: logical::Logical,
@@ -270,6 +272,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let mut agent = Agent {
         config,
         reloaded: reloader.running(),
+        has_new_nodes: node_list::watch(reloader.running()),
         hba_problem: hba::start(reloader.running())
             .map_err(|e| other("cannot start the agent's threads", e))?,
         reloader,
@@ -339,6 +342,12 @@ async fn serve(
         if agent.leaving.as_mut().is_some_and(|leaving| leaving.is_over(ended, was_last_primary()))
         {
             break;
+        }
+        if asked.is_none() && agent.restarts_for_nodes() {
+            tracing::info!(
+                "restarting the agent with the new list of nodes; the server keeps running"
+            );
+            return Err(StartError::Restart);
         }
         if agent.report_due {
             agent.report();

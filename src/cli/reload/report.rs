@@ -265,11 +265,11 @@ impl Report {
     }
 
     pub(crate) fn table(&self, author: &str, dry_run: bool) {
-        self.print_changes();
+        self.print_changes(false);
         self.print_results((author, "`quorate reload`"), dry_run);
     }
 
-    pub(crate) fn print_changes(&self) {
+    pub(crate) fn print_changes(&self, is_revision: bool) {
         let mut shown: Vec<&FileChange> = vec![];
         for file in self.changes().flat_map(|(_, change)| &change.files) {
             if !shown.contains(&file) {
@@ -283,6 +283,11 @@ impl Report {
             say!("Back-test:\n  {}\n", self.back_test.join("\n  "));
         }
         if let Some((_, change)) = self.changes().find(|(_, change)| !change.applies_cluster()) {
+            if is_revision && crate::model::topology::are_node_keys(&change.restart_keys) {
+                return say!(
+                    "The plane and the agents restart themselves for the new list of nodes. No server restarts.\n"
+                );
+            }
             let keys = change.restart_keys.join(", ");
             say!(
                 "Nothing in cluster.yaml takes effect until the plane and the agents are \

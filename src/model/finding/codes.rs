@@ -206,7 +206,7 @@ codes! {
         warning("primary {} locks out clients that the former one admitted", "configure {} like the former primary"),
     VotersDiffer "voters_differ" Nodes =>
         warning("the voters differ from cluster.yaml", "add or remove the voter with quorate node").engine(),
-    NotVoting "not_voting" Nodes => info("{} is not a voter", "readmit {}").weakens(),
+    NotVoting "not_voting" Nodes => info("{} is not a voter", "add {} with quorate node add, or readmit it if it was reinstalled").weakens(),
     DiskLow "disk_low" Disks => warning("{} is low on disk space", "free disk space on {}").engine().alerts(LowDiskSpace),
     ArchiveFailing "archive_failing" Archive =>
         warning("WAL archiving is failing on {}", "repair the archive or archive_command on {}").data(Backups).after(15).incident().failure(),

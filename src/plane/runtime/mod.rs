@@ -199,7 +199,8 @@ pub(super) struct Surroundings {
     pub(super) stop: watch::Receiver<()>,
 }
 
-/// Runs one cluster's main loop. `started` is told when it takes requests.
+/// Runs one cluster's main loop, until it is told to stop or has a new list of nodes. `started` is told
+/// when it takes requests.
 pub(super) async fn serve(
     config: PlaneConfig,
     Surroundings { clusters, credentials, coordination, storage, approved, mut stop }: Surroundings,
@@ -308,7 +309,12 @@ pub(super) async fn serve(
                 Simulated::Plan(made) => plane.controller.show_simulation(made),
             },
             _ = heads.tick() => plane.send_heads(),
-            _ = observe.tick() => plane.tick(&clusters),
+            _ = observe.tick() => {
+                plane.tick(&clusters);
+                if plane.restarts_for_nodes() {
+                    return Ok(());
+                }
+            }
             () = os::sleep_past(wakeup) => {
                 plane.decide(plane.now().max(wakeup), None);
                 assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");

@@ -184,6 +184,20 @@ impl Plane {
         Ok(change)
     }
 
+    /// Whether the main loop ends now, to be started again with a revision's list of nodes.
+    pub(super) fn restarts_for_nodes(&mut self) -> bool {
+        let running = self.running();
+        if running.sources.with_new_nodes(&running.setup.cluster).is_none()
+            || self.controller.engine().view().run.as_ref().is_some_and(|run| run.outcome.is_none())
+        {
+            return false;
+        }
+        tracing::info!("taking up the new list of nodes");
+        // The revision is in the audit log already, and must not be recorded as an edit.
+        self.keep(document(APPLIED, &running.sources.overlaid(running.sources.texts().clone())));
+        true
+    }
+
     /// A document that the plane can do without. A damaged one is reported, and begun anew.
     pub(super) fn stored<T: serde::de::DeserializeOwned>(
         &self,

@@ -33,6 +33,7 @@ fn declared<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
 /// Compares one cluster. What could not be read is added to `unknown`.
 async fn of_cluster(identity: &Identity, unknown: &mut Vec<String>) -> Result<Vec<Drift>> {
     let (mut processes, mut missed) = (vec![], vec![]);
+    let identity = &crate::wire::Client::with_current_agents(identity).await?;
     for (name, client) in reload::processes(identity)? {
         match client.call(&CallRequest::Settings).await {
             Ok(CallReply::Settings(settings)) => {

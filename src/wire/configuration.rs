@@ -11,7 +11,7 @@ use crate::model::observation::ResourceState;
 use crate::model::plan::Proposal;
 use crate::model::revision::{Revision, RevisionQuery};
 use crate::model::topology::Role;
-use crate::model::{NodeId, NotDone};
+use crate::model::{ClusterId, NodeId, NotDone};
 
 impl Client {
     pub(crate) async fn revision(&self, query: RevisionQuery) -> Result<Option<Revision>, Refused> {
@@ -21,27 +21,48 @@ impl Client {
         })
     }
 
-    /// The agents of this plane's cluster. An address in the identity precedes that in `cluster.yaml`.
+    /// The id and the agents of this plane's cluster. An address in the identity is tried before that in
+    /// `cluster.yaml`, because it may lead through a proxy, or be that of a replaced host.
+    async fn addresses(
+        &self,
+        identity: &Identity,
+    ) -> Result<Option<(ClusterId, Vec<(NodeId, String)>)>, Refused> {
+        let CallReply::Configuration(running) = self.call(&CallRequest::Configuration).await?
+        else {
+            return Ok(None);
+        };
+        let cluster = running.cluster;
+        let nodes = cluster.nodes.into_iter().filter(|_| cluster.supervisor.is_none());
+        let addresses = nodes.map(|node| match identity.agents.get(&node.node_id) {
+            Some(own) if *own != node.agent_address => {
+                (node.node_id, format!("{own},{}", node.agent_address))
+            }
+            _ => (node.node_id, node.agent_address),
+        });
+        Ok(Some((cluster.cluster_id, addresses.collect())))
+    }
+
     pub(crate) async fn agents(
         &self,
         identity: &Identity,
     ) -> Result<Vec<(String, Client)>, Refused> {
-        let CallReply::Configuration(running) = self.call(&CallRequest::Configuration).await?
-        else {
-            return Ok(vec![]);
+        let Some((id, addresses)) = self.addresses(identity).await? else { return Ok(vec![]) };
+        let client = |(node, address): (NodeId, String)| {
+            Ok((
+                node.to_string(),
+                Client::new(&address, node.as_str(), &identity.tls)?.about(Some(&id)),
+            ))
         };
-        let cluster = running.cluster;
-        let nodes = cluster.nodes.iter().filter(|_| cluster.supervisor.is_none());
-        nodes
-            .map(|node| {
-                let address = identity.agents.get(&node.node_id).unwrap_or(&node.agent_address);
-                Ok((
-                    node.node_id.to_string(),
-                    Client::new(address, node.node_id.as_str(), &identity.tls)?
-                        .about(Some(&cluster.cluster_id)),
-                ))
-            })
-            .collect()
+        addresses.into_iter().map(client).collect()
+    }
+
+    /// The identity with the agents that the cluster has now, if its plane says which those are.
+    pub(crate) async fn with_current_agents(identity: &Identity) -> Result<Identity, Refused> {
+        let mut identity = identity.clone();
+        if let Ok(Some((_, current))) = Self::of(&identity)?.addresses(&identity).await {
+            identity.agents = current.into_iter().collect();
+        }
+        Ok(identity)
     }
 
     /// Asks the agent of each node with a database. Also returns whether the plane sees its server running.

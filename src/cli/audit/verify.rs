@@ -105,7 +105,10 @@ struct Heads {
 impl Heads {
     async fn fetch(identity: &Identity) -> Result<Self> {
         let (mut heads, mut notices) = (Self::default(), std::collections::BTreeSet::new());
-        for (node, address) in &identity.agents {
+        // The plane may name further witnesses, but cannot leave one out.
+        let mut agents = identity.agents.clone();
+        agents.extend(Client::with_current_agents(identity).await?.agents);
+        for (node, address) in &agents {
             let agent = Client::new(address, node.as_str(), &identity.tls)?
                 .about(identity.cluster.as_ref());
             let mut all = match of_agent(&agent).await {

@@ -123,18 +123,8 @@ impl Report {
 
     /// Validates one cluster's files on all its hosts.
     pub(super) async fn check(identity: &Identity, arguments: &Arguments) -> Result<Self> {
-        let (plane, mut identity) = (Client::of(identity)?, identity.clone());
-        if identity.agents.is_empty()
-            && let Ok(CallReply::Configuration(running)) =
-                plane.call(&CallRequest::Configuration).await
-        {
-            identity.agents = running
-                .cluster
-                .nodes
-                .into_iter()
-                .map(|node| (node.node_id, node.agent_address))
-                .collect();
-        }
+        let (plane, identity) =
+            (Client::of(identity)?, Client::with_current_agents(identity).await?);
         let mut processes = processes(&identity)?;
         select(&mut processes, &arguments.only)?;
         let mut report = Self::of(processes, &ReloadRequest::default()).await;

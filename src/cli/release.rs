@@ -18,8 +18,10 @@ use super::output::{self, Format, say};
 use crate::agent::adapter::postgres::lifecycle::release::{RELEASED, give_back, give_to_patroni};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::redis::unmanaged::PlainRedis;
+use crate::agent::routing::virtual_ip;
 use crate::config::AgentConfig;
 use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::route::{Method, Route, VirtualIp};
 use crate::model::{Member, NodeId, Span};
 use crate::os;
 use crate::os::Process;
@@ -60,6 +62,8 @@ struct Preflight {
     quorum: usize,
     /// Unmet requirements; the release can start only if this is empty.
     missing: Vec<String>,
+    /// What becomes of each route.
+    routes: Vec<String>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -211,7 +215,34 @@ async fn inspect(config: &AgentConfig, arguments: &Arguments, own: &NodeReport) 
         owned,
         quorum,
         missing,
+        routes: config
+            .cluster
+            .routes
+            .iter()
+            .map(|route| fate(route, config.cluster.lease))
+            .collect(),
     }
+}
+
+fn fate(route: &Route, lease: Span) -> String {
+    let fate = match &route.method {
+        Method::VirtualIp(VirtualIp { address, interface, .. }) => format!(
+            "{address} disappears within {} s of the primary's release. To keep it until the next boot, \
+             follow that release with: ip address replace {address}/32 dev {interface}",
+            virtual_ip::lifetime_s(lease)
+        ),
+        Method::Pgbouncer(pooler) => {
+            format!("PgBouncer keeps its last primary, in {}", pooler.file.display())
+        }
+        Method::Haproxy(backend) if backend.state_file.is_none() => {
+            "HAProxy keeps its last primary only until a reload; enable that server in haproxy.cfg"
+                .into()
+        }
+        Method::Haproxy(_) => "HAProxy keeps its last primary".into(),
+        Method::Dns(name) => format!("{} keeps its last address", name.name),
+        Method::Command(_) => "its command is not run again".into(),
+    };
+    format!("{}: {fate}", route.name)
 }
 
 fn table(look: &Preflight) {
@@ -219,6 +250,9 @@ fn table(look: &Preflight) {
     say!("{}  {}{of}", look.node, look.role);
     let names: Vec<&str> = look.owned.iter().map(NodeId::as_str).collect();
     say!("  not released yet: {} (quorum: {})", names.join(", "), look.quorum);
+    for route in &look.routes {
+        say!("route {}", output::text(route));
+    }
     for missing in &look.missing {
         say!("missing: {missing}");
     }

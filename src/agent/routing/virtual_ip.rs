@@ -12,6 +12,10 @@ use crate::model::route::VirtualIp;
 /// How often the lifetime is extended.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
+pub(crate) fn lifetime_s(lease: Span) -> u64 {
+    lease.as_millis().div_ceil(1_000) + 2
+}
+
 async fn privileged(ip: &VirtualIp, words: &[&str]) -> Result<String, String> {
     let words: Vec<&str> =
         ip.run_with.iter().map(String::as_str).chain(words.iter().copied()).collect();
@@ -34,8 +38,7 @@ pub async fn is_present(ip: &VirtualIp) -> Result<bool, String> {
 /// If a program fails, or the address is not there afterwards.
 pub async fn add(ip: &VirtualIp, lease: Span) -> Result<bool, String> {
     let (was_missing, address) = (!is_present(ip).await?, ip.address.to_string());
-    let (prefix, seconds) =
-        (format!("{address}/32"), (lease.as_millis().div_ceil(1_000) + 2).to_string());
+    let (prefix, seconds) = (format!("{address}/32"), lifetime_s(lease).to_string());
     let lifetime = ["valid_lft", &seconds, "preferred_lft", &seconds];
     privileged(
         ip,

@@ -4,7 +4,6 @@
 //! Transactions that the cluster lost can be looked up there.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use color_eyre::Result;
@@ -53,15 +52,20 @@ enum What {
 
 #[derive(Debug, Args)]
 struct Where {
-    /// Path to the node's agent.yaml.
-    #[arg(long)]
-    config: PathBuf,
+    #[command(flatten)]
+    agent: super::host::AgentFile,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    let (What::List(place) | What::Show { place, .. } | What::Prune { place, .. }) =
+        &arguments.what;
+    place.agent.with(|_| execute(arguments))
+}
+
+fn execute(arguments: &Arguments) -> Result<Outcome> {
     match &arguments.what {
         What::List(place) => {
             let forks = place.forks()?;
@@ -96,7 +100,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 impl Where {
     fn config(&self) -> Result<AgentConfig> {
-        Ok(AgentConfig::read(&self.config)?)
+        self.agent.read()
     }
 
     fn forks(&self) -> Result<Vec<Fork>> {

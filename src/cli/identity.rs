@@ -87,6 +87,14 @@ impl IdentityArguments {
     }
 
     pub(super) fn identity(&self) -> Result<Identity> {
+        self.identity_or(|| Ok(None))
+    }
+
+    /// With the result of `fallback` if there is no identity directory.
+    pub(super) fn identity_or(
+        &self,
+        fallback: fn() -> Result<Option<Identity>>,
+    ) -> Result<Identity> {
         let below = configured();
         let configured = below.as_ref().map(|below| below.join("identity"));
         let contexts = below.unwrap_or_default().join("contexts");
@@ -97,13 +105,16 @@ impl IdentityArguments {
             configured.filter(|p| p.exists()),
             Some(PathBuf::from(LAB)).filter(|p| p.exists()),
         ];
-        let directory = candidates.into_iter().flatten().next().ok_or_else(|| {
+        let found = match candidates.into_iter().flatten().next() {
+            Some(directory) => Some(Identity::read(&directory)?),
+            None => fallback()?,
+        };
+        let mut identity = found.ok_or_else(|| {
             eyre!(
                 "no identity found; pass an identity directory with --identity or \
                    QUORATE_IDENTITY, or start a lab with `quorate lab up`"
             )
         })?;
-        let mut identity = Identity::read(&directory)?;
         if let Some(name) = self.context.as_ref().filter(|_| identity.context.word.is_empty()) {
             identity.context.word.clone_from(name);
         }

@@ -31,6 +31,7 @@ mod files;
 mod fork;
 mod help;
 mod hold;
+mod host;
 mod identity;
 mod incident;
 mod init;
@@ -242,7 +243,7 @@ enum Command {
     /// Check a node's host for configuration problems.
     ///
     /// Checks PostgreSQL settings, archiving, replication slots, disk space, clocks, certificates
-    /// and services that start the server at boot. Run it on the host, as the agent's user. It
+    /// and services that start the server at boot. Run it on the host. It
     /// changes nothing. Exits 6 on warnings, 7 if a safety guarantee is broken.
     Doctor(doctor::Arguments),
     /// Put running PostgreSQL or Redis servers under quorate's control.

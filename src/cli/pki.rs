@@ -89,7 +89,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 fn execute(command: &Command, dir: &Path) -> Result<()> {
-    const RELOAD: &str = "on every host, then run `quorate reload`";
+    const RELOAD: &str = "and run `quorate config apply`. Without revisions, do so on every host, and run `quorate reload`";
     match command {
         Command::Issue { name, kind, cluster, out, validity } => {
             let entry =

@@ -5,7 +5,7 @@
 //! another. Then go the rest. On each host the agent is frozen before its guard is killed, so that
 //! neither can kill the database.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Args;
 use color_eyre::Result;
@@ -31,9 +31,8 @@ const GONE_WITHIN: Span = Span::secs(5);
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Path to the node's agent.yaml.
-    #[arg(long)]
-    config: PathBuf,
+    #[command(flatten)]
+    agent: super::host::AgentFile,
     /// Confirm with this node's name and release it.
     #[arg(long, visible_alias = "confirm", value_name = "NODE")]
     begin: Option<String>,
@@ -67,7 +66,10 @@ struct Preflight {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let config = AgentConfig::read(&arguments.config)?;
+    arguments.agent.with(|config| run_with(config, arguments))
+}
+
+fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     let Some(data_dir) = config.data_dir() else {
         eprintln!(
             "quorate: refused (resource): {} has no database to release; stop its agent last",
@@ -258,7 +260,7 @@ fn table(look: &Preflight) {
     }
     if look.missing.is_empty() {
         say!(
-            "ready to release. To start: quorate release --config … --begin {}\n  (the server \
+            "ready to release. To start, repeat this command with --begin {}\n  (the server \
              keeps running; this node no longer fails over, fences or votes)",
             look.node
         );

@@ -114,14 +114,14 @@ fn earliest_expiry(view: &ClusterView) -> Option<String> {
 
 /// A warning if the caller's own certificate expires soon, which would lock the caller out.
 fn own(operator: &IdentityArguments) -> Result<Option<String>> {
-    let identity = operator.identity()?;
+    let identity = operator.identity_or(super::host::identity)?;
     let held = Credentials::read(&identity.tls)?.certificates(os::wall());
     let ending = held.into_iter().filter(certificates::is_ending).min_by_key(|c| c.until);
     Ok(ending.map(|c| c.ends(&identity.name)))
 }
 
 fn fetch_view(operator: &IdentityArguments) -> Result<ClusterView> {
-    let identity = operator.identity()?;
+    let identity = operator.identity_or(super::host::identity)?;
     super::runtime()?.block_on(async {
         let plane = IdentityArguments::client(&identity)?;
         match IdentityArguments::call(&plane, CallRequest::View).await {

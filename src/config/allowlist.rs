@@ -412,6 +412,12 @@ impl Allowlist {
         self.identities.get(name).is_some_and(|member| member.privileges.contains(&privilege))
     }
 
+    /// Whether this is the certificate of the plane or of one of the cluster's agents.
+    pub(crate) fn is_host_of(&self, cluster: &crate::model::topology::Cluster, name: &str) -> bool {
+        self.allows(name, &[Permission::Plane])
+            || self.allows(name, &[Permission::Node]) && cluster.node(&name.into()).is_some()
+    }
+
     /// Whether the user may execute a plan that has its approvals. The built-in `operator` may,
     /// although it may not execute a plan alone.
     pub fn may_execute_approved(&self, name: &str) -> bool {

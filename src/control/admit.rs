@@ -54,6 +54,11 @@ impl Controller {
     /// # Errors
     /// The first check that fails.
     pub fn admit(&self, who: &str, request: &CallRequest, wall: WallTime) -> Result<(), Rejection> {
+        if matches!(request, CallRequest::View)
+            && self.allowlist.is_host_of(self.engine.cluster(), who)
+        {
+            return Ok(());
+        }
         permit(&self.allowlist, who, request).map_err(Rejection::Denied)?;
         admit_size(request)?;
         match request {

@@ -8,6 +8,7 @@
 //! - `FolderId` identifies a directory by device, inode and creation time.
 //! - `sys` has the system calls that only Linux offers. Elsewhere they fail, and only clients run.
 
+pub(crate) mod account;
 mod alarm;
 pub mod confined;
 mod hangup;

@@ -147,7 +147,7 @@ pub fn words(option: &WayOut) -> Said {
             "it was the last primary, and no role change is possible without its entry",
         ),
         (Ground::NotAdopted, _) => Said::text(
-            "adopt the servers: run quorate adopt --config agent.yaml on each host to see what is \
+            "adopt the servers: run quorate adopt on each host to see what is \
              missing; then add --begin on the primary's host",
         ),
         (Ground::StateLost { nodes }, _) => because(

@@ -232,6 +232,12 @@ impl Console for Service {
             matches!(call, Ok(CallRequest::Revision(_) | CallRequest::NodeSettings { .. }));
         self.allow(&request, |list, name| match is_for_peers {
             true => is_node(list, name) || list.may(name, Privilege::ViewAudit),
+            false
+                if matches!(call, Ok(CallRequest::View))
+                    && list.is_host_of(&self.reloader.config().cluster, name) =>
+            {
+                true
+            }
             false => list.may(name, Privilege::ReadStatus),
         })?;
         let reply = match call? {

@@ -11,7 +11,6 @@ mod postgres;
 mod redis;
 mod slots;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -39,9 +38,8 @@ const BEGIN_MAX: Span = Span::secs(120);
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Path to the node's agent.yaml.
-    #[arg(long)]
-    config: PathBuf,
+    #[command(flatten)]
+    agent: super::host::AgentFile,
     /// Confirm with this node's name and start the adoption.
     ///
     /// Run this on the primary's host. The server is stopped cleanly once.
@@ -79,7 +77,10 @@ struct Preflight {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let config = AgentConfig::read(&arguments.config)?;
+    arguments.agent.with(|config| run_with(config, arguments))
+}
+
+fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     if config.data_dir().is_none() {
         eprintln!("quorate: refused (resource): {} has no database to adopt", config.node.node_id);
         return Ok(Outcome::Refused);
@@ -248,7 +249,7 @@ fn table(config: &AgentConfig, look: &Preflight) {
     if look.missing.is_empty() {
         match config.node.role {
             Role::Primary => say!(
-                "ready to adopt. To start: quorate adopt --config … --begin {}\n  (restarts \
+                "ready to adopt. To start, repeat this command with --begin {}\n  (restarts \
                  each server once, the primary first; writes pause briefly)",
                 look.node
             ),
@@ -292,7 +293,7 @@ async fn begin(config: &AgentConfig, look: &Preflight, at_next_stop: bool) -> Re
         write()?;
         eprintln!(
             "{} keeps running unchanged. The agent takes over when the server next stops: stop it \
-             (pg_ctl stop or systemctl stop), and do not start it again",
+             with its own unit, and do not start it again",
             config.node.node_id
         );
         return Ok(Outcome::Done);

@@ -38,9 +38,8 @@ use crate::wire::tls::{Credentials, TlsError};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Path to the node's agent.yaml.
-    #[arg(long)]
-    config: PathBuf,
+    #[command(flatten)]
+    agent: super::host::AgentFile,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
@@ -106,7 +105,10 @@ impl Finding {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let config = AgentConfig::read(&arguments.config)?;
+    arguments.agent.with(|config| run_with(config, arguments))
+}
+
+fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     let findings = super::runtime()?.block_on(inspect(&config));
     let worst = findings.iter().map(|f| f.verdict).max().unwrap_or(Verdict::Right);
     match Format::or_default(arguments.output) {

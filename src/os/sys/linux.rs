@@ -19,6 +19,14 @@ use rustix::time::{
 use super::nanos;
 use crate::model::Timestamp;
 
+/// Gives the calling thread another user and groups, for good.
+pub(super) fn switch_thread_to(uid: u32, gid: u32, groups: &[u32]) -> io::Result<()> {
+    use rustix::thread::{Gid, Uid, set_thread_gid, set_thread_groups, set_thread_uid};
+    set_thread_groups(&Vec::from_iter(groups.iter().copied().map(Gid::from_raw)))?;
+    set_thread_gid(Gid::from_raw(gid))?;
+    Ok(set_thread_uid(Uid::from_raw(uid))?)
+}
+
 pub(super) fn now() -> Timestamp {
     // These two clocks differ by the time spent suspended. Reading them in this order never
     // overestimates it.

@@ -24,6 +24,10 @@ pub(super) fn now() -> Timestamp {
 /// Never called, because there is no timer to set.
 pub(crate) fn set_timer(_: impl AsFd, _: impl FnOnce() -> Duration) {}
 
+pub(super) fn switch_thread_to(_: u32, _: u32, _: &[u32]) -> io::Result<()> {
+    unsupported()
+}
+
 pub(crate) fn timer() -> io::Result<OwnedFd> {
     unsupported()
 }

@@ -10,7 +10,7 @@ steps:
     title: Read what will break
     task: >-
       Unlogged tables are emptied. patronictl, callbacks and tools that read Patroni's leader key
-      (vip-manager, confd) stop working. Run `quorate adopt --config agent.yaml` on every host: it
+      (vip-manager, confd) stop working. Run `quorate adopt` on every host: it
       names those tables. Fix all that it lists as missing, except that Patroni is running.
   - id: agents
     title: Check that every agent has found its server
@@ -49,12 +49,12 @@ steps:
     next: end
   - id: adopt
     title: Adopt the servers
-    task: On the primary's host, run `quorate adopt --config agent.yaml --begin NODE`. If it is interrupted, run it again.
+    task: On the primary's host, run `quorate adopt --begin NODE`. If it is interrupted, run it again.
     expect: cluster.writable && nodes.all(n, n.unmanaged == '')
     remind: 5m
   - id: slots
     title: Drop Patroni's slots
-    task: On any database host, run `quorate adopt --config agent.yaml --drop-slots`.
+    task: On any database host, run `quorate adopt --drop-slots`.
     expect: nodes.all(n, n.role == 'witness' || n.leftover_slots == 0)
     help: Nothing advances these slots any more, so they would fill the disks with WAL.
   - id: healthy

@@ -10,7 +10,7 @@ steps:
     title: Read what will break
     task: >-
       Sentinel's scripts no longer run, and Sentinels on hosts without an agent are not replaced. Run
-      `quorate adopt --config agent.yaml` on every host. Fix all that it lists as missing, except that
+      `quorate adopt` on every host. Fix all that it lists as missing, except that
       Sentinel monitors the servers.
   - id: agents
     title: Check that every agent has found its server
@@ -42,7 +42,7 @@ steps:
     next: end
   - id: adopt
     title: Adopt the servers
-    task: On the primary's host, run `quorate adopt --config agent.yaml --begin NODE`. If it is interrupted, run it again.
+    task: On the primary's host, run `quorate adopt --begin NODE`. If it is interrupted, run it again.
     expect: cluster.writable && nodes.all(n, n.unmanaged == '')
     remind: 5m
   - id: healthy

@@ -1,0 +1,60 @@
+//! A user of this host, for root to act as.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Account {
+    pub(crate) name: String,
+    pub(crate) uid: u32,
+    /// The primary group is first.
+    groups: Vec<u32>,
+}
+
+impl Account {
+    /// Finds a user by name or number.
+    pub(crate) fn named(user: &str) -> io::Result<Self> {
+        let ask = |flag| {
+            let answer = std::process::Command::new("id").args([flag, "--", user]).output().ok()?;
+            answer
+                .status
+                .success()
+                .then(|| String::from_utf8_lossy(&answer.stdout).trim().to_owned())
+        };
+        let find = || {
+            let groups =
+                ask("-G")?.split(' ').map(|group| group.parse().ok()).collect::<Option<_>>()?;
+            Some(Self { name: ask("-un")?, uid: ask("-u")?.parse().ok()?, groups })
+        };
+        find().ok_or_else(|| io::Error::other(format!("this host has no user {user}")))
+    }
+
+    /// The owner of a path; `None` if that is root, or the path does not exist.
+    pub(crate) fn owning(path: &Path) -> Option<io::Result<Self>> {
+        let uid = path.metadata().ok()?.uid();
+        (uid != 0).then(|| Self::named(&uid.to_string()))
+    }
+
+    pub(crate) fn gid(&self) -> u32 {
+        self.groups[0]
+    }
+
+    /// Does the work on a thread that has only this user's rights, as have the threads and programs
+    /// that it starts.
+    pub(crate) fn act<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+        if self.uid == rustix::process::geteuid().as_raw() {
+            return Ok(work());
+        }
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().stack_size(8 << 20);
+            let work = || {
+                super::sys::switch_thread_to(self.uid, self.gid(), &self.groups).map(|()| work())
+            };
+            thread
+                .spawn_scoped(scope, work)?
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+}

@@ -337,6 +337,15 @@ fn uses<'a>(cluster: &'a Cluster, node: &NodeId) -> Vec<Use<'a>> {
     found.into_iter().flatten().collect()
 }
 
+/// What `revisions_may_use` lacks for this cluster, as keys with their entries.
+pub(crate) fn lacking_opt_ins(
+    cluster: &Cluster,
+    node: &NodeId,
+    allowed: &Allowed,
+) -> Vec<(&'static str, String)> {
+    uses(cluster, node).iter().filter_map(|one| one.lacking(allowed)).collect()
+}
+
 fn check_allowed(
     (running, new): (&Cluster, &Cluster),
     node: Option<&NodeId>,

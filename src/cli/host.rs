@@ -1,5 +1,6 @@
 //! The agent and the plane that are installed on this host, for commands that name no file.
 
+use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -40,6 +41,18 @@ impl AgentFile {
         std::env::set_current_dir("/")?;
         agent_user(&config)?.act(|| command(config))?
     }
+}
+
+/// Whether a host name or address is one of this host's.
+pub(super) fn has_address(host: &str) -> bool {
+    // No packet is sent: the kernel only chooses the source address. A bind would always succeed with
+    // `ip_nonlocal_bind`.
+    let is_own = |address: SocketAddr| {
+        let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" });
+        let source = socket.and_then(|socket| socket.connect(address).and(socket.local_addr()));
+        address.ip().is_loopback() || source.is_ok_and(|source| source.ip() == address.ip())
+    };
+    (host.trim_matches(['[', ']']), 1).to_socket_addrs().is_ok_and(|mut all| all.any(is_own))
 }
 
 /// The owner of the data or of the votes, or else the user that the packages create.

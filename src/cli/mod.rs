@@ -3,7 +3,7 @@
 //! `main` parses `Arguments` with clap and runs the `Command`. Most commands load an operator's
 //! identity (`identity`), send a request to the control plane and print the reply as a table or as
 //! JSON (`output`). With `--cluster FILE`, some use a simulated cluster instead (`files`).
-//! `doctor`, `adopt`, `release` and `fork` work on the local host. Each command returns an
+//! `install`, `doctor`, `adopt`, `release` and `fork` work on the local host. Each command returns an
 //! `Outcome`, which becomes the exit code.
 //!
 //! Doc comments on clap items are the `--help` text and the source of the man pages. This is the
@@ -35,6 +35,7 @@ mod host;
 mod identity;
 mod incident;
 mod init;
+mod install;
 mod lab;
 mod link;
 mod logging;
@@ -222,6 +223,12 @@ enum Command {
     /// as root or the server's owner, and it reads the paths from the running server. It never
     /// overwrites a file.
     Init(Box<init::Arguments>),
+    /// Set up this host from the directories that `init` wrote for it.
+    ///
+    /// Run it as root, and on the primary's host last. It lists what it will change, and asks. It keeps a
+    /// copy of each file that it edits, and is safe to run again. Exits 3 if it changed nothing, 5 if the
+    /// cluster is not complete yet, 6 if steps are left to you, and 7 if `doctor` has errors.
+    Install(install::Arguments),
     /// Issue, renew, revoke and list certificates.
     Pki(pki::Arguments),
     /// Validate, compare, apply or roll back configuration files.
@@ -401,6 +408,7 @@ pub fn main() -> ExitCode {
         Some(Command::Resilience(arguments)) => resilience::run(&arguments),
         Some(Command::Why(arguments)) => why::why(&arguments),
         Some(Command::Init(arguments)) => init::run(*arguments),
+        Some(Command::Install(arguments)) => install::run(&arguments),
         Some(Command::Pki(arguments)) => pki::run(&arguments),
         Some(Command::Config(arguments)) => config::run(&arguments),
         Some(Command::Reload(arguments)) => reload::run(&arguments),
@@ -457,10 +465,16 @@ pub fn main() -> ExitCode {
 
 impl Command {
     fn runs_on_server(&self) -> bool {
-        use Command::{Adopt, Agent, Doctor, Guard, Plane, Release};
+        use Command::{Adopt, Agent, Doctor, Guard, Install, Plane, Release};
         matches!(
             self,
-            Agent { .. } | Plane { .. } | Guard { .. } | Doctor(_) | Adopt(_) | Release(_)
+            Agent { .. }
+                | Plane { .. }
+                | Guard { .. }
+                | Doctor(_)
+                | Adopt(_)
+                | Install(_)
+                | Release(_)
         )
     }
 }

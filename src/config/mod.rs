@@ -159,7 +159,7 @@ fn watched_rbac(rbac: Option<&Path>, allowlist: &Path) -> PathBuf {
 pub fn real(path: &Path) -> PathBuf {
     let found = path.ancestors().find_map(|above| Some((above, above.canonicalize().ok()?)));
     let rest = |above| path.strip_prefix(above).unwrap_or(Path::new(""));
-    found.map_or_else(|| path.to_owned(), |(above, real)| real.join(rest(above)))
+    found.map_or_else(|| path.to_owned(), |(above, real)| real.iter().chain(rest(above)).collect())
 }
 
 /// A path in a file is relative to that file.

@@ -31,7 +31,7 @@ pub(crate) struct Allowed {
 }
 
 impl Allowed {
-    pub(super) fn resolve(self, file: &Path) -> Self {
+    pub(crate) fn resolve(self, file: &Path) -> Self {
         Self {
             paths: self.paths.iter().map(|path| relative_to(file, path)).collect(),
             commands: self

@@ -387,6 +387,7 @@ impl Deployment {
             entries +=
                 &enrol(files, records, enrolment, &host.join("agent"), (&node.name, Kind::Node))?;
         }
+        super::bundle::add(self, files)?;
         let allowlist = format!("# The same file on every host.\nidentities:\n{entries}");
         Ok([("cluster.yaml", cluster), ("policy.yaml", policy), ("allowlist.yaml", allowlist)])
     }

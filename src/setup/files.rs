@@ -90,14 +90,40 @@ pub(crate) fn replace(
     let replace = || -> io::Result<()> {
         let path = path.canonicalize()?;
         let old = path.metadata()?;
-        let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
-        std::os::unix::fs::fchown(&new, Some(old.uid()), Some(old.gid()))?;
-        new.as_file().set_permissions(old.permissions())?;
-        new.write_all(contents.as_ref())?;
-        new.as_file().sync_all()?;
-        Ok(new.persist(&path).map(drop)?)
+        write_as(&path, contents.as_ref(), (old.uid(), old.gid()), old.mode())
     };
     replace().map_err(|error| SetupError::file(path, format!("cannot be replaced: {error}")))
+}
+
+/// Creates or replaces a file atomically.
+pub(crate) fn write_as(
+    path: &Path,
+    contents: &[u8],
+    (uid, gid): (u32, u32),
+    mode: u32,
+) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(path);
+    let mut new = tempfile::NamedTempFile::new_in(directory)?;
+    std::os::unix::fs::fchown(&new, Some(uid), Some(gid))?;
+    new.as_file().set_permissions(Permissions::from_mode(mode))?;
+    new.write_all(contents)?;
+    new.as_file().sync_all()?;
+    new.persist(path)?;
+    File::open(directory)?.sync_all()
+}
+
+/// Has root work on a path as the user who owns a directory above it, if there is one. That user could
+/// otherwise plant a link, and have root read or write any file.
+pub(crate) fn as_owner_of<T: Send>(
+    path: &Path,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    let owners =
+        path.ancestors().skip(1).filter_map(|above| Some(above.symlink_metadata().ok()?.uid()));
+    match owners.filter(|_| rustix::process::geteuid().is_root()).find(|uid| *uid != 0) {
+        Some(uid) => crate::os::account::Account::named(&uid.to_string())?.act(work)?,
+        None => work(),
+    }
 }
 
 /// The first of `PATH.before-quorate`, `PATH.before-quorate.2` and so on that does not exist.

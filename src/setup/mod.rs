@@ -8,8 +8,10 @@
 //! Nothing here opens a network connection.
 
 pub mod authority;
+pub(crate) mod bundle;
 pub mod check;
 pub mod deployment;
+pub(crate) mod edit;
 pub mod files;
 pub(crate) mod installation;
 pub(crate) mod layout;

@@ -27,7 +27,7 @@ pub(crate) const UNMANAGED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const SERVICE_MAX: Span = Span::secs(5);
 
 /// Marker file in the state directory: this node's server is unmanaged, even while it is stopped.
-const WAITS: &str = "beside";
+pub(crate) const WAITS: &str = "beside";
 /// Marker file in the state directory: an operator has started the adoption.
 pub const BEGUN: &str = "begun";
 /// The contents of that file if the server had no standby then.
@@ -148,7 +148,7 @@ impl UnmanagedServer {
             return Err(format!(
                 "the PostgreSQL server in {} (process {pid}) is {is}, but cluster.yaml says role: \
                  {}. Nothing was changed. Set role: primary on the node whose server accepts \
-                 writes. If this node was in a cluster and lost its state_dir, stop that \
+                 writes. On a new host, `quorate install` moves that data aside. If this node was in a cluster and lost its state_dir, stop that \
                  server, and the agent takes it over",
                 data_dir.display(),
                 role.word()

@@ -116,6 +116,13 @@ struct Known {
     ended: Vec<String>,
 }
 
+/// Whether an agent with this state directory has ever started a server.
+pub(crate) fn has_ever_run(state_dir: &Path) -> bool {
+    let names = [POSTGRES, REDIS]
+        .map(|kind| ["folders", "server"].map(|name| format!("{}{name}.json", kind.prefix)));
+    names.iter().flatten().any(|name| state_dir.join(name).exists())
+}
+
 /// The path of `server.json`.
 pub fn file(state_dir: &Path) -> PathBuf {
     state_dir.join("server.json")

@@ -32,7 +32,7 @@ async fn read(stream: Option<impl AsyncRead + Unpin>) -> String {
 }
 
 /// Checks that a program exists and may be run, without running it.
-pub(super) fn check(program: &str) -> Result<(), String> {
+pub(crate) fn check(program: &str) -> Result<(), String> {
     let path =
         if program.contains('/') { Some(program.into()) } else { crate::os::on_path(program) };
     let path: std::path::PathBuf = path.ok_or_else(|| format!("{program} is not on PATH"))?;

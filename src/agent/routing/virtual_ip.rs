@@ -22,6 +22,29 @@ async fn privileged(ip: &VirtualIp, words: &[&str]) -> Result<String, String> {
     program::run(&words, &[], "").await
 }
 
+/// Every command that this module runs, as a program and a sudoers(5) pattern of its arguments. There is
+/// no `*`, which would match further arguments.
+pub(crate) fn commands(
+    VirtualIp { address, interface, .. }: &VirtualIp,
+) -> Vec<(&'static str, String)> {
+    let replace = |digits| {
+        let seconds = "[0-9]".repeat(digits);
+        (
+            "ip",
+            format!(
+                "address replace {address}/32 dev {interface} valid_lft {seconds} preferred_lft {seconds}"
+            ),
+        )
+    };
+    let others = [
+        ("ip", format!("address delete {address}/32 dev {interface}")),
+        ("ip", format!("-o address show dev {interface} to {address}/32")),
+        ("arping", format!("-q -U -c 1 -I {interface} {address}")),
+        ("arping", format!("-q -D -c 1 -w 1 -I {interface} {address}")),
+    ];
+    (1..=3).map(replace).chain(others).collect()
+}
+
 /// Whether the interface has the address.
 ///
 /// # Errors

@@ -125,7 +125,9 @@ fn lacking(had: &[String], given: &[String]) -> Vec<String> {
 
 /// Reports unlogged tables. Recovery empties them, and so does every start by an agent (PostgreSQL,
 /// `reinit.c`).
-pub(super) async fn unlogged(postgres: &PostgresConfig) -> Result<Option<String>, LookError> {
+pub(in crate::cli) async fn unlogged(
+    postgres: &PostgresConfig,
+) -> Result<Option<String>, LookError> {
     let mut found = vec![];
     for database in Session::connect(postgres).await?.databases().await? {
         match unlogged_in(postgres, &database).await {

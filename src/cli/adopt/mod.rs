@@ -6,7 +6,7 @@
 //! the primary's host, it writes a marker file and stops the server cleanly. The agents do the
 //! rest.
 
-mod differences;
+pub(super) mod differences;
 mod postgres;
 mod redis;
 mod slots;
@@ -58,7 +58,7 @@ pub(super) struct Arguments {
 
 /// The result of the preflight checks.
 #[derive(Debug, Serialize)]
-struct Preflight {
+pub(super) struct Preflight {
     node: NodeId,
     /// `primary` or `standby`; empty if no server is running.
     server: &'static str,
@@ -69,9 +69,9 @@ struct Preflight {
     /// The findings of `quorate doctor`.
     findings: Vec<Finding>,
     /// Unmet requirements; adoption can start only if this is empty.
-    missing: Vec<String>,
+    pub(super) missing: Vec<String>,
     /// Warnings that do not block adoption.
-    beware: Vec<String>,
+    pub(super) beware: Vec<String>,
     /// The primary has no standby yet, and commits alone until one is cloned.
     alone: bool,
 }
@@ -115,7 +115,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     })
 }
 
-async fn inspect(config: &AgentConfig) -> Preflight {
+pub(super) async fn inspect(config: &AgentConfig) -> Preflight {
     let findings = doctor::inspect(config).await;
     let (mut missing, mut beware) = (vec![], vec![]);
     // These findings block adoption: the agent must be able to start the server, nothing else may
@@ -269,7 +269,11 @@ async fn is_under_way(config: &AgentConfig) -> bool {
     config.state_dir.join(BEGUN).exists() && own.is_ok_and(is_unfinished)
 }
 
-async fn begin(config: &AgentConfig, look: &Preflight, at_next_stop: bool) -> Result<Outcome> {
+pub(super) async fn begin(
+    config: &AgentConfig,
+    look: &Preflight,
+    at_next_stop: bool,
+) -> Result<Outcome> {
     if config.node.role != Role::Primary {
         eprintln!("quorate: refused (role): start the adoption on the primary's host");
         return Ok(Outcome::Refused);
@@ -341,7 +345,10 @@ async fn is_adopted(config: &AgentConfig) -> bool {
 }
 
 /// `stopped` is when the writes were interrupted, if that is known.
-async fn wait_until_adopted(config: &AgentConfig, stopped: Option<Timestamp>) -> Outcome {
+pub(super) async fn wait_until_adopted(
+    config: &AgentConfig,
+    stopped: Option<Timestamp>,
+) -> Outcome {
     let end = os::now() + BEGIN_MAX;
     while !is_adopted(config).await {
         if os::now() > end {

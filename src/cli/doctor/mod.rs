@@ -177,7 +177,10 @@ fn adjust_for_unmanaged(finding: Finding) -> Finding {
     if set_by_agent && finding.verdict == Verdict::Wrong {
         return Finding { verdict: Verdict::Mind, ..finding };
     }
-    if finding.kind != Kind::Moving.word() || finding.found.is_empty() {
+    if finding.kind != Kind::Moving.word()
+        || finding.found.is_empty()
+        || finding.verdict == Verdict::Unknown
+    {
         return finding;
     }
     let advice = match finding.name.as_str() {
@@ -692,11 +695,10 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
 }
 
 /// Finds services that start the server at boot, which would leave it writable without a lease
-/// until the agent stops it. `etc` is the host's `/etc`.
-fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
+/// until the agent stops it. `etc` is the host's `/etc`. Returns each `start.conf` or unit, with a hint.
+pub(super) fn starters(etc: &Path, data_dir: &Path) -> Vec<(String, &'static str)> {
     let same = |directory: &str| {
-        let own = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned());
-        Path::new(directory).canonicalize().is_ok_and(|f| f == own)
+        crate::config::real(Path::new(directory)) == crate::config::real(data_dir)
     };
     let mut found = vec![];
     // Debian: each cluster in /etc/postgresql/VERSION/NAME.
@@ -747,6 +749,11 @@ fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
             }
         }
     }
+    found
+}
+
+fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
+    let found = starters(etc, data_dir);
     if found.is_empty() {
         findings.push(Finding::new("starters", "who else may start it", "no autostart found"));
     }

@@ -1,7 +1,7 @@
 //! `quorate init`: writes the configuration, certificates and keys of a new cluster.
 
 mod layout;
-mod next_steps;
+pub(super) mod next_steps;
 
 use std::io::{IsTerminal as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -64,7 +64,8 @@ pub(super) struct Arguments {
     /// The PostgreSQL superuser that the agents connect as.
     #[arg(long, value_name = "NAME", default_value = "postgres")]
     superuser: String,
-    /// A password file in .pgpass format to copy to every node, for connections between servers.
+    /// A file in .pgpass format with that superuser's password, for connections between servers; default:
+    /// `quorate install` creates a role for them.
     #[arg(long, value_name = "FILE")]
     passfile: Option<PathBuf>,
     /// The agents' port. Health checks use the next one, and agents on one machine count upwards.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use crate::cli::output;
-use crate::model::DatabaseKind;
+use crate::model::words::joined;
 use crate::setup::Deployment;
 use crate::setup::deployment::Member;
 use crate::setup::installation::Installation;
@@ -143,33 +143,43 @@ impl NextSteps<'_> {
 
     fn on_several_hosts(&self) -> String {
         let deployment = self.deployment;
-        let install = |service: &str, directory: &str, user: &str| {
-            format!(
-                "  cp -rn --preserve=mode {directory}/. /etc/quorate\n  chown -R {user} \
-                 /etc/quorate/{service}\n  systemctl enable --now quorate-{service}\n"
-            )
-        };
-        let mut text = String::from("Copy each directory to its host.\n");
-        for (name, address, _) in deployment.planes().filter(|_| self.base.is_none()) {
-            text +=
-                &format!("As root on {}:\n{}", address.host, install("plane", &name, "quorate"));
+        let planes = deployment.planes().filter(|_| self.base.is_none());
+        let planes = planes.map(|(name, address, _)| (&address.host, PathBuf::from(name)));
+        let nodes = deployment
+            .nodes
+            .iter()
+            .map(|node| &node.address.host)
+            .zip(deployment.node_directories());
+        let mut hosts: Vec<(&String, Vec<PathBuf>)> = vec![];
+        for (host, directory) in nodes.chain(planes) {
+            match hosts.iter_mut().find(|(other, _)| *other == host) {
+                Some((_, directories)) => directories.push(self.out.join(directory)),
+                None => hosts.push((host, vec![self.out.join(directory)])),
+            }
         }
-        text += "As root on each node's host:\n";
-        let user =
-            if deployment.layout.engine == DatabaseKind::Redis { "redis" } else { "postgres" };
-        if user == "redis" {
-            text += "  printf '[Service]\\nUser=redis\\nGroup=redis\\nRuntimeDirectory=\\nRuntimeDirectory=redis\\n' |\n    \
-                     install -D -m 644 /dev/stdin /etc/systemd/system/quorate-agent.service.d/redis.conf\n";
+        hosts.rotate_left(1);
+        let mut text = String::from("As root, on the primary's host last:\n");
+        text.extend(hosts.iter().map(|(host, directories)| install_commands(host, directories)));
+        if deployment.layout.source.is_some() {
+            let primary = &deployment.nodes[0].name;
+            let _ = writeln!(
+                text,
+                "{}\n  quorate adopt --begin {primary}    # on {primary}",
+                self.adoption()
+            );
         }
-        text += &install("agent", "NODE", user);
-        if deployment.nodes.iter().any(|node| !deployment.has_data(node)) {
-            text += "A witness runs as the user quorate; see \"Witnesses\" in installation.md.\n";
-        }
-        let (primary, adopt) = (&deployment.nodes[0].name, self.adoption());
-        format!(
-            "{text}As {user} on each node's host, list what the adoption still needs:\n  quorate \
-             adopt --config /etc/quorate/agent.yaml\n{adopt}\n  quorate adopt --config \
-             /etc/quorate/agent.yaml --begin {primary}    # on {primary}"
-        )
+        text
     }
+}
+
+/// The commands that take these directories to a host, and install them there.
+pub(in crate::cli) fn install_commands(host: &str, directories: &[PathBuf]) -> String {
+    let paths = joined(directories.iter().map(|path| word(path)), " ");
+    if crate::cli::host::has_address(host) {
+        return format!("  quorate install {paths}    # on this host\n");
+    }
+    let names =
+        joined(directories.iter().filter_map(|path| Some(word(path.file_name()?.as_ref()))), " ");
+    let target = if host.contains(':') { format!("'[{host}]'") } else { host.into() };
+    format!("  scp -r {paths} {target}:\n  quorate install {names}    # on {host}\n")
 }

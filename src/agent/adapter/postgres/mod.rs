@@ -18,7 +18,7 @@ pub mod lifecycle;
 pub(in crate::agent) mod logical;
 mod monitor;
 mod parts;
-mod passfile;
+pub(crate) mod passfile;
 pub mod rebuild;
 pub mod replication;
 mod secrets;

@@ -8,12 +8,12 @@ use crate::config::agent::PostgresConfig;
 use crate::os;
 
 /// The password for a Unix-socket connection; `None` if no line matches or the file is unreadable.
-pub(super) fn password(config: &PostgresConfig) -> Option<String> {
+pub(crate) fn password(config: &PostgresConfig, user: &str) -> Option<String> {
     let file = config.replication_passfile.as_ref()?;
     // libpq ignores a file that group or others can access.
     std::fs::metadata(file).ok().filter(|found| found.mode() & 0o077 == 0)?;
     let text = os::read_text(file).ok()?;
-    find(&text, &config.socket_dir, config.port, &config.database, &config.user)
+    find(&text, &config.socket_dir, config.port, &config.database, user)
 }
 
 /// libpq's default socket directories, on Debian and upstream.

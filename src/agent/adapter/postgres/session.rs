@@ -170,7 +170,7 @@ impl Session {
             .dbname(database)
             .application_name("quorate")
             .options(format!("{OPTIONS}{idle}{}", newer_options(major)));
-        if let Some(password) = passfile::password(config) {
+        if let Some(password) = passfile::password(config, &config.user) {
             settings.password(password);
         }
         let (client, mut connection) = bounded(settings.connect(NoTls)).await?;

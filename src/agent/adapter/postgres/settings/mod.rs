@@ -454,7 +454,7 @@ pub fn without(text: &str, drop: impl Fn(&str) -> bool) -> String {
 }
 
 /// Escapes a value for use inside single quotes in a configuration file.
-fn quoted(value: &str) -> String {
+pub(crate) fn quoted(value: &str) -> String {
     value.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n").replace('\r', "\\r")
 }
 

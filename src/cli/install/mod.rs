@@ -1,0 +1,171 @@
+//! `quorate install`: sets up a host from the directories that `init` wrote for it.
+//!
+//! `node` finds out how far the host is. `postgres`, `redis`, `routes` and `services` then add what is
+//! missing to a `Plan`, which is shown, confirmed and carried out. Each step follows from the state of
+//! the host, so a second run continues an interrupted one. `finish` adopts the primary, follows the
+//! clones, and runs `doctor`.
+
+mod finish;
+mod node;
+mod plan;
+mod postgres;
+mod redis;
+mod routes;
+mod services;
+
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+
+use self::node::Node;
+use self::plan::Plan;
+use super::output::{self, say};
+use super::{Outcome, host};
+use crate::config;
+
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    /// The node's directory, the plane's, or both.
+    ///
+    /// A directory with a new cluster.yaml, such as `shared`, prepares this host for its routes and backups.
+    #[arg(required = true, value_name = "DIR")]
+    directories: Vec<PathBuf>,
+    /// List the changes without making them.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask. This does not imply --move-data.
+    #[arg(long, short)]
+    yes: bool,
+    /// Consent to stopping a server that is to become a new standby, and to moving its data aside.
+    #[arg(long)]
+    move_data: bool,
+}
+
+/// The directories on the command line, by what they contain.
+#[derive(Default)]
+struct Given {
+    node: Option<PathBuf>,
+    plane: Option<PathBuf>,
+    shared: Option<PathBuf>,
+}
+
+impl Given {
+    fn sort(directories: &[PathBuf]) -> Result<Self> {
+        let (mut given, mut id) = (Self::default(), None);
+        for directory in directories.iter().map(|directory| config::real(directory)) {
+            let [cluster, agent, plane] =
+                ["cluster.yaml", "agent.yaml", "plane.yaml"].map(|name| directory.join(name));
+            if !cluster.exists() {
+                return Err(eyre!(
+                    "{} has no cluster.yaml. Hint: name nodes/NAME, plane or shared below the directory that `quorate init` wrote",
+                    directory.display()
+                ));
+            }
+            let own = config::cluster::read(&cluster)?.cluster_id;
+            if let Some(other) = id.replace(own.clone()).filter(|other| *other != own) {
+                return Err(eyre!("the directories are of two clusters, {other} and {own}"));
+            }
+            for (slot, is_it) in [
+                (&mut given.node, agent.exists()),
+                (&mut given.plane, plane.exists()),
+                (&mut given.shared, !agent.exists() && !plane.exists()),
+            ] {
+                if is_it && let Some(other) = slot.replace(directory.clone()) {
+                    return Err(eyre!(
+                        "a host takes only one of {} and {}",
+                        other.display(),
+                        directory.display()
+                    ));
+                }
+            }
+        }
+        Ok(given)
+    }
+}
+
+fn refuse(why: &str) -> Outcome {
+    eprintln!("quorate: refused (install): {}", output::text(why));
+    Outcome::Refused
+}
+
+fn confirms(question: &str) -> Result<bool> {
+    let mut answer = String::new();
+    if std::io::stdin().is_terminal() {
+        eprint!("{question} [y/N] ");
+        std::io::stdin().read_line(&mut answer)?;
+    }
+    Ok(["y", "yes"].contains(&&*answer.trim().to_lowercase()))
+}
+
+fn list<'a>(heading: &str, items: impl IntoIterator<Item = &'a String>) {
+    for (index, item) in items.into_iter().enumerate() {
+        if index == 0 {
+            say!("{heading}");
+        }
+        let mut lines = item.lines();
+        output::labelled("  -", 4, lines.next().unwrap_or_default());
+        lines.for_each(|line| say!("        {line}"));
+    }
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    let given = Given::sort(&arguments.directories)?;
+    if !rustix::process::geteuid().is_root() {
+        return Ok(refuse("run this command as root"));
+    } else if !Path::new("/run/systemd/system").exists() {
+        return Ok(refuse(
+            "this host does not run systemd; see \"Installing by hand\" in installation.md",
+        ));
+    }
+    let lock = std::fs::File::create("/run/quorate-install.lock")?;
+    if lock.try_lock().is_err() {
+        return Ok(refuse("another `quorate install` is running on this host"));
+    }
+    // The services' users have to read what is created here, and cannot enter root's home.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    std::env::set_current_dir("/")?;
+    let (node, mut plan) = (Node::inspect(&given)?, Plan::default());
+    if let Some(node) = &node {
+        node.check(&mut plan);
+        postgres::plan(node, &mut plan)?;
+        redis::plan(node, &mut plan)?;
+        routes::plan(node, &mut plan)?;
+    }
+    services::plan(&given, node.as_ref(), &mut plan)?;
+    if !plan.obstacles.is_empty() {
+        plan.obstacles.iter().for_each(|why| _ = refuse(why));
+        return Ok(Outcome::Refused);
+    }
+    let changes = Vec::from_iter(plan.changes());
+    list("On this host, quorate install will:", changes.iter().copied());
+    if changes.is_empty() {
+        say!("Nothing on this host needs to change.");
+    }
+    let remaining = plan.remaining.clone();
+    if arguments.dry_run {
+        list("Left to you:", &remaining);
+        return Ok(Outcome::Done);
+    }
+    for directory in plan.moved.iter().filter(|_| !arguments.move_data) {
+        let question =
+            format!("Stop using the data in {}, and move it aside?", directory.display());
+        if arguments.yes || !confirms(&question)? {
+            return Ok(refuse(
+                "data is moved aside only with your consent (--move-data); nothing was changed",
+            ));
+        }
+    }
+    if !changes.is_empty() && !arguments.yes && !confirms("Go ahead?")? {
+        return Ok(refuse("the changes were not confirmed (--yes); nothing was changed"));
+    }
+    plan.carry_out()?;
+    if given.plane.is_some() {
+        finish::plane(Path::new(host::PLANE))?;
+    }
+    let outcome = node.as_ref().map_or(Ok(Outcome::Done), finish::node)?;
+    list("Left to you:", &remaining);
+    Ok(if outcome == Outcome::Done && !remaining.is_empty() { Outcome::Degraded } else { outcome })
+}

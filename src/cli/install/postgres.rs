@@ -1,0 +1,332 @@
+//! What PostgreSQL needs on a host: its data, its settings, its roles, and no unit that starts it.
+
+use std::path::Path;
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use secrecy::ExposeSecret as _;
+
+use super::node::{Node, Stage};
+use super::plan::{Access, Plan};
+use crate::agent::adapter::postgres::session::Session;
+use crate::agent::adapter::postgres::{Programs, STANDBY_SIGNAL, files, passfile};
+use crate::cli::adopt::differences;
+use crate::cli::output::say;
+use crate::cli::{doctor, host};
+use crate::config::agent::PostgresConfig;
+use crate::config::hba::ROUTE_USER;
+use crate::model::link::sql::{identifier, literal};
+use crate::model::route::{Login, Method};
+use crate::model::text::counted;
+use crate::model::topology::Role;
+use crate::os;
+use crate::setup::bundle::{self, PEER_PASSFILE, PEER_USER};
+
+pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
+    let Some(postgres) = &node.config.postgres else { return Ok(()) };
+    if let Err(why) = node.user.act(|| Programs::of(postgres))? {
+        plan.obstacles.push(format!("{why}. Hint: install the primary's version of PostgreSQL"));
+    }
+    disable_units(node, postgres, plan)?;
+    let data_dir = &postgres.data_dir;
+    let is_standby = os::postmaster(data_dir).is_some() && data_dir.join(STANDBY_SIGNAL).exists();
+    let is_cloned = node.is_newcomer() && !(is_standby && node.config.node.role == Role::Secondary);
+    // The files that the server will read, where they are now.
+    let mut future = postgres.clone();
+    if is_cloned {
+        make_room(node, postgres, plan);
+        let copies = node.directory.join(bundle::POSTGRES);
+        if !plan.moved.is_empty() || !Path::new(host::AGENT).exists() {
+            copy_configuration(node, &copies, &mut future, plan)?;
+        }
+        future.data_dir = copies;
+    }
+    if future.main_file().exists() {
+        settings(node, postgres, &future, is_cloned, plan);
+    } else if postgres.config_file.is_some() {
+        plan.obstacles.push(format!(
+            "{} does not exist. Hint: copy it from the primary",
+            future.main_file().display()
+        ));
+    }
+    if !is_cloned {
+        announce(node, postgres, plan)?;
+    }
+    Ok(())
+}
+
+fn disable_units(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<()> {
+    let mut found = Vec::from_iter(
+        doctor::starters(Path::new("/etc"), &postgres.data_dir)
+            .into_iter()
+            .map(|(path, _)| path.into()),
+    );
+    // Debian would also start a server whose directory is only about to be created.
+    let debian = postgres.main_file().with_file_name("start.conf");
+    found.extend((debian.starts_with("/etc/postgresql") && !debian.exists()).then_some(debian));
+    for path in found {
+        let name = Path::file_name(&path).unwrap_or_default().to_string_lossy();
+        if name == "start.conf" {
+            let text = format!(
+                "write manual to {}, so that only the agent starts PostgreSQL",
+                path.display()
+            );
+            plan.write(&text, &path, "manual\n", Access::of(&node.user, 0o644))?;
+        } else {
+            plan.systemctl(&format!("disable {name}, without stopping it"), &["disable", &name]);
+        }
+    }
+    Ok(())
+}
+
+fn make_room(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) {
+    let (data_dir, shown) = (&postgres.data_dir, postgres.data_dir.display());
+    let inside = |name: &str| data_dir.join(name).read_dir().into_iter().flatten().flatten();
+    if !files::has_data(data_dir) {
+        plan.directory(data_dir, Access::of(&node.user, 0o700));
+    } else if let Some(manager) = os::managers::of(data_dir) {
+        plan.obstacles.push(format!(
+            "{shown} is not a running standby, as cluster.yaml expects, and {manager}"
+        ));
+    } else if inside("pg_tblspc").next().is_some() {
+        plan.obstacles.push(format!(
+            "{shown} has tablespaces, which a clone would overwrite. Hint: stop the server, and move them and that directory away"
+        ));
+    } else {
+        let databases =
+            inside("base").filter(|entry| entry.path().join("PG_VERSION").exists()).count();
+        let sizes = bundle::files_below(data_dir)
+            .into_iter()
+            .filter_map(|name| data_dir.join(name).metadata().ok());
+        let size = sizes.map(|file| file.len()).sum::<u64>() >> 20;
+        let what = format!(
+            "{size} MiB, {} besides postgres",
+            counted(databases.saturating_sub(3), "database")
+        );
+        node.move_aside(data_dir, &what, os::postmaster(data_dir), plan);
+    }
+}
+
+/// A clone brings along only the files in the data directory.
+fn copy_configuration(
+    node: &Node,
+    copies: &Path,
+    future: &mut PostgresConfig,
+    plan: &mut Plan,
+) -> Result<()> {
+    let Some(main) = future.config_file.clone() else { return Ok(()) };
+    let (Some(directory), Some(name)) = (main.parent(), main.file_name()) else { return Ok(()) };
+    if !copies.join(name).exists() {
+        plan.remaining.push(format!(
+            "copy the primary's settings and pg_hba.conf to {}",
+            directory.display()
+        ));
+        return Ok(());
+    }
+    let text = format!("copy the primary's settings and access rules to {}", directory.display());
+    for name in bundle::files_below(copies) {
+        plan.write(
+            &text,
+            &directory.join(&name),
+            &bundle::read(&copies.join(name))?,
+            Access::of(&node.user, 0o640),
+        )?;
+    }
+    plan.directory(&directory.join("conf.d"), Access::of(&node.user, 0o755));
+    future.config_file = Some(copies.join(name));
+    for name in ["ssl_cert_file", "ssl_key_file", "ssl_ca_file"]
+        .into_iter()
+        .filter(|_| files::is_on_at_start(future, "ssl"))
+    {
+        let absent = files::value_at_start(future, name)
+            .filter(|file| file.starts_with('/') && !Path::new(file).exists());
+        plan.obstacles.extend(
+            absent.map(|file| format!("this host lacks {file}, which is the primary's {name}")),
+        );
+    }
+    Ok(())
+}
+
+fn settings(
+    node: &Node,
+    postgres: &PostgresConfig,
+    future: &PostgresConfig,
+    is_cloned: bool,
+    plan: &mut Plan,
+) {
+    let value = |name| files::value_at_start(future, name).filter(|value| !value.is_empty());
+    let is_altered = |name| files::auto_value(&future.data_dir, name).is_some();
+    let listed = value("listen_addresses").unwrap_or_default();
+    let lists = |address: &str| listed.split(',').any(|one| one.trim() == address);
+    let has_virtual_ip =
+        node.declared.routes.iter().any(|route| matches!(route.method, Method::VirtualIp(_)));
+    // A value in the data directory is cloned to the other hosts.
+    let is_own = lists(&node.config.node.hostname)
+        && postgres.config_file.is_some()
+        && !is_altered("listen_addresses");
+    let is_reached = is_own
+        || !is_cloned
+            && (node.stage == Stage::Managed || os::managers::of(&postgres.data_dir).is_some());
+    let any = if node.config.node.hostname.contains(':') { "::" } else { "0.0.0.0" };
+    let mut wanted = vec![];
+    if !lists("*") && !lists(any) && (has_virtual_ip || !is_reached) {
+        wanted.push(("listen_addresses", "*".to_owned()));
+    }
+    if let Some(backup) = &node.declared.backup {
+        super::routes::require("pgbackrest", "pgbackrest", plan);
+        let word = |path: &Path| shell_words::quote(&path.to_string_lossy()).replace('%', "%%");
+        let config = backup.config.as_ref().map(|file| format!(" --config={}", word(file)));
+        let tool = format!(
+            "pgbackrest{} --stanza={} --pg1-path={}",
+            config.unwrap_or_default(),
+            backup.stanza,
+            word(&postgres.data_dir)
+        );
+        let push = format!("{tool} archive-push %p");
+        match value("archive_command").or(value("archive_library")) {
+            Some(own) if !own.contains("pgbackrest") => {
+                plan.remaining.push(format!("the server archives its WAL in another way; make sure that it also runs:\n{push}"));
+            }
+            own => {
+                wanted.extend(
+                    (!files::is_on_at_start(future, "archive_mode"))
+                        .then(|| ("archive_mode", "on".into())),
+                );
+                wanted.extend(own.is_none().then_some(("archive_command", push)));
+                wanted.extend(
+                    value("archive_timeout").is_none().then(|| ("archive_timeout", "60s".into())),
+                );
+                let has_restore =
+                    files::configured_value(&future.main_file(), "restore_command").is_some();
+                wanted.extend(
+                    (!has_restore)
+                        .then(|| ("restore_command", format!("{tool} archive-get %f %p"))),
+                );
+            }
+        }
+    }
+    // The agent masks restore_command in postgresql.auto.conf, and takes it from the other files.
+    let (altered, plain): (Vec<_>, Vec<_>) =
+        wanted.iter().partition(|(name, _)| *name != "restore_command" && is_altered(name));
+    for (file, settings) in
+        [(postgres.data_dir.join("postgresql.auto.conf"), altered), (postgres.main_file(), plain)]
+    {
+        let lines = Vec::from_iter(settings.iter().map(|(name, value)| {
+            format!("{name} = '{}'", crate::agent::adapter::postgres::settings::quoted(value))
+        }));
+        if !lines.is_empty() {
+            plan.append(&file, lines.join("\n"));
+        }
+    }
+    if node.stage == Stage::Managed && !wanted.is_empty() {
+        plan.announced.push(
+            "leave PostgreSQL running; `quorate node restart --all` applies those settings".into(),
+        );
+    }
+}
+
+/// Whether the servers log in to each other with the generated password.
+pub(super) fn has_own_role(node: &Node, postgres: &PostgresConfig) -> bool {
+    postgres.peer_user() == PEER_USER
+        || node.stage != Stage::Managed
+            && postgres.replication_passfile.is_none()
+            && postgres.replication_user.is_none()
+            && node.directory.join(PEER_PASSFILE).exists()
+}
+
+fn route_login(node: &Node) -> Option<&Login> {
+    node.declared
+        .routes
+        .iter()
+        .map(|route| &route.client)
+        .find(|login| login.user.as_deref() == Some(ROUTE_USER))
+}
+
+/// The roles that are needed and do not exist; `None` on a standby.
+async fn missing_roles(
+    node: &Node,
+    postgres: &PostgresConfig,
+    session: &Session,
+) -> Result<Option<Vec<&'static str>>> {
+    let needed = [
+        (node.is_founder() && has_own_role(node, postgres)).then_some(PEER_USER),
+        route_login(node).map(|_| ROUTE_USER),
+    ];
+    let roles =
+        session.values("SELECT rolname FROM pg_roles WHERE NOT pg_is_in_recovery()").await?;
+    let missing = needed.into_iter().flatten().filter(|name| roles.iter().all(|role| role != name));
+    Ok((!roles.is_empty()).then(|| missing.collect()))
+}
+
+fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<()> {
+    // The agent's user may not be able to read the node's directory.
+    let copy = tempfile::Builder::new().tempfile_in("/run")?;
+    let mut postgres = postgres.clone();
+    if let Some(file) = postgres
+        .replication_passfile
+        .as_mut()
+        .filter(|file| !file.starts_with(host::ETC) && file.starts_with(&node.directory))
+    {
+        std::fs::write(&copy, bundle::read(file)?)?;
+        std::os::unix::fs::fchown(&copy, Some(node.user.uid), None)?;
+        *file = copy.path().into();
+    }
+    if has_own_role(node, &postgres) {
+        postgres.replication_user = Some(PEER_USER.into());
+    }
+    let roles = node
+        .act(async || missing_roles(node, &postgres, &Session::connect(&postgres).await?).await)?;
+    for role in roles.iter().flatten().flatten() {
+        plan.announced.push(match *role {
+            PEER_USER => {
+                format!("create the superuser {role}, for connections between the servers")
+            }
+            _ => format!("create the role {role}, for test writes through the routes"),
+        });
+    }
+    match roles {
+        _ if !node.is_founder() => {}
+        Err(why) => plan.obstacles.push(format!(
+            "cannot connect to the server in {}: {why}. Hint: the first primary has to be running",
+            postgres.data_dir.display()
+        )),
+        Ok(None) => plan
+            .obstacles
+            .push("this server is a standby, but cluster.yaml has role: primary".into()),
+        Ok(Some(_)) if os::managers::of(&postgres.data_dir).is_some() => {}
+        Ok(Some(_)) => {
+            plan.announced
+                .push("restart PostgreSQL once, as the primary; that ends all sessions".into());
+            plan.announced.extend(
+                node.act(async || differences::unlogged(&postgres).await)??
+                    .map(|tables| format!("WARNING: {tables}")),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// On the primary, creates the roles that are missing. One that exists is never changed.
+pub(super) async fn create_roles(node: &Node, postgres: &PostgresConfig) -> Result<()> {
+    let Ok(session) = Session::connect(postgres).await else { return Ok(()) };
+    for role in missing_roles(node, postgres, &session).await?.into_iter().flatten() {
+        let (rights, password) = match route_login(node).filter(|_| role == ROUTE_USER) {
+            Some(login) => {
+                let password = crate::wire::outbound::password(login).map_err(|why| eyre!(why))?;
+                ("LOGIN", password.map(|password| password.expose_secret().to_owned()))
+            }
+            None => ("LOGIN SUPERUSER REPLICATION", passfile::password(postgres, role)),
+        };
+        // The server, and so its log, never sees the password itself.
+        let password = password.ok_or_else(|| eyre!("no file has a password for {role}"))?;
+        let hash = literal(&postgres_protocol::password::scram_sha_256(password.as_bytes()));
+        session
+            .execute_unbounded(&format!(
+                "CREATE ROLE {} {rights} PASSWORD {hash}",
+                identifier(role)
+            ))
+            .await?;
+        say!("Created the role {role}.");
+    }
+    Ok(())
+}

@@ -1,0 +1,299 @@
+//! What the declared routes need on a host.
+
+use std::path::{Path, PathBuf};
+
+use color_eyre::Result;
+use secrecy::ExposeSecret as _;
+
+use super::node::Node;
+use super::plan::{self, Access, Plan, systemctl};
+use crate::agent::routing::virtual_ip;
+use crate::model::link::sql::identifier;
+use crate::model::route::{Backend, Login, Method, Pooler, VirtualIp};
+use crate::model::topology::Role;
+use crate::model::words::joined;
+
+const PGBOUNCER_INI: &str = "/etc/pgbouncer/pgbouncer.ini";
+/// The `secure_path` of sudo on Debian.
+const SYSTEM_PATH: [&str; 6] =
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+
+/// The path of a program, whose absence is an obstacle.
+pub(super) fn require(program: &str, package: &str, plan: &mut Plan) -> PathBuf {
+    let found = SYSTEM_PATH
+        .iter()
+        .map(|directory| Path::new(directory).join(program))
+        .find(|path| path.exists());
+    let why = format!("cluster.yaml needs {program} on this host. Hint: apt install {package}");
+    if found.is_none() && !plan.obstacles.contains(&why) {
+        plan.obstacles.push(why);
+    }
+    found.unwrap_or_default()
+}
+
+pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
+    let me = &node.config.node;
+    let can_be_primary = me.role != Role::Witness && !me.non_voting;
+    let own = node.declared.routes.iter().filter(|route| {
+        route.nodes.contains(&me.node_id) || route.nodes.is_empty() && can_be_primary
+    });
+    for route in own {
+        let mut secrets = Vec::from_iter(&route.client.password_file);
+        match &route.method {
+            Method::Pgbouncer(pooler) => pgbouncer(node, pooler, &route.client, plan)?,
+            Method::VirtualIp(ip) => sudoers(node, ip, plan)?,
+            Method::Haproxy(backend) => haproxy(node, backend, plan)?,
+            Method::Dns(name) => {
+                require("nsupdate", "bind9-dnsutils", plan);
+                secrets.push(&name.key_file);
+            }
+            Method::Command(command) => {
+                let checked =
+                    node.user.act(|| crate::agent::routing::program::check(&command[0]))?;
+                plan.remaining
+                    .extend(checked.err().map(|why| format!("route {}: {why}", route.name)));
+            }
+        }
+        for file in secrets.into_iter().filter(|file| !node.source_of(file).exists()) {
+            plan.obstacles.push(format!(
+                "route {} needs {}. Hint: create it, readable only by {}",
+                route.name,
+                file.display(),
+                node.user.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn can_write(node: &Node, path: &Path) -> Result<bool> {
+    Ok(node.user.act(|| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok())?)
+}
+
+/// Creates an empty file that the agent can replace. A directory that exists is never given away.
+fn agents_file(node: &Node, file: &Path, plan: &mut Plan) -> Result<()> {
+    let (directory, user) = (file.parent().unwrap_or(file), &node.user.name);
+    let is_foreign = crate::os::account::Account::owning(directory.parent().unwrap_or(directory))
+        .transpose()?
+        .is_some_and(|owner| owner != node.user);
+    if if directory.exists() { !can_write(node, directory)? } else { is_foreign } {
+        plan.obstacles.push(format!(
+            "{user} has to write {}. Hint: install -d -o {user} {}",
+            file.display(),
+            directory.display()
+        ));
+    } else if !file.exists() {
+        plan.directory(directory, Access::of(&node.user, 0o755));
+        plan.write(
+            &format!("create {} and its directory for the user {user}", file.display()),
+            file,
+            "",
+            Access::of(&node.user, 0o644),
+        )?;
+    }
+    Ok(())
+}
+
+fn haproxy(node: &Node, backend: &Backend, plan: &mut Plan) -> Result<()> {
+    backend.state_file.iter().try_for_each(|file| agents_file(node, file, plan))?;
+    if !can_write(node, &backend.socket)? {
+        let servers = node.declared.data_nodes().map(|one| {
+            format!("    server {} {} disabled", one.node_id, one.address_for(node.declared.engine))
+        });
+        plan.remaining.push(format!(
+            "give haproxy.cfg these lines, and reload HAProxy:\nglobal\n    stats socket {} user {} mode 660 level admin\nlisten {}\n{}",
+            backend.socket.display(),
+            node.user.name,
+            backend.name,
+            joined(servers, "\n")
+        ));
+    }
+    Ok(())
+}
+
+fn sudoers(node: &Node, ip: &VirtualIp, plan: &mut Plan) -> Result<()> {
+    let (user, address) = (&node.user.name, ip.address);
+    let is_listed =
+        |line: &str| line.split(':').next().is_some_and(|name| name.trim() == ip.interface);
+    if !crate::os::read_text("/proc/net/dev")?.lines().any(is_listed) {
+        plan.obstacles.push(format!("this host has no interface {} for {address}", ip.interface));
+    }
+    let commands = virtual_ip::commands(ip).into_iter().map(|(program, arguments)| {
+        let path =
+            require(program, if program == "ip" { "iproute2" } else { "iputils-arping" }, plan);
+        format!("    {} {arguments}", path.display())
+    });
+    let commands = joined(commands, ", \\\n");
+    if !ip.uses_sudo() {
+        plan.remaining.push(format!("unless {user} has the privilege for {address} in another way, add this to its virtual_ip:\nrun_with: [sudo, -n]"));
+        return Ok(());
+    }
+    require("sudo", "sudo", plan);
+    // sudo skips a file with a dot in its name, which includes the copies and temporary files.
+    let name = joined(address.octets(), "_");
+    let (file, alias) =
+        (format!("/etc/sudoers.d/quorate-vip-{name}"), format!("QUORATE_VIP_{name}"));
+    let rules = format!(
+        "# Written by quorate install. The agent runs these every second, so they are not logged.\n\
+         Cmnd_Alias {alias} = \\\n{commands}\nDefaults!{alias} !syslog, !pam_session\n{user} ALL=(root) NOPASSWD: {alias}\n"
+    );
+    let text = format!(
+        "let {user} add, announce and remove only {address} on {}, in {file}",
+        ip.interface
+    );
+    plan.write(&text, file.as_ref(), &rules, Access((0, 0), 0o440)).map(drop)
+}
+
+/// The lines of a `pgbouncer.ini`.
+struct Ini(Vec<String>);
+
+impl Ini {
+    /// The lines of a section that are neither blank nor comments, from its heading on.
+    fn section(&self, name: &str) -> impl Iterator<Item = (usize, &str)> {
+        let mut is_inside = false;
+        self.0.iter().map(|line| line.trim()).enumerate().filter(move |(_, line)| {
+            if let Some(heading) = line.strip_prefix('[') {
+                is_inside = heading.split(']').next() == Some(name);
+            }
+            is_inside && !line.is_empty() && !line.starts_with([';', '#'])
+        })
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        let entries = self.section("pgbouncer").filter_map(|(_, line)| line.split_once('='));
+        entries.filter(|(name, _)| name.trim() == key).last().map(|(_, value)| value.trim())
+    }
+
+    /// Adds a line where it overrides the others. A second heading would reset the section.
+    fn add(&mut self, section: &str, line: &str) {
+        match self.section(section).last() {
+            Some((last, _)) => self.0.insert(last + 1, line.into()),
+            None => self.0.extend([format!("[{section}]"), line.into()]),
+        }
+    }
+
+    /// The lines that a route needs and this file lacks, with their sections.
+    fn lacking(&self, file: &Path, admin: &str) -> Vec<(&'static str, String)> {
+        let include = format!("%include {}", file.display());
+        let admins = self.value("admin_users").unwrap_or_default().split(',').map(str::trim);
+        let admins = Vec::from_iter(admins.filter(|name| !name.is_empty()));
+        let lines = [
+            (
+                self.section("databases").all(|(_, line)| line != include),
+                "databases",
+                include.clone(),
+            ),
+            (
+                !admins.contains(&admin),
+                "pgbouncer",
+                format!("admin_users = {}", joined(admins.iter().chain([&admin]), ", ")),
+            ),
+            (
+                self.value("server_login_retry").is_none(),
+                "pgbouncer",
+                "server_login_retry = 0.05".into(),
+            ),
+        ];
+        lines
+            .into_iter()
+            .filter_map(|(is_missing, section, line)| is_missing.then_some((section, line)))
+            .collect()
+    }
+}
+
+fn pgbouncer(node: &Node, pooler: &Pooler, client: &Login, plan: &mut Plan) -> Result<()> {
+    require("pgbouncer", "pgbouncer", plan);
+    agents_file(node, &pooler.file, plan)?;
+    let user = |login: &Login| login.user.clone().unwrap_or("postgres".into());
+    let (path, admin, port) =
+        (Path::new(PGBOUNCER_INI), user(&pooler.admin), client.port.to_string());
+    let shown = |lines: &[(&str, String)]| {
+        joined(lines.iter().map(|(section, line)| format!("[{section}] {line}")), "\n")
+    };
+    let found = plan::read(path)?.map(|text| Ini(text.lines().map(Into::into).collect()));
+    // An included file may have settings that a new line would override.
+    let is_plain = |ini: &Ini| ini.section("pgbouncer").all(|(_, line)| !line.starts_with('%'));
+    let Some(mut ini) =
+        found.filter(|ini| is_plain(ini) && ini.value("listen_port").unwrap_or("6432") == port)
+    else {
+        let lines = shown(&Ini(vec![]).lacking(&pooler.file, &admin));
+        plan.remaining.push(format!(
+            "give the PgBouncer at port {port} these lines, and {admin} in its auth_file:\n{lines}"
+        ));
+        return Ok(());
+    };
+    let lacking = ini.lacking(&pooler.file, &admin);
+    if !lacking.is_empty() {
+        lacking.iter().for_each(|(section, line)| ini.add(section, line));
+        let text = format!("add to {PGBOUNCER_INI}, and reload PgBouncer:\n{}", shown(&lacking));
+        plan.write(&text, path, &(ini.0.join("\n") + "\n"), Access::PUBLIC)?;
+    }
+    if ini.value("pool_mode").is_none_or(|mode| mode == "session")
+        && pooler.databases.values().any(|line| !line.contains("pool_mode"))
+    {
+        plan.remaining.push(format!("a connected client blocks a switchover unless {PGBOUNCER_INI} has:\npool_mode = transaction"));
+    }
+    // That file belongs to PgBouncer's user, and must not choose where root writes.
+    match ini
+        .value("auth_file")
+        .map(Path::new)
+        .filter(|file| file.parent() == path.parent() && file.exists())
+    {
+        None => {
+            plan.remaining.push(format!("add {admin} and its password to PgBouncer's auth_file"))
+        }
+        Some(file) => {
+            let mut users = plan::read(file)?.unwrap_or_default();
+            for login in [client, &pooler.admin] {
+                let password = route_password(node, login);
+                let name = identifier(&user(login));
+                if let Some(password) =
+                    password.filter(|_| !users.lines().any(|line| line.trim().starts_with(&name)))
+                {
+                    users = format!("{name} {}\n{users}", identifier(&password));
+                }
+            }
+            plan.write(
+                &format!("add {admin} to {}", file.display()),
+                file,
+                &users,
+                Access::PUBLIC,
+            )?;
+        }
+    }
+    if systemctl(&["is-active", "pgbouncer"]).is_ok() {
+        plan.systemctl("", &["reload", "pgbouncer"]);
+    }
+    Ok(())
+}
+
+/// An installed file is read as the agent's user, so that root discloses nothing to it.
+fn route_password(node: &Node, login: &Login) -> Option<String> {
+    let source = Login {
+        password_file: Some(node.source_of(login.password_file.as_ref()?)),
+        ..login.clone()
+    };
+    let read = || crate::wire::outbound::password(&source).ok().flatten();
+    let password = if source == *login { node.user.act(read).ok()? } else { read() };
+    Some(password?.expose_secret().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pgbouncer_keeps_its_admins_and_gets_each_line_once() {
+        let text = "[databases]\nshop = host=old\n\n[pgbouncer]\n admin_users=dba\n;server_login_retry = 15\n[users]";
+        let mut ini = Ini(text.lines().map(Into::into).collect());
+        for _ in 0..2 {
+            ini.lacking("/q.ini".as_ref(), "q")
+                .iter()
+                .for_each(|(section, line)| ini.add(section, line));
+        }
+        let expected = text
+            .replace("old\n", "old\n%include /q.ini\n")
+            .replace("dba\n", "dba\nadmin_users = dba, q\nserver_login_retry = 0.05\n");
+        assert_eq!(ini.0.join("\n"), expected);
+    }
+}

@@ -26,6 +26,7 @@ mod demo;
 mod doctor;
 mod drift;
 mod drill;
+mod enrol;
 mod evacuate;
 mod files;
 mod fork;

@@ -29,6 +29,12 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum What {
+    /// Prepare a new node, or a new host for one that was lost.
+    ///
+    /// Run it where the authority is kept. It writes the directory for `quorate install`, and applies a
+    /// revision with the node. Afterwards, `node add` or `node readmit` gives the node its vote.
+    #[command(visible_alias = "enroll")]
+    Enrol(super::enrol::Arguments),
     /// Add a node from cluster.yaml to the voter set.
     ///
     /// A data node also becomes eligible as a synchronous standby.
@@ -189,6 +195,7 @@ impl<T: serde::Serialize + serde::de::DeserializeOwned> Signed<T> {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     match &arguments.what {
+        What::Enrol(arguments) => super::enrol::run(arguments),
         What::Add(one) => change(one, NodeChange::Add),
         What::Remove(one) => change(one, NodeChange::Remove),
         What::Readmit(one) => change(one, NodeChange::Readmit),

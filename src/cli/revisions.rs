@@ -28,10 +28,10 @@ use crate::wire::node_changes::GOOD_FOR_MS;
 #[derive(Debug, Args)]
 pub(super) struct Delivery {
     #[command(flatten)]
-    person: IdentityArguments,
+    pub(super) person: IdentityArguments,
     /// Validate on every host, and show the diff and the back-test, without changing anything.
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Reason to record in the revision and the audit log.
     #[arg(long, required_unless_present = "dry_run")]
     reason: Option<String>,
@@ -40,20 +40,20 @@ pub(super) struct Delivery {
     signatures: Vec<PathBuf>,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
-    output: Option<Format>,
+    pub(super) output: Option<Format>,
 }
 
 /// A cluster's processes, with the plane first.
-struct Hosts {
+pub(super) struct Hosts {
     /// Those that have opted in, each with its revision.
     accepting: Vec<(String, Client, Revision)>,
     /// The others, each with its status and the reason.
     skipped: Vec<[String; 3]>,
-    newest: Revision,
+    pub(super) newest: Revision,
 }
 
 impl Hosts {
-    async fn of(identity: &Identity) -> Result<Self> {
+    pub(super) async fn of(identity: &Identity) -> Result<Self> {
         let plane = Client::of(identity)?;
         Self::ask(
             [vec![("plane".to_owned(), plane.clone())], plane.agents(identity).await?].concat(),
@@ -62,7 +62,7 @@ impl Hosts {
     }
 
     /// For reading, the agents in the identity will do.
-    async fn or_agents(identity: &Identity) -> Result<Self> {
+    pub(super) async fn or_agents(identity: &Identity) -> Result<Self> {
         match Self::of(identity).await {
             Err(error) => {
                 Self::ask(super::reload::processes(identity)?.split_off(1)).await.map_err(|_| error)
@@ -197,7 +197,7 @@ pub(super) fn roll_back(number: Option<u64>, delivery: &Delivery) -> Result<Outc
     })
 }
 
-async fn deliver(
+pub(super) async fn deliver(
     identity: &Identity,
     hosts: Hosts,
     files: Texts,

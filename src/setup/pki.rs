@@ -205,7 +205,7 @@ impl Pki {
         self.directory.join("ca.pem")
     }
 
-    fn entry(&self, path: &Path) -> Result<Entry, SetupError> {
+    pub(super) fn entry(&self, path: &Path) -> Result<Entry, SetupError> {
         let der = sections(&read_text(path)?, "CERTIFICATE").into_iter().next().unwrap_or_default();
         let (_, certificate) = x509_parser::parse_x509_certificate(&der)
             .map_err(|_| SetupError::file(path, "contains no certificate"))?;

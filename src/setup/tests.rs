@@ -400,3 +400,33 @@ fn several_planes_and_both_databases_pass_the_check() {
     let second = crate::config::PlaneConfig::read(&out.path().join("plane-2/plane.yaml")).unwrap();
     assert_eq!(second.store.etcd.unwrap().name, "plane-2");
 }
+
+#[test]
+fn an_enrolled_node_is_ready_to_use_and_known_in_every_directory() {
+    let out = written(&orders());
+    let (path, pki) = (|name: &str| out.path().join(name), Pki::open(out.path()).unwrap());
+    let shared = || crate::config::revisions::read_directory(&path("shared")).unwrap();
+    for (like, host) in [("db1", "10.0.0.4"), ("db4", "10.0.0.14")] {
+        let (before, mut files) = shared();
+        let newcomer = super::newcomer::Newcomer {
+            root: out.path().into(),
+            name: "db4".into(),
+            address: host.parse().unwrap(),
+            region: Some("west".into()),
+            like: before.node(&like.into()).unwrap().clone(),
+        };
+        for (name, text) in &mut files {
+            *text = newcomer.added_to(name.as_ref(), text).unwrap().into();
+        }
+        newcomer.write(&pki, (&before, &files), None).unwrap();
+        let agent = AgentConfig::read(&path("nodes/db4/agent.yaml")).unwrap();
+        newcomer.record(&agent.cluster).unwrap();
+        assert_eq!((agent.node.role, &*agent.node.hostname), (Role::Secondary, host));
+        assert_eq!((shared().1, problems(out.path())), (files, vec![]));
+        assert_eq!(
+            Identity::read(&path("users/oncall")).unwrap().agents[&"db4".into()],
+            format!("{host}:7420")
+        );
+    }
+    assert_eq!(pki.entries().unwrap().iter().filter(|entry| entry.name == "db4").count(), 1);
+}

@@ -77,7 +77,7 @@ pub(super) struct Arguments {
 }
 
 #[derive(Clone, Debug)]
-struct NamedAddress(String, Address);
+pub(super) struct NamedAddress(pub(super) String, pub(super) Address);
 
 impl FromStr for NamedAddress {
     type Err = String;

@@ -1,0 +1,135 @@
+//! `quorate node enrol`: the directory and the revision for a new host.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+
+use super::identity::{IdentityArguments, refused};
+use super::init::{NamedAddress, next_steps};
+use super::output::{self, Format};
+use super::revisions::{Delivery, Hosts, deliver};
+use super::{Outcome, host};
+use crate::config::sources::Texts;
+use crate::config::{self, AgentConfig, Identity};
+use crate::model::topology::Cluster;
+use crate::model::{NodeId, NotDone};
+use crate::setup::newcomer::Newcomer;
+use crate::setup::pki::Pki;
+use crate::wire::{Client, node_changes};
+
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    /// The node, and the address of its new host.
+    #[arg(value_name = "NAME=HOST")]
+    node: NamedAddress,
+    /// The directory that `quorate init` wrote for this cluster.
+    #[arg(long, default_value = ".")]
+    dir: PathBuf,
+    /// The authority's directory; default: the one in --dir.
+    #[arg(long, value_name = "DIR")]
+    authority: Option<PathBuf>,
+    /// The node whose role, ports and paths a new one gets; default: the last voter with a database.
+    #[arg(long, value_name = "NODE")]
+    like: Option<String>,
+    /// The host's region; default: that of the same node.
+    #[arg(long)]
+    region: Option<String>,
+    #[command(flatten)]
+    delivery: Delivery,
+}
+
+fn cluster_of(files: &Texts) -> Result<Cluster> {
+    Ok(config::cluster::parse(
+        "cluster.yaml".as_ref(),
+        files.get("cluster.yaml").map_or("", |text| text),
+    )?)
+}
+
+/// Whether the node's agent reports; `None` without a plane.
+async fn is_running(identity: &Identity, node: &NodeId) -> Option<bool> {
+    let view = IdentityArguments::view(&Client::of(identity).ok()?).await.ok()?;
+    Some(node_changes::member(&view, node).is_ok())
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    let pki = Pki::open(arguments.authority.as_ref().unwrap_or(&arguments.dir))?;
+    let id = config::cluster::read(&arguments.dir.join("shared/cluster.yaml"))?.cluster_id;
+    let identity = arguments.delivery.person.identity()?.for_cluster(id);
+    super::runtime()?.block_on(enrol(arguments, &pki, &identity))
+}
+
+async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<Outcome> {
+    let Arguments { node: NamedAddress(name, address), dir, delivery, .. } = arguments;
+    let (id, newest) = (NodeId::new(name), Hosts::or_agents(identity).await?.newest);
+    let before = cluster_of(&newest.files)?;
+    let template = match &arguments.like {
+        Some(like) => before.node(&NodeId::new(like)),
+        None => before.voting_data_nodes().last(),
+    };
+    let like = before
+        .node(&id)
+        .or(template)
+        .ok_or_else(|| eyre!("--like names no node of the cluster"))?;
+    let neighbour =
+        before.nodes.iter().find(|other| other.hostname == address.host && other.node_id != id);
+    let moves = like.node_id == id && like.hostname != address.host;
+    let obstacle = if address.port.is_some() {
+        Some(format!("give the host without a port; the ports are those of {}", like.node_id))
+    } else if moves && is_running(identity, &id).await == Some(true) {
+        Some(format!("{name} is running at {}. Hint: shut that host down first", like.hostname))
+    } else {
+        neighbour.map(|other| format!("{} is the host of {}", address.host, other.node_id))
+    };
+    if let Some(why) = obstacle {
+        return Ok(refused(&NotDone::new("node", why)));
+    }
+    let newcomer = Newcomer {
+        root: dir.clone(),
+        name: name.clone(),
+        address: address.clone(),
+        region: arguments.region.clone(),
+        like: like.clone(),
+    };
+    let mut files = newest.files.clone();
+    for (name, text) in &mut files {
+        *text = newcomer.added_to(name.as_ref(), text)?.into();
+    }
+    let after = cluster_of(&files)?;
+    // A user of that name must not get a second certificate.
+    config::revisions::allowlist_of(&newest.child(files.clone(), newest.made))?;
+    if !delivery.dry_run {
+        let local = AgentConfig::read(Path::new(host::AGENT)).ok();
+        newcomer.write(
+            pki,
+            (&after, &files),
+            local.filter(|own| own.cluster.cluster_id == after.cluster_id).as_ref(),
+        )?;
+    }
+    let mut outcome = Outcome::Done;
+    if files != newest.files {
+        let hosts = Hosts::of(identity).await?;
+        if hosts.newest.files != newest.files {
+            return Ok(refused(&NotDone::new(
+                "revision",
+                "another revision was applied meanwhile; repeat this command",
+            )));
+        }
+        outcome = deliver(identity, hosts, files, delivery).await?;
+    } else if Format::or_default(delivery.output) == Format::Json {
+        output::json(
+            &serde_json::json!({"revision": newest.number, "digest": newest.digest(), "applied": false}),
+        );
+    } else {
+        output::line("The cluster has this node at this address, so no revision is needed.");
+    }
+    if outcome == Outcome::Done && !delivery.dry_run {
+        newcomer.record(&after)?;
+        eprint!(
+            "\nNext, as root:\n{}",
+            next_steps::install_commands(&address.host, &[newcomer.directory()])
+        );
+    }
+    Ok(outcome)
+}

@@ -1,0 +1,176 @@
+//! A host that joins an existing cluster, as a new node or in place of a lost host.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::deployment::{Address, quoted};
+use super::edit::{edited, push};
+use super::pki::{CERTIFICATE_DAYS, Kind, Pki};
+use super::{FileSet, SetupError, bundle, files};
+use crate::config::sources::Texts;
+use crate::config::{self, AgentConfig, read_text};
+use crate::model::revision::FILES;
+use crate::model::topology::{Cluster, Node, Role};
+
+pub(crate) struct Newcomer {
+    /// The directory that `init` wrote.
+    pub(crate) root: PathBuf,
+    pub(crate) name: String,
+    pub(crate) address: Address,
+    pub(crate) region: Option<String>,
+    /// The node whose entry and directory are copied; itself if it exists.
+    pub(crate) like: Node,
+}
+
+impl Newcomer {
+    pub(crate) fn directory(&self) -> PathBuf {
+        self.root.join("nodes").join(&self.name)
+    }
+
+    fn edit_nodes(&self, nodes: &mut Value) {
+        let find = |nodes: &Value, name: &str| {
+            nodes.as_array()?.iter().position(|node| node["node_id"] == name)
+        };
+        if find(nodes, &self.name).is_none()
+            && let Some(like) = find(nodes, self.like.node_id.as_str())
+        {
+            let mut entry = nodes[like].clone();
+            entry["node_id"] = json!(self.name);
+            entry["role"] =
+                json!(if self.like.role == Role::Witness { "witness" } else { "secondary" });
+            push(nodes, entry);
+        }
+        let Some(entry) = find(nodes, &self.name).map(|own| &mut nodes[own]) else { return };
+        entry["hostname"] = json!(self.address.host);
+        if let Some(region) = &self.region {
+            entry["region"] = json!(region);
+        }
+    }
+
+    /// One of the shared files, with this node.
+    pub(crate) fn added_to(&self, path: &Path, text: &str) -> Result<String, SetupError> {
+        Kind::Node.check_name(&self.name)?;
+        if path.ends_with("cluster.yaml") {
+            let text = edited(path, text, "nodes", |nodes| self.edit_nodes(nodes))?;
+            let add = |regions: &mut Value| {
+                self.region.iter().for_each(|region| push(regions, json!(region)))
+            };
+            return edited(path, &text, "regions", add);
+        } else if !path.ends_with("allowlist.yaml") || self.like.node_id.as_str() == self.name {
+            return Ok(text.into());
+        }
+        edited(path, text, "identities", |all| {
+            push(all, json!({"name": self.name, "roles": ["node"]}))
+        })
+    }
+
+    /// Writes the node's directory with these shared files. One that exists keeps its certificate, so this
+    /// can be repeated. `local` is an agent of the cluster on this host, which has today's passwords and settings.
+    pub(crate) fn write(
+        &self,
+        pki: &Pki,
+        (cluster, shared): (&Cluster, &Texts),
+        local: Option<&AgentConfig>,
+    ) -> Result<(), SetupError> {
+        let (own, like) =
+            (self.directory(), self.root.join("nodes").join(self.like.node_id.as_str()));
+        let mut set = FileSet::default();
+        if !own.join("agent.yaml").exists() {
+            let text = read_text(&like.join("agent.yaml"))?;
+            let renamed = text.lines().map(|line| match line.starts_with("node_id:") {
+                true => format!("node_id: {}\n", quoted(&self.name)),
+                false => format!("{line}\n"),
+            });
+            let own_names = ["agent.yaml", "agent/ca.pem", "agent/cert.pem", "agent/key.pem"];
+            for name in bundle::files_below(&like) {
+                if own_names.iter().chain(&FILES).all(|other| name != **other) {
+                    set.add_secret(name.clone(), bundle::read(&like.join(name))?);
+                }
+            }
+            set.add("agent.yaml".into(), String::from_iter(renamed));
+        }
+        if !own.join("agent/cert.pem").exists() {
+            pki.issue_in(
+                Some(cluster.cluster_id.as_str()),
+                (&self.name, Kind::Node),
+                CERTIFICATE_DAYS,
+                &own.join("agent"),
+            )?;
+        }
+        set.add("agent/ca.pem".into(), pki.authority.pem());
+        set.remove_existing(&own);
+        set.write(&own)?;
+        let mut current = FileSet::default();
+        for name in FILES {
+            let _ = std::fs::remove_file(own.join(name));
+            shared.get(name).inspect(|text| current.add(name.into(), &***text));
+        }
+        for (name, text) in local
+            .filter(|_| self.like.role != Role::Witness)
+            .map(|local| current_files(local, &own))
+            .unwrap_or_default()
+        {
+            current.add_secret(name, text);
+        }
+        current.remove_existing(&own);
+        current.write(&own)?;
+        let entry = pki.entry(&own.join("agent/cert.pem"))?;
+        match entry.state {
+            "valid" => Ok(()),
+            state => Err(SetupError::file(
+                &own.join("agent"),
+                format!(
+                    "the certificate is {state}. Hint: remove the three .pem files, and repeat this command"
+                ),
+            )),
+        }
+    }
+
+    /// Adds the node to `shared`, so that the next revision keeps it, and to the users' files.
+    pub(crate) fn record(&self, cluster: &Cluster) -> Result<(), SetupError> {
+        for path in FILES
+            .map(|name| self.root.join("shared").join(name))
+            .iter()
+            .filter(|path| path.exists())
+        {
+            files::replace(path, &self.added_to(path, &read_text(path)?)?)?;
+        }
+        let users = self.root.join("users").read_dir().into_iter().flatten().flatten();
+        let paths = users
+            .map(|user| user.path().join("identity.yaml"))
+            .chain([self.root.join("authority/addresses.yaml")]);
+        let address =
+            json!(cluster.node(&self.name.as_str().into()).map(|node| &node.agent_address));
+        for path in paths.filter(|path| path.exists()) {
+            let add = |agents: &mut Value| {
+                _ = agents
+                    .as_object_mut()
+                    .map(|agents| agents.insert(self.name.clone(), address.clone()))
+            };
+            files::replace(&path, &edited(&path, &read_text(&path)?, "agents", add)?)?;
+        }
+        Ok(())
+    }
+}
+
+/// The servers' configuration on this host, and its versions of the passwords in `directory`.
+fn current_files(local: &AgentConfig, directory: &Path) -> Vec<(PathBuf, String)> {
+    let postgres = local.postgres.as_ref().and_then(|own| own.config_file.as_deref());
+    let mut found = bundle::server_files(
+        postgres,
+        local.redis.as_ref().and_then(|own| own.config_file.as_deref()),
+    );
+    let is_password = |name: &PathBuf| {
+        name.starts_with("agent") && name.extension().is_none_or(|end| end != "pem")
+    };
+    for name in bundle::files_below(directory).into_iter().filter(is_password) {
+        let file = config::whole(local.sources.path("agent.yaml")).with_file_name(&name);
+        found.extend(
+            files::as_owner_of(&file, || std::fs::read_to_string(&file))
+                .ok()
+                .map(|text| (name, text)),
+        );
+    }
+    found
+}

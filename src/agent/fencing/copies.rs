@@ -129,7 +129,7 @@ fn judge(
         } else if system.is_some() && its == system {
             found.push(format!(
                 "process {pid} accepts writes on a copy of this node's data in {named}, port \
-                 {port}; if this is not intended: pg_ctl -D {named} stop",
+                 {port}; if this is not intended: kill -INT $(head -1 {named}/postmaster.pid)",
             ));
         }
     }

@@ -14,7 +14,8 @@ steps:
     title: Prepare the new files
     task: |
       On every data node, copy replication_passfile to FILE.new with `cp -p`, and put the new password in it.
-      Do the same for routes, links and backups that log in as this user. Do not type the password here.
+      Do the same for routes, links and backups that log in as this user, and in the directories that init wrote.
+      Do not type the password here.
     help: An application that uses the same role could not open new connections. Give it its own role first.
   - id: hold
     title: Pause automatic failover

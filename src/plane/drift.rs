@@ -26,9 +26,10 @@ pub(super) struct Drift {
 
 impl Drift {
     pub(super) fn report(&mut self, node: NodeId, mut settings: Settings) {
-        // A server that is down is taken to have its last settings.
-        let before = self.agents.remove(&node).filter(|_| settings.unknown.is_some());
+        // A server keeps its rules until it reloads them, and one that is down its last settings.
+        let before = self.agents.remove(&node);
         settings.hba = settings.hba.or_else(|| before.as_ref()?.hba.clone());
+        let before = before.filter(|_| settings.unknown.is_some());
         for (name, section) in before.into_iter().flat_map(|before| before.sections) {
             settings.sections.entry(name).or_insert(section);
         }

@@ -38,6 +38,8 @@ fn a_blocking_session_and_what_a_standby_lacks_degrade_the_cluster_until_they_ar
         cluster.ok(node, "SELECT pg_reload_conf()");
     };
     admit(&cluster, &primary);
+    // Without a reload, this admits no one.
+    cluster.append(&standbys[1], "data/pg_hba.conf", "host shop web 10.1.0.0/16 scram-sha-256");
     // The primary goes on archiving into the directories below.
     let stanza = cluster.directory.path().join("lab/backups/repo/archive/lab");
     let mut entries = std::fs::read_dir(stanza).unwrap().map(|entry| entry.unwrap().path());

@@ -129,7 +129,7 @@ fn locked_out(case: &Case<'_>) -> Option<Finding> {
     let difference = all.find(|one| (&one.from, &one.to) == (former, primary))?;
     let detail = format!("{primary} lacks {}, which {former} has", difference.named());
     let found = Code::PrimaryDiffers.about(primary).detailed(detail);
-    Some(found.remedied(format!("add on {primary} what {former} has")))
+    Some(found.remedied(format!("add on {primary} what {former} has, and reload")))
 }
 
 pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {

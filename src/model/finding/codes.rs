@@ -201,7 +201,7 @@ codes! {
     AccessRulesStale "access_rules_stale" Configuration =>
         warning("pg_hba.conf on {} does not follow cluster.yaml", "remove the cause on {}; its agent tries again").weakens(),
     SuccessorDiffers "successor_differs" Successors =>
-        warning("{} lacks what the primary has", "configure {} like the primary").weakens(),
+        warning("{} lacks what the primary has", "configure {} like the primary, and reload").weakens(),
     PrimaryDiffers "primary_differs" Successors =>
         warning("primary {} locks out clients that the former one admitted", "configure {} like the former primary"),
     VotersDiffer "voters_differ" Nodes =>

@@ -17,6 +17,8 @@ const QUERY: &str = "SELECT name::text, coalesce(reset_val, '') || coalesce(' ' 
     vartype, source FROM pg_catalog.pg_settings";
 const HBA: &str = "SELECT type, database, user_name, auth_method, address, netmask \
     FROM pg_catalog.pg_hba_file_rules WHERE error IS NULL AND address IS NOT NULL LIMIT 2000";
+const LOADED: &str =
+    "SELECT current_setting('hba_file'), (extract(epoch FROM pg_conf_load_time()) * 1e6)::bigint";
 /// These differ between servers by design, or depend on the role.
 const PER_NODE: [&str; 12] = [
     "cluster_name",
@@ -37,7 +39,7 @@ pub(in crate::agent) async fn add(postgres: &PostgresConfig, found: &mut Setting
     match tokio::time::timeout(READ_MAX, of_server(postgres)).await {
         Ok(Ok((section, hba))) => {
             found.sections.insert("postgresql".into(), section);
-            found.hba = Some(hba);
+            found.hba = hba;
         }
         Ok(Err(why)) => found.unknown = Some(without_secrets(&why)),
         Err(_) => found.unknown = Some("the server did not answer within 3 s".into()),
@@ -46,7 +48,7 @@ pub(in crate::agent) async fn add(postgres: &PostgresConfig, found: &mut Setting
 
 async fn of_server(
     postgres: &PostgresConfig,
-) -> Result<(BTreeMap<String, Setting>, Vec<HbaRule>), String> {
+) -> Result<(BTreeMap<String, Setting>, Option<Vec<HbaRule>>), String> {
     let session = Session::connect(postgres).await.map_err(|error| error.to_string())?;
     let rows = session.query(QUERY, &[]).await.map_err(|error| error.to_string())?;
     let version = rows.iter().find(|row| row.get::<_, String>("name") == "server_version_num");
@@ -80,7 +82,12 @@ async fn of_server(
             method: row.get(3),
         }
     };
-    Ok((section, rules.iter().map(rule).collect()))
+    // The view shows the file, whether or not the server has loaded it.
+    let row = session.query_one(LOADED, &[]).await.map_err(|error| error.to_string())?;
+    let loaded = std::time::UNIX_EPOCH + Duration::from_micros(row.get::<_, i64>(1).unsigned_abs());
+    let edited =
+        tokio::fs::metadata(row.get::<_, String>(0)).await.and_then(|file| file.modified());
+    Ok((section, edited.is_ok_and(|at| at <= loaded).then(|| rules.iter().map(rule).collect())))
 }
 
 /// A value as it may leave the agent.

@@ -590,6 +590,7 @@ fn a_silenced_finding_stays_listed_and_reaches_no_other_reader() {
     fail_archive(&mut evidence);
     let view = plane.pass(&evidence, Span::secs(20));
     assert!(view.findings.iter().any(|one| one.is(Code::ArchiveFailing) && one.silenced.is_some()));
+    assert!(answers::data(&view).to_string().contains("a restore ends"));
     assert_agreement(&plane, &view);
     evidence.serving(2).archive = evidence.serving(1).archive.clone();
     assert_eq!(plane.pass(&evidence, Span::secs(20)).state, ClusterState::Degraded);

@@ -223,7 +223,9 @@ fn may_lose(view: &ClusterView, loss: &LossAccount, has_failed: bool) -> String 
 
 /// How far a restore would get, if a finding says that it may lack commits.
 fn restorable(view: &ClusterView) -> Option<String> {
-    view.problems().find(|finding| finding.effect.data == DataEffect::Backups)?;
+    let mut shown =
+        view.problems().chain(view.findings.iter().filter(|one| one.silenced.is_some()));
+    shown.find(|finding| finding.effect.data == DataEffect::Backups)?;
     let is_read = view.backup.as_ref().is_some_and(|backup| backup.repository.is_some());
     let ends = if is_read { "a restore ends" } else { "a restore may end" };
     Some(match view.assessment.as_ref()?.restorable_until {

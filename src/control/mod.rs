@@ -37,6 +37,7 @@ use crate::engine::{Decision, Engine, Input, RuleId, Snapshot, rules};
 use crate::incident::{self, Incidents};
 use crate::model::drill::ActiveDrill;
 use crate::model::outlook::{ForecastView, Rehearsed};
+use crate::model::outlook::{IfDied, Then};
 use crate::model::probe::ProbeStatus;
 use crate::model::record::Record;
 use crate::model::runbook::RunbooksView;
@@ -431,6 +432,13 @@ impl Controller {
         available.iter_mut().for_each(|runbook| runbook.suggested &= self.drill.is_none());
         view.runbooks = RunbooksView { available, runs };
         (view.incidents, view.drill) = (self.incidents.view(), self.drill.clone());
+        if let IfDied::Judged(death) = &mut view.outlook.if_primary_died
+            && let Then::Promotes { measured, .. } = &mut death.then
+            && view.run.as_ref().is_some_and(|run| !view.incidents.at_least(&run.plan).is_empty())
+        {
+            // A lower bound is no measurement.
+            *measured = None;
+        }
         view.evacuation = self.evacuation.as_ref().map(|evacuation| evacuation.part.clone());
         view.failback_ready = self.engine.failback_ready();
         view

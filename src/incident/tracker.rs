@@ -6,6 +6,7 @@ use crate::engine::{RuleId, rules};
 use crate::model::finding::{Code, Finding, Part};
 use crate::model::incident::{
     ExecutedPlan, Incident, IncidentRecords, IncidentStatus, IncidentsView, LastFailover, Outage,
+    Unwatched,
 };
 use crate::model::loss::LossAccount;
 use crate::model::plan::{PlanKind, StepKind};
@@ -79,6 +80,8 @@ pub struct Watch {
     /// Whether this plane has seen the database accept writes since it started.
     #[serde(skip)]
     has_seen_writes: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unwatched: Option<Unwatched>,
     /// The last primary, as of the last observation.
     primary: Option<crate::model::NodeId>,
 }
@@ -100,6 +103,7 @@ impl Incidents {
             recent: all.take(SHOWN).cloned().collect(),
             unreviewed: self.past.iter().filter(|i| i.status == IncidentStatus::Resolved).count(),
             last_failover: self.watch.last_failover.clone(),
+            unwatched: self.watch.unwatched.clone(),
         }
     }
 
@@ -160,6 +164,13 @@ impl Incidents {
         } else if let Some(cause) = lasting.filter(|_| !was_open) {
             let records = &mut self.begin(now, cause.summary.clone()).records;
             records.first = records.first.min(began + 1);
+        }
+        let is_out = state == ClusterState::Critical
+            || unplanned.is_some_and(|run| !run.body.kind.is_planned());
+        if is_out && !self.watch.has_seen_writes {
+            self.watch.unwatched = Some(Unwatched::Ongoing);
+        } else if !is_out && view.database_writes().is_possible() {
+            self.watch.unwatched.take_if(|outage| *outage == Unwatched::Ongoing);
         }
         self.watch_routes(now);
         if let Some(run) = ended {
@@ -291,14 +302,12 @@ impl Incidents {
     fn count_run(&mut self, now: Observation<'_>, run: &RunView) {
         self.watch.last_run = Some(run.plan.clone());
         let (Some(outcome), at) = (run.outcome, run.ended.unwrap_or(now.wall)) else { return };
+        let outage_is_lower_bound = self.watch.unwatched == Some(Unwatched::Ongoing);
+        if outage_is_lower_bound && outcome.is_promoted() {
+            self.watch.unwatched = Some(Unwatched::EndedBy(run.plan.clone()));
+        }
         if (run.body.kind, outcome) == (PlanKind::Failover, Outcome::Verified) {
             let (outage, drill) = (run.rto.unwrap_or_default(), now.drill.map(ToOwned::to_owned));
-            let is_first = |open: &&Incident| open.plans.is_empty();
-            let outage_is_lower_bound =
-                self.watch.open.as_ref().filter(is_first).is_some_and(|open| {
-                    open.outage_is_lower_bound
-                        || !self.watch.has_seen_writes && open.outages.is_empty()
-                });
             self.watch.last_failover =
                 Some(LastFailover { at, outage, outage_is_lower_bound, drill });
         }

@@ -273,14 +273,30 @@ pub struct IncidentsView {
     pub unreviewed: usize,
     /// When a failover last succeeded; `None` if none is on record.
     pub last_failover: Option<LastFailover>,
+    /// The last outage that began before the plane started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unwatched: Option<Unwatched>,
+}
+
+/// An outage whose measured length is a lower bound.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Unwatched {
+    /// No plan is known to have ended it.
+    Ongoing,
+    /// This plan ended it.
+    EndedBy(Digest),
 }
 
 impl IncidentsView {
     /// What goes before the downtime of an executed plan.
     pub(crate) fn at_least(&self, plan: &Digest) -> &'static str {
-        let is_its =
-            |incident: &&Incident| incident.plans.first().is_some_and(|first| first.plan == *plan);
-        self.recent.iter().find(is_its).map_or("", Incident::at_least)
+        match &self.unwatched {
+            Some(Unwatched::EndedBy(other)) if other != plan => "",
+            Some(_) => "at least ",
+            None => "",
+        }
     }
 
     /// The open incident, if there is one.

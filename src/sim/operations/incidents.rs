@@ -277,6 +277,23 @@ fn an_outage_that_began_while_the_plane_was_down_is_a_lower_bound() {
 }
 
 #[test]
+fn a_later_outage_of_an_incident_can_be_a_lower_bound_too() {
+    let mut site = Site::automatic();
+    site.inject(Fault::KillDatabase(vec![Whom::Primary]));
+    site.watch(20);
+    let first = site.view().run.unwrap().plan;
+    site.inject(Fault::PowerOff(vec![Whom::Primary]));
+    site.restart_plane(Span::secs(20));
+    site.watch(600);
+    let view = site.view();
+    assert_eq!(view.incidents.recent[0].plans.len(), 2);
+    assert_eq!(
+        [first, view.run.unwrap().plan].map(|plan| view.incidents.at_least(&plan)),
+        ["", "at least "]
+    );
+}
+
+#[test]
 fn a_primary_that_resumes_by_itself_adds_no_unknown_loss() {
     let mut site = Site::automatic();
     let all = || nodes(&["node-1", "node-2", "node-3", "node-4", "witness-1"]);

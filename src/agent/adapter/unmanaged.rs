@@ -120,8 +120,11 @@ pub(crate) struct UnmanagedServer {
     is_bootstrap_node: bool,
     /// The processes that were told to stop.
     told: Vec<u32>,
-    /// The first running server's PID. `service` is the cgroup directory of its service.
+    /// The first running server's PID.
     server: Option<u32>,
+    /// Every server that was seen. A Redis does not answer while it saves, and a sandbox may hide its directory.
+    seen: Vec<os::Process>,
+    /// The cgroup directory of the first server's service.
     service: Option<PathBuf>,
     ended: Option<Timestamp>,
 }
@@ -173,6 +176,7 @@ impl UnmanagedServer {
             servers,
             is_bootstrap_node: role == Role::Primary,
             told: vec![],
+            seen: vec![],
             server: None,
             service: None,
             ended: None,
@@ -246,6 +250,11 @@ impl UnmanagedServer {
             self.server = server;
             self.service = server.and_then(os::processes::service_of);
         }
+        self.seen.retain(os::Process::still_runs);
+        for (pid, _) in self.servers.iter().filter_map(Server::running) {
+            let is_new = self.seen.iter().all(|known| known.pid != pid);
+            self.seen.extend(is_new.then(|| os::Process::of(pid)).flatten());
+        }
         let begun = if self.is_bootstrap_node {
             // If the cluster exists without its bootstrap node and a guard killed the server here,
             // the server was managed and the state directory was lost.
@@ -264,7 +273,10 @@ impl UnmanagedServer {
                 server.stop(pid);
             }
         }
-        if server.is_some() || !os::processes_in(&self.directories).is_empty() {
+        if server.is_some()
+            || !self.seen.is_empty()
+            || !os::processes_in(&self.directories).is_empty()
+        {
             self.ended = None;
             return false;
         }

@@ -93,7 +93,13 @@ impl PlainRedis {
             obstacles.push(format!("cannot read {file}: {error}"));
         }
         let process = info.number("process_id").and_then(|pid| Process::of(pid.try_into().ok()?));
-        let is_own = |process: &Process| os::processes::folder(process.pid).read_link().is_ok();
+        // Debian's unit has PrivateUsers, which hides the working directory even from the same user.
+        let is_own = |&Process { pid, .. }: &Process| {
+            os::processes::folder(pid).read_link().is_ok()
+                || os::processes::is_named(pid, &["redis-server", "valkey-server"])
+                    && os::pid(pid)
+                        .is_some_and(|pid| rustix::process::test_kill_process(pid).is_ok())
+        };
         match process.filter(is_own) {
             Some(process) => obstacles.extend(os::managers::restarting_unit(process.pid).await),
             None => obstacles.push(

@@ -36,6 +36,9 @@ use crate::wire::message::{PeerMessage, PeerReply};
 /// How long to wait for writes to resume before reporting the outcome as unknown.
 const BEGIN_MAX: Span = Span::secs(120);
 
+/// An agent reports a change on its host, such as the end of Patroni, within this time.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
@@ -100,7 +103,11 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
             eprintln!("the adoption has already begun; waiting for the primary");
             return Ok(wait_until_adopted(&config, None).await);
         }
-        let look = inspect(&config).await;
+        let mut look = inspect(&config).await;
+        if arguments.begin.is_some() && !look.missing.is_empty() {
+            tokio::time::sleep(REPORT_DELAY).await;
+            look = inspect(&config).await;
+        }
         match Format::or_default(arguments.output) {
             Format::Json => output::json(&look),
             Format::Table => table(&config, &look),

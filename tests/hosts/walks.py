@@ -1,0 +1,308 @@
+"""What is done to the hosts, and what has to hold. Each public function is a walk."""
+import json
+import re
+
+import psycopg2
+from redis import Redis
+
+from machines import until
+from manual import ANSWERS, CLIENT
+from writer import SCHEMA, Writer, connect
+
+EVERY_HOST = "10.0.0.1,10.0.0.2,10.0.0.3"
+UNCHANGED = "Nothing on this host needs to change"
+
+
+def _existing_server(site, host):
+    """A server as its owner has run it: tuned in three places, with an application that writes."""
+    host.run(f"""apt-get install -y postgresql
+        echo "listen_addresses = 'localhost,{host.address}'" >>{site.etc}/postgresql.conf
+        echo "shared_preload_libraries = pg_stat_statements" >{site.etc}/conf.d/own.conf
+        echo "host shop app {CLIENT}/32 scram-sha-256" >>{site.etc}/pg_hba.conf
+        systemctl restart postgresql@{site.version}-main""")
+    host.sql(f"ALTER SYSTEM SET work_mem = '9MB'; ALTER ROLE postgres PASSWORD 'mine'; {SCHEMA}")
+    site.give_package(host)
+    return Writer(EVERY_HOST)
+
+
+def _gap(what, writer, limit):
+    print(f"    {what}: {(seconds := writer.longest_gap()):.1f} s without writes", flush=True)
+    assert seconds <= limit, f"the limit is {limit} s"
+
+
+def _make_primary(site, host):
+    operator, primary = next(iter(site.hosts.values())), site.healthy()
+    if primary is not host:
+        operator.run("quorate acknowledge --reason test")
+        operator.run(f"quorate switchover --to {host.name} --confirm {primary.name} --reason test")
+    until(f"{host.name} to be the primary", lambda: site.healthy() is host)
+    operator.run("quorate acknowledge --reason test")
+
+
+def _codes(host):
+    return {finding["code"] for finding in host.status().get("findings", [])}
+
+
+def _check_package(host):
+    host.run(r"""test -z "$(dpkg --verify quorate)"
+        test -z "$(dpkg -L quorate | xargs -I{} find {} -maxdepth 0 \( -not -user root -o -perm /022 -not -type l \))"
+        getent passwd quorate | grep -q nologin
+        systemd-analyze verify quorate-agent.service quorate-agent@main.service quorate-plane.service
+        lexgrog /usr/share/man/man1/quorate* | grep -c quorate-install
+        source /usr/share/bash-completion/completions/quorate
+        COMP_WORDS=(quorate ado) COMP_CWORD=1
+        _quorate quorate ado quorate
+        test "${COMPREPLY[*]}" = adopt
+        cd /usr/share/doc/quorate/examples
+        quorate plan --cluster cluster.yaml --policy policy.yaml --to node-2 >/dev/null""")
+
+
+def _install(site, writer):
+    db1, db2, db3 = site.hosts.values()
+    password = db1.sql(own_password := "SELECT passwd FROM pg_shadow WHERE usename = 'postgres'")
+    outputs = site.follow("installation.md", "From one server to a cluster")
+    assert len(outputs) <= 12
+    _gap(f"{len(outputs)} commands", writer, 10)
+    assert site.healthy(besides=()) is db1 and db1.sql(own_password) == password
+    assert db2.sql("SHOW work_mem; SHOW shared_preload_libraries").split() == ["9MB", "pg_stat_statements"]
+    db2.run(f"ls {site.data}.before-quorate/PG_VERSION {site.etc}/{{start,postgresql,pg_hba}}.conf.before-quorate")
+    for host, directories in ((db1, "orders/nodes/db1"), (db2, "db2"), (db3, "db3 plane")):
+        assert UNCHANGED in host.run(f"quorate install {directories}")
+        host.run("quorate status --check && quorate config check && quorate fork list && systemctl is-system-running")
+    # The host's certificate reads the status, and nothing else.
+    db2.run("cp -r /etc/quorate/agent own && echo '{name: db2, plane: \"10.0.0.3:7430\"}' >own/identity.yaml")
+    for request in ("hold --for 1h --reason test", "audit"):
+        db2.run(f"quorate {request} --identity own", expected=3)
+    _check_package(db2)
+
+
+def _open_pooler(host):
+    host.run("""sed -i 's/^listen_addr = .*/listen_addr = */' /etc/pgbouncer/pgbouncer.ini
+        echo '"app" "secret"' >>/etc/pgbouncer/userlist.txt
+        systemctl restart pgbouncer""")
+
+
+def _add_routes(site):
+    outputs = site.follow("hosts.md", "Adding PgBouncer, a virtual IP and backups")
+    assert "needs a restart" not in outputs[-2]
+    for host in site.hosts.values():
+        _open_pooler(host)
+    writers, primary = [Writer("10.0.0.100"), Writer("10.0.0.100", 6432)], site.healthy()
+    assert UNCHANGED in site.hosts["db2"].run("quorate install shared")
+    primary.run("runuser -u postgres -- sudo -n ip address replace 10.0.0.99/32 dev eth0 valid_lft 7 preferred_lft 7", expected=1)
+    recent = "journalctl -q --since -20s -t quorate -t sudo"
+    until("silent logs", lambda: not any(host.attempt(recent)[1] for host in site.hosts.values()), 150)
+    return writers
+
+
+def _break_hosts(site, writers):
+    print("  Reboots and power cuts", flush=True)
+    db1, db2, db3 = site.hosts.values()
+    # No failover is possible after a cut of the plane's host, so that one is a standby then.
+    for host, primary, fault, limit in ((db1, db1, "reboot", 10), (db2, db2, "reboot", 10), (db3, db3, "power_off", 10),
+                                        (db1, db1, "cut", 20), (db2, db2, "cut", 20), (db3, db2, "cut", 10)):
+        _make_primary(site, primary)
+        for writer in writers:
+            writer.longest_gap()
+        getattr(host, fault)()
+        for writer, way in zip(writers, ("all hosts", "virtual IP", "PgBouncer")):
+            _gap(f"{fault} of {host.name}, {way}", writer, limit)
+        if fault != "reboot":
+            host.boot()
+    site.healthy().run("systemctl stop quorate-agent")
+    until("the guard's log line", lambda: "the guard killed" in db2.attempt("journalctl -b -p err -u quorate-agent")[1])
+    db2.run("systemctl start quorate-agent")
+    site.healthy()
+    assert "CRITICAL" in site.follow("hosts.md", "Logs")[-1]
+    assert not re.search(r"^\d{4}-| INFO |Some\(", db3.run("journalctl -o cat -t quorate"), re.M)
+
+
+def _change_nodes(site, writers):
+    db1 = site.hosts["db1"]
+    db1.run("cp -r orders/users/oncall old-identity")
+    writers[0].longest_gap()
+    [db4] = site.boot(db4=4)
+    assert "quorate node add db4" in site.follow("hosts.md", "Adding a node")[-2]
+    site.healthy()
+    _gap("adding db4", writers[0], 3)
+    assert "db4" in db1.run("quorate reload --dry-run --identity old-identity")
+    db1.run("quorate node remove db4")
+    db4.run(f"systemctl disable --now quorate-agent && pg_ctlcluster --skip-systemctl-redirect {site.version} main stop")
+    db4.run("pgrep -x quorate-guard && apt-get purge -y quorate")
+    until("the guard to exit", lambda: db4.attempt("pgrep -x quorate-guard")[0] == 1)
+    site.hosts.pop("db4").cut()
+    for file in ("cluster", "allowlist"):
+        db1.run(f"sed -i /db4/d orders/shared/{file}.yaml && quorate config apply orders/shared --reason retired")
+        site.healthy()
+    site.hosts["db2"].cut()
+    [db2] = site.boot(db2=12)
+    writers[0].addresses = "10.0.0.1,10.0.0.12,10.0.0.3"
+    assert "quorate node readmit db2" in site.follow("hosts.md", "Replacing a host")[-2]
+    _open_pooler(db2)
+    _make_primary(site, db2)
+    db1.run("quorate reload --dry-run --identity old-identity && quorate backup verify")
+    assert not re.search(r"10\.0\.0\.[24]/", db1.file(f"{site.etc}/pg_hba.conf").read_text())
+
+
+def cluster(site):
+    """From one server to a cluster, through its first month, and back."""
+    db1, _, _ = site.boot(db1=1, db2=2, db3=3)
+    _install(site, writer := _existing_server(site, db1))
+    writers = [writer, *_add_routes(site)]
+    _break_hosts(site, writers)
+    _change_nodes(site, writers)
+    _make_primary(site, db1)
+    site.give_package(*site.hosts.values(), revision=2)
+    writers[1].longest_gap()
+    site.follow("hosts.md", "Upgrading the package", site.healthy)
+    _gap("the upgrade", writers[1], 3)
+    assert "the agent is running" in db1.run("dpkg --remove quorate", expected=1)
+    assert "10.0.0.100 disappears" in site.follow("installation.md", "Releasing a cluster")[1]
+    site.follow("installation.md", "Uninstalling")
+    for host in site.hosts.values():
+        host.run("test -z \"$(pgrep quorate; find /usr /etc/systemd /etc/sudoers.d -name '*quorate*')\"")
+        host.reboot()
+    until("plain replication", lambda: db1.sql("SELECT count(*) FROM pg_stat_replication") == "2")
+    writer.longest_gap()
+    for one in writers:
+        one.check(db1)
+
+
+def _is_admitted(host):
+    try:
+        return bool(connect(host.address))
+    except psycopg2.OperationalError:
+        return False
+
+
+def _change_rules(site, operator, primary):
+    print("  Access rules", flush=True)
+    def apply(rule, expected=0):
+        return operator.run(f"sed -i /^pg_hba/d o/shared/cluster.yaml && echo 'pg_hba: [{rule}]' >>o/shared/cluster.yaml\n"
+                            "quorate config apply o/shared --reason test", expected)
+    assert "needs ssl_ca_file" in apply("hostssl shop app all cert", expected=3)
+    primary.run(f"chmod 555 {site.etc}")
+    apply("host all all all reject, host replication all all reject")
+    until("the finding", lambda: "access_rules_stale" in _codes(operator))
+    primary.run(f"chmod 755 {site.etc}")
+    until("the rejection", lambda: not _is_admitted(primary))
+    _make_primary(site, site.hosts["db2"])
+    apply("host shop app samenet md5")
+    until("the admission", lambda: _is_admitted(site.hosts["db2"]))
+
+
+def mishaps(site):
+    """Mistakes and interruptions, with a slow clone and a witness."""
+    vote, db1, db2 = site.boot(vote=3, db1=1, db2=2)
+    writer = _existing_server(site, db1)
+    db1.run("""apt-get install -y ./quorate_*.deb
+        quorate init --cluster orders --user oncall --out o --node db1=10.0.0.1 --node db2=10.0.0.2 --witness vote=10.0.0.3
+        echo '  clone_max_mb_s: 2' >>o/nodes/db2/agent.yaml
+        for host in 2 3; do scp -qr o quorate_*.deb 10.0.0.$host:; done""")
+    db2.run("apt-get install -y ./quorate_*.deb")
+    assert "has the address of db1" in db1.run("quorate install o/nodes/db2 --yes --move-data", expected=3)
+    before = db2.run(state := f"find /etc -type f | sort | xargs cat | cksum; cat {site.data}/postmaster.pid")
+    db2.run("quorate install o/nodes/db2 --dry-run --yes --move-data")
+    db2.run("quorate install o/nodes/db2 --yes", expected=3)
+    db2.run("quorate install o/nodes/db2 --move-data", expected=3, answers=[(r"\[y/N\] ", "")])
+    assert db2.run(state) == before
+
+    print("  The primary first, and interruptions", flush=True)
+    assert "for the other agents" in db1.run("timeout --foreground 12 quorate install o/nodes/db1 --yes", expected=124)
+    _gap("waiting for the others", writer, 3)
+    db1.run(f"systemctl stop postgresql@{site.version}-main")
+    assert "start it with its own unit" in db1.run("quorate adopt", expected=3)
+    db1.run(f"systemctl start postgresql@{site.version}-main")
+    db2.run("for n in $(seq 1 60); do timeout --foreground -sKILL ${n}e-1 quorate install o/nodes/db2 --yes --move-data && exit; done")
+    vote.run("apt-get install -y --no-install-recommends ./quorate_*.deb && quorate install o/plane --yes && quorate status")
+    vote.run("quorate install o/nodes/vote --yes")
+    vote.exports = ["export QUORATE_IDENTITY=o/users/oncall"]
+    db1.run("systemd-run quorate install /root/o/nodes/db1 --yes")
+    for fault in (db1.reboot, writer.longest_gap):
+        until("the first clone", lambda: "not_protected_yet" in _codes(vote))
+        writer.longest_gap()
+        assert "no protection yet" in vote.run("quorate status").lower()
+        fault()
+    assert "MiB/s" in db1.run("quorate install o/nodes/db1")
+    _gap("the clone", writer, 3)
+    site.healthy()
+
+    print("  Protection does not end again", flush=True)
+    db2.run("sed -i /clone_max/d /etc/quorate/agent.yaml")
+    db2.power_off()
+    db1.reboot()
+    count = len(writer.acknowledged)
+    db1.run("quorate install o/nodes/db1")
+    until("commits to wait", lambda: "commits_blocked" in _codes(vote))
+    assert len(writer.acknowledged) == count
+    db2.boot()
+    _change_rules(site, vote, site.healthy())
+
+    print("  The first primary's host is rebuilt from its first files", flush=True)
+    db1.cut()
+    [db1] = site.boot(db1=1)
+    vote.run("scp -qr o quorate_*.deb 10.0.0.1:")
+    assert "readmit db1" in db1.run("apt-get install -y ./quorate_*.deb && quorate install o/nodes/db1", answers=ANSWERS)
+    # Its agent starts Debian's empty cluster, which is then moved away under it.
+    db1.run(f"systemctl stop quorate-agent && rmdir {site.data} && mv {site.data}.before-quorate {site.data}")
+    db1.run("systemctl start quorate-agent")
+    until("the empty cluster", lambda: db1.attempt("pg_isready")[0] == 0)
+    vote.run("systemd-run quorate node readmit db1 --identity /root/o/users/oncall")
+    until("the advice", lambda: "move it away" in json.dumps(vote.status()))
+    db1.run(f"mv {site.data} {site.data}.empty")
+    _make_primary(site, db1)
+    vote.run("quorate reload --reason test")
+    writer.longest_gap()
+    writer.check(db1)
+
+
+def patroni(site):
+    """A takeover from Debian's Patroni, set up as its README.Debian says."""
+    db1, *_ = hosts = site.boot(db1=1, db2=2, db3=3)
+    db1.run("""echo 'ETCD_LISTEN_CLIENT_URLS=http://10.0.0.1:2379
+        ETCD_ADVERTISE_CLIENT_URLS=http://10.0.0.1:2379' >/etc/default/etcd
+        apt-get install -y -o Dpkg::Options::=--force-confold etcd-server""")
+    for host in hosts:
+        host.run(f"""echo 'create_main_cluster = false' >>/etc/postgresql-common/createcluster.conf
+            apt-get install -y postgresql patroni python3-etcd
+            echo 'etcd3: {{host: "10.0.0.1:2379"}}' >/etc/patroni/dcs.yml
+            sed -i -e 's/^#\\( *- host .*all.*@NETWORK@\\)/\\1/' -e 's/^\\( *\\)loop_wait:.*/\\1loop_wait: 2\\n\\1synchronous_mode: true/' /etc/patroni/config.yml.in
+            pg_createconfig_patroni --hostip={host.address} --network=10.0.0.0/24 --port=5432 {site.version} main
+            mv /etc/patroni/{site.version}-main.yml /etc/patroni/config.yml
+            systemctl enable --now patroni""")
+        until("Patroni's server", lambda: host.attempt("pg_isready")[0] == 0)
+    until("Patroni's standbys", lambda: "Sync Standby" in (members := db1.attempt("patronictl -c /etc/patroni/config.yml list")[1])
+          and len(re.findall("running|streaming", members)) == 3)
+    db1.sql(SCHEMA)
+    site.give_package(*hosts)
+    writer = Writer(EVERY_HOST)
+    site.follow("moving.md", "From Patroni")
+    _gap("the installation", writer, 3)
+    assert "Patroni manages" in db1.run("quorate adopt --begin db1", expected=3)
+    site.follow("moving.md", "Taking over")
+    _gap("the takeover", writer, 10)
+    for host in hosts:
+        _make_primary(site, host)
+        host.reboot()
+        _gap(f"reboot of {host.name}", writer, 10)
+        assert host.run(f"systemctl is-active patroni postgresql@{site.version}-main", expected=3).split() == ["inactive"] * 2
+    writer.check(site.healthy())
+
+
+def redis(site):
+    """Debian's Redis, which listens only on loopback, becomes a cluster."""
+    r1, *_ = hosts = site.boot(r1=1, r2=2, r3=3)
+    r1.run("""apt-get install -y redis-server
+        echo secret >redis.password
+        printf 'requirepass secret\\nuser app on >own ~* +@all -@admin\\n' >>/etc/redis/redis.conf
+        systemctl restart redis-server
+        redis-cli -a secret rpush orders before""")
+    site.give_package(r1)
+    site.follow("redis.md", "Installing")
+    assert site.healthy(besides=()) is r1 and UNCHANGED in r1.run("quorate install cache/nodes/r1")
+    client = lambda host: Redis(host.address, username="app", password="own", decode_responses=True)
+    for host in hosts:
+        _make_primary(site, host)
+        client(host).rpush("orders", host.name)
+        host.reboot()
+    assert client(site.healthy()).lrange("orders", 0, -1) == ["before", "r1", "r2", "r3"]

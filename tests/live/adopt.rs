@@ -239,3 +239,24 @@ fn no_bootstrap_while_another_server_accepts_writes() {
         cluster.ok("node-2", "insert into mine values (0)");
     }
 }
+
+/// The only server is adopted first, and the nodes without data then clone it.
+#[test]
+fn a_single_server_is_adopted_and_cloned() {
+    let mut cluster = plain();
+    for node in ["node-2", "node-3"] {
+        let data = cluster.dir(node).join("data");
+        cluster.postgres("pg_ctl", &["-D", &data.display().to_string(), "-m", "fast", "stop"]);
+        std::fs::remove_dir_all(data).unwrap();
+    }
+    for node in NODES {
+        cluster.lab().start_agent(node).unwrap();
+    }
+    comes_true("nothing is missing", 30, || cluster.adopt("node-1", &[]).1 == Some(0));
+    let (output, code) = cluster.adopt("node-1", &["--begin", "node-1"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(cluster.steady().primary.unwrap().as_str(), "node-1");
+    for node in NODES {
+        assert_eq!(cluster.count(node, "mine"), 500, "{node}");
+    }
+}

@@ -205,6 +205,9 @@ def mishaps(site):
     db2.run("quorate install o/nodes/db2 --dry-run --yes --move-data")
     db2.run("quorate install o/nodes/db2 --yes", expected=3)
     db2.run("quorate install o/nodes/db2 --move-data", expected=3, answers=[(r"\[y/N\] ", "")])
+    db2.run("""cp -a o/nodes/db2 unit && echo 'routes: [{name: r, nodes: [db2], client: {address: "127.0.0.1:5000"}, haproxy:
+        {socket: /run/h.sock, backend: b, state_file: /etc/systemd/system/ssh.service.d/state}}]' >>unit/cluster.yaml""")
+    assert "install -d" in db2.run("quorate install unit --yes --move-data", expected=3)
     assert db2.run(state) == before
 
     print("  The primary first, and interruptions", flush=True)

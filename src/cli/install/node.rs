@@ -38,8 +38,8 @@ pub(super) struct Node {
     shared: Option<PathBuf>,
     /// From the `agent.yaml` that the host will have.
     pub(super) config: AgentConfig,
-    /// What the host is prepared for. Never a stored revision: the agent's user can write those, and must
-    /// not choose what root grants it.
+    /// What the host is prepared for. Never this host's stored revision: the agent's user can write that,
+    /// and must not choose what root grants it.
     pub(super) declared: Cluster,
     pub(super) user: Account,
     pub(super) stage: Stage,

@@ -14,6 +14,9 @@ use crate::model::topology::Role;
 use crate::model::words::joined;
 
 const PGBOUNCER_INI: &str = "/etc/pgbouncer/pgbouncer.ini";
+/// The only directories that root creates for a route. A revision may have named the path, and owning
+/// another one, such as a unit's drop-in directory, could make the agent's user root.
+const AGENT_DIRECTORIES: [&str; 2] = ["/etc/pgbouncer/quorate", "/var/lib/quorate-haproxy"];
 /// The `secure_path` of sudo on Debian.
 const SYSTEM_PATH: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
@@ -70,13 +73,11 @@ fn can_write(node: &Node, path: &Path) -> Result<bool> {
     Ok(node.user.act(|| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok())?)
 }
 
-/// Creates an empty file that the agent can replace. A directory that exists is never given away.
+/// Creates an empty file that the agent can replace.
 fn agents_file(node: &Node, file: &Path, plan: &mut Plan) -> Result<()> {
     let (directory, user) = (file.parent().unwrap_or(file), &node.user.name);
-    let is_foreign = crate::os::account::Account::owning(directory.parent().unwrap_or(directory))
-        .transpose()?
-        .is_some_and(|owner| owner != node.user);
-    if if directory.exists() { !can_write(node, directory)? } else { is_foreign } {
+    let is_created = !directory.exists() && AGENT_DIRECTORIES.iter().any(|own| directory == *own);
+    if !is_created && !can_write(node, directory)? {
         plan.obstacles.push(format!(
             "{user} has to write {}. Hint: install -d -o {user} {}",
             file.display(),

@@ -62,8 +62,11 @@ pub(super) fn agent_user(config: &AgentConfig) -> std::io::Result<Account> {
         (None, Some(_)) => "redis",
         (None, None) => "quorate",
     };
-    Account::owning(config.data_dir().unwrap_or(&config.state_dir))
-        .unwrap_or_else(|| Account::named(usual))
+    Account::owning(config.data_dir().unwrap_or(&config.state_dir)).unwrap_or_else(|| {
+        Account::named(usual).map_err(|why| {
+            std::io::Error::other(format!("{why}. Hint: install the database's package first"))
+        })
+    })
 }
 
 /// The certificate of this host's agent or plane, which may read the status and nothing else.

@@ -4,6 +4,21 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+const LINKS_MAX: usize = 8;
+
+/// Whether a link on the way to a path belongs neither to root nor to `owner`.
+fn has_foreign_link(path: &Path, owner: u32, depth: usize) -> bool {
+    // A trailing slash would hide a link.
+    path.components().as_path().ancestors().any(|link| {
+        let (Ok(target), Ok(found)) = (link.read_link(), link.symlink_metadata()) else {
+            return false;
+        };
+        depth == 0
+            || ![0, owner].contains(&found.uid())
+            || has_foreign_link(&link.with_file_name(target), owner, depth - 1)
+    })
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Account {
     pub(crate) name: String,
@@ -30,9 +45,15 @@ impl Account {
         find().ok_or_else(|| io::Error::other(format!("this host has no user {user}")))
     }
 
-    /// The owner of a path; `None` if that is root, or the path does not exist.
+    /// The owner of a path; `None` if that is root, or the path does not exist. It is an error if
+    /// another user's link leads there, because that user would choose whom root acts as.
     pub(crate) fn owning(path: &Path) -> Option<io::Result<Self>> {
         let uid = path.metadata().ok()?.uid();
+        if has_foreign_link(path, uid, LINKS_MAX) {
+            let why =
+                format!("a link in {} belongs to another user than its target", path.display());
+            return Some(Err(io::Error::other(why)));
+        }
         (uid != 0).then(|| Self::named(&uid.to_string()))
     }
 

@@ -208,6 +208,10 @@ def mishaps(site):
     db2.run("""cp -a o/nodes/db2 unit && echo 'routes: [{name: r, nodes: [db2], client: {address: "127.0.0.1:5000"}, haproxy:
         {socket: /run/h.sock, backend: b, state_file: /etc/systemd/system/ssh.service.d/state}}]' >>unit/cluster.yaml""")
     assert "install -d" in db2.run("quorate install unit --yes --move-data", expected=3)
+    for target in ("/usr/share", "/var/cache/man"):
+        db2.run(f"""cp -aT o/nodes/db2 linked && sed -i 's|{site.data}|&.link|' linked/agent.yaml
+            runuser -u postgres -- ln -sfT {target} {site.data}.link""")
+        assert "belongs to another user" in db2.attempt("quorate install linked --dry-run")[1]
     assert db2.run(state) == before
 
     print("  The primary first, and interruptions", flush=True)

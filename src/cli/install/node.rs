@@ -102,8 +102,7 @@ impl Node {
         let text = config::read_text(&declaring.join("cluster.yaml"))?;
         Ok(Some(Self {
             declared: config::cluster::parse(&Path::new(ETC).join("cluster.yaml"), &text)?,
-            user: host::agent_user(&config)
-                .map_err(|why| eyre!("{why}. Hint: install the database's package first"))?,
+            user: host::agent_user(&config)?,
             shared: given.shared.clone(),
             directory,
             config,

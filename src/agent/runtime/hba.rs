@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::agent::adapter::postgres::files::{is_on_at_start, value_at_start};
+use crate::agent::adapter::postgres::session::Session;
 use crate::config::agent::PostgresConfig;
 use crate::config::{AgentConfig, hba};
 use crate::model::conf::{bytes_of, text_of};
@@ -49,9 +50,12 @@ pub(super) fn start(
     let (problem, reported) = watch::channel(None);
     let Some(postgres) = running.borrow().postgres.clone() else { return Ok(reported) };
     os::on_own_thread("pg_hba", async move || {
+        // An earlier agent may have written a block that the server could not load.
+        let mut needs_load = postgres.manage_pg_hba;
         loop {
             let config = Arc::clone(&running.borrow_and_update());
-            let found = update(&config, &postgres).await.err();
+            let written = update(&config, &postgres, &mut needs_load).await;
+            let found = written.and(load(&postgres, &mut needs_load).await).err();
             if problem.send_replace(found.clone()) != found {
                 found.inspect(|why| tracing::warn!("pg_hba.conf is out of date: {why}"));
             }
@@ -64,7 +68,32 @@ pub(super) fn start(
     Ok(reported)
 }
 
-async fn update(config: &AgentConfig, postgres: &PostgresConfig) -> Result<(), String> {
+/// Reloads the server, until it has done so with a valid file. One invalid line makes it keep all its
+/// old rules.
+async fn load(postgres: &PostgresConfig, needs_load: &mut bool) -> Result<(), String> {
+    let Some(server) = os::postmaster(&postgres.data_dir).filter(|_| *needs_load) else {
+        return Ok(());
+    };
+    let invalid = "SELECT line_number FROM pg_hba_file_rules WHERE type IS NULL";
+    if let Ok(session) = Session::connect(postgres).await {
+        let lines = session.query(invalid, &[]).await.map_err(|why| why.to_string())?;
+        if let Some(line) = lines.first().map(|row| row.get::<_, i32>(0)) {
+            return Err(format!(
+                "{}:{line} is invalid, so the server keeps its old rules",
+                file(postgres).display()
+            ));
+        }
+        *needs_load = false;
+    }
+    os::signal(server, rustix::process::Signal::HUP);
+    Ok(())
+}
+
+async fn update(
+    config: &AgentConfig,
+    postgres: &PostgresConfig,
+    needs_load: &mut bool,
+) -> Result<(), String> {
     if !postgres.manage_pg_hba {
         let why = "cluster.yaml has pg_hba rules, but agent.yaml lacks postgres.manage_pg_hba";
         return if config.cluster.pg_hba.is_empty() { Ok(()) } else { Err(why.into()) };
@@ -93,8 +122,7 @@ async fn update(config: &AgentConfig, postgres: &PostgresConfig) -> Result<(), S
             std::fs::copy(&path, original).map_err(|error| about(&error))?;
         }
         files::replace(&path, &bytes_of(&new)).map_err(|error| error.to_string())?;
-        os::postmaster(&postgres.data_dir)
-            .inspect(|pid| os::signal(*pid, rustix::process::Signal::HUP));
+        *needs_load = true;
         tracing::info!("updated quorate's block in {}", path.display());
     }
     result

@@ -226,6 +226,12 @@ def mishaps(site):
     vote.run("apt-get install -y --no-install-recommends ./quorate_*.deb && quorate install o/plane --yes && quorate status")
     vote.run("quorate install o/nodes/vote --yes")
     vote.exports = ["export QUORATE_IDENTITY=o/users/oncall"]
+    db1.sql("CREATE ROLE quorate_replication LOGIN SUPERUSER PASSWORD 'earlier'")
+    db1.run(f"sed -i /10.0.0.2/d {site.etc}/pg_hba.conf && chown root {site.etc}/pg_hba.conf")
+    refusal = " ".join(db1.attempt("quorate install o/nodes/db1 --yes")[1].split())
+    assert all(words in refusal for words in ("was not restarted", "drop the role", "cannot be replaced")), refusal
+    db1.sql("DROP ROLE quorate_replication")
+    db1.run(f"chown postgres {site.etc}/pg_hba.conf")
     db1.run("systemd-run quorate install /root/o/nodes/db1 --yes")
     for fault in (db1.reboot, writer.longest_gap):
         until("the first clone", lambda: "not_protected_yet" in _codes(vote))

@@ -156,6 +156,11 @@ pub(super) async fn inspect(config: &AgentConfig) -> Preflight {
                 };
                 let other = report.other_manager.iter().filter(|_| !own || config.redis.is_some());
                 missing.extend(other.map(|advice| format!("{}: {advice}", node.node_id)));
+                let rules = report
+                    .hba_problem
+                    .iter()
+                    .filter(|_| config.postgres.as_ref().is_some_and(|own| own.manage_pg_hba));
+                missing.extend(rules.map(|why| format!("{}: {why}", node.node_id)));
                 for file in &report.stale {
                     missing.push(format!(
                         "{file} on {} has changed since the agent started: restart that agent to \

@@ -153,7 +153,10 @@ async fn wait_for_agents(config: &AgentConfig) -> bool {
 
 async fn adopt(config: &AgentConfig) -> Result<Outcome> {
     let is_ready = async || {
-        let found = adopt::inspect(config).await;
+        let mut found = adopt::inspect(config).await;
+        if let Some(postgres) = &config.postgres {
+            found.missing.extend(super::postgres::peer_role_problem(postgres).await);
+        }
         if found.missing.is_empty() { Ok(found) } else { Err(found.missing) }
     };
     match until(SETTLES_WITHIN, is_ready).await {

@@ -330,3 +330,20 @@ pub(super) async fn create_roles(node: &Node, postgres: &PostgresConfig) -> Resu
     }
     Ok(())
 }
+
+/// Why the other servers could not log in. This one may not listen on the network yet, so it is not tried.
+pub(super) async fn peer_role_problem(postgres: &PostgresConfig) -> Option<String> {
+    let role = postgres.peer_user();
+    let password = passfile::password(postgres, role).filter(|_| postgres.manage_pg_hba)?;
+    let sql = format!(
+        "SELECT rolpassword FROM pg_authid WHERE rolname = {} AND rolsuper AND rolcanlogin \
+         AND coalesce(rolvaliduntil > now(), true)",
+        literal(role)
+    );
+    let stored = Session::connect(postgres).await.ok()?.values(&sql).await.ok()?.concat();
+    let file = postgres.replication_passfile.as_ref()?.display();
+    let hint = if role == PEER_USER { ". Hint: drop the role if it is no longer used" } else { "" };
+    (!passfile::is_accepted(&stored, role, &password)?).then(|| {
+        format!("{role} has to be a superuser that can log in with the password in {file}{hint}")
+    })
+}

@@ -4,6 +4,9 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ring::{hmac, pbkdf2};
+
 use crate::config::agent::PostgresConfig;
 use crate::os;
 
@@ -14,6 +17,26 @@ pub(crate) fn password(config: &PostgresConfig, user: &str) -> Option<String> {
     std::fs::metadata(file).ok().filter(|found| found.mode() & 0o077 == 0)?;
     let text = os::read_text(file).ok()?;
     find(&text, &config.socket_dir, config.port, &config.database, user)
+}
+
+/// Whether a role with this `rolpassword` accepts the password (RFC 5803); `None` if that is not known.
+pub(crate) fn is_accepted(stored: &str, user: &str, password: &str) -> Option<bool> {
+    let ["SCRAM-SHA-256", rounds, salt, _, server_key] =
+        Vec::from_iter(stored.split(['$', ':']))[..]
+    else {
+        return Some(stored == postgres_protocol::password::md5(password.as_bytes(), user));
+    };
+    let (salt, mut salted) = (BASE64_STANDARD.decode(salt).ok()?, [0; 32]);
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA256,
+        rounds.parse().ok()?,
+        &salt,
+        password.as_bytes(),
+        &mut salted,
+    );
+    let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &salted), b"Server Key");
+    // The server normalises other characters first.
+    password.is_ascii().then(|| BASE64_STANDARD.encode(key) == server_key)
 }
 
 /// libpq's default socket directories, on Debian and upstream.
@@ -53,6 +76,18 @@ fn fields(line: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_role_accepts_only_its_own_password() {
+        use postgres_protocol::password::{md5, scram_sha_256};
+        for stored in [scram_sha_256(b"one"), md5(b"one", "app")] {
+            assert_eq!(
+                ["one", "two"].map(|given| is_accepted(&stored, "app", given)),
+                [Some(true), Some(false)]
+            );
+        }
+        assert_eq!(is_accepted("", "app", "one"), Some(false));
+    }
 
     #[test]
     fn the_first_matching_line_wins() {

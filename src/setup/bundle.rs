@@ -1,5 +1,6 @@
 //! What a node's directory has for `quorate install`, beside the agent's own files.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::{Deployment, FileSet, SetupError};
@@ -41,31 +42,75 @@ pub(crate) fn read(path: &Path) -> Result<String, SetupError> {
     Ok(text_of(&bytes))
 }
 
-/// The files of this host's servers, by their names in a node's directory.
+/// The files that a configuration file of PostgreSQL makes the server read.
+fn included(file: &Path, text: &str) -> Vec<PathBuf> {
+    let mut found = vec![];
+    for line in text.lines().filter_map(|line| line.split('#').next()) {
+        let words = shell_words::split(&line.replace(['=', ','], " ")).unwrap_or_default();
+        let lists = words.iter().filter_map(|word| word.strip_prefix('@'));
+        match words.as_slice() {
+            [key, name] if key == "include_dir" => {
+                let inside = file.with_file_name(name).read_dir().into_iter().flatten().flatten();
+                found.extend(
+                    inside
+                        .map(|entry| entry.path())
+                        .filter(|path| path.extension().is_some_and(|end| end == "conf")),
+                );
+            }
+            [key, name]
+                if ["include", "include_if_exists", "hba_file", "ident_file"].contains(&&**key) =>
+            {
+                found.push(file.with_file_name(name));
+            }
+            _ => found.extend(lists.map(|name| file.with_file_name(name))),
+        }
+    }
+    found
+}
+
+/// The files of this host's servers, by their names in a node's directory. Warns of each that is left out.
 pub(crate) fn server_files(
     postgres: Option<&Path>,
     redis: Option<&Path>,
 ) -> Vec<(PathBuf, String)> {
-    let mut found = Vec::from_iter(redis.map(|file| (PathBuf::from(REDIS), file.to_owned())));
-    // Only in Debian's layout is it certain that the directory is this server's alone.
-    if let Some(directory) =
-        postgres.and_then(Path::parent).filter(|own| own.join("start.conf").exists())
-    {
-        let is_read = |name: &PathBuf| {
-            name.extension().is_some_and(|end| end == "conf") && name != "start.conf"
-                || name == "environment"
-        };
-        let names = files_below(directory).into_iter().filter(is_read);
-        found.extend(names.map(|name| (Path::new(POSTGRES).join(&name), directory.join(name))));
-    }
-    let read = |(name, file): (PathBuf, PathBuf)| {
-        let text = super::files::as_owner_of(&file, || Ok(text_of(&std::fs::read(&file)?)));
-        let text = text.inspect_err(|why| {
-            crate::config::Problem::file(&file, format!("is not copied: {why}")).warn()
-        });
-        Some((name, text.ok()?))
+    let warn = |file: &Path, why: &dyn std::fmt::Display| {
+        crate::config::Problem::file(
+            file,
+            format!("is not copied: {why}. Hint: provide it on the new hosts"),
+        )
+        .warn();
     };
-    found.into_iter().filter_map(read).collect()
+    let read = |file: &Path| {
+        let bytes = super::files::as_owner_of(file, || std::fs::read(file));
+        Some(text_of(&bytes.inspect_err(|why| warn(file, why)).ok()?))
+    };
+    let mut found = Vec::from_iter(redis.and_then(read).map(|text| (PathBuf::from(REDIS), text)));
+    // Only in Debian's layout is it certain that the directory is this server's alone.
+    let Some(directory) =
+        postgres.and_then(Path::parent).filter(|own| own.join("start.conf").exists())
+    else {
+        return found;
+    };
+    let mut pending =
+        Vec::from_iter(["pg_ctl.conf", "environment"].map(|name| directory.join(name)));
+    pending.extend(postgres.map(Path::to_owned));
+    let mut seen = BTreeSet::new();
+    let fits =
+        |name: &&Path| name.iter().count() <= DEPTH_MAX && name.iter().all(|part| part != "..");
+    while let Some(file) = pending.pop() {
+        if !file.is_file() || !seen.insert(file.clone()) {
+            continue;
+        }
+        let Some(name) = file.strip_prefix(directory).ok().filter(fits) else {
+            warn(&file, &format!("it is not in {}", directory.display()));
+            continue;
+        };
+        if let Some(text) = read(&file) {
+            pending.extend(included(&file, &text));
+            found.push((Path::new(POSTGRES).join(name), text));
+        }
+    }
+    found
 }
 
 fn password() -> Result<String, SetupError> {
@@ -96,4 +141,31 @@ pub(super) fn add(deployment: &Deployment, files: &mut FileSet) -> Result<(), Se
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn linked_and_included_files_are_copied() {
+        let root = tempfile::tempdir().unwrap();
+        let file = |name: &str| root.path().join("main").join(name);
+        std::fs::create_dir_all(file("conf.d")).unwrap();
+        let main = "include_dir = 'conf.d' # it's here\ninclude '../tuned'\nhba_file='pg_hba.conf'";
+        for (name, text) in [
+            ("start.conf", ""),
+            ("postgresql.conf", main),
+            ("pg_hba.conf", "host all app,@admins all md5 # @start.conf"),
+            ("admins", "@admins"),
+            ("../tuned", ""),
+        ] {
+            std::fs::write(file(name), text).unwrap();
+        }
+        std::os::unix::fs::symlink(file("../tuned"), file("conf.d/own.conf")).unwrap();
+        let copied =
+            server_files(Some(&file("postgresql.conf")), None).into_iter().map(|(name, _)| name);
+        let expected = ["postgresql.conf", "pg_hba.conf", "admins", "conf.d/own.conf"];
+        assert_eq!(Vec::from_iter(copied), expected.map(|name| Path::new(POSTGRES).join(name)));
+    }
 }

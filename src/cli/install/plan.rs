@@ -70,6 +70,9 @@ fn write(path: &Path, contents: &[u8], Access(owner, mode): Access) -> io::Resul
     };
     let (owner, before) = ((old.uid(), old.gid()), std::fs::read(path)?);
     if before != contents {
+        if ![0, old.uid()].contains(&rustix::process::geteuid().as_raw()) {
+            return Err(io::Error::other("it has to have the same owner as its directory"));
+        }
         files::write_as(&files::aside(path), &before, owner, old.mode())?;
         files::write_as(path, contents, owner, old.mode())?;
     }

@@ -27,7 +27,6 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     if let Err(why) = node.user.act(|| Programs::of(postgres))? {
         plan.obstacles.push(format!("{why}. Hint: install the primary's version of PostgreSQL"));
     }
-    disable_units(node, postgres, plan)?;
     let data_dir = &postgres.data_dir;
     let is_standby = os::postmaster(data_dir).is_some() && data_dir.join(STANDBY_SIGNAL).exists();
     let is_cloned = node.is_newcomer() && !(is_standby && node.config.node.role == Role::Secondary);
@@ -49,6 +48,8 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
             future.main_file().display()
         ));
     }
+    // After the edits: if one fails, the server still starts at the next boot.
+    disable_units(node, postgres, plan)?;
     if !is_cloned {
         announce(node, postgres, plan)?;
     }

@@ -163,6 +163,8 @@ fn settings(
         node.declared.routes.iter().any(|route| matches!(route.method, Method::VirtualIp(_)));
     // A value in the data directory is cloned to the other hosts.
     let is_own = lists(&node.config.node.hostname)
+        // Debian resolves a host's own name to a loopback address.
+        && node.config.node.hostname.parse::<std::net::IpAddr>().is_ok()
         && postgres.config_file.is_some()
         && !is_altered("listen_addresses");
     let is_reached = is_own

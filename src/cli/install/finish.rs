@@ -196,7 +196,8 @@ fn progress(config: &AgentConfig, report: &NodeReport) -> Option<(String, bool)>
             matches!(server.state, ResourceState::Rebuilding | ResourceState::Starting);
         let text = if server.trouble.is_empty() { server.state.word() } else { &server.trouble };
         Some((
-            text.into(),
+            // The countdown would repeat the error at every look.
+            text.split(" (retrying in").next().unwrap_or(text).into(),
             is_working
                 && server
                     .setback

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use quorate::lab::{Options, What};
 use quorate::model::view::ClusterState;
+use rustix::process::Signal;
 
 use crate::data::as_user;
 use crate::fencing::comes_true;
@@ -266,4 +267,32 @@ fn the_cause_of_a_crash_is_reported() {
     cluster.until(&format!("{name} reports a crash loop"), 30, |v| {
         setback(v).is_some_and(|what| what.contains("exits soon after each start: checkpointer"))
     });
+}
+
+#[test]
+fn a_client_that_connects_and_stays_silent_does_not_delay_a_shutdown() {
+    let cluster = Cluster::start(quick());
+    cluster.both_stream();
+    let (primary, [next, _]) = cluster.others();
+    let (lock, port) = (cluster.file(&primary, "data/postmaster.pid"), cluster.port(&primary));
+    // A frozen process keeps the server shutting down until the client has connected.
+    let sql = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'";
+    let frozen = cluster.ok(&primary, sql)[0].parse().unwrap();
+    quorate::os::signal(frozen, Signal::STOP);
+    let client = std::thread::spawn(move || {
+        comes_true("the shutdown", 60, || {
+            std::fs::read_to_string(&lock).unwrap().contains("stopping")
+        });
+        let silent = std::net::TcpStream::connect(("127.0.0.1", port));
+        quorate::os::signal(frozen, Signal::CONT);
+        silent.unwrap()
+    });
+    cluster.runs(&["switchover", "--to", &next, "--confirm", &primary]);
+    client.join().unwrap();
+    let view = cluster.steady();
+    assert!(
+        view.records.iter().any(|one| one.record.text.contains("stopped (fast)")),
+        "{:?}",
+        view.records
+    );
 }

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::data_identity::is_shut_down;
+use super::data_identity::{ended_cleanly, is_shut_down};
 use super::programs::Programs;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{
@@ -454,9 +454,23 @@ pub async fn waits_for_receivers(
     }
 }
 
+/// Ends the processes that wait for a client's first message once the shutdown checkpoint is written.
+/// Before version 18, a shutdown waits up to `authentication_timeout` for such a client, which may be
+/// connected to a virtual IP that is gone.
+fn end_unfinished_logins<'a>(data_dir: &Path, pid: u32, children: impl Iterator<Item = &'a u32>) {
+    if ended_cleanly(data_dir) {
+        // They have no title of their own yet.
+        let untitled = processes::command_of(pid);
+        for child in children.filter(|child| processes::command_of(**child) == untitled) {
+            os::signal(*child, Signal::TERM);
+        }
+    }
+}
+
 /// Returns once the server has shut down except for its archiver, and the archiver's time is up.
 /// All WAL is then on disk and on the standbys. A command that is making progress gets `most`,
-/// because a partial copy may make the archive reject the complete file.
+/// because a partial copy may make the archive reject the complete file. Meanwhile it ends the logins
+/// that delay the shutdown.
 pub async fn waits_for_its_archiver(programs: &Programs, data_dir: &Path, pid: u32, most: Span) {
     let (mut since, mut before, mut still) = (None, vec![], Stillness::default());
     loop {
@@ -471,6 +485,7 @@ pub async fn waits_for_its_archiver(programs: &Programs, data_dir: &Path, pid: u
         let others: Vec<u32> = others.into_iter().map(|(pid, _)| pid).collect();
         // Ignore the short-lived processes that reject new connections.
         let works = others.iter().any(|c| before.contains(c));
+        end_unfinished_logins(data_dir, pid, others.iter().filter(|c| before.contains(c)));
         before = others;
         if its.is_empty() || works {
             (since, still) = (None, Stillness::default());

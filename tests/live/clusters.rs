@@ -187,8 +187,12 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
         dir.join("node-2/tls/cert.pem"),
         dir.join("node-2/tls/key.pem"),
     );
-    let asked = async { Client::of(&node)?.call(&quorate::wire::CallRequest::View).await };
-    assert!(cluster.runtime.block_on(asked).unwrap_err().why.contains("lacks the permission"));
+    // A host reads the status of its own cluster only.
+    for (id, answers) in [("lab", true), ("lab-2", false)] {
+        node.cluster = Some(ClusterId::new(id));
+        let asked = async { Client::of(&node)?.call(&quorate::wire::CallRequest::View).await };
+        assert_eq!(cluster.runtime.block_on(asked).is_ok(), answers, "{id}");
+    }
     cluster.edit_file("allowlist.yaml", &pinned, "name: node-2,");
     cluster.edit_file("allowlist.yaml", "name: plain,", "name: plane,");
 

@@ -10,7 +10,7 @@ use crate::config::AgentConfig;
 use crate::model::observation::ResourceState;
 use crate::os;
 
-/// The agents restart this far apart, in the order of `cluster.yaml`, so that a quorum always runs.
+/// The least time between two restarts, which follow the order of `cluster.yaml`.
 const STAGGER: Duration = Duration::from_secs(2);
 
 /// The result says whether a restart is due.
@@ -19,8 +19,10 @@ pub(super) fn watch(mut running: watch::Receiver<Arc<AgentConfig>>) -> watch::Re
     tokio::spawn(async move {
         loop {
             let config = Arc::clone(&running.borrow_and_update());
-            let turn = (1..).zip(&config.cluster.nodes).find(|(_, node)| **node == config.node);
-            let delay = STAGGER * turn.map_or(1, |(turn, _)| turn);
+            let turn = (0..).zip(&config.cluster.nodes).find(|(_, node)| **node == config.node);
+            // A restarted primary needs the other voters until it has renewed its lease.
+            let apart = config.cluster.lease.std().max(STAGGER);
+            let delay = STAGGER + apart * turn.map_or(0, |(turn, _)| turn);
             let waits = config.sources.with_new_nodes(&config.cluster).is_some();
             is_due.send_replace(tokio::select! {
                 changed = running.changed() => if changed.is_ok() { false } else { return },

@@ -170,6 +170,7 @@ impl World {
                     system: None,
                     process: 0,
                     doubt: quorate::model::loss::Doubt::default(),
+                    trail: None,
                 };
                 let granted = |node: &String, world: &mut Self| {
                     let voter = &mut world.voters.get_mut(node).unwrap().0;

@@ -61,6 +61,9 @@ pub(super) struct Arguments {
     /// After each run, a simulated operator follows the recovery options until clients can write.
     #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["days", "sharing_days", "runs", "output", "cluster", "policy", "print"])]
     unattended_days: Option<String>,
+    /// Like --region-days, on asynchronous clusters with `accept_estimated_loss`.
+    #[arg(long, value_name = "FROM-TO", exclusive = true)]
+    async_days: Option<String>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -72,6 +75,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     if let Some(range) = &arguments.region_days {
         return run_seeds(range, chaos::regions::day);
+    }
+    if let Some(range) = &arguments.async_days {
+        return run_seeds(range, chaos::regions::asynchronous_day);
     }
     if let Some(range) = &arguments.sharing_days {
         return run_seeds(range, sharing::day);

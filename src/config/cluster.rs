@@ -10,6 +10,7 @@ use super::number::Millis;
 use super::problem::Spanned;
 use super::routes::RouteEntry;
 use super::{Problem, names};
+use crate::model::estimate::LagLimits;
 use crate::model::logical::SlotPolicy;
 use crate::model::protection::{Domain, Fallback, Protection};
 use crate::model::service::Service;
@@ -58,6 +59,9 @@ pub(super) struct File {
     /// own site or region), `alone` (the same, then commit without a standby) or `none` (commits wait).
     /// Default: `local`, which has no effect with `synchronous_across: node`.
     synchronous_fallback: Option<Spanned<Fallback>>,
+    /// Lets a PostgreSQL cluster with `synchronous_standbys: 0` [fail over
+    /// automatically](layouts.md#asynchronous-clusters), which can lose commits. Default: an operator decides.
+    accept_estimated_loss: Option<Spanned<LagEntry>>,
     /// The duration of the primary's lease, in milliseconds, from 1000 to 300000. If the primary's
     /// host is lost, failover waits for the lease to expire. Default: 5000.
     #[serde(default)]
@@ -100,6 +104,24 @@ pub(super) struct File {
     /// `manage_pg_hba`. Default: none.
     #[serde(default)]
     pg_hba: Vec<Spanned<String>>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct LagEntry {
+    /// The largest estimated lag in seconds, at most 3600. Required.
+    max_lag: super::number::SecondsUpTo<3_600>,
+    /// The largest estimated lag in bytes of WAL. Default: 16 MiB.
+    max_lag_bytes: Option<super::number::Bytes>,
+}
+
+impl LagEntry {
+    fn limits(&self) -> LagLimits {
+        let max_lag_bytes =
+            self.max_lag_bytes.as_ref().map_or(LagLimits::DEFAULT.max_lag_bytes, |bytes| bytes.0);
+        LagLimits { max_lag: Span::secs(self.max_lag.0), max_lag_bytes }
+    }
 }
 
 #[derive(Deserialize)]
@@ -371,6 +393,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         logical_slots: file.logical_slots.as_ref().map(|key| key.value),
         links: vec![],
         pg_hba: vec![],
+        accept_estimated_loss: file.accept_estimated_loss.as_ref().map(|key| key.value.limits()),
     };
     for (entry, node) in nodes.iter().zip(&cluster.nodes) {
         super::layout::check_non_voting(&cluster, node)
@@ -378,6 +401,10 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     }
     if let Some(key) = &file.synchronous_across {
         super::layout::check_across(&cluster).map_err(|what| Problem::at(path, key, what))?;
+    }
+    if let Some(key) = &file.accept_estimated_loss {
+        super::layout::check_estimated_loss(&cluster)
+            .map_err(|what| Problem::at(path, key, what))?;
     }
     if let Some(key) = &file.synchronous_fallback {
         super::layout::check_fallback(&cluster).map_err(|what| Problem::at(path, key, what))?;

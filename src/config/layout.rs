@@ -61,6 +61,20 @@ pub(super) fn check_fallback(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
+pub(super) fn check_estimated_loss(cluster: &Cluster) -> Result<(), &'static str> {
+    if !cluster.has_managed_postgres() {
+        Err(
+            "accept_estimated_loss needs PostgreSQL nodes with agents. Hint: for Redis, set redis.accept_unknown_loss in policy.yaml",
+        )
+    } else if cluster.synchronous_standbys > 0 {
+        Err(
+            "accept_estimated_loss needs synchronous_standbys: 0; it does not apply to a synchronous cluster, even in fallback",
+        )
+    } else {
+        Ok(())
+    }
+}
+
 pub(super) fn check_survive(
     cluster: &Cluster,
     kind: Domain,
@@ -95,6 +109,7 @@ pub(super) fn check_survive(
     let is_confined =
         cluster.protection.across < kind && cluster.voting_data_nodes().any(shares_domain);
     if cluster.engine.capabilities().durable_writes
+        && cluster.accept_estimated_loss.is_none()
         && (is_confined || cluster.synchronous_standbys == 0)
     {
         return refused(format!(

@@ -944,7 +944,7 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
                     r = armed(r, world, ArmedStage::Abandoned);
                     let facts = r.armed.as_mut().unwrap();
                     plans.insert(facts.plan.as_str().to_owned());
-                    facts.loss = Some(crate::model::loss::LossAccount::Unknown { why: "w".into() });
+                    facts.loss = Some(crate::model::loss::LossAccount::unknown("w"));
                     facts.granted = ["n1", "n2", "n3"].map(NodeId::from).to_vec();
                     facts.why = "the loss would be unknown".into();
                 }

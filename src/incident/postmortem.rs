@@ -54,6 +54,12 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
         ("Commander", incident.commander.clone().unwrap_or_else(|| "none".into())),
         ("Opened", incident.opened.seconds()),
     ];
+    for (node, directory) in &incident.saved_wal {
+        facts.insert(
+            4,
+            ("Saved WAL", format!("{directory} on {node}; see quorate fork show there")),
+        );
+    }
     if !incident.diverged.is_empty() {
         let each = incident.diverged.iter().map(|(node, wal)| format!("{node} had {wal}"));
         let note = "that did not reach the new primary, including the agent's test writes and commits that no client saw acknowledged";

@@ -245,6 +245,8 @@ impl Incidents {
         {
             let node = record.text.split(": ").next().unwrap_or_default();
             open.diverged.push((node.to_owned(), diverged));
+            let directory = record.data["found"]["saved_in"].as_str();
+            open.saved_wal.extend(directory.map(|directory| (node.into(), directory.into())));
         }
         // A PostgreSQL primary resumes by itself only with all of its WAL.
         let has_resumed =
@@ -253,7 +255,7 @@ impl Incidents {
                 && now.view.supervisor.is_none();
         if record.rule == rules::ROLE_TAKEN && !has_resumed {
             let why = format!("{} became primary without a plan of this plane", record.actor);
-            open.add_loss(LossAccount::Unknown { why });
+            open.add_loss(LossAccount::unknown(why));
         }
         let by_node = now.view.nodes.iter().any(|node| node.node.as_str() == record.actor);
         if matches!(&*record.kind, "runbook" | "plan") && record.actor != "plane" && !by_node {
@@ -295,6 +297,7 @@ impl Incidents {
                 plans: vec![],
                 runs: vec![],
                 review: None,
+                saved_wal: vec![],
             }
         })
     }
@@ -329,7 +332,7 @@ impl Incidents {
         }
         if outcome.is_promoted() || outcome == Outcome::Unknown {
             let why = format!("plan {} ended without an assessment", run.plan.short());
-            open.add_loss(run.rpo.clone().unwrap_or(LossAccount::Unknown { why }));
+            open.add_loss(run.rpo.clone().unwrap_or(LossAccount::unknown(why)));
         }
         open.plans.drain(..(open.plans.len() + 1).saturating_sub(LISTED_MAX));
         open.plans.push(ExecutedPlan {
@@ -495,6 +498,14 @@ impl Incident {
     fn add_loss(&mut self, loss: LossAccount) {
         use LossAccount::{AtMost, Unknown};
         self.loss = Some(match (self.loss.take(), loss) {
+            // One failover's estimate would understate the whole.
+            (Some(first @ Unknown { estimate: Some(_), .. }), next @ Unknown { .. }) => {
+                LossAccount::unknown(format!(
+                    "{}; in a later failover, {}",
+                    first.reason(),
+                    next.reason()
+                ))
+            }
             (Some(unknown @ Unknown { .. }), _) | (_, unknown @ Unknown { .. }) => unknown,
             (Some(AtMost { bytes: before, .. }), AtMost { bytes, .. }) => {
                 let proof = "the sum over several failovers".into();

@@ -275,6 +275,7 @@ impl Holder {
             sync: self.sync.clone(),
             promoted,
             ends: None,
+            trail: None,
             ended: false,
             system,
             process,

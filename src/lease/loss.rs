@@ -295,7 +295,7 @@ impl Account {
         let weight = |assessment: &LossAccount| match assessment {
             LossAccount::None { .. } => (0, 0),
             LossAccount::AtMost { bytes, .. } => (1, *bytes),
-            LossAccount::Unknown { .. } => (2, 0),
+            LossAccount::Unknown { estimate, .. } => (2, u64::from(estimate.is_none())),
         };
         accounts.max_by_key(weight).unwrap_or_else(|| Basis::NeverWritten.proves(vec![], &[]))
     }
@@ -366,13 +366,39 @@ impl Account {
             return Some(self.none_by_grants(entry));
         }
         let Some((count, needs)) = self.fence_grant_counts(entry) else {
-            return Some(Basis::Asynchronous { holder }.unknown());
+            return Some(self.asynchronous_loss(entry));
         };
         let lacks =
             |m: &&Member| self.testimonies.get(m).is_none_or(|reply| reply.position.is_none());
         let members = self.first_unfenced_set(entry).into_iter().flat_map(|set| set.members.iter());
         let missing = members.filter(lacks).map(|m| m.node.clone()).collect();
         Some(Basis::StandbysMissing { holder, missing, count, needs, forecast }.unknown())
+    }
+
+    /// The assessment of an epoch whose commits waited for no standby. Every majority has a voter that
+    /// granted the last renewal that extended the lease, but only if all of its voters remember theirs.
+    fn asynchronous_loss(&self, entry: &EpochSync) -> LossAccount {
+        let holder = entry.holder.node.clone();
+        let renewals = || self.testimonies.values().filter_map(|reply| reply.renewal.as_ref());
+        let is_asynchronous = entry.sync.sets.iter().all(|set| set.k == 0);
+        let newest = renewals().max_by_key(|renewal| renewal.order).filter(|_| is_asynchronous);
+        let Some((newest, (_, reached))) = newest.zip(self.best()) else {
+            return Basis::Asynchronous { holder }.unknown();
+        };
+        let estimate = match newest.trail.as_ref().filter(|_| newest.order.0 == entry.epoch) {
+            _ if renewals().count() < self.voters.majority() => Err(
+                "a voter has restarted since the last lease renewal, or lacks accept_estimated_loss",
+            ),
+            Some(trail) => trail.estimate(reached),
+            None => Err("it lacks accept_estimated_loss, or a voter runs an earlier release"),
+        };
+        match estimate {
+            Ok(estimate) => {
+                let why = Basis::Estimated { holder, lag: estimate.to_string() }.to_string();
+                LossAccount::Unknown { why, estimate: Some(estimate) }
+            }
+            Err(why) => Basis::Unestimated { holder, why: why.into() }.unknown(),
+        }
     }
 
     /// The assessment of an epoch whose writes were acknowledged from memory. Only the final position

@@ -46,6 +46,9 @@ pub struct Renew {
     /// The holder's durability warning.
     #[serde(default)]
     pub doubt: Doubt,
+    /// With `accept_estimated_loss`: how far the primary has written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trail: Option<crate::model::estimate::WalTrail>,
 }
 
 impl Renew {

@@ -57,6 +57,7 @@ fn renew(epoch: u64, by: u8) -> Renew {
         system: None,
         process: 0,
         doubt: Doubt::default(),
+        trail: None,
     }
 }
 

@@ -544,6 +544,7 @@ impl Voter {
         let history = self.record.history.iter().filter(|h| h.epoch < before);
         Testimony {
             restarted: false,
+            renewal: None,
             taken: self.record.taken,
             position: local.cut.position(),
             history: history.cloned().collect(),

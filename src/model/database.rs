@@ -204,7 +204,7 @@ impl Losses {
         );
         let bytes = |loss: &LossAccount| if let AtMost { bytes, .. } = loss { *bytes } else { 0 };
         match (&self.postgres, &self.redis) {
-            (Unknown { .. }, _) | (_, Unknown { .. }) => Unknown { why: proof },
+            (Unknown { .. }, _) | (_, Unknown { .. }) => LossAccount::unknown(proof),
             (None { by, excluded, .. }, None { .. }) => {
                 None { proof, by: by.clone(), excluded: excluded.clone() }
             }

@@ -93,4 +93,7 @@ pub struct Testimony {
     /// The highest timeline that it knows was created by a manual promotion; 0 if none.
     #[serde(default)]
     pub taken: Epoch,
+    /// With `accept_estimated_loss`: the last renewal that it granted; `None` if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renewal: Option<super::estimate::LastRenewal>,
 }

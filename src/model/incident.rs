@@ -207,6 +207,9 @@ pub struct Incident {
     /// The diverged WAL that each node had when it returned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub diverged: Vec<(String, super::observation::Diverged)>,
+    /// The directory in which each of those nodes has saved it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub saved_wal: Vec<(String, String)>,
     /// The data loss of its role changes; `None` if there was no role change to assess.
     pub loss: Option<LossAccount>,
     /// The plans that were executed, oldest first.
@@ -245,7 +248,12 @@ impl Incident {
 
     /// The data loss in a few words.
     pub fn loss_text(&self) -> String {
-        self.loss.as_ref().map_or("not assessed (no failover)".into(), LossAccount::short)
+        let Some(loss) = &self.loss else { return "not assessed (no failover)".into() };
+        match (loss.estimate(), &self.diverged[..]) {
+            (Some(_), [(_, wal)]) => format!("unknown at first; measured {wal}"),
+            (Some(estimate), _) => format!("unknown (estimated lag {estimate})"),
+            (None, _) => loss.short(),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::estimate::LagEstimate;
 use super::{Lsn, Member, NodeId, Span};
 
 /// Evidence that a former primary cannot acknowledge a write, strongest first.
@@ -129,10 +130,21 @@ pub enum LossAccount {
     Unknown {
         /// Why it cannot be determined.
         why: String,
+        /// With `accept_estimated_loss`: the lag at the primary's last lease renewal.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        estimate: Option<LagEstimate>,
     },
 }
 
 impl LossAccount {
+    pub(crate) fn unknown(why: impl Into<String>) -> Self {
+        Self::Unknown { why: why.into(), estimate: None }
+    }
+
+    pub(crate) fn estimate(&self) -> Option<LagEstimate> {
+        if let Self::Unknown { estimate, .. } = self { *estimate } else { None }
+    }
+
     /// The writes that a proof of zero loss does not cover.
     pub fn excluded(&self) -> &[String] {
         match self {
@@ -164,7 +176,7 @@ impl LossAccount {
     pub fn reason(&self) -> &str {
         match self {
             LossAccount::None { proof, .. } | LossAccount::AtMost { proof, .. } => proof,
-            LossAccount::Unknown { why } => why,
+            LossAccount::Unknown { why, .. } => why,
         }
     }
 }

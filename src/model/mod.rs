@@ -18,6 +18,7 @@ pub mod database;
 pub mod drift;
 pub mod drill;
 pub mod epoch_history;
+pub mod estimate;
 pub mod evacuation;
 pub(crate) mod exposure;
 pub mod finding;

@@ -251,6 +251,9 @@ pub struct VoteFacts {
     /// The version of the protocol that its agent supports; 0 without synchronous fallback.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub protocol: u32,
+    /// With `accept_estimated_loss`: the last renewal that it granted; `None` if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renewal: Option<super::estimate::LastRenewal>,
 }
 
 fn is_zero(number: &u32) -> bool {
@@ -641,6 +644,9 @@ pub struct Found {
     /// What the saved WAL holds, if the finding is diverged WAL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diverged: Option<Diverged>,
+    /// The directory of that WAL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_in: Option<String>,
 }
 
 /// WAL that a node had beyond the point at which the next timeline began.

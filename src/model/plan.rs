@@ -195,6 +195,9 @@ pub struct Plan {
     pub max_loss_bytes: u64,
     /// Whether an operator accepted unknown data loss.
     pub accept_unknown_loss: bool,
+    /// The estimated lag that it tolerates. The candidate estimates again, from the grants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accept_estimated_loss: Option<super::estimate::LagLimits>,
     /// The time limit for the whole plan.
     pub budget: Span,
     /// The steps, in order.
@@ -265,7 +268,7 @@ impl Plan {
             requested_by: "policy p".into(),
             reason: String::new(),
             least_fence: FenceRung::SyncFenced,
-            loss: LossAccount::Unknown { why: String::new() },
+            loss: LossAccount::unknown(String::new()),
             max_loss_bytes: 0,
             accept_unknown_loss: false,
             budget: Span::secs(60),
@@ -285,11 +288,18 @@ impl Plan {
             restore: None,
             rollout: None,
             diversion: None,
+            accept_estimated_loss: None,
         }
     }
 }
 
 impl Plan {
+    /// Whether a loss is within its limit in bytes, or its limits for an estimate.
+    pub(crate) fn tolerates(&self, loss: &LossAccount) -> bool {
+        loss.within(self.max_loss_bytes)
+            || self.accept_estimated_loss.is_some_and(|limits| limits.accept(loss))
+    }
+
     /// The request behind a diversion.
     pub(crate) fn divert(&self) -> Option<Divert> {
         let skips_drain = self.steps.iter().all(|step| step.kind != StepKind::Drain);

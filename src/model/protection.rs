@@ -6,7 +6,9 @@ use super::topology::{Cluster, Node};
 use super::{NodeId, Span, SyncSet};
 
 /// The version of the agents' protocol that has synchronous failure domains and fallback.
-pub(crate) const PROTOCOL: u32 = 1;
+pub(crate) const FALLBACK_PROTOCOL: u32 = 1;
+/// The current version, which adds `accept_estimated_loss`.
+pub(crate) const PROTOCOL: u32 = 2;
 
 /// How long a standby may owe an acknowledgement before its primary falls back.
 pub(crate) fn stall_limit(lease: Span) -> Span {

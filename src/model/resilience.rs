@@ -89,7 +89,7 @@ hints! {
     NoQuorum = "too few voters would remain; add a witness in a third place",
     VotersDown = "too few voters would remain; bring back those that are down or partitioned",
     NoCandidate = "no remaining standby may be promoted; see `quorate why`",
-    Asynchronous = "commits are asynchronous; set synchronous_standbys",
+    Asynchronous = "commits are asynchronous; set synchronous_standbys or accept_estimated_loss",
     SynchronousAcross = "commits may be acknowledged there alone; set synchronous_across",
     InFallback = "commits are in fallback; bring back the wanted standbys",
     Unproved = "zero loss could not be proved now; see `quorate why`",
@@ -101,6 +101,7 @@ hints! {
     Etcd = "etcd would lose its majority; spread it over three regions",
     Route = "a route would be lost; run it in another place too",
     Drift = "cluster.yaml differs between hosts; see `quorate config drift`",
+    Estimate = "the lag is not known to be within accept_estimated_loss; see `quorate why`",
 }
 
 /// The regions of what runs beside the nodes; `None` where it is not configured.

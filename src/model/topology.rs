@@ -193,6 +193,9 @@ pub struct Cluster {
     /// The applications' lines for `pg_hba.conf`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pg_hba: Vec<String>,
+    /// The lag within which an asynchronous cluster fails over without an operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accept_estimated_loss: Option<super::estimate::LagLimits>,
 }
 
 /// Whether these changed keys are the nodes, and what follows from their number.
@@ -244,6 +247,7 @@ impl Cluster {
             receivers: _,
             encryption_key_region: _,
             pg_hba: _,
+            accept_estimated_loss: _,
         } = self;
         let is_same = |(old, new): (&Node, &Node)| {
             let Node { region, site, status, priority, capacity, .. } = new.clone();

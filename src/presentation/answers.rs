@@ -172,6 +172,10 @@ pub(crate) fn data(view: &ClusterView) -> Said {
         Some(LossAccount::Unknown { .. }) if last.is_some_and(|run| run.body.restore.is_some()) => {
             (Ink::Warn, "The restore discarded later commits".into())
         }
+        Some(LossAccount::Unknown { estimate: Some(estimate), .. }) => {
+            let lag = estimate.lag.std().as_secs_f64();
+            (Ink::Bad, format!("Loss in the failover unknown (estimated lag {lag:.1} s)"))
+        }
         Some(LossAccount::Unknown { .. }) => {
             (Ink::Bad, "The last writes before the failover may be lost".into())
         }
@@ -209,7 +213,9 @@ fn of_plan(view: &ClusterView, plan: &Plan) -> Said {
 
 /// A loss that is not known to be none, as a predicate.
 fn may_lose(view: &ClusterView, loss: &LossAccount, has_failed: bool) -> String {
-    match (loss, view.exposure.filter(|time| *time > Span::ZERO).map(number::span)) {
+    // The voters may have later news of a failed primary than the plane.
+    let estimate = loss.estimate().filter(|_| has_failed).map(|estimate| estimate.lag);
+    match (loss, estimate.or(view.exposure).filter(|time| *time > Span::ZERO).map(number::span)) {
         (LossAccount::AtMost { bytes, .. }, time) => {
             let time = time.map(|time| format!(" (about {time})")).unwrap_or_default();
             format!("may lose up to {}{time}", number::bytes(*bytes))

@@ -35,6 +35,8 @@ pub fn card(
     }
     let tolerated = match plan.accept_unknown_loss {
         true => Said::new().say(Ink::Bad, "any amount: the plan accepts unknown data loss"),
+        false if let Some(limits) = plan.accept_estimated_loss => Said::new()
+            .say(Ink::Bad, format!("an unknown loss, at an estimated lag of up to {limits}")),
         false => Said::text(format!("at most {}", number::bytes(plan.max_loss_bytes))),
     };
     let simulation = match simulation.filter(|simulation| simulation.plan == digest) {

@@ -267,7 +267,7 @@ fn fails(node: &NodeId, names: &[String], table: &[Candidate]) -> String {
 
 /// Why the data loss is unknown: the main clause, then the details as a lower-ranked clause.
 fn because(loss: &LossAccount) -> Said {
-    let LossAccount::Unknown { why } = loss else { return Said::new() };
+    let LossAccount::Unknown { why, .. } = loss else { return Said::new() };
     let ends = [": ", "; ", " ("].iter().filter_map(|end| why.find(end)).min();
     let (what, how) = why.split_at(ends.unwrap_or(why.len()));
     let sentence = Said::text(what);
@@ -330,7 +330,13 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
             .then(0, if because(loss).is_empty() { "" } else { "; " })
             .say(Ink::Text, "loss would be ")
             .and(0, "", recovery_options::loss(loss))
-            .say(Ink::Text, format!(", policy allows {}", number::bytes(*limit)))
+            .say(
+                Ink::Text,
+                match loss.estimate() {
+                    Some(_) => ", and that lag is beyond accept_estimated_loss".into(),
+                    None => format!(", policy allows {}", number::bytes(*limit)),
+                },
+            )
             .then(2, "; ")
             .say(Ink::Text, "an operator can accept the loss"),
         Then::Promotes { to, asks, held_up, despite, loss, slots, .. } => {

@@ -180,7 +180,7 @@ fn answers(name: &str) -> Vec<Answer> {
 
 fn deaths(name: &str) -> Vec<Death> {
     let count = Count { reachable: 12, voters: 25, needed: 13 };
-    let loss = LossAccount::Unknown { why: format!("{name} is not heard") };
+    let loss = LossAccount::unknown(format!("{name} is not heard"));
     let check = Check {
         name: "maintenance".into(),
         value: format!("{name} is being worked on").into(),

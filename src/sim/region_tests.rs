@@ -20,13 +20,13 @@ const POLICY: &str = "policy_id: p\nname: P\nstrategy: automatic\nconstraints: {
 /// What the simulated client may add to an outage, by trying hosts that are off.
 const CLIENT_RETRIES_MS: u64 = 1_500;
 
-fn warm_cluster(regions: &[usize], keys: &str) -> WarmCluster {
+pub(super) fn warm_cluster(regions: &[usize], keys: &str) -> WarmCluster {
     let cluster = cluster(regions, &format!("lease_ms: 2000\n{keys}")).unwrap();
     let policy = config::policy::parse(Path::new("policy.yaml"), POLICY, &cluster).unwrap();
     WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true)
 }
 
-fn node(name: &str) -> Vec<Whom> {
+pub(super) fn node(name: &str) -> Vec<Whom> {
     vec![Whom::Node(name.into())]
 }
 
@@ -34,12 +34,12 @@ fn region(name: &str) -> Vec<Whom> {
     vec![Whom::Region(name.into())]
 }
 
-fn after(mut warm: WarmCluster, fault: Fault) -> WarmCluster {
+pub(super) fn after(mut warm: WarmCluster, fault: Fault) -> WarmCluster {
     warm.inject(&fault);
     warm.rested(Span::secs(8))
 }
 
-fn outcome(warm: &WarmCluster, fault: Fault) -> Outcome {
+pub(super) fn outcome(warm: &WarmCluster, fault: Fault) -> Outcome {
     let (run_for, events) = (Some(Span::secs(9)), vec![(Span::ZERO, fault)]);
     let outcome = warm.play(&Scenario { run_for, events, ..super::whatif::host_dies() }, 1);
     assert_eq!(outcome.violations, []);
@@ -47,11 +47,11 @@ fn outcome(warm: &WarmCluster, fault: Fault) -> Outcome {
 }
 
 /// The forecast, with the plane outside every region as in the simulator.
-fn losses(warm: &WarmCluster) -> Vec<DomainLoss> {
+pub(super) fn losses(warm: &WarmCluster) -> Vec<DomainLoss> {
     warm.domain_losses(&Places::default())
 }
 
-fn row(losses: &[DomainLoss], name: &str) -> (Returns, Lost, Option<Hint>) {
+pub(super) fn row(losses: &[DomainLoss], name: &str) -> (Returns, Lost, Option<Hint>) {
     let loss = losses.iter().find(|loss| loss.name == name).unwrap();
     (loss.writes, loss.loss, loss.hint)
 }
@@ -271,8 +271,10 @@ fn a_layout_that_cannot_keep_its_keys_is_refused() {
 #[test]
 fn random_runs_across_regions_violate_no_invariant() {
     rustix::process::nice(19).unwrap();
-    let days =
-        (0..100).map(|seed| regions::day(seed, false)).filter(|run| !run.violations.is_empty());
+    let days = (0..100)
+        .map(|seed| regions::day(seed, false))
+        .chain((0..30).map(|seed| regions::asynchronous_day(seed, false)))
+        .filter(|run| !run.violations.is_empty());
     let broken: Vec<_> = days.map(|run| (run.seed, run.shape, run.violations[0].clone())).collect();
     assert!(broken.is_empty(), "{broken:#?}");
 }

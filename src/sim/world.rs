@@ -460,6 +460,7 @@ impl World {
             terms: self.terms,
             synchronous_standbys: self.cluster.synchronous_standbys,
             protection: self.cluster.protection,
+            lag_limits: self.cluster.accept_estimated_loss,
             non_voting: self
                 .cluster
                 .nodes

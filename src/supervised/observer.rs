@@ -57,6 +57,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
         encryption_key_region: None,
         pg_hba: vec![],
         receivers: Default::default(),
+        accept_estimated_loss: None,
     }
 }
 

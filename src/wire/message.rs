@@ -54,7 +54,6 @@ pub enum PeerMessage {
 /// The reply to a `PeerMessage`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(clippy::large_enum_variant, reason = "a reply is short-lived and is sent to one peer")]
 pub enum PeerReply {
     /// The lease renewal was granted.
     Ack(Ack),

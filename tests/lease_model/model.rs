@@ -204,6 +204,7 @@ impl Model for Bounds {
                     system: None,
                     process: 0,
                     doubt: quorate::model::loss::Doubt::default(),
+                    trail: None,
                 };
                 assert_eq!(voter.renew(Timestamp(0), &renew).reply.is_ok(), votes);
                 let counted = voter.record().voters.clone().unwrap_or(set.clone());

@@ -388,7 +388,7 @@ fn a_missing_row_under_none_proved_is_found() {
     assert!(is_proved(&real) && !real.excluded().is_empty(), "{real:?}");
     let LossAccount::None { proof, by, .. } = real.clone() else { unreachable!() };
     let role = LossAccount::None { proof, by, excluded: vec!["role etl".into()] };
-    let unknown = LossAccount::Unknown { why: String::new() };
+    let unknown = LossAccount::Unknown { why: String::new(), estimate: None };
     let at_most = |bytes| LossAccount::AtMost { bytes, span: None, proof: String::new() };
     let primary = view.primary.clone().unwrap();
     let ports = cluster.lab().postgres_ports().clone();

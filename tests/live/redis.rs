@@ -145,7 +145,7 @@ fn a_sentinel_client_follows_a_switchover_and_a_failover() {
     });
     let loss = after.run.unwrap().rpo.unwrap();
     assert!(
-        matches!(&loss, LossAccount::Unknown { why } if why.contains("WAIT returned")),
+        matches!(&loss, LossAccount::Unknown { why, .. } if why.contains("WAIT returned")),
         "{loss}"
     );
     python.follows(&mut cluster);

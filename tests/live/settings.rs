@@ -307,7 +307,7 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
     assert_eq!(elsewhere, None, "the policy allows no unknown loss");
     let assessment = cluster.expected_loss();
     assert!(
-        matches!(&assessment, LossAccount::Unknown { why } if why.contains("role etl")),
+        matches!(&assessment, LossAccount::Unknown { why, .. } if why.contains("role etl")),
         "{assessment}"
     );
 }
@@ -430,7 +430,7 @@ fn a_duplicate_application_name_raises_a_durability_warning() {
         durability_warning(&doubted)
     );
     assert!(
-        matches!(&assessment, LossAccount::Unknown { why } if why.contains(standby)),
+        matches!(&assessment, LossAccount::Unknown { why, .. } if why.contains(standby)),
         "{assessment}"
     );
     cluster.until("the warning to clear", 60, |v| durability_warning(v).is_none());

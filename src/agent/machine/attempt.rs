@@ -334,7 +334,7 @@ impl Machine {
     }
 
     fn advance_claiming(&mut self, now: Timestamp, output: &mut Output) {
-        let local = self.local();
+        let (local, testify) = (self.local(), self.testifier());
         let Some(Attempt {
             stage: Stage::Claiming { claim, passed, resend, until },
             reason,
@@ -357,7 +357,7 @@ impl Machine {
                 Self::persist(output, own.persist);
                 match own.reply {
                     Ok(mut grant) => {
-                        grant.said.restarted = self.resource.restarted;
+                        testify(&mut grant.said);
                         claim.grant(grant);
                     }
                     Err(refusal) => *why = format!("{} itself: {refusal}", self.setup.me.node),
@@ -382,7 +382,9 @@ impl Machine {
         let own_granted = claim.granted_by().any(|m| *m == self.setup.me);
         let climbs = *reason == Reason::Climb;
         let accept_lease_only = match reason {
-            Reason::Armed { plan, .. } => plan.accept_unknown_loss,
+            Reason::Armed { plan, .. } => {
+                plan.accept_unknown_loss || plan.accept_estimated_loss.is_some()
+            }
             Reason::Reclaim | Reason::Found | Reason::Climb => false,
         };
         match claim.standing(&self.voter.record().attested, accept_lease_only) {
@@ -393,7 +395,7 @@ impl Machine {
                 // Wait longer for more grants if the assessment so far would be refused.
                 let tolerated = match reason {
                     Reason::Armed { plan, .. } => {
-                        win.loss.within(plan.max_loss_bytes) || plan.accept_unknown_loss
+                        plan.tolerates(&win.loss) || plan.accept_unknown_loss
                     }
                     Reason::Reclaim | Reason::Found => {
                         loses_nothing(self.voter.record(), claim, &win)
@@ -402,8 +404,12 @@ impl Machine {
                 };
                 let patience =
                     if tolerated || planted(Bug::SettlesEarly) { CLAIM_SETTLE } else { CLAIM_MAX };
+                // An estimate stands in for the failed primary's grant.
+                let is_excused = |voter: &Member| matches!(&*reason, Reason::Armed { plan, .. } if plan.accept_estimated_loss.is_some() && plan.from.as_ref() == Some(voter));
+                let mut awaited =
+                    claim.voters().members.iter().filter(|voter| !(tolerated && is_excused(voter)));
                 if enough
-                    || claim.granted_by().count() == claim.voters().members.len()
+                    || awaited.all(|voter| claim.account().said().contains_key(voter))
                     || now.since(claim.sent()) >= patience
                 {
                     let claim = claim.clone();
@@ -458,7 +464,7 @@ impl Machine {
         }
         let climb = self.attempt.as_ref().is_some_and(|a| a.reason == Reason::Climb);
         if let Some(Attempt { reason: Reason::Armed { plan, .. }, .. }) = &self.attempt {
-            let loss_fine = win.loss.within(plan.max_loss_bytes) || plan.accept_unknown_loss;
+            let loss_fine = plan.tolerates(&win.loss) || plan.accept_unknown_loss;
             if win.last_fence > plan.least_fence && !plan.accept_unknown_loss {
                 let why = format!(
                     "the fence level is only \"{}\", the plan needs \"{}\"",
@@ -468,11 +474,12 @@ impl Machine {
                 return self.refuse(&why, &claim, win, output);
             }
             if !loss_fine {
-                let why = format!(
-                    "data loss would be {}, the plan allows {} B",
-                    win.loss.short(),
-                    plan.max_loss_bytes
-                );
+                let allowed = match plan.accept_estimated_loss {
+                    Some(limits) => format!("an estimate of {limits}"),
+                    None => format!("{} B", plan.max_loss_bytes),
+                };
+                let why =
+                    format!("data loss would be {}, the plan allows {allowed}", win.loss.short());
                 return self.refuse(&why, &claim, win, output);
             }
         }

@@ -6,7 +6,7 @@
 
 use super::{Attempt, Goal, LeaseState, Machine, Output, Reason};
 use crate::model::command::AloneOrder;
-use crate::model::protection::{Domain, PROTOCOL, Protection, stall_limit};
+use crate::model::protection::{Domain, FALLBACK_PROTOCOL, Protection, stall_limit};
 use crate::model::{Member, Members, Span, SyncSet, Timestamp};
 
 /// A claim counts on a standby whose agent answered within this. It exceeds the interval of hellos in an
@@ -14,7 +14,7 @@ use crate::model::{Member, Members, Span, SyncSet, Timestamp};
 const ANSWERED_WITHIN: Span = Span::secs(5);
 
 impl Machine {
-    fn voter_members(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn voter_members(&self) -> impl Iterator<Item = &Member> {
         self.voter.record().voters.iter().flat_map(|voters| voters.members.iter())
     }
 
@@ -31,8 +31,9 @@ impl Machine {
     /// The configured protection, unless a voter's agent is known to be too old for it. A silent voter
     /// must not turn it off, because that is when it is needed.
     fn protection(&self) -> Protection {
-        let is_old =
-            |voter: &Member| self.met.get(&voter.node).is_some_and(|met| met.protocol < PROTOCOL);
+        let is_old = |voter: &Member| {
+            self.met.get(&voter.node).is_some_and(|met| met.protocol < FALLBACK_PROTOCOL)
+        };
         if self.voter_members().any(is_old) { Protection::default() } else { self.setup.protection }
     }
 

@@ -391,6 +391,8 @@ impl Machine {
             && self.resource.doubt.is_none()
             && self.resource.excluded.is_empty();
         renew.ended = self.resource.ended && confirmed;
+        renew.trail = self.trail(now);
+        self.estimator.note_granted(&renew);
         let own = self.voter.renew(now, &renew);
         Self::persist(output, own.persist);
         // A voter that cannot save its record does not count, even for its own node.

@@ -265,3 +265,30 @@ fn a_server_that_was_adopted_alone_commits_alone_only_until_its_first_standby() 
     assert_eq!(claimed(true, "n2", 0).0, 2, "there has been another primary");
     assert_eq!(claimed(false, "n1", 0).0, 2, "the host was replaced");
 }
+
+#[test]
+fn an_estimate_needs_this_nodes_own_limits_and_no_old_voter() {
+    use crate::model::estimate::LagLimits;
+    let (mut machine, limits) = (holding(), LagLimits::DEFAULT);
+    let mut plan = super::tests::plan();
+    plan.accept_estimated_loss = Some(limits);
+    let stricter = LagLimits { max_lag_bytes: 1, ..limits };
+    for (own, standbys, accepts) in [
+        (None, 0, false),
+        (Some(stricter), 0, false),
+        (Some(limits), 1, false),
+        (Some(limits), 0, true),
+    ] {
+        (machine.setup.lag_limits, machine.setup.synchronous_standbys) = (own, standbys);
+        let arm = crate::model::command::Order::Arm { plan: plan.clone(), approvals: vec![] };
+        let refusal = machine.order(at(5), arm, Ok(())).1.unwrap_err();
+        assert_eq!(!refusal.contains("accept_estimated_loss"), accepts, "{refusal}");
+    }
+    let written = Some((Position::default(), at(6)));
+    drop(machine.observed(at(6), Resource { written, ..writable(&machine) }));
+    for protocol in [1, PROTOCOL] {
+        let PeerReply::Hello(new) = hello(member("n2")) else { unreachable!() };
+        drop(machine.reply(at(10), &"n2".into(), PeerReply::Hello(Hello { protocol, ..new })));
+        assert_eq!(machine.trail(at(10)).is_some(), protocol > 1);
+    }
+}

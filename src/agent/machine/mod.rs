@@ -17,6 +17,7 @@ mod attempt;
 mod claim_request;
 mod commands;
 mod data;
+mod estimate;
 mod fallback;
 mod fetching;
 mod lease_state;
@@ -160,6 +161,8 @@ pub struct Resource {
     pub has_data: bool,
     /// The end of the local WAL; `None` if it is not certain.
     pub position: Option<Position>,
+    /// The end of the WAL when the server last answered as primary, and when it was asked.
+    pub written: Option<(Position, Timestamp)>,
     /// When a write last reached the disk, on this host's clock; `None` if none has.
     pub write_ok: Option<Timestamp>,
     /// As primary: the timeline history.
@@ -257,6 +260,8 @@ pub struct Setup {
     pub synchronous_standbys: usize,
     /// Which standbys those are, and what happens without them.
     pub protection: Protection,
+    /// `accept_estimated_loss` of this node's `cluster.yaml`.
+    pub lag_limits: Option<crate::model::estimate::LagLimits>,
     /// The other data nodes in this node's failure domain.
     pub neighbours: BTreeSet<NodeId>,
     /// The shares in the cluster file if several nodes accept writes; `None` with a single primary.
@@ -335,6 +340,7 @@ pub struct Machine {
     unanswered: u32,
     stalemate: stalemate::Stalemate,
     cascade: replica::Cascade,
+    estimator: estimate::Estimator,
     /// The high-water mark is being written. `mark_took` is how long the last write took.
     marking: bool,
     mark_took: Span,
@@ -415,6 +421,7 @@ impl Machine {
             unanswered: 0,
             stalemate: stalemate::Stalemate::default(),
             cascade: replica::Cascade::default(),
+            estimator: estimate::Estimator::default(),
             marking: false,
             mark_took: Span::ZERO,
             rebuilt: 0,
@@ -543,6 +550,7 @@ impl Machine {
             if before.replays_first != machine.resource.replays_first {
                 machine.replayed_at = now;
             }
+            machine.sample_wal();
             machine.note_data(now, output);
             if before.settled != machine.resource.settled
                 || before.stopped.is_some() != machine.resource.stopped.is_some()
@@ -711,6 +719,7 @@ impl Machine {
             writes: record.writes,
             taken: record.taken,
             protocol: PROTOCOL,
+            renewal: self.last_renewal(),
         }
     }
 

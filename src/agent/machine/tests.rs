@@ -34,6 +34,7 @@ pub(super) fn setup(node: &str) -> Setup {
         reclaim_after: Span::secs(10),
         first_round: 7,
         database: Default::default(),
+        lag_limits: None,
     }
 }
 
@@ -392,6 +393,7 @@ fn a_standby_follows_the_recorded_primary_and_detaches_when_it_steps_down() {
         system: None,
         process: 0,
         doubt: crate::model::loss::Doubt::default(),
+        trail: None,
     };
     let (output, reply) = machine.message(at(2), PeerMessage::Renew(renew), Ok(()));
     assert!(matches!(reply, PeerReply::Ack(_)), "{output:?}");
@@ -417,7 +419,7 @@ fn a_standby_follows_the_recorded_primary_and_detaches_when_it_steps_down() {
 }
 
 /// A switchover from n1 to n2.
-fn plan() -> Box<Plan> {
+pub(super) fn plan() -> Box<Plan> {
     Box::new(Plan::sample(Epoch(2), member("n1"), member("n2")))
 }
 
@@ -619,6 +621,7 @@ fn a_primary_that_learns_of_a_newer_winner_stops_immediately() {
             system: None,
             process: 7,
             doubt: crate::model::loss::Doubt::default(),
+            trail: None,
         };
         let (_, reply) = machine.message(at(10), PeerMessage::Renew(renew), Ok(()));
         assert!(matches!(reply, PeerReply::Refused { .. }), "{reply:?}");

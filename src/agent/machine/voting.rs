@@ -61,6 +61,7 @@ impl Machine {
                 match reported.reply {
                     Ok(ack) => {
                         let ack = Ack { serves: Some(self.serves_its_wal()), ..ack };
+                        self.estimator.note_granted(&renew);
                         self.on_holder_renewal(now, &renew, output);
                         self.follow(&renew, output);
                         PeerReply::Ack(ack)
@@ -90,7 +91,7 @@ impl Machine {
                             self.cut(output);
                         }
                         output.effects.push(Effect::Report);
-                        grant.said.restarted = self.resource.restarted;
+                        self.testifier()(&mut grant.said);
                         PeerReply::Grant(grant)
                     }
                     Err(Refusal::Cutting) => {

@@ -208,6 +208,8 @@ impl Agent {
         let policy = &self.config.policy;
         (self.setup.strategy, self.setup.reclaim_after) = (policy.strategy, policy.reclaim_after);
         self.machine.adopt_policy(policy.strategy, policy.reclaim_after);
+        self.setup.lag_limits = self.config.cluster.accept_estimated_loss;
+        self.machine.adopt_lag_limits(self.setup.lag_limits);
         self.adapter.unsynchronised.send_replace(Some(policy.unsynchronised.clone()));
         self.adapter.backup.send_replace(self.config.cluster.backup.clone());
         let started = [

@@ -59,6 +59,7 @@ pub(super) fn setup(config: &AgentConfig, record: &VoterRecord) -> Setup {
         terms: Terms::for_duration(cluster.lease),
         synchronous_standbys: cluster.synchronous_standbys,
         protection: cluster.protection,
+        lag_limits: cluster.accept_estimated_loss,
         non_voting: cluster
             .nodes
             .iter()

@@ -137,7 +137,7 @@ fn a_change_invalidates_the_dialog_and_is_named_in_it() {
 fn unknown_data_loss_must_be_accepted_before_the_name_is_typed() {
     let mut view = fixtures::ledger_us();
     let plan = view.plan.as_mut().unwrap();
-    plan.loss = LossAccount::Unknown { why: "pg-iad-1 cannot be asked".into() };
+    plan.loss = LossAccount::unknown("pg-iad-1 cannot be asked");
     plan.accept_unknown_loss = true;
     let mut m = model((80, 24), &[view]);
     m.screen = Screen::Plan;

@@ -33,6 +33,7 @@ fn incident() -> Incident {
         plans: vec![],
         runs: vec![],
         review: None,
+        saved_wal: vec![],
     }
 }
 

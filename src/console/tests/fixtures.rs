@@ -488,6 +488,7 @@ pub(super) fn failover() -> Plan {
         restore: None,
         rollout: None,
         diversion: None,
+        accept_estimated_loss: None,
     }
 }
 
@@ -721,7 +722,7 @@ pub(super) fn orders_eu() -> ClusterView {
                 ..silent(&["ord-fra-1", "ord-dub-1"], Brings::Holder { all: true })
             },
             WayOut {
-                loss: Some(LossAccount::Unknown { why: "ord-fra-1 cannot be asked".into() }),
+                loss: Some(LossAccount::unknown("ord-fra-1 cannot be asked")),
                 ..WayOut::new(
                     Act::Propose(Proposal {
                         to: Some("ord-fra-2".into()),

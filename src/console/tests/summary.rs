@@ -90,7 +90,7 @@ fn an_unknown_loss_stays_in_the_summary_after_the_failover() {
     let run = view.run.as_mut().unwrap();
     run.ended = Some(view.made);
     assert_shows(&model((80, 24), std::slice::from_ref(&view)), "None lost in the failover");
-    view.run.as_mut().unwrap().rpo = Some(LossAccount::Unknown { why: "asynchronous".into() });
+    view.run.as_mut().unwrap().rpo = Some(LossAccount::unknown("asynchronous"));
     assert_shows(&model((80, 24), &[view]), "The last writes before the failover may be lost");
 }
 

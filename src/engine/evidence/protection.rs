@@ -2,14 +2,15 @@
 
 use crate::engine::handlers::Health;
 use crate::model::observation::NodeReport;
-use crate::model::protection::{Domain, PROTOCOL};
+use crate::model::protection::{Domain, FALLBACK_PROTOCOL};
 use crate::model::words::joined;
 
 impl Health<'_> {
     /// Why synchronous failure domains and fallback are off; `None` if no voter is known to lack them.
     pub(crate) fn outdated_voters(&self) -> Option<String> {
         let reports = self.nodes.values().filter_map(|node| node.report.as_ref());
-        let old = reports.filter(|report| report.vote.votes && report.vote.protocol < PROTOCOL);
+        let old =
+            reports.filter(|report| report.vote.votes && report.vote.protocol < FALLBACK_PROTOCOL);
         let nodes = joined(old.map(|report| &report.member.node), ", ");
         (!nodes.is_empty()).then(|| {
             format!("synchronous_across and fallback are off until quorate is upgraded on {nodes}")
@@ -34,7 +35,7 @@ impl Health<'_> {
             if let Some(why) = self.outdated_voters() {
                 return Some(why);
             }
-        } else if report.vote.protocol < PROTOCOL || needed == 0 {
+        } else if report.vote.protocol < FALLBACK_PROTOCOL || needed == 0 {
             return None;
         }
         let sets = &report.sync_stage()?.sets;

@@ -207,7 +207,7 @@ mod tests {
         use crate::model::loss::LossAccount;
         use crate::model::words::mark;
         let written = Proof::Written { took: Span::ZERO, at: None }.part(true);
-        let unknown = Proof::Lost { loss: LossAccount::Unknown { why: String::new() } }.part(true);
+        let unknown = Proof::Lost { loss: LossAccount::unknown(String::new()) }.part(true);
         let unrouted = Proof::Unrouted { said: String::new() }.part(false);
         assert_eq!([&written, &unknown, &unrouted].map(mark), ["✓", "?", "✗"]);
         assert_eq!(confidence(&[written.clone(), unknown]), 30);

@@ -158,7 +158,9 @@ impl Ranking<'_> {
             (at.timeline, Reverse(behind / unit))
         };
         // What the winner cannot fetch is lost.
-        let data_first = self.policy.constraints.data_first || !fetches;
+        let data_first = self.policy.constraints.data_first
+            || !fetches
+            || self.cluster.accept_estimated_loss.is_some();
         let key = |(candidate, node): &(Candidate, &Node)| {
             let report = self.nodes[&node.node_id].report.as_ref();
             let position = report.map(|r| place_in_log(r.resource.position));

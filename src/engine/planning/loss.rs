@@ -169,6 +169,7 @@ fn testimony(report: &NodeReport) -> Testimony {
         unproved_line: report.vote.unproved_line,
         history_signed: report.vote.history_signed,
         taken: report.vote.taken,
+        renewal: report.vote.renewal.clone(),
         restarted: report.resource.restarted,
         not_writable: matches!(
             state,

@@ -85,6 +85,12 @@ impl Evidence<'_> {
     pub(crate) fn policy_accepts(&self, loss: &LossAccount) -> bool {
         matches!(loss, LossAccount::Unknown { .. })
             && self.policy.accepts_unknown_loss(self.cluster.engine)
+            || self.lag_limits().is_some_and(|limits| limits.accept(loss))
+    }
+
+    /// `accept_estimated_loss`, which applies only to automatic failovers.
+    pub(crate) fn lag_limits(&self) -> Option<crate::model::estimate::LagLimits> {
+        self.cluster.accept_estimated_loss.filter(|_| self.policy.strategy != Strategy::Manual)
     }
 }
 
@@ -207,6 +213,7 @@ pub(crate) fn in_place(
         restore: None,
         maintenance: None,
         diversion: None,
+        accept_estimated_loss: None,
     }
     .in_words()
 }

@@ -80,7 +80,7 @@ impl Ranking<'_> {
     pub(crate) fn found_unknown(&self) -> Option<LossAccount> {
         let why = self.attempts.stalemate.unknown.as_ref()?;
         let stands = self.vote_evidence() == self.attempts.stalemate.evidence;
-        stands.then(|| LossAccount::Unknown { why: why.clone() })
+        stands.then(|| LossAccount::unknown(why.clone()))
     }
 
     /// Whether the voter recently withheld its grant several times in a row.
@@ -138,7 +138,7 @@ impl Runner<'_> {
         }
         let known = self.attempts.stalemate.refusals.entry(to.clone()).or_default();
         *known = (known.0 + 1, armed.why);
-        if let (EQUAL_MAX.., Some(LossAccount::Unknown { why })) = (known.0, armed.loss) {
+        if let (EQUAL_MAX.., Some(LossAccount::Unknown { why, .. })) = (known.0, armed.loss) {
             self.attempts.stalemate.unknown = Some(why);
         }
     }

@@ -144,8 +144,13 @@ impl Status<'_> {
         if !loss.within(0) || has_redis {
             row.loss = Lost::Unknown;
         }
-        if self.evidence().database().durable_writes && !loss.within(self.policy.max_loss_bytes) {
+        if self.evidence().database().durable_writes
+            && !loss.within(self.policy.max_loss_bytes)
+            && !self.evidence().policy_accepts(&loss)
+        {
             let hint = match cluster.synchronous_standbys {
+                0 if self.evidence().lag_limits().is_some() => Hint::Estimate,
+                0 if cluster.accept_estimated_loss.is_some() => Hint::Manual,
                 0 => Hint::Asynchronous,
                 _ if self.health().lost_protection(primary).is_some() => Hint::InFallback,
                 _ if cluster.protection.across < row.kind && row.nodes.len() > 1 => {

@@ -4,7 +4,9 @@ use super::{Case, named, own_reason};
 use crate::health::answers::{Answers, Fresh, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::protection::Domain;
 use crate::model::reason::{Chore, NodeReason, Unaccounted};
+use crate::model::resilience::Hint;
 use crate::model::topology::Role;
 use crate::model::view::{NodeView, Verdict};
 use crate::model::{DatabaseKind, Span, freshness};
@@ -132,6 +134,14 @@ fn locked_out(case: &Case<'_>) -> Option<Finding> {
     Some(found.remedied(format!("add on {primary} what {former} has, and reload")))
 }
 
+/// Whether the loss of the primary's host would need an operator despite `accept_estimated_loss`.
+fn beyond_estimate(case: &Case<'_>) -> Option<Finding> {
+    let mut losses = case.view.losses.iter();
+    let loss =
+        losses.find(|loss| loss.kind == Domain::Node && loss.hint == Some(Hint::Estimate))?;
+    Some(Code::EstimateExceeded.about("cluster").detailed(loss.sentence()))
+}
+
 pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
     for node in standbys(case).filter(|node| !node.non_voting) {
         let id = &node.node;
@@ -172,7 +182,10 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
             unfit.into_iter().chain(differs).chain(lacks)
         });
     }
-    locked_out(case).into_iter().for_each(|finding| answers.add(Part::Successors, finding));
+    locked_out(case)
+        .into_iter()
+        .chain(beyond_estimate(case))
+        .for_each(|finding| answers.add(Part::Successors, finding));
     if let Some(off) = &case.view.automation_off {
         let (owner, reason) = (&off.owner, &off.reason);
         let summary = format!(

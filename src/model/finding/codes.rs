@@ -200,6 +200,8 @@ codes! {
         warning("{} could not serve as primary", "remove the obstacle on {}").weakens().engine(),
     AccessRulesStale "access_rules_stale" Configuration =>
         warning("pg_hba.conf on {} does not follow cluster.yaml", "remove the cause on {}; its agent tries again").weakens(),
+    EstimateExceeded "estimate_exceeded" Successors =>
+        warning("the lag is not known to be within accept_estimated_loss", "check the standbys' lag, and see quorate why").data(AtRisk).blocks().after(5),
     SuccessorDiffers "successor_differs" Successors =>
         warning("{} lacks what the primary has", "configure {} like the primary, and reload").weakens(),
     PrimaryDiffers "primary_differs" Successors =>

@@ -78,6 +78,13 @@ sentences! {
             format!("former primary {holder} no longer has its data"),
         StoppedElsewhere { holder: NodeId, end: Position, reached: Position } =>
             format!("{holder} stopped at {end}, the candidate is at {reached} on another timeline"),
+        Estimated { holder: NodeId, lag: String } => format!(
+            "the estimated lag was {lag} at the last lease renewal of {holder}, which may have \
+             acknowledged more commits since"
+        ),
+        Unestimated { holder: NodeId, why: String } => format!(
+            "{holder} acknowledged commits asynchronously, and the lag cannot be estimated: {why}"
+        ),
         Asynchronous { holder: NodeId } => format!(
             "{holder} acknowledged commits asynchronously, and its final LSN is unknown"
         ),
@@ -140,6 +147,6 @@ impl Basis {
     }
     /// An assessment that the data loss is unknown.
     pub fn unknown(&self) -> LossAccount {
-        LossAccount::Unknown { why: self.words() }
+        LossAccount::unknown(self.words())
     }
 }

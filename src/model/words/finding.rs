@@ -387,8 +387,8 @@ worded! {
         ),
         Loss { loss: LossAccount, most: u64, silent: Vec<NodeId> } => check_of(
             N::Loss,
-            loss.short(),
-            format!("at most {most} B"),
+            loss.estimate().map_or(loss.short(), |lag| format!("unknown, estimated lag {lag}")),
+            loss.estimate().map_or(format!("at most {most} B"), |_| "a lag within accept_estimated_loss".into()),
             or(
                 (!silent.is_empty()).then(|| format!("{} is reachable", joined(silent, " or "))),
                 "enough synchronous standbys are streaming, or the cause is fixed",

@@ -55,6 +55,10 @@ worded! {
             loss.short(),
             loss.reason()
         )),
+        TooMuchLag { loss: LossAccount, limits: String } => (PLAN, format!(
+            "accept_estimated_loss allows {limits}, but {}; an operator can accept unknown data loss",
+            loss.reason()
+        )),
         AtHome { node: NodeId } => (PLAN, format!("the preferred node, {node}, is already the primary")),
         NoData => (PLAN, "no node holds data".into()),
         NotWellYet { node: NodeId, well: Span, wanted: Span, least: u64 } => (PLAN, format!(

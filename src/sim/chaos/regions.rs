@@ -64,13 +64,25 @@ pub(super) fn blocks_commits(cluster: &Cluster, broken: Option<usize>) -> bool {
 
 /// Runs the simulation for this seed.
 pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
+    play(seed, keep_facts, false)
+}
+
+/// The same with asynchronous replication and `accept_estimated_loss`.
+pub(crate) fn asynchronous_day(seed: u64, keep_facts: bool) -> Day {
+    play(seed, keep_facts, true)
+}
+
+fn play(seed: u64, keep_facts: bool, is_asynchronous: bool) -> Day {
     let mut random = Random::new(seed);
     let (_, policy, conditions, _) = super::shape(&mut random);
     let (regions, k, across, fallback) = random.pick(SHAPES).copied().unwrap_or(SHAPES[0]);
-    let keys = format!(
-        "synchronous_standbys: {k}\nsynchronous_across: {across}\nsynchronous_fallback: {fallback}\nlease_ms: {}",
-        1_000 * (1 + random.below(4))
-    );
+    let keys = match is_asynchronous {
+        true => format!("synchronous_standbys: 0\naccept_estimated_loss: {{max_lag: {k}s}}"),
+        false => format!(
+            "synchronous_standbys: {k}\nsynchronous_across: {across}\nsynchronous_fallback: {fallback}"
+        ),
+    };
+    let keys = format!("{keys}\nlease_ms: {}", 1_000 * (1 + random.below(4)));
     let mut cluster =
         cluster(regions, &keys).unwrap_or_else(|e| unreachable!("the shapes are valid: {e}"));
     if random.chance(250) {

@@ -182,7 +182,7 @@ impl Oracle {
         who: &str,
         db: &Database,
         assessment: Option<&LossAccount>,
-        fence: Option<FenceRung>,
+        (fence, lease): (Option<FenceRung>, Span),
     ) {
         // This host was paused after it won, and another node won since. The newer primary answers
         // for the writes in between, and any acknowledgement by this one is checked in `acked`.
@@ -201,6 +201,13 @@ impl Oracle {
         }
         let bytes = missing.len() as u64 * crate::sim::node::database::WRITE_BYTES;
         let covered = match assessment {
+            // The time in which a host was paused does not count.
+            Some(LossAccount::Unknown { estimate: Some(estimate), .. }) => {
+                let gaps =
+                    missing.windows(2).map(|two| two[1].at.since(two[0].at).min(Span::millis(200)));
+                Span(gaps.map(|gap| gap.0).sum())
+                    <= estimate.lag + crate::model::estimate::SAMPLE_AGE_MAX + lease
+            }
             Some(LossAccount::Unknown { .. }) => true,
             Some(LossAccount::AtMost { bytes: most, .. }) => bytes <= *most,
             Some(LossAccount::None { .. }) | None => missing.is_empty(),

@@ -448,11 +448,16 @@ impl World {
         // have accepted.
         let overridden = self.hosts[host].record.unknown_accepted;
         let assessment = assessment.or_else(|| {
-            overridden
-                .then(|| LossAccount::Unknown { why: "voters were removed by override".into() })
+            overridden.then(|| LossAccount::unknown("voters were removed by override"))
         });
         let db = self.hosts[host].db.clone();
-        self.oracle.promoted(self.now, name.as_str(), &db, assessment.as_ref(), fence);
+        self.oracle.promoted(
+            self.now,
+            name.as_str(),
+            &db,
+            assessment.as_ref(),
+            (fence, self.cluster.lease),
+        );
         self.check_fenced(host, fence);
         self.clients_ask_again(host);
         self.fact(name, 0, format!("accepts writes on timeline {timeline}"));
@@ -559,6 +564,7 @@ impl World {
                 what: what.into(),
                 done: "stopped".into(),
                 diverged: None,
+                saved_in: None,
             });
         }
         let name = self.name(host);

@@ -247,6 +247,7 @@ impl World {
             agent.resource.standing =
                 super::invariants::checks::wrong_setting(db).filter(|_| !db.primary);
             agent.resource.writable = db.primary && !db.stopping;
+            agent.resource.written = db.primary.then(|| (db.position(), now));
             agent.resource.stopped = None;
             agent.resource.history = db.primary.then(|| db.history.clone());
             if db.primary && !disk.full {

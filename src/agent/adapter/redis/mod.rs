@@ -446,7 +446,7 @@ impl Driver {
 
     fn found(&mut self, what: String, done: String) {
         tracing::warn!("{what}: {done}");
-        self.facts.found.push(Found { at: os::wall(), what, done, diverged: None });
+        self.facts.found.push(Found { at: os::wall(), what, done, diverged: None, saved_in: None });
         self.facts.found.drain(..self.facts.found.len().saturating_sub(FOUND_MAX));
     }
 

@@ -246,6 +246,7 @@ impl Driver {
                 at: os::wall(),
                 what: format!("local WAL had diverged from {}", upstream.node),
                 done: format!("discarded {rows} local writes and now follows that node"),
+                saved_in: None,
             });
             self.resource.data.rebuilt += 1;
         }
@@ -390,6 +391,7 @@ impl Driver {
         self.resource.stopped = None;
         self.resource.history = status.primary.then(|| status.origin.history.clone());
         self.resource.newest_timeline = Some(position.timeline);
+        self.resource.written = status.primary.then_some((position, began));
         self.resource.write_ok = status.primary.then_some(began);
         self.state(if status.primary { ResourceState::Primary } else { ResourceState::Standby });
         self.facts.check = CheckTimes {

@@ -63,12 +63,12 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     Ok(Plan {
         steps: steps(planner, &primary.node, to.as_str(), is_forced),
         loss: match is_forced {
-            true => LossAccount::Unknown {
-                why: format!("what {from} has not sent is lost unless it returns"),
-            },
-            false if is_partial => LossAccount::Unknown {
-                why: "a link leaves out partitions of its tables; see quorate link status".into(),
-            },
+            true => {
+                LossAccount::unknown(format!("what {from} has not sent is lost unless it returns"))
+            }
+            false if is_partial => LossAccount::unknown(
+                "a link leaves out partitions of its tables; see quorate link status",
+            ),
             false => LossAccount::None {
                 proof: "the links drain while clients are paused".into(),
                 by: vec![],

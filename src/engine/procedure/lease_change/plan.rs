@@ -5,7 +5,7 @@ use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest, choose};
 use crate::engine::planning::readiness;
 use crate::engine::procedure::{epoch_change, source_change};
-use crate::model::loss::FenceRung;
+use crate::model::loss::{FenceRung, LossAccount};
 use crate::model::plan::{Check, Plan, PlanKind};
 use crate::model::view::Verdict;
 use crate::model::words::{CheckName, Moved, Refusal};
@@ -53,11 +53,23 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     let member = planner.nodes[&chosen].report.as_ref().map(|r| r.member.clone());
     let member = member.ok_or_else(|| NoPlan::new(Refusal::CandidateUnheard))?;
     let loss = planner.ranking().expected_loss(&from, &member, kind);
+    let accept_estimated_loss = planner.evidence().lag_limits().filter(|_| {
+        kind == PlanKind::Failover
+            && plan::is_policy(request.requested_by)
+            && matches!(loss, LossAccount::Unknown { .. })
+    });
+    if let Some(limits) = accept_estimated_loss.filter(|limits| !limits.accept(&loss)) {
+        return Err(NoPlan::new(Refusal::TooMuchLag { loss, limits: limits.to_string() }));
+    }
     let accept_unknown_loss = what.accept_unknown_loss
         || matches!(kind, PlanKind::Failover | PlanKind::Switchover)
             && plan::is_policy(request.requested_by)
+            && accept_estimated_loss.is_none()
             && planner.evidence().policy_accepts(&loss);
-    if !accept_unknown_loss && !loss.within(planner.policy.max_loss_bytes) {
+    if !accept_unknown_loss
+        && accept_estimated_loss.is_none()
+        && !loss.within(planner.policy.max_loss_bytes)
+    {
         return Err(NoPlan::new(Refusal::TooMuchLoss {
             loss,
             most: planner.policy.max_loss_bytes,
@@ -93,7 +105,9 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         made: planner.wall,
         requested_by: request.requested_by.to_owned(),
         reason: what.reason.clone(),
-        least_fence: if planner.evidence().database().durable_writes {
+        least_fence: if accept_estimated_loss.is_some() {
+            FenceRung::LeaseExpired
+        } else if planner.evidence().database().durable_writes {
             FenceRung::SyncFenced
         } else {
             FenceRung::Demoted
@@ -101,6 +115,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         loss,
         max_loss_bytes: planner.policy.max_loss_bytes,
         accept_unknown_loss,
+        accept_estimated_loss,
         budget: planner.policy.max_failover_time,
         candidates: table,
         constraints,
@@ -312,5 +327,5 @@ fn loss_change(planner: &Planner<'_>, plan: &Plan) -> Option<Moved> {
     let from =
         plan.from.as_ref().filter(|_| !plan.kind.is_planned() && !plan.accept_unknown_loss)?;
     let now = planner.ranking().expected_loss(from, &plan.to, plan.kind);
-    (!now.within(plan.max_loss_bytes)).then(|| Moved::Loss { then: plan.loss.clone(), now })
+    (!plan.tolerates(&now)).then(|| Moved::Loss { then: plan.loss.clone(), now })
 }

@@ -118,9 +118,7 @@ pub(super) fn draft_restore(
         requested_by: request.requested_by.to_owned(),
         reason: request.what.reason.clone(),
         least_fence: FenceRung::Stopped,
-        loss: LossAccount::Unknown {
-            why: format!("every commit after {time} is discarded, in all databases: those of the last {discarded}, and any until the old cluster is stopped{early}"),
-        },
+        loss: LossAccount::unknown(format!("every commit after {time} is discarded, in all databases: those of the last {discarded}, and any until the old cluster is stopped{early}")),
         max_loss_bytes: planner.policy.max_loss_bytes,
         accept_unknown_loss: true,
         budget: LONG,
@@ -142,7 +140,7 @@ maintenance: None,
         supervised: None,
         directed: false,
         rollout: None,
-        restore: Some(Restore { to_time: wanted.to_time, accepts_end, accepts_gap: may_end_early && repository.has_gap, timeline, new_timeline: highest.saturating_add(SPARE_TIMELINES), members }), diversion: None })
+        restore: Some(Restore { to_time: wanted.to_time, accepts_end, accepts_gap: may_end_early && repository.has_gap, timeline, new_timeline: highest.saturating_add(SPARE_TIMELINES), members }), diversion: None, accept_estimated_loss: None,})
 }
 
 fn restore_steps(planner: &Planner<'_>, node: &NodeId, time: &str, timeline: u32) -> Vec<Step> {

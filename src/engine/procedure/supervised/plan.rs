@@ -88,6 +88,7 @@ pub(super) fn draft_supervised(
         restore: None,
         rollout: None,
         diversion: None,
+        accept_estimated_loss: None,
     }
     .in_words())
 }

@@ -157,6 +157,7 @@ pub(super) fn draft_shares(
         shares,
         shed: distribution.shed,
         diversion: None,
+        accept_estimated_loss: None,
     };
     if planner.evidence().is_service() {
         adapt_to_service(planner, &mut plan);

@@ -386,7 +386,7 @@ impl Driver {
     /// Adds a finding and the action taken to the report, from which they reach the audit log.
     pub(crate) fn note_found(&mut self, what: String, done: String) {
         let at = os::wall();
-        self.facts.found.push(Found { at, what, done, diverged: None });
+        self.facts.found.push(Found { at, what, done, diverged: None, saved_in: None });
         let surplus = self.facts.found.len().saturating_sub(FOUND_MAX);
         self.facts.found.drain(..surplus);
     }

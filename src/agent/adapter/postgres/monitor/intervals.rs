@@ -23,6 +23,8 @@ use crate::os::{processes, sys};
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum poll interval for a steady server.
 const STEADY_INTERVAL_MAX: Span = Span::millis(500);
+/// The same for an idle asynchronous primary, because an estimate of the loss needs a recent position.
+const ASYNCHRONOUS_INTERVAL_MAX: Span = Span::millis(1_500);
 /// How long to poll quickly after a change. A reload or promotion takes effect after its file
 /// changes.
 const FAST_POLL_DURATION: Span = Span::secs(3);
@@ -206,8 +208,11 @@ impl Driver {
         if let Some((events, checked)) =
             events.zip(self.checks.schedule.polled_at).filter(|_| self.rest.is_on())
         {
-            let missed =
-                checked + self.checks.schedule.idle_interval_max(self.setup.write_checks).std();
+            let mut longest = self.checks.schedule.idle_interval_max(self.setup.write_checks);
+            if self.resource.writable && self.downstream.sync.k == 0 {
+                longest = longest.min(ASYNCHRONOUS_INTERVAL_MAX);
+            }
+            let missed = checked + longest.std();
             tokio::select! {
                 () = tokio::time::sleep_until(missed) => {}
                 () = events.next() => {}

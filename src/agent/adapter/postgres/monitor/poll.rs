@@ -146,6 +146,7 @@ impl Driver {
             Ok(Look::Primary(poll)) => {
                 self.checks.schedule.note_loaded(started, poll.loaded);
                 self.note_primary(&poll);
+                self.resource.written = Some((self.facts.position, started));
                 self.facts.check.ready = Some(took);
                 self.facts.check.deep = self.write_latency();
                 self.check_primary(&poll).await;

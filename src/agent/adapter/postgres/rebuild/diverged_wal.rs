@@ -198,7 +198,7 @@ impl Driver {
             start,
         );
         if let Some(found) = self.facts.found.iter_mut().rfind(|found| found.done == done) {
-            found.diverged = diverged;
+            (found.diverged, found.saved_in) = (diverged, Some(directory.display().to_string()));
         }
     }
 

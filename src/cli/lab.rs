@@ -66,6 +66,9 @@ enum Command {
         /// Use asynchronous replication. With Redis alone, `lab load` then does not use WAIT.
         #[arg(long = "async", id = "asynchronous")]
         asynchronous: bool,
+        /// With --async: fail over automatically within this estimated lag, such as 5s.
+        #[arg(long, value_name = "DURATION", requires = "asynchronous", value_parser = crate::model::time::parse_duration)]
+        accept_loss: Option<std::time::Duration>,
         /// Duration of the primary's lease.
         #[arg(long, default_value = "2s", value_parser = crate::model::time::parse_duration)]
         lease: Duration,
@@ -201,6 +204,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             region_delay,
             active_active,
             asynchronous,
+            accept_loss,
             lease,
             manual,
             approvals,
@@ -215,6 +219,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 nodes,
                 region_delay_ms: u64::try_from(region_delay.as_millis())?,
                 synchronous_standbys: usize::from(!asynchronous),
+                accept_loss_ms: accept_loss.map(|lag| lag.as_millis().try_into()).transpose()?,
                 lease_ms: u64::try_from(lease.as_millis())?,
                 strategy: if manual { Strategy::Manual } else { Strategy::Automatic },
                 approvals: approvals.into(),

@@ -77,6 +77,9 @@ pub struct Options {
     /// Whether the nodes archive to a pgBackRest repository, with scheduled backups.
     #[serde(default)]
     pub backups: bool,
+    /// `max_lag` of `accept_estimated_loss`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accept_loss_ms: Option<u64>,
 }
 
 /// The name of the identity that approves requests in the demo and in solo drills.
@@ -106,6 +109,7 @@ impl Default for Options {
             nodes: 3,
             regions: 1,
             synchronous_standbys: 1,
+            accept_loss_ms: None,
             lease_ms: 2_000,
             strategy: Strategy::Automatic,
             simulated: false,
@@ -326,7 +330,7 @@ fn add_topology(
             writeln!(cluster, "    redis_port: {port}")?;
         }
     }
-    if waited_for > 0 {
+    if waited_for > 0 || options.accept_loss_ms.is_some() {
         cluster += &options.protection();
     }
     match options.engine.supervisor() {

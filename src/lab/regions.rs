@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{KILLED, wait_gone};
 use super::{Lab, LabError, Options, What};
+use crate::model::estimate::LagLimits;
 use crate::os;
 
 /// The most nodes that a lab's block of ports holds.
@@ -88,6 +89,9 @@ impl Options {
 
     /// The keys of `cluster.yaml` with which the layout survives the most.
     pub(super) fn protection(&self) -> String {
+        if let Some(max_lag) = self.accept_loss_ms.map(crate::model::Span::millis) {
+            return LagLimits { max_lag, ..LagLimits::DEFAULT }.line();
+        }
         let databases = self.names().filter(|node| self.layout.is_some() && !self.is_witness(node));
         let regions: Vec<String> = databases.map(|node| self.region_of(&node)).collect();
         let count = |region: &String| regions.iter().filter(|other| *other == region).count();

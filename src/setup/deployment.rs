@@ -258,6 +258,7 @@ impl Deployment {
             optional
                 .into_iter()
                 .filter_map(|(applies, line)| applies.then_some(line))
+                .chain(self.layout.lag_limits.map(|limits| limits.line()))
                 .collect::<String>(),
         );
         for (index, (node, agent_port)) in self.nodes.iter().zip(agent_ports).enumerate() {

@@ -19,6 +19,7 @@ pub struct Layout {
     /// `None` for one, if there is a standby.
     pub(crate) synchronous_standbys: Option<usize>,
     pub(crate) commits_alone: bool,
+    pub(crate) lag_limits: Option<crate::model::estimate::LagLimits>,
     /// The tool that runs the cluster now.
     pub(crate) source: Option<Tool>,
     /// The name that Sentinel clients ask for.

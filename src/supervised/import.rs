@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::patroni::{is_barred, is_on, leads, text};
 use super::sentinel::View;
 use crate::model::DatabaseKind;
+use crate::model::estimate::LagLimits;
 use crate::model::supervised::Tool;
 use crate::setup::deployment::Address;
 use crate::setup::layout::{Layout, NodeLayout, RedisServer};
@@ -25,6 +26,9 @@ const COVERED: [&str; 9] = [
     "check_timeline",
     "ignore_slots",
 ];
+
+/// The default of `maximum_lag_on_failover`.
+const PATRONI_LAG_MAX: u64 = 1 << 20;
 
 /// A running cluster, in the terms of `quorate init`.
 #[derive(Debug, Default)]
@@ -57,6 +61,22 @@ fn standbys_awaited(names: &str) -> usize {
 }
 
 impl Import {
+    /// Keeps the equivalent of `maximum_lag_on_failover` only with the operator's consent.
+    pub(crate) fn accepting_loss(mut self, is_accepted: bool) -> Self {
+        let line = self.layout.lag_limits.map(|limits| limits.line().trim_end().to_owned());
+        self.notes.extend(match (line, is_accepted) {
+            (Some(line), true) => Some(format!("maximum_lag_on_failover is replaced by `{line}`")),
+            (Some(line), false) => Some(format!(
+                "replication is asynchronous, so a failover that may lose commits waits for an operator; \
+                 the equivalent of maximum_lag_on_failover is `{line}`, which --accept-loss writes"
+            )),
+            (None, true) => Some("--accept-loss has no effect, because replication is synchronous".into()),
+            (None, false) => None,
+        });
+        self.layout.lag_limits.take_if(|_| !is_accepted);
+        self
+    }
+
     /// From the members in `/cluster`, and from `/config`.
     pub(super) fn of_patroni(
         scope: &str,
@@ -111,13 +131,13 @@ impl Import {
                  which any voter can satisfy"
             )
         }));
-        if count == 0 {
-            found.notes.push(
-                "replication is asynchronous, so a failover that may lose commits waits for \
-                 an operator; set synchronous_standbys: 1 to avoid that"
-                    .into(),
-            );
-        }
+        let bytes =
+            number(&config["maximum_lag_on_failover"]).and_then(|bytes| bytes.try_into().ok());
+        let bytes =
+            bytes.or_else(|| crate::model::size::bytes(text(&config["maximum_lag_on_failover"])));
+        let max_lag_bytes = bytes.unwrap_or(PATRONI_LAG_MAX);
+        layout.lag_limits =
+            (count == 0).then_some(LagLimits { max_lag_bytes, ..LagLimits::DEFAULT });
         found.note_settings(config);
         Ok(found)
     }
@@ -176,6 +196,7 @@ impl Import {
         for (key, value) in fields(config).filter(|(key, _)| !COVERED.contains(&key.as_str())) {
             match key.as_str() {
                 "ttl" => self.notes.push(format!("ttl ({value} s) is replaced by lease_ms (5 s)")),
+                "maximum_lag_on_failover" if self.layout.lag_limits.is_some() => {}
                 "slots" => {
                     // The agents keep a slot for each member themselves.
                     let is_member = |slot: &String| {
@@ -358,6 +379,22 @@ mod tests {
             Import::of_patroni("x", members[..1].to_vec(), &config).is_err(),
             "there is no leader"
         );
+    }
+
+    #[test]
+    fn the_limit_for_a_failover_is_written_only_with_consent() {
+        let line = "accept_estimated_loss: {max_lag: 5s, max_lag_bytes: 32MiB}";
+        for is_accepted in [false, true] {
+            let leader = json!({"name": "a", "host": "a", "role": "leader"});
+            let found = Import::of_patroni(
+                "x",
+                vec![leader],
+                &json!({"maximum_lag_on_failover": 32 << 20}),
+            );
+            let Import { layout, notes, .. } = found.unwrap().accepting_loss(is_accepted);
+            assert!(notes.concat().contains(line), "{notes:?}");
+            assert_eq!(layout.lag_limits.is_some(), is_accepted);
+        }
     }
 
     #[test]

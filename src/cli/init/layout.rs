@@ -18,6 +18,9 @@ pub(super) struct LayoutArguments {
     /// Read the cluster from Patroni's REST API, such as `http://db1:8008`.
     #[arg(long, value_name = "URL", help_heading = "Taking over", conflicts_with_all = ["node", "engine", "from_sentinel"])]
     from_patroni: Option<String>,
+    /// Let an asynchronous cluster fail over automatically, within Patroni's `maximum_lag_on_failover` and 5 s.
+    #[arg(long, help_heading = "Taking over", requires = "from_patroni", conflicts_with_all = ["node", "engine", "from_sentinel"])]
+    accept_loss: bool,
     /// Read the cluster from a Sentinel. If it monitors several masters, name one with --cluster.
     #[arg(long, value_name = "HOST:PORT", help_heading = "Taking over", conflicts_with_all = ["node", "engine"])]
     from_sentinel: Option<String>,
@@ -103,7 +106,8 @@ impl LayoutArguments {
                 .import()
                 .await
         };
-        crate::cli::runtime()?.block_on(read).map_err(|why| eyre!(why))
+        let found = crate::cli::runtime()?.block_on(read).map_err(|why| eyre!(why))?;
+        Ok(found.accepting_loss(self.accept_loss))
     }
 
     /// Adds what the options say. The first `servers` nodes have a database.

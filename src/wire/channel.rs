@@ -95,7 +95,11 @@ fn lazy_channel(
                 _ => NotConnected::Failed(e.to_string()),
             };
             let found = resolver::system().resolve(&address, LOOKUP_TIMEOUT).await;
-            let tcp = TcpStream::connect(&*found.map_err(refused)?).await.map_err(refused)?;
+            let found = found.map_err(refused)?;
+            let tcp = tokio::time::timeout(HELLO_TIMEOUT, TcpStream::connect(&*found)).await;
+            let tcp = tcp
+                .map_err(|_| NotConnected::Failed("the connection timed out".into()))?
+                .map_err(refused)?;
             tcp.set_nodelay(true).map_err(refused)?;
             let config = Arc::clone(&credentials.current().await.client);
             let hello = TlsConnector::from(config).connect(server.clone(), tcp);
@@ -128,7 +132,9 @@ pub struct Client {
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// A user's request waits this long, because the command ends after one attempt.
 const CALL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
-/// Timeout of the TLS handshake.
+/// How long a request waits while one plane hands the lead to another.
+const HANDOVER_MAX: Duration = Duration::from_millis(1_500);
+/// Timeout of the TCP handshake, and of the TLS handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(900);
 /// Timeout of messages between agents. A lease message that takes longer is useless.
 pub const PEER_TIMEOUT: Duration = Duration::from_millis(900);
@@ -245,6 +251,22 @@ impl Client {
     /// # Errors
     /// [`Refused`] when no answer came in [`CALL_TIMEOUT`], or the server refused the caller.
     pub async fn call(&self, request: &CallRequest) -> Result<CallReply, Refused> {
+        let began = tokio::time::Instant::now();
+        loop {
+            match self.call_leader(request).await {
+                Err(error)
+                    if error.not_leading.is_some()
+                        && self.servers.len() > 1
+                        && began.elapsed() < HANDOVER_MAX =>
+                {
+                    tokio::time::sleep(HANDOVER_MAX / 10).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn call_leader(&self, request: &CallRequest) -> Result<CallReply, Refused> {
         let (servers, first) = (self.each(), self.current.load(Ordering::Relaxed));
         let mut failures: Vec<Refused> = vec![];
         for index in (first..servers.len()).chain(0..first) {

@@ -36,6 +36,9 @@ pub(super) struct Arguments {
     /// The host's region; default: that of the same node.
     #[arg(long)]
     region: Option<String>,
+    /// Give a new node a plane and an etcd member, in a cluster from `init --planes`. A replaced host keeps its own.
+    #[arg(long)]
+    with_plane: bool,
     #[command(flatten)]
     delivery: Delivery,
 }
@@ -75,7 +78,11 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
     let neighbour =
         before.nodes.iter().find(|other| other.hostname == address.host && other.node_id != id);
     let moves = like.node_id == id && like.hostname != address.host;
-    let obstacle = if address.port.is_some() {
+    let wanted = before.plane_nodes().next().filter(|_| arguments.with_plane).map(|(_, port)| port);
+    let plane_port = before.node(&id).and_then(|own| own.plane_port).or(wanted);
+    let obstacle = if arguments.with_plane && plane_port.is_none() {
+        Some("--with-plane needs a cluster whose nodes have planes; see planes.md".into())
+    } else if address.port.is_some() {
         Some(format!("give the host without a port; the ports are those of {}", like.node_id))
     } else if moves && is_running(identity, &id).await == Some(true) {
         Some(format!("{name} is running at {}. Hint: shut that host down first", like.hostname))
@@ -91,6 +98,7 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
         address: address.clone(),
         region: arguments.region.clone(),
         like: like.clone(),
+        plane_port,
     };
     let mut files = newest.files.clone();
     for (name, text) in &mut files {
@@ -126,6 +134,12 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
     }
     if outcome == Outcome::Done && !delivery.dry_run {
         newcomer.record(&after)?;
+        if before.plane_addresses() != after.plane_addresses() {
+            eprintln!(
+                "\nA plane has a new address. Pass on the identity.yaml files in {}.",
+                dir.join("users").display()
+            );
+        }
         eprint!(
             "\nNext, as root:\n{}",
             next_steps::install_commands(&address.host, &[newcomer.directory()])

@@ -41,6 +41,7 @@ mod lab;
 mod link;
 mod logging;
 mod manual;
+mod member;
 mod node;
 mod notify;
 mod output;

@@ -102,6 +102,18 @@ fn execute(command: &Command, dir: &Path) -> Result<()> {
             say!("Set this in the user's entry in allowlist.yaml {RELOAD}:");
             say!("approval_key: \"{public}\"");
         }
+        Command::Renew { directory, validity, .. }
+            if directory.join(crate::config::member::FILE).exists() =>
+        {
+            let pki = Pki::open(dir)?;
+            for service in ["agent", "plane"] {
+                let (_, new) = pki.renew(&directory.join(service), validity.days)?;
+                say!("Renewed the certificate of {} until {}.", new.name, new.expires);
+                say!("If allowlist.yaml pins {}, first add: {}", new.name, new.fingerprint);
+            }
+            say!("Renewed the etcd member's certificate too.");
+            say!("Copy {} to its host, and run `quorate install` with it.", directory.display());
+        }
         Command::Renew { directory, validity, .. } => {
             let mut below = ["", "agent", "plane"].iter().map(|name| directory.join(name));
             let found = below.find(|directory| directory.join("cert.pem").exists());

@@ -41,7 +41,8 @@ fn from_files(plane: &PlaneConfig) -> Vec<DomainLoss> {
     };
     let mut places = plane.places();
     // Other planes of the same etcd have their own files.
-    places.planes.extend(plane.store.etcd.as_ref().map(|_| None));
+    places.planes.extend(plane.store.etcd.as_ref().map(|_| Default::default()));
+    let places = Places::declared(&plane.cluster).unwrap_or(places);
     whatif::declared(&plane.cluster, &plane.policy, &conditions, Span::secs(2), false)
         .domain_losses(&places)
 }
@@ -81,7 +82,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     {
         (Some(path), _) => from_files(&PlaneConfig::read(path)?),
         (None, Some(warm)) => {
-            warm.domain_losses(&Places { planes: vec![None], ..Places::default() })
+            let unlocated = Places { planes: vec![Default::default()], ..Places::default() };
+            warm.domain_losses(&Places::declared(warm.cluster()).unwrap_or(unlocated))
         }
         (None, None) => {
             let identity = arguments.person.identity()?;

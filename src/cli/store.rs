@@ -44,6 +44,10 @@ enum Command {
         #[arg(long, value_enum)]
         output: Option<Format>,
     },
+    /// Run this host's etcd member, as quorate-etcd.service does.
+    ///
+    /// A member without data takes the place of the former one with its name.
+    Member,
     /// Move the state between the embedded store and etcd.
     ///
     /// Stop all planes first. plane.yaml needs its store.etcd section in both directions. The audit
@@ -57,6 +61,8 @@ enum Command {
         without_etcd: bool,
     },
     /// Remove a plane that is gone, so that etcd no longer keeps audit records for it.
+    ///
+    /// If quorate runs etcd, the plane's member is removed too.
     Forget {
         /// The plane's name.
         plane: String,
@@ -78,6 +84,9 @@ enum Command {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if let Command::RotateKey { online: true, person } = &arguments.command {
         return super::schedule::rotate_key(person);
+    } else if matches!(arguments.command, Command::Member) {
+        // An error in a cluster's files must not stop etcd.
+        return super::member::run(&arguments.config);
     }
     let (files, runtime) = (PlaneFiles::read(&arguments.config)?, super::runtime()?);
     let client = || Ok::<_, color_eyre::Report>(runtime.block_on(storage::etcd_client(&files))?);
@@ -87,10 +96,16 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         Ok::<_, color_eyre::Report>((lock(&files)?, runtime.block_on(storage::state_dir(&files))?))
     };
     match arguments.command {
+        Command::Member => {}
         Command::Status { output } => status(client()?.as_ref(), output)?,
         Command::Forget { ref plane } => {
             etcd::forget(&etcd()?, plane)?;
-            say!("{plane} was removed. If it starts again, the leader sends it what it lacks.");
+            match files.store.etcd.as_ref().and_then(|etcd| etcd.member.as_ref()) {
+                Some(_) => say!("{plane} and its etcd member were removed."),
+                None => say!(
+                    "{plane} was removed. If it starts again, the leader sends it what it lacks."
+                ),
+            }
         }
         Command::Migrate { to: Destination::Etcd, without_etcd: true } => {
             return Err(eyre!("--without-etcd needs --to sqlite"));

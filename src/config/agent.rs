@@ -91,7 +91,7 @@ pub(super) struct File {
     #[serde(default, deserialize_with = "super::names::may_listen")]
     http: Option<String>,
     /// The `host:port` of the control plane, or a list of [several](planes.md). Without it the agent
-    /// votes and manages its server, but reports to no plane. Default: none.
+    /// votes and manages its server, but reports to no plane. Default: the nodes with a `plane_port`.
     #[serde(default)]
     plane: Option<Planes>,
     /// The agent's TLS files. The certificate must be issued for `node_id`. Required.
@@ -462,6 +462,8 @@ impl AgentConfig {
             // The range that `pg_basebackup` accepts; any other value means no limit.
             clone_max_mb_s: p.clone_max_mb_s.filter(|most| (1..=1_024).contains(most)),
         });
+        let declared_planes =
+            Some(cluster.plane_addresses().join(",")).filter(|all| !all.is_empty());
         Ok(Self {
             node,
             policy,
@@ -469,7 +471,7 @@ impl AgentConfig {
             state_dir,
             listen: file.listen,
             http: file.http,
-            plane: file.plane.map(|planes| planes.0),
+            plane: file.plane.map(|planes| planes.0).or(declared_planes),
             tls: file.tls.relative_to(path),
             resource: file.resource.value,
             postgres,

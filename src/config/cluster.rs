@@ -180,6 +180,9 @@ struct NodeEntry {
     /// 7420.
     #[serde(default = "agent_port")]
     agent_port: u16,
+    /// The port of a [plane on this node's host](planes.md#three-hosts). Its etcd member uses the ports 10 and 11
+    /// above. Default: no plane.
+    plane_port: Option<std::num::NonZeroU16>,
     /// The TCP port of the node's PostgreSQL server, from 1 to 65535. Default: 5432.
     #[serde(default = "postgres_port")]
     postgres_port: u16,
@@ -563,6 +566,7 @@ fn node(entry: &NodeEntry, engine: DatabaseKind) -> Node {
         priority: entry.priority,
         capacity: entry.capacity,
         share: entry.share.as_ref().map_or(0, |s| s.value),
+        plane_port: entry.plane_port.map(u16::from),
         postgres_port: entry.postgres_port,
         redis_port: engine.has_redis().then_some(entry.redis_port),
         service_port: (engine == DatabaseKind::Service).then_some(entry.service_port),

@@ -20,6 +20,7 @@ pub mod identity;
 mod layers;
 mod layout;
 mod links;
+pub(crate) mod member;
 mod names;
 pub mod notifications;
 mod number;

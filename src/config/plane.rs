@@ -15,6 +15,7 @@ use super::sources::{Sources, Texts};
 use super::store::{StoreConfig, StoreEntry};
 use super::{Allowlist, Problem, TlsFiles, relative_to};
 use crate::model::ClusterId;
+use crate::model::resilience::{Place, Places};
 use crate::model::topology::{Cluster, Policy};
 
 #[derive(Deserialize)]
@@ -52,7 +53,8 @@ pub(super) struct File {
     /// The region that this plane runs in, for [`quorate resilience`](layouts.md#what-a-cluster-survives).
     /// Default: unknown.
     region: Option<String>,
-    /// The `hostname` of the node whose host this plane shares, for the same purpose. Default: a host of its own.
+    /// The `hostname` of the node whose host this plane shares, for the same purpose, and to [keep the lead and the primary
+    /// apart](planes.md#away-from-the-primary). Default: a host of its own.
     host: Option<String>,
     /// How the state is stored. Default: in SQLite, unencrypted.
     store: Option<StoreEntry>,
@@ -210,7 +212,7 @@ impl PlaneFiles {
         Ok(Self {
             file: super::whole(path),
             state_dir: relative_to(path, &file.state_dir),
-            store: StoreConfig::check(path, file.store.as_ref(), file.region.as_ref())?,
+            store: StoreConfig::check(path, file.store.as_ref(), [&file.region, &file.host])?,
             clusters: subdirectories(&directory)?.into_iter().map(read).collect(),
             directory: Some(Directory {
                 file: super::whole(path),
@@ -227,12 +229,12 @@ impl PlaneFiles {
 /// Validates the `store` section of a `plane.yaml` that is not written yet.
 pub(crate) fn check_store(text: &str) -> Result<(), Problem> {
     let path = Path::new("plane.yaml");
-    StoreConfig::check(path, super::parse::<File>(path, text)?.store.as_ref(), None).map(drop)
+    StoreConfig::check(path, super::parse::<File>(path, text)?.store.as_ref(), [&None; 2]).map(drop)
 }
 
 /// The `store` section as it is now.
 pub(crate) fn read_store(path: &Path) -> Result<StoreConfig, Problem> {
-    StoreConfig::check(path, super::read::<File>(path)?.store.as_ref(), None)
+    StoreConfig::check(path, super::read::<File>(path)?.store.as_ref(), [&None; 2])
 }
 
 /// The clusters in the directory that a `plane.yaml` names; `None` if that is unknown.
@@ -342,7 +344,7 @@ impl File {
                 .transpose()?
                 .unwrap_or_default(),
             state_dir,
-            store: StoreConfig::check(path, self.store.as_ref(), self.region.as_ref())?,
+            store: StoreConfig::check(path, self.store.as_ref(), [&self.region, &self.host])?,
             region: self.region.clone(),
             host: self.host.clone(),
             listen: self.listen.clone(),
@@ -377,16 +379,22 @@ impl PlaneConfig {
     }
 
     /// Where this plane and its etcd run.
-    pub(crate) fn places(&self) -> crate::model::resilience::Places {
-        let etcd = self.store.etcd.iter().flat_map(|etcd| {
-            (0..etcd.endpoints.len())
-                .map(|member| etcd.regions.get(member).or(etcd.regions.first()).cloned())
-        });
-        crate::model::resilience::Places {
-            planes: vec![self.region.clone()],
-            plane_host: self.host.clone(),
-            etcd: etcd.collect(),
+    pub(crate) fn places(&self) -> Places {
+        let own = Place { region: self.region.clone(), host: self.host.clone(), is_down: false };
+        let mut places = Places { planes: vec![own], ..Places::default() };
+        if let Some(etcd) = &self.store.etcd {
+            let host = |url: &str| {
+                Some(url.parse::<hyper::Uri>().ok()?.host()?.trim_matches(['[', ']']).to_owned())
+            };
+            places.etcd.extend(etcd.endpoints.iter().enumerate().map(|(member, url)| Place {
+                region: etcd.regions.get(member).or(etcd.regions.first()).cloned(),
+                host: host(url).filter(|host| !is_loopback(host)),
+                is_down: false,
+            }));
+            // etcd may have to elect a leader too, which restarts the lease.
+            places.takeover = crate::model::Span::secs(etcd.lease.as_secs() + 3);
         }
+        places
     }
 
     /// They are no error, because one file may serve several planes.

@@ -51,6 +51,9 @@ struct EtcdEntry {
     /// Whether the leader discards etcd's history after five minutes. That affects all of etcd's keys,
     /// so turn it off if etcd has auto-compaction. Default: `true`.
     compact: Option<bool>,
+    /// Path of the flags of [this host's own member](planes.md#the-etcd-members), which the plane then maintains.
+    /// Default: you run etcd yourself.
+    member: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
@@ -100,6 +103,10 @@ pub struct EtcdConfig {
     pub name: String,
     /// This plane's region, which the other planes learn through etcd.
     pub plane_region: Option<String>,
+    /// Likewise the host that it shares with a node.
+    pub plane_host: Option<String>,
+    /// The flags of this host's own member; `None` if quorate does not run etcd.
+    pub member: Option<PathBuf>,
     /// The start of all keys, without a slash at its end.
     pub prefix: String,
     /// The leader's lease.
@@ -118,7 +125,7 @@ impl StoreConfig {
     pub(super) fn check(
         path: &Path,
         entry: Option<&StoreEntry>,
-        region: Option<&String>,
+        place: [&Option<String>; 2],
     ) -> Result<Self, Problem> {
         let Some(StoreEntry { etcd, encryption }) = entry else { return Ok(Self::default()) };
         let secret = |entry| Secret::check(path, entry);
@@ -139,7 +146,7 @@ impl StoreConfig {
         }
         Ok(Self {
             rotate_command,
-            etcd: etcd.as_ref().map(|entry| check_etcd(path, entry, region)).transpose()?,
+            etcd: etcd.as_ref().map(|entry| check_etcd(path, entry, place)).transpose()?,
             key: encryption
                 .as_ref()
                 .and_then(|entry| entry.key.as_ref())
@@ -164,7 +171,7 @@ fn check_endpoint(path: &Path, url: &Spanned<String>, has_ca: bool) -> Result<St
 fn check_etcd(
     path: &Path,
     spanned: &Spanned<EtcdEntry>,
-    region: Option<&String>,
+    [region, host]: [&Option<String>; 2],
 ) -> Result<EtcdConfig, Problem> {
     let (entry, wrong) = (&spanned.value, |why| Err(Problem::at(path, spanned, why)));
     let name = entry.name.clone();
@@ -174,6 +181,9 @@ fn check_etcd(
     }
     if entry.endpoints.is_empty() {
         return wrong("endpoints must not be empty");
+    }
+    if entry.member.is_some() && entry.endpoints.len() > 1 {
+        return wrong("with member, the only endpoint must be that member's");
     }
     if entry.cert.is_some() != entry.key.is_some() {
         return wrong("cert and key must be given together");
@@ -199,7 +209,9 @@ fn check_etcd(
         endpoints: endpoints.collect::<Result<_, _>>()?,
         regions,
         name,
-        plane_region: region.cloned(),
+        plane_region: region.clone(),
+        plane_host: host.clone(),
+        member: file(&entry.member),
         prefix: entry.prefix.as_deref().unwrap_or("/quorate").trim_end_matches('/').to_owned(),
         lease: Duration::from_secs(entry.lease_s.as_ref().map_or(5, |lease| lease.value.0)),
         ca: file(&entry.ca),

@@ -63,6 +63,13 @@ pub enum Input {
     Gates(crate::model::rollout::Gates),
     /// Only time has passed; lets the engine check its deadlines.
     Wakeup,
+    /// This plane shares a node's host.
+    PlaneHost {
+        /// That node's `hostname`.
+        host: String,
+        /// Whether no other plane exists.
+        is_only: bool,
+    },
 }
 
 impl Input {
@@ -80,6 +87,7 @@ impl Input {
             Input::Differences(_) => "settings",
             Input::Supervisor(_) => "supervisor",
             Input::Gates(_) => "probes",
+            Input::PlaneHost { .. } => "planes",
             Input::Wakeup => "time",
         }
     }

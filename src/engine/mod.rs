@@ -452,6 +452,7 @@ impl Engine {
                 judge = true;
                 self.plane.disk_space = Some(found);
             }
+            Input::PlaneHost { host, is_only } => self.plane.plane_host = Some((host, is_only)),
             Input::Differences(found) => self.plane.differences = found,
             Input::Supervisor(event) => {
                 judge = true;

@@ -35,6 +35,9 @@ pub(super) struct PlaneState {
     /// What the plane has found by comparing the servers' settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) differences: Vec<crate::model::drift::Difference>,
+    /// The host that it shares with a node, and whether it is the only plane.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) plane_host: Option<(String, bool)>,
 }
 
 /// What was last seen of the primary, which is all that remains once it has failed.

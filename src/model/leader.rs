@@ -52,6 +52,12 @@ pub struct PlaneStatus {
     /// The id of the key that it has rotated to since it started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// The host that it shares with a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// When one of its certificates expires, if that is soon.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiring: Option<super::WallTime>,
 }
 
 /// What a plane is doing.

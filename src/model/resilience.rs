@@ -101,18 +101,46 @@ hints! {
     Etcd = "etcd would lose its majority; spread it over three regions",
     Route = "a route would be lost; run it in another place too",
     Drift = "cluster.yaml differs between hosts; see `quorate config drift`",
+    PlaneDown = "etcd may lose its majority; bring back the plane that is down",
     Estimate = "the lag is not known to be within accept_estimated_loss; see `quorate why`",
 }
 
-/// The regions of what runs beside the nodes; `None` where it is not configured.
+/// Where a plane or a member of etcd runs, as far as that is configured.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Place {
+    pub(crate) region: Option<String>,
+    pub(crate) host: Option<String>,
+    pub(crate) is_down: bool,
+}
+
+/// What runs beside the nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Places {
-    /// The planes that lead or could take over.
-    pub(crate) planes: Vec<Option<String>>,
-    /// The first plane's host, if a node runs there too.
-    pub(crate) plane_host: Option<String>,
+    /// The planes that lead or could take over, with the leader first.
+    pub(crate) planes: Vec<Place>,
+    /// How long the next plane needs if the leader is lost.
+    pub(crate) takeover: Span,
     /// The members of etcd; empty without it.
-    pub(crate) etcd: Vec<Option<String>>,
+    pub(crate) etcd: Vec<Place>,
+}
+
+impl Places {
+    /// The planes that `cluster.yaml` puts on its nodes' hosts, each with a member of etcd.
+    pub(crate) fn declared(cluster: &Cluster) -> Option<Self> {
+        let etcd = Vec::from_iter(cluster.plane_nodes().map(|(node, _)| {
+            Place {
+                region: Some(node.region.clone()),
+                // On one machine, a node stands for its processes.
+                host: cluster
+                    .nodes
+                    .iter()
+                    .any(|other| other.hostname != node.hostname)
+                    .then(|| node.hostname.clone()),
+                is_down: false,
+            }
+        }));
+        (!etcd.is_empty()).then(|| Self { planes: etcd.clone(), etcd, takeover: Span::ZERO })
+    }
 }
 
 impl DomainLoss {
@@ -200,16 +228,27 @@ impl DomainLoss {
             Some(_) => (kind == Domain::Region || is_whole).then_some(true),
             None => (is_whole && cluster.regions.len() == 1).then_some(true),
         };
-        let mut hosts = self.nodes.iter().filter_map(|node| cluster.node(node));
-        let has_plane = hosts.any(|node| Some(&node.hostname) == places.plane_host.as_ref());
-        if self.fails_over && has_plane && places.planes.len() == 1 {
-            self.needs(Returns::Operator, Hint::Plane);
+        let lost = self.nodes.clone();
+        let fate_of = |place: &Place| {
+            let beside =
+                cluster.nodes.iter().filter(|node| Some(&node.hostname) == place.host.as_ref());
+            let by_host = beside.map(|node| lost.contains(&node.node_id)).max();
+            place.is_down.then_some(true).or(by_host).or(is_lost(place.region.as_ref()))
+        };
+        if self.fails_over && places.planes.first().and_then(fate_of) == Some(true) {
+            self.downtime_ms = self.downtime_ms.map(|ms| ms + places.takeover.as_millis());
         }
+        let is_short = places.etcd.iter().any(|member| member.is_down);
         for (name, all, needed, hint) in [
             ("the plane", &places.planes, 1, Hint::Plane),
-            ("etcd", &places.etcd, places.etcd.len() / 2 + 1, Hint::Etcd),
+            (
+                "etcd",
+                &places.etcd,
+                places.etcd.len() / 2 + 1,
+                if is_short { Hint::PlaneDown } else { Hint::Etcd },
+            ),
         ] {
-            let count = |fate| all.iter().filter(|place| is_lost(place.as_ref()) == fate).count();
+            let count = |fate| all.iter().filter(|place| fate_of(place) == fate).count();
             if !self.fails_over || all.is_empty() || count(Some(false)) >= needed {
                 continue;
             }

@@ -86,9 +86,20 @@ pub struct Node {
     /// The standby that this replica prefers to stream from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicate_from: Option<NodeId>,
+    /// The port of a plane on its host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plane_port: Option<u16>,
 }
 
 impl Node {
+    /// `host:port` of a service on its host.
+    pub(crate) fn endpoint(&self, port: u16) -> String {
+        format!(
+            "{}:{port}",
+            self.agent_address.rsplit_once(':').map_or(&*self.hostname, |(host, _)| host)
+        )
+    }
+
     /// A member of a supervised cluster that the tool lists and `cluster.yaml` does not.
     pub fn undeclared(node_id: NodeId, address: &str) -> Self {
         Self {
@@ -107,6 +118,7 @@ impl Node {
             service_port: None,
             non_voting: false,
             replicate_from: None,
+            plane_port: None,
         }
     }
 
@@ -294,6 +306,13 @@ impl Cluster {
     pub fn declared_shares(&self) -> Option<Shares> {
         let of = self.data_nodes().map(|n| (n.node_id.clone(), n.share)).collect();
         self.pattern.has_several_writers().then_some(Shares { epoch: Epoch(0), plan: None, of })
+    }
+    /// The nodes with a plane on their host, and its port.
+    pub(crate) fn plane_nodes(&self) -> impl Iterator<Item = (&Node, u16)> {
+        self.nodes.iter().filter_map(|node| Some((node, node.plane_port?)))
+    }
+    pub(crate) fn plane_addresses(&self) -> Vec<String> {
+        self.plane_nodes().map(|(node, port)| node.endpoint(port)).collect()
     }
     /// The nodes that are declared to vote.
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Node> {

@@ -1,12 +1,20 @@
 //! Watches how much of its quota etcd has used. Its metrics are the only place where every version
 //! shows both figures to a user who is not root.
+//!
+//! Every plane runs this, so it also defragments the host's own member, and checks the plane's certificates.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
 use crate::config::store::EtcdConfig;
+use crate::engine::evidence::certificates::is_ending;
+use crate::model::WallTime;
 use crate::presentation::number;
+use crate::store::StoreError;
+use crate::store::etcd::{Client, member};
+use crate::wire::credentials::certificate_in;
 use crate::wire::outbound::{cause, tls_as};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -14,10 +22,14 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const WARN_AT: f64 = 0.8;
 
 /// The warning about the first member that is nearly full.
-pub(super) fn watch(config: Option<EtcdConfig>) -> watch::Receiver<Option<String>> {
+pub(super) fn watch(
+    client: Option<Client>,
+    certificate: PathBuf,
+) -> watch::Receiver<Option<String>> {
     let (warning, receiver) = watch::channel(None);
     tokio::spawn(async move {
-        while let Some(config) = config.as_ref().filter(|_| !warning.is_closed()) {
+        while let Some(client) = client.as_ref().filter(|_| !warning.is_closed()) {
+            let config = client.config();
             let mut pages = vec![];
             for url in &config.endpoints {
                 pages.extend(metrics(config, url).await.map(|page| (url, page)));
@@ -26,6 +38,18 @@ pub(super) fn watch(config: Option<EtcdConfig>) -> watch::Receiver<Option<String
             if !pages.is_empty() {
                 warning.send_replace(pages.iter().find_map(|(url, page)| judge(url, page)));
             }
+            let own = pages
+                .pop()
+                .filter(|_| config.member.is_some())
+                .and_then(|(_, page)| Space::of(&page));
+            let (client, certificate) = (client.clone(), certificate.clone());
+            let _ = tokio::task::spawn_blocking(move || {
+                let expiring = first_expiring(client.config(), &certificate);
+                *client.expiring() = expiring;
+                // The next round tries again, and a lack of space has its own warning.
+                own.map(|space| space.maintain(&client))
+            })
+            .await;
             tokio::time::sleep(INTERVAL).await;
         }
     });
@@ -43,12 +67,49 @@ async fn metrics(config: &EtcdConfig, url: &str) -> Result<String, String> {
     page.await.map_err(|error| cause(&error))
 }
 
+fn first_expiring(config: &EtcdConfig, own: &PathBuf) -> Option<WallTime> {
+    let for_etcd = config
+        .certificate
+        .iter()
+        .map(|(cert, _)| cert)
+        .chain(config.member.as_ref().and(config.ca.as_ref()));
+    let all =
+        for_etcd.chain([own]).filter_map(|file| certificate_in(file, "", crate::os::wall()).ok());
+    all.filter(is_ending).map(|certificate| certificate.until).min()
+}
+
+/// The bytes of a member's database file.
+struct Space {
+    used: f64,
+    /// Without its free pages.
+    needed: f64,
+    quota: f64,
+}
+
+impl Space {
+    fn of(page: &str) -> Option<Self> {
+        let value = |name: &str| -> Option<f64> {
+            page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+        };
+        let used = value("etcd_mvcc_db_total_size_in_bytes")?;
+        let quota = value("etcd_server_quota_backend_bytes").filter(|quota| *quota > 0.0)?;
+        Some(Self {
+            used,
+            quota,
+            needed: value("etcd_mvcc_db_total_size_in_use_in_bytes").unwrap_or(used),
+        })
+    }
+
+    fn maintain(&self, client: &Client) -> Result<(), StoreError> {
+        if self.used - self.needed > self.needed.clamp(self.quota / 64.0, self.quota / 8.0) {
+            member::defragment(client)?;
+        }
+        if self.needed < self.quota * WARN_AT { member::clear_space_alarms(client) } else { Ok(()) }
+    }
+}
+
 fn judge(url: &str, page: &str) -> Option<String> {
-    let value = |name: &str| -> Option<f64> {
-        page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
-    };
-    let used = value("etcd_mvcc_db_total_size_in_bytes")?;
-    let quota = value("etcd_server_quota_backend_bytes").filter(|quota| *quota > 0.0)?;
+    let Space { used, quota, .. } = Space::of(page)?;
     (used >= quota * WARN_AT).then(|| {
         let [used, quota] = [used, quota].map(|bytes| number::bytes(bytes as u64));
         format!(

@@ -20,6 +20,7 @@ mod coordination;
 mod drift;
 mod etcd_space;
 mod exports;
+mod handover;
 mod history;
 mod lag_history;
 mod leadership;

@@ -98,6 +98,8 @@ pub(super) struct Storage {
     /// The warning that etcd is nearly full.
     pub(super) space: watch::Receiver<Option<String>>,
     pub(super) rotations: tokio::sync::mpsc::UnboundedSender<super::rotation::Request>,
+    /// It outlasts the terms.
+    pub(super) handover: Arc<std::sync::Mutex<super::handover::Handover>>,
 }
 
 impl Storage {
@@ -147,6 +149,8 @@ impl Storage {
     /// Hands the lead to another plane, if one can take it.
     pub(super) fn give_way(&self) {
         if let Some(term) = self.term.clone().filter(|_| self.has_standby()) {
+            // No further decision is stored, so no plan begins while the lease is being revoked.
+            term.end("it stepped down");
             tokio::task::spawn_blocking(move || term.resign());
         }
     }

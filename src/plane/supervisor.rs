@@ -164,12 +164,18 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let directory = directory.zip(coordination);
     let ((elected, mut election), planes) =
         (watch::channel(Role::starting()), watch::Sender::default());
-    let space = super::etcd_space::watch(files.store.etcd.clone());
-    let rotations = super::rotation::start(&files, state.clone(), planes.subscribe());
-    let storage =
-        Storage { rotations, state: state.clone(), term: None, planes: planes.subscribe(), space };
     let (etcd, clusters) =
         (storage::etcd_client(&files).await?, files.clusters.keys().cloned().collect());
+    let space = super::etcd_space::watch(etcd.clone(), tls.cert.clone());
+    let rotations = super::rotation::start(&files, state.clone(), planes.subscribe());
+    let storage = Storage {
+        rotations,
+        state: state.clone(),
+        term: None,
+        planes: planes.subscribe(),
+        space,
+        handover: Arc::default(),
+    };
     let actors = BTreeMap::new();
     let started = os::wall();
     let approved = files

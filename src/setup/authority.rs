@@ -112,6 +112,18 @@ impl Authority {
         usage: Usage,
         days: Option<u32>,
     ) -> Result<Issued, rcgen::Error> {
+        let served = [name];
+        self.issue_serving(cluster, name, if usage == Usage::Service { &served } else { &[] }, days)
+    }
+
+    /// A client's certificate that is also a server's for these names and addresses.
+    pub(super) fn issue_serving(
+        &self,
+        cluster: Option<&str>,
+        name: &str,
+        served: &[&str],
+        days: Option<u32>,
+    ) -> Result<Issued, rcgen::Error> {
         let (key, serial) = key_and_serial()?;
         let mut params = params(name, days, &serial);
         if let Some(cluster) = cluster {
@@ -120,8 +132,10 @@ impl Authority {
         }
         params.use_authority_key_identifier_extension = true;
         params.extended_key_usages = vec![ClientAuth];
-        if usage == Usage::Service {
-            params.subject_alt_names = CertificateParams::new([name.to_owned()])?.subject_alt_names;
+        if !served.is_empty() {
+            params.subject_alt_names =
+                CertificateParams::new(Vec::from_iter(served.iter().map(ToString::to_string)))?
+                    .subject_alt_names;
             params.extended_key_usages.push(ServerAuth);
         }
         let certificate = params.signed_by(&key, &self.issuer)?.pem();

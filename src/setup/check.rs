@@ -140,6 +140,9 @@ fn check_plane(path: &Path, plane: &PlaneConfig) -> Result<(), Problem> {
     if !plane.allowlist.allows("plane", &[Permission::Plane]) {
         return Err(Problem::file(path, "the allowlist has no identity plane with role plane"));
     }
+    if let Some(file) = plane.store.etcd.as_ref().and_then(|etcd| etcd.member.as_ref()) {
+        config::member::MemberFlags::read(file)?;
+    }
     check_members(path, &plane.cluster, &plane.allowlist)?;
     let library = Library::load(plane.runbooks.as_deref())?;
     // A revision may have added the backup section that a job needs.

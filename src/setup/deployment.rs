@@ -10,6 +10,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::layout::{Layout, REDIS_PASSWORD, SENTINEL_PASSWORD};
 use super::pki::{AUTHORITY_DAYS, CERTIFICATE_DAYS, Enrolment, Kind, record_of};
+use super::planes::{self, NodePlane};
 use super::server::ServerPaths;
 use super::{Authority, FileSet, SetupError};
 use crate::config;
@@ -113,6 +114,25 @@ pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
+/// A `plane.yaml` without its `store` section.
+pub(super) fn plane_yaml(
+    state_dir: &str,
+    listen: &str,
+    region: Option<&str>,
+    host: Option<&str>,
+) -> String {
+    let place = [("region", region), ("host", host)]
+        .map(|(key, value)| Some(format!("{key}: {}\n", quoted(value?))));
+    format!(
+        "{SHARED}state_dir: {state_dir}\nlisten: {}\n\
+         tls: {{ca: plane/ca.pem, cert: plane/cert.pem, key: plane/key.pem}}\n\
+         # Metrics and health checks, and the HTTP API:\n\
+         # http: {{monitoring: \"127.0.0.1:7431\", api: \"0.0.0.0:7432\"}}\n{}",
+        quoted(listen),
+        String::from_iter(place.into_iter().flatten())
+    )
+}
+
 impl Deployment {
     /// Whether the whole cluster runs on this machine, from the directory that `init` writes.
     pub fn is_local(&self) -> bool {
@@ -131,6 +151,9 @@ impl Deployment {
     pub(crate) fn planes(&self) -> impl Iterator<Item = (String, &Address, u16)> {
         let names =
             ["plane".to_owned()].into_iter().chain((2..).map(|number| format!("plane-{number}")));
+        let own =
+            self.nodes.iter().filter(|node| self.layout.node(&node.name).plane_port.is_some());
+        let names = own.map(|node| format!("nodes/{}", node.name)).chain(names);
         let all = names.zip([&self.plane].into_iter().chain(&self.layout.more_planes));
         all.map(|(name, address)| (name, address, address.port.unwrap_or(PLANE_PORT)))
     }
@@ -143,12 +166,12 @@ impl Deployment {
         if let [only] = &all[..] { only.clone() } else { format!("[{}]", all.join(", ")) }
     }
 
-    fn region_of(&self, name: &str) -> Option<&str> {
+    pub(super) fn region_of(&self, name: &str) -> Option<&str> {
         let listed = self.regions.iter().find(|(_, names)| names.iter().any(|other| other == name));
         listed.map(|(region, _)| region.as_str()).or(self.regions.is_empty().then_some("region-1"))
     }
 
-    fn node_beside(&self, plane: &Address) -> Option<&Member> {
+    pub(crate) fn node_beside(&self, plane: &Address) -> Option<&Member> {
         self.nodes.iter().find(|node| node.address.host == plane.host && !self.is_local())
     }
 
@@ -223,7 +246,10 @@ impl Deployment {
     /// of the plane and the servers.
     fn agent_ports(&self) -> Result<Vec<u16>, SetupError> {
         let servers = self.nodes.iter().map(|node| node.address.port.unwrap_or(POSTGRES_PORT));
-        let taken: Vec<u16> = servers.chain(self.planes().map(|(.., port)| port)).collect();
+        let members =
+            self.layout.nodes.values().filter_map(|node| node.plane_port).flat_map(planes::ports);
+        let taken: Vec<u16> =
+            servers.chain(members).chain(self.planes().map(|(.., port)| port)).collect();
         let free = (self.agent_port..u16::MAX).step_by(2);
         let free = free.filter(|port| !taken.contains(port) && !taken.contains(&(port + 1)));
         let free: Vec<u16> = free.take(self.nodes.len()).collect();
@@ -287,7 +313,7 @@ impl Deployment {
     fn agent_yaml(&self, node: &Member, port: u16) -> String {
         let mut text = format!(
             "node_id: {}\n{SHARED}{USUAL_PATHS}state_dir: {}\nlisten: {}\n\
-             # Health checks for load balancers.\nhttp: {}\nplane: {}\n\
+             # Health checks for load balancers.\nhttp: {}\n{}\n\
              tls: {{ca: agent/ca.pem, cert: agent/cert.pem, key: agent/key.pem}}\n",
             quoted(&node.name),
             if self.is_local() { "state" } else { "/var/lib/quorate" },
@@ -295,7 +321,10 @@ impl Deployment {
             quoted(
                 &node.address.listen(self.layout.node(&node.name).http_port.unwrap_or(port + 1))
             ),
-            self.plane_addresses(),
+            match self.has_own_etcd() {
+                true => "# The planes are on the nodes with a plane_port in cluster.yaml.".into(),
+                false => format!("plane: {}", self.plane_addresses()),
+            },
         );
         let resource = if self.has_data(node) { self.layout.engine.word() } else { "none" };
         text += &format!(
@@ -323,17 +352,8 @@ impl Deployment {
     fn plane_yaml(&self, name: &str, address: &Address, port: u16) -> String {
         let beside = self.node_beside(address);
         let region = self.region_of(name).or_else(|| self.region_of(&beside?.name));
-        format!(
-            "{SHARED}state_dir: {}\nlisten: {}\n\
-             tls: {{ca: plane/ca.pem, cert: plane/cert.pem, key: plane/key.pem}}\n\
-             # Metrics and health checks, and the HTTP API:\n\
-             # http: {{monitoring: \"127.0.0.1:7431\", api: \"0.0.0.0:7432\"}}\n",
-            if self.is_local() { "state" } else { "/var/lib/quorate-plane" },
-            quoted(&address.listen(port)),
-        ) + &region.map(|region| format!("region: {}\n", quoted(region))).unwrap_or_default()
-            + &beside
-                .map(|node| format!("host: {}\n", quoted(&node.address.host)))
-                .unwrap_or_default()
+        let state = if self.is_local() { "state" } else { "/var/lib/quorate-plane" };
+        plane_yaml(state, &address.listen(port), region, beside.map(|node| &*node.address.host))
             + &self.layout.store_section(name)
     }
 
@@ -398,7 +418,10 @@ impl Deployment {
     /// # Errors
     /// If the description is not of a valid cluster.
     pub fn files(&self) -> Result<FileSet, SetupError> {
-        if self.layout.etcd.is_empty() && !self.layout.more_planes.is_empty() {
+        if self.layout.etcd.is_empty()
+            && !self.layout.more_planes.is_empty()
+            && !self.has_own_etcd()
+        {
             return Err(SetupError::Invalid("several planes need --etcd".into()));
         }
         let name = format!("quorate authority of {}", self.cluster);
@@ -423,7 +446,10 @@ impl Deployment {
             let (host, text) = (PathBuf::from(&name), self.plane_yaml(&name, address, port));
             config::plane::check_store(&text)
                 .map_err(|problem| SetupError::Invalid(problem.what))?;
-            files.add(host.join("plane.yaml"), text);
+            if !self.has_own_etcd() {
+                files.add(host.join("plane.yaml"), text);
+                hosts.push(host.clone());
+            }
             for (key, text) in &self.layout.etcd_files {
                 files.add_secret(host.join(format!("plane/etcd-{key}.pem")), text);
             }
@@ -435,7 +461,6 @@ impl Deployment {
                 &host.join("plane"),
                 ("plane", Kind::Plane),
             )?;
-            hosts.push(host);
         }
         for (name, kind) in &self.users {
             entries += &enrol(
@@ -449,6 +474,20 @@ impl Deployment {
         let shared = self.add_nodes(&mut files, &mut records, &enrolment, entries)?;
         for host in hosts.into_iter().chain(self.node_directories()) {
             shared.iter().for_each(|(name, text)| files.add(host.join(name), text));
+        }
+        if self.has_own_etcd() {
+            let cluster = &config::cluster::parse(Path::new(shared[0].0), &shared[0].1)?;
+            let authority = planes::new_authority(&mut files, home)?;
+            for (node, port) in cluster.plane_nodes() {
+                let plane = NodePlane {
+                    cluster,
+                    node,
+                    port,
+                    directory: Path::new("nodes").join(node.node_id.as_str()),
+                };
+                files.add(plane.directory.join("plane.yaml"), plane.plane_yaml());
+                plane.add_member(&mut files, &authority, true)?;
+            }
         }
         files.append(records);
         Ok(files)

@@ -42,6 +42,7 @@ pub(crate) struct NodeLayout {
     pub(crate) is_non_voting: bool,
     pub(crate) replicate_from: Option<String>,
     pub(crate) priority: Option<i64>,
+    pub(crate) plane_port: Option<u16>,
 }
 
 /// Serialises as the `redis` section of `agent.yaml`.
@@ -72,6 +73,7 @@ impl NodeLayout {
                 "redis_port": self.redis.as_ref().map(|redis| redis.port),
                 "voting": self.is_non_voting.then_some(false),
                 "replicate_from": self.replicate_from,
+                "plane_port": self.plane_port,
                 "priority": self.priority,
             }),
         )

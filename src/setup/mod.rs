@@ -17,6 +17,7 @@ pub(crate) mod installation;
 pub(crate) mod layout;
 pub(crate) mod newcomer;
 pub mod pki;
+pub(crate) mod planes;
 pub mod server;
 
 pub use authority::Authority;

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::deployment::{Address, quoted};
 use super::edit::{edited, push};
 use super::pki::{CERTIFICATE_DAYS, Kind, Pki};
+use super::planes::{self, NodePlane};
 use super::{FileSet, SetupError, bundle, files};
 use crate::config::sources::Texts;
 use crate::config::{self, AgentConfig, read_text};
@@ -21,6 +22,8 @@ pub(crate) struct Newcomer {
     pub(crate) region: Option<String>,
     /// The node whose entry and directory are copied; itself if it exists.
     pub(crate) like: Node,
+    /// The port of the plane that its host is to run.
+    pub(crate) plane_port: Option<u16>,
 }
 
 impl Newcomer {
@@ -39,10 +42,12 @@ impl Newcomer {
             entry["node_id"] = json!(self.name);
             entry["role"] =
                 json!(if self.like.role == Role::Witness { "witness" } else { "secondary" });
+            entry.as_object_mut().and_then(|entry| entry.remove("plane_port"));
             push(nodes, entry);
         }
         let Some(entry) = find(nodes, &self.name).map(|own| &mut nodes[own]) else { return };
         entry["hostname"] = json!(self.address.host);
+        self.plane_port.inspect(|port| entry["plane_port"] = json!(port));
         if let Some(region) = &self.region {
             entry["region"] = json!(region);
         }
@@ -84,7 +89,9 @@ impl Newcomer {
             });
             let own_names = ["agent.yaml", "agent/ca.pem", "agent/cert.pem", "agent/key.pem"];
             for name in bundle::files_below(&like) {
-                if own_names.iter().chain(&FILES).all(|other| name != **other) {
+                if own_names.iter().chain(&FILES).all(|other| name != **other)
+                    && !planes::is_of_plane(&name)
+                {
                     set.add_secret(name.clone(), bundle::read(&like.join(name))?);
                 }
             }
@@ -99,6 +106,7 @@ impl Newcomer {
             )?;
         }
         set.add("agent/ca.pem".into(), pki.authority.pem());
+        self.add_plane(pki, cluster, &mut set)?;
         set.remove_existing(&own);
         set.write(&own)?;
         let mut current = FileSet::default();
@@ -115,16 +123,41 @@ impl Newcomer {
         }
         current.remove_existing(&own);
         current.write(&own)?;
-        let entry = pki.entry(&own.join("agent/cert.pem"))?;
-        match entry.state {
-            "valid" => Ok(()),
-            state => Err(SetupError::file(
-                &own.join("agent"),
-                format!(
-                    "the certificate is {state}. Hint: remove the three .pem files, and repeat this command"
-                ),
-            )),
+        for service in ["agent"].into_iter().chain(self.plane_port.map(|_| "plane")) {
+            let state = pki.entry(&own.join(service).join("cert.pem"))?.state;
+            if state != "valid" {
+                let hint = "remove the three .pem files, and repeat this command";
+                return Err(SetupError::file(
+                    &own.join(service),
+                    format!("the certificate is {state}. Hint: {hint}"),
+                ));
+            }
         }
+        Ok(())
+    }
+
+    /// Adds its plane and its etcd member, if it has them. An existing `plane.yaml` only gets the new place.
+    fn add_plane(&self, pki: &Pki, cluster: &Cluster, set: &mut FileSet) -> Result<(), SetupError> {
+        let Some((node, port)) =
+            cluster.plane_nodes().find(|(node, _)| node.node_id.as_str() == self.name)
+        else {
+            return Ok(());
+        };
+        let (own, plane) =
+            (self.directory(), NodePlane { cluster, node, port, directory: PathBuf::new() });
+        let file = own.join("plane.yaml");
+        let text = if file.exists() { read_text(&file)? } else { plane.plane_yaml() };
+        let placed = text.lines().map(|line| match line.split_once(':') {
+            Some(("host", _)) => format!("host: {}\n", quoted(&node.hostname)),
+            Some(("region", _)) => format!("region: {}\n", quoted(&node.region)),
+            _ => format!("{line}\n"),
+        });
+        set.add("plane.yaml".into(), String::from_iter(placed));
+        if !own.join("plane/cert.pem").exists() {
+            pki.issue("plane", Kind::Plane, CERTIFICATE_DAYS, &own.join("plane"))?;
+        }
+        set.add("plane/ca.pem".into(), pki.authority.pem());
+        plane.add_member(set, &pki.etcd_authority()?, false)
     }
 
     /// Adds the node to `shared`, so that the next revision keeps it, and to the users' files.
@@ -148,7 +181,12 @@ impl Newcomer {
                     .as_object_mut()
                     .map(|agents| agents.insert(self.name.clone(), address.clone()))
             };
-            files::replace(&path, &edited(&path, &read_text(&path)?, "agents", add)?)?;
+            let mut text = edited(&path, &read_text(&path)?, "agents", add)?;
+            if self.plane_port.is_some() {
+                text =
+                    edited(&path, &text, "plane", |all| *all = json!(cluster.plane_addresses()))?;
+            }
+            files::replace(&path, &text)?;
         }
         Ok(())
     }

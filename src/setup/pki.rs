@@ -6,6 +6,7 @@
 //! | `ca.key` | Its private key |
 //! | `issued/SERIAL.pem` | Every certificate that it has issued |
 //! | `addresses.yaml` | The part of `identity.yaml` that all users share |
+//! | `etcd/ca.pem`, `etcd/ca.key` | The authority of the planes' own etcd, if there is one |
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use x509_parser::pem::Pem;
 use super::authority::{Authority, Issued, Usage};
 use super::deployment::quoted;
 use super::files::replace;
-use super::{FileSet, SetupError};
+use super::{FileSet, SetupError, planes};
 use crate::access::ApprovalKey;
 use crate::config::read_text;
 use crate::model::WallTime;
@@ -314,7 +315,29 @@ impl Pki {
         // If this is interrupted, the old certificate is still there to renew from.
         replace(&directory.join("key.pem"), &issued.key)?;
         replace(&file, &issued.certificate)?;
+        if directory.join("..").join(crate::config::member::FILE).exists() && old.name == "plane" {
+            let (directory, authority) = (directory.join(planes::ETCD), self.etcd_authority()?);
+            let issued =
+                planes::issue(&authority, &self.entry(&directory.join("cert.pem"))?.name, days)?;
+            for (name, text) in [
+                ("ca.pem", authority.pem()),
+                ("key.pem", &issued.key),
+                ("cert.pem", &issued.certificate),
+            ] {
+                replace(&directory.join(name), text)?;
+            }
+        }
         Ok((old, self.entry(&record)?))
+    }
+
+    /// The authority of the planes' own etcd. An operator replaces it by emptying its directory.
+    pub(super) fn etcd_authority(&self) -> Result<Authority, SetupError> {
+        let (own, mut files) = (self.directory.join(planes::ETCD), FileSet::default());
+        if own.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+            planes::new_authority(&mut files, Path::new(""))?;
+            files.write(&self.directory)?;
+        }
+        Ok(Self::open(&own)?.authority)
     }
 
     /// Revokes the certificate with this serial number, or all with this name, and returns them.

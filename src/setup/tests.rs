@@ -371,7 +371,7 @@ fn a_plane_on_the_host_of_a_node_is_placed_with_it() {
     let dir = tempfile::tempdir().unwrap();
     beside().files().unwrap().write(&dir.path().join("out")).unwrap();
     let plane = crate::config::PlaneConfig::read(&dir.path().join("out/plane/plane.yaml")).unwrap();
-    assert_eq!(plane.places().plane_host.as_deref(), Some("vote.example"));
+    assert_eq!(plane.places().planes[0].host.as_deref(), Some("vote.example"));
     let regions = [("east", ["db1", "plane"]), ("west", ["no", "vote"])];
     let regions = regions.map(|(name, all)| (name.into(), all.map(String::from).into())).into();
     let refusal = Deployment { regions, ..beside() }.files().err().unwrap().to_string();
@@ -414,6 +414,7 @@ fn an_enrolled_node_is_ready_to_use_and_known_in_every_directory() {
             address: host.parse().unwrap(),
             region: Some("west".into()),
             like: before.node(&like.into()).unwrap().clone(),
+            plane_port: None,
         };
         for (name, text) in &mut files {
             *text = newcomer.added_to(name.as_ref(), text).unwrap().into();
@@ -429,4 +430,30 @@ fn an_enrolled_node_is_ready_to_use_and_known_in_every_directory() {
         );
     }
     assert_eq!(pki.entries().unwrap().iter().filter(|entry| entry.name == "db4").count(), 1);
+}
+
+#[test]
+fn three_planes_are_spread_over_the_regions_with_an_authority_of_their_own() {
+    let mut deployment = orders();
+    assert!(deployment.clone().place_planes(5).is_err());
+    deployment
+        .nodes
+        .splice(2..2, [member("db3", "10.0.0.3", "/d"), member("db4", "10.0.0.4", "/d")]);
+    let region =
+        |(name, nodes): (&str, &str)| (name.into(), nodes.split(' ').map(Into::into).collect());
+    deployment.regions = [("a", "db1 no"), ("b", "db3 db4"), ("c", "vote")].map(region).into();
+    deployment.place_planes(3).unwrap();
+    let out = written(&deployment);
+    let path = |name: &str| out.path().join("nodes").join(name);
+    assert_eq!(problems(out.path()), [""; 0]);
+    let planes = "[fd00::2]:7430,10.0.0.4:7430,vote.example:7430";
+    assert_eq!(AgentConfig::read(&path("db1/agent.yaml")).unwrap().plane.unwrap(), planes);
+    assert_eq!(Identity::read(&path("../users/oncall")).unwrap().plane, planes);
+    let flags = crate::config::member::MemberFlags::read(&path("db4/etcd.yaml")).unwrap();
+    assert_eq!(flags.others, ["[fd00::2]:7440", "vote.example:7440"]);
+    let read = |name: &str| std::fs::read(path("db4/plane").join(name)).unwrap();
+    assert_ne!(read("etcd/ca.pem"), read("ca.pem"));
+    let before = [read("etcd/ca.pem"), read("etcd/cert.pem")];
+    Pki::open(out.path()).unwrap().renew(&path("db4/plane"), 9).unwrap();
+    assert!(read("etcd/ca.pem") == before[0] && read("etcd/cert.pem") != before[1]);
 }

@@ -34,7 +34,7 @@ mod estimate_tests;
 #[cfg(test)]
 mod operations;
 #[cfg(test)]
-mod region_tests;
+pub(crate) mod region_tests;
 #[cfg(test)]
 mod tests;
 

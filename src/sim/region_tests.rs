@@ -10,7 +10,7 @@ use crate::model::Span;
 use crate::model::command::AloneOrder;
 use crate::model::loss::LossAccount;
 use crate::model::protection::Domain;
-use crate::model::resilience::{DomainLoss, Hint, Lost, Places, Returns};
+use crate::model::resilience::{DomainLoss, Hint, Lost, Place, Places, Returns};
 use crate::model::view::ClusterState;
 
 const ACROSS: &str = "synchronous_across: region";
@@ -20,7 +20,7 @@ const POLICY: &str = "policy_id: p\nname: P\nstrategy: automatic\nconstraints: {
 /// What the simulated client may add to an outage, by trying hosts that are off.
 const CLIENT_RETRIES_MS: u64 = 1_500;
 
-pub(super) fn warm_cluster(regions: &[usize], keys: &str) -> WarmCluster {
+pub(crate) fn warm_cluster(regions: &[usize], keys: &str) -> WarmCluster {
     let cluster = cluster(regions, &format!("lease_ms: 2000\n{keys}")).unwrap();
     let policy = config::policy::parse(Path::new("policy.yaml"), POLICY, &cluster).unwrap();
     WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true)
@@ -215,7 +215,11 @@ fn a_replica_has_no_vote_is_never_promoted_and_finds_a_new_upstream() {
 fn the_forecast_depends_on_where_the_planes_and_etcd_are() {
     let warm = warm_cluster(&[2, 2, 0], ACROSS);
     let places = |text: &str| {
-        Vec::from_iter(text.split_whitespace().map(|r| Some(r.to_owned()).filter(|r| r != "?")))
+        Vec::from_iter(text.split_whitespace().map(|r| Place {
+            region: Some(r.to_owned()).filter(|r| r != "?"),
+            is_down: r == "down",
+            host: None,
+        }))
     };
     for (planes, etcd, survives, hint) in [
         ("r3", "", Some(true), None),
@@ -224,12 +228,13 @@ fn the_forecast_depends_on_where_the_planes_and_etcd_are() {
         ("R1", "", None, None),
         ("r1 r2", "r1 r2 r3", Some(true), None),
         ("r1 r2", "r1 r1 r2", Some(false), Some(Hint::Etcd)),
+        ("r1 r2", "r1 r2 down", Some(false), Some(Hint::PlaneDown)),
         ("r1 r2", "r1 r2 ?", None, None),
     ] {
         let losses = warm.domain_losses(&Places {
             planes: places(planes),
             etcd: places(etcd),
-            plane_host: None,
+            takeover: Span::ZERO,
         });
         let of = |name| {
             losses.iter().find(|loss| loss.kind == Domain::Region && loss.name == name).unwrap()
@@ -237,8 +242,11 @@ fn the_forecast_depends_on_where_the_planes_and_etcd_are() {
         assert_eq!((of("r1").is_survived(), of("r1").hint), (survives, hint), "{planes}; {etcd}");
         assert_eq!(of("r3").is_survived(), Some(true), "no failover needs no plane");
     }
-    let plane_host = Some(cluster(&[2, 2, 0], "").unwrap().nodes[0].hostname.clone());
-    let shared = warm.domain_losses(&Places { planes: places("r1"), plane_host, etcd: vec![] });
+    let host = Some(cluster(&[2, 2, 0], "").unwrap().nodes[0].hostname.clone());
+    let shared = warm.domain_losses(&Places {
+        planes: vec![Place { host, ..Place::default() }],
+        ..Places::default()
+    });
     assert_eq!(row(&shared, "n1"), (Returns::Operator, Lost::None, Some(Hint::Plane)));
 }
 

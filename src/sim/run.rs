@@ -89,6 +89,10 @@ pub struct WarmCluster {
 }
 
 impl WarmCluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.world.cluster
+    }
+
     /// Warms a formed cluster up.
     pub fn new(
         cluster: &Cluster,

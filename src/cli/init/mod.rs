@@ -36,6 +36,11 @@ pub(super) struct Arguments {
     /// The control plane's address; default: the last node's host, port 7430. With --etcd, repeat it for each plane.
     #[arg(long, value_name = "HOST[:PORT]")]
     plane: Vec<Address>,
+    /// Run a plane and an etcd member on this many of the nodes' hosts, so that any host may be lost.
+    ///
+    /// Default: 1, which needs no etcd; 3 if you are asked for the servers, and there are three hosts.
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["plane", "etcd", "add_to"], value_parser = ["1", "3", "5"])]
+    planes: Option<String>,
     /// Add the cluster to the plane, the users and the authority that an earlier `init` wrote to DIR.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["plane", "user", "auditor"])]
     add_to: Option<PathBuf>,
@@ -147,6 +152,7 @@ impl Arguments {
             Some(name) => name,
             None => ask::<String>("Cluster name", "--cluster")?.join(" "),
         };
+        let is_free = self.node.is_empty() && self.plane.is_empty();
         if self.node.is_empty() {
             self.node = ask("Servers as NAME=HOST[:PORT], with the primary first", "--node")?;
         }
@@ -183,6 +189,16 @@ impl Arguments {
             passfile: self.passfile.as_deref().map(config::read_text).transpose()?,
         };
         self.layout.complete(&mut deployment, servers)?;
+        let is_spread = is_free
+            && deployment.nodes.len() >= 3
+            && !deployment.is_local()
+            && deployment.layout.etcd.is_empty()
+            && deployment.regions.iter().all(|(_, names)| !names.contains(&"plane".into()));
+        if let count @ 2.. =
+            self.planes.map_or(Ok(if is_spread { 3 } else { 1 }), |count| count.parse())?
+        {
+            deployment.place_planes(count)?;
+        }
         if deployment.voters().count() < 3 && std::mem::take(&mut deployment.layout.commits_alone) {
             notes.push("with two voters, writes stop when either one fails".into());
         }
@@ -220,8 +236,10 @@ fn write(mut arguments: Arguments) -> Result<()> {
     if base.is_some() {
         return Ok(());
     }
-    let (result, warnings) =
-        config::Problem::warnings_of(|| super::resilience::warn(&out.join("plane/plane.yaml")));
+    let plane = String::from_iter(deployment.planes().take(1).map(|(directory, ..)| directory));
+    let (result, warnings) = config::Problem::warnings_of(|| {
+        super::resilience::warn(&out.join(plane).join("plane.yaml"))
+    });
     result?;
     warnings.iter().for_each(|warning| eprintln!("quorate: warning: {}", warning.what));
     Ok(())

@@ -41,14 +41,15 @@ impl NextSteps<'_> {
         };
         for node in &deployment.nodes {
             let server = data_dir(deployment, node).unwrap_or_else(|| "a witness".into());
+            let plane = deployment.layout.node(&node.name).plane_port.map_or("", |_| ", a plane");
             row(
                 format!("nodes/{}", node.name),
-                format!("{}, {}", node.address.host, server.display()),
+                format!("{}, {}{plane}", node.address.host, server.display()),
             );
         }
         row("shared".into(), "the files to edit for `config apply`".into());
         if base.is_none() {
-            for (name, address, _) in deployment.planes() {
+            for (name, address, _) in deployment.planes().filter(|_| !deployment.has_own_etcd()) {
                 row(name, format!("{}, the control plane", address.host));
             }
             for (name, _) in &deployment.users {
@@ -63,6 +64,17 @@ impl NextSteps<'_> {
         if deployment.voters().count() < 3 {
             text +=
                 "\nWarning: automatic failover needs three voters. Add a node or a --witness.\n";
+        }
+        let beside =
+            deployment.node_beside(&deployment.plane).filter(|node| deployment.has_data(node));
+        if let Some(Member { name, .. }) =
+            beside.filter(|_| deployment.layout.more_planes.is_empty())
+        {
+            let _ = writeln!(
+                text,
+                "\nWarning: the only plane shares the host of {name}. If {name} is the primary and that\n\
+                 host is lost, nothing fails over. Hint: pass --planes 3, or --plane with another host."
+            );
         }
         let joining = base.map(|base| self.joining(base)).unwrap_or_default();
         let steps =
@@ -128,6 +140,11 @@ impl NextSteps<'_> {
         };
         let mut text = String::from("Start the services:\n");
         for (name, ..) in self.deployment.planes().filter(|_| self.base.is_none()) {
+            if self.deployment.has_own_etcd() {
+                let [config, log] =
+                    ["plane.yaml", "etcd.log"].map(|file| word(&self.out.join(&name).join(file)));
+                let _ = writeln!(text, "  quorate store member --config {config} 2>>{log} &");
+            }
             let _ = writeln!(text, "  {}", start("plane", Path::new(&name)));
         }
         for directory in self.deployment.node_directories() {
@@ -143,7 +160,8 @@ impl NextSteps<'_> {
 
     fn on_several_hosts(&self) -> String {
         let deployment = self.deployment;
-        let planes = deployment.planes().filter(|_| self.base.is_none());
+        let planes =
+            deployment.planes().filter(|_| self.base.is_none() && !deployment.has_own_etcd());
         let planes = planes.map(|(name, address, _)| (&address.host, PathBuf::from(name)));
         let nodes = deployment
             .nodes
@@ -159,6 +177,9 @@ impl NextSteps<'_> {
         }
         hosts.rotate_left(1);
         let mut text = String::from("As root, on the primary's host last:\n");
+        if deployment.has_own_etcd() {
+            text += "  apt install etcd-server    # on each host with a plane\n";
+        }
         text.extend(hosts.iter().map(|(host, directories)| install_commands(host, directories)));
         if deployment.layout.source.is_some() {
             let primary = &deployment.nodes[0].name;

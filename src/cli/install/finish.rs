@@ -9,7 +9,7 @@ use color_eyre::eyre::eyre;
 
 use super::node::{AGENT_UNIT, Node, Stage, reports, unit_of};
 use super::plan::systemctl;
-use super::services::PLANE_UNIT;
+use super::services::{ETCD_UNIT, PLANE_UNIT};
 use crate::agent::adapter::unmanaged::BEGUN;
 use crate::cli::doctor::{self, Verdict};
 use crate::cli::output::{self, say};
@@ -46,7 +46,7 @@ fn not_started(unit: &str, why: impl std::fmt::Display) -> color_eyre::Report {
 }
 
 pub(super) fn plane(file: &Path) -> Result<()> {
-    let PlaneFiles { listen, tls, .. } = PlaneFiles::read(file)?;
+    let PlaneFiles { listen, tls, store, .. } = PlaneFiles::read(file)?;
     crate::cli::runtime()?.block_on(async {
         let plane = crate::wire::Client::new(&listen.replace("[::]", "[::1]"), "plane", &tls)?;
         let answers = async || match plane.call(&crate::wire::CallRequest::View).await {
@@ -56,6 +56,18 @@ pub(super) fn plane(file: &Path) -> Result<()> {
         until(SETTLES_WITHIN, answers).await
     })?;
     say!("The control plane is running.");
+    if let Some(etcd) = store.etcd.filter(|etcd| etcd.member.is_some()) {
+        // It opens its port once it has a place, but answers only with a quorum.
+        let address = etcd.endpoints[0].trim_start_matches("https://");
+        let listens =
+            until(SETTLES_WITHIN, async || tokio::net::TcpStream::connect(address).await.map(drop));
+        match crate::cli::runtime()?.block_on(listens) {
+            Ok(()) => say!("Its etcd member is running."),
+            Err(_) => say!(
+                "Its etcd member has not started, and may be waiting for another host.\nHint: journalctl -u {ETCD_UNIT}"
+            ),
+        }
+    }
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The files in `/etc/quorate`, and the units of the agent and the plane.
+//! The files in `/etc/quorate`, and the units of the agent, the plane and its etcd member.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -16,9 +16,11 @@ use crate::model::revision::FILES;
 use crate::os::account::Account;
 use crate::setup::bundle::{self, PEER_PASSFILE, PEER_USER};
 use crate::setup::edit::{edited, push};
-use crate::wire::credentials::certificates;
+use crate::setup::planes;
+use crate::wire::credentials::{certificate_in, certificates};
 
 pub(super) const PLANE_UNIT: &str = "quorate-plane.service";
+pub(super) const ETCD_UNIT: &str = "quorate-etcd.service";
 
 pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Result<()> {
     let mut units = vec![];
@@ -28,10 +30,12 @@ pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Resul
         }
         // Only its node shows that no cluster has been formed.
         let is_in_use = node.is_none_or(|node| node.stage != Stage::New);
-        units.push((
-            PLANE_UNIT,
-            copy(directory, "plane", &Account::named("quorate")?, is_in_use, plan)?,
-        ));
+        let restarts = copy(directory, "plane", &Account::named("quorate")?, is_in_use, plan)?;
+        if directory.join(config::member::FILE).exists() {
+            plan.obstacles.extend(crate::cli::member::check_program().err());
+            units.push((ETCD_UNIT, restarts));
+        }
+        units.push((PLANE_UNIT, restarts));
     }
     if let Some(node) = node {
         let is_in_use = node.stage == Stage::Managed;
@@ -89,6 +93,17 @@ fn have_other_identities(given: &Path, installed: &Path) -> bool {
     })
 }
 
+/// Whether a file belongs to a certificate that is no older than the installed one. The cluster's `ca.pem` never
+/// does, because the installed one may have a newer revocation list.
+fn is_renewed(given: &Path, installed: &Path) -> bool {
+    let issued = |file: &Path| {
+        let found = certificate_in(&file.with_file_name("cert.pem"), "", crate::os::wall()).ok()?;
+        Some(found.until.0.saturating_sub_unsigned(found.lifetime.as_millis()))
+    };
+    ["cert.pem", "key.pem", "etcd/ca.pem"].iter().any(|name| given.ends_with(name))
+        && issued(given).is_some_and(|at| Some(at) >= issued(installed))
+}
+
 /// Installs a directory, except for `agent.yaml`. Returns whether a file changes.
 fn copy(
     directory: &Path,
@@ -114,17 +129,21 @@ fn copy(
         ));
     }
     plan.directory(&etc.join(service), Access::of(user, 0o755));
-    let is_own =
-        |name: &&std::path::PathBuf| !name.starts_with(bundle::SERVER) && *name != "agent.yaml";
+    // A directory may have both services, which must not get each other's keys.
+    let is_own = |name: &&std::path::PathBuf| {
+        let is_others =
+            if service == "plane" { name.starts_with("agent") } else { planes::is_of_plane(name) };
+        !name.starts_with(bundle::SERVER) && *name != "agent.yaml" && !is_others
+    };
     for name in bundle::files_below(directory).iter().filter(is_own) {
         let (source, target) = (directory.join(name), etc.join(name));
         let is_shared = FILES.iter().any(|shared| name == *shared);
-        if !replaces(&source, &target, is_in_use) {
+        if !replaces(&source, &target, is_in_use) && !is_renewed(&source, &target) {
             continue;
         }
         let access = match source.metadata()?.mode() {
             _ if name.starts_with(service) => Access::of(user, 0o600),
-            _ if is_shared || name == "plane.yaml" || name.starts_with("runbooks") => {
+            _ if is_shared || planes::is_of_plane(name) || name.starts_with("runbooks") => {
                 Access::PUBLIC
             }
             mode => Access((0, user.gid()), if mode & 0o100 == 0 { 0o640 } else { 0o750 }),

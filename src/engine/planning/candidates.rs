@@ -41,6 +41,11 @@ const NEAR: u64 = 1 << 20;
 pub const FRESH: Span = crate::model::freshness::DECISION;
 
 impl Engine {
+    /// The host that the plane shares with a node, and whether it is the only plane.
+    pub(crate) fn plane_host(&self) -> Option<&(String, bool)> {
+        self.plane.plane_host.as_ref()
+    }
+
     /// The candidates for a failover of the last primary; empty if there never was one.
     pub fn failover_candidates(&self) -> Vec<Candidate> {
         self.durable
@@ -184,6 +189,7 @@ impl Ranking<'_> {
                 places,
                 -node.priority,
                 Reverse(Capacity(node.capacity)),
+                self.has_only_plane(node),
                 Reverse(position),
                 node.node_id.clone(),
             )
@@ -217,6 +223,11 @@ impl Ranking<'_> {
             .count()
     }
 
+    /// Whether the loss of this node's host would leave no plane to replace it.
+    fn has_only_plane(&self, node: &Node) -> bool {
+        matches!(&self.plane.plane_host, Some((host, true)) if *host == node.hostname)
+    }
+
     /// Orders nodes by region, site, priority and capacity; the lesser is preferred.
     pub(crate) fn preference(&self, a: &Node, b: &Node) -> Ordering {
         let place =
@@ -228,7 +239,10 @@ impl Ranking<'_> {
                 -n.priority,
             )
         };
-        key(a).cmp(&key(b)).then_with(|| b.capacity.total_cmp(&a.capacity))
+        key(a)
+            .cmp(&key(b))
+            .then_with(|| b.capacity.total_cmp(&a.capacity))
+            .then_with(|| self.has_only_plane(a).cmp(&self.has_only_plane(b)))
     }
 
     /// The last reported position of a failed primary whose writes no standby had to acknowledge.
@@ -419,6 +433,16 @@ mod tests {
         world.receive(at("n3", 5_000));
         world.receive(at("n1", 0));
         assert_eq!(first(&world), Some("n3".into()));
+    }
+
+    #[test]
+    fn the_only_planes_host_comes_last_among_equals() {
+        let mut world = World::steady(Strategy::Manual);
+        world.engine.cluster.nodes[1].hostname = "shared".into();
+        world.engine.plane.plane_host = Some(("shared".into(), true));
+        assert_eq!(world.engine.failover_candidates()[0].node.as_str(), "n3");
+        world.engine.cluster.nodes[1].priority += 1;
+        assert_eq!(world.engine.failover_candidates()[0].node.as_str(), "n2");
     }
 
     /// With a short lease, a lost primary's last report is still fresh when its successor is chosen.

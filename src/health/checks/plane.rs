@@ -37,8 +37,31 @@ pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
             )
         });
         let is_alone = standbys().next().is_none() && case.view.supervisor.is_none();
-        Vec::from_iter(unready.chain(is_alone.then(|| Code::SinglePlane.about("plane"))))
+        let expiring = facts.planes.iter().filter_map(|plane| {
+            let detail = format!(
+                "a certificate of plane {} expires at {}",
+                plane.name,
+                plane.expiring?.seconds()
+            );
+            Some(Code::PlaneCertificateExpiring.about(&plane.name).detailed(detail))
+        });
+        let alone = is_alone
+            .then(|| shared_host(case).into_iter().chain([Code::SinglePlane.about("plane")]));
+        Vec::from_iter(unready.chain(expiring).chain(alone.into_iter().flatten()))
     });
+}
+
+/// The primary is on the only plane's host, and could be on another.
+fn shared_host(case: &Case<'_>) -> Option<Finding> {
+    let (cluster, (host, _)) =
+        (case.engine?.cluster(), case.engine?.plane_host().filter(|(_, is_only)| *is_only)?);
+    let primary =
+        &cluster.node(case.view.primary.as_ref()?).filter(|node| node.hostname == *host)?.node_id;
+    cluster.voting_data_nodes().find(|node| node.hostname != *host)?;
+    let detail = format!(
+        "nothing fails over if the host of {primary} is lost, because the only plane runs there"
+    );
+    Some(Code::PrimaryWithOnlyPlane.about(primary).detailed(detail))
 }
 
 pub(super) fn store(case: &Case<'_>, answers: &mut Answers) {

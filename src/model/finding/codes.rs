@@ -261,6 +261,10 @@ codes! {
         warning("the certificate of {} has another subject", "correct certificate_dn in allowlist.yaml").alerts(ConfigurationDrift).listed(),
     ConfigurationInvalid "configuration_invalid" Configuration =>
         warning("a configuration file of {} has an error", "correct that line, then reload").weakens(),
+    PrimaryWithOnlyPlane "primary_with_only_plane" Planes =>
+        warning("primary {} shares its host with the only plane", "switch over, or run more planes").weakens(),
+    PlaneCertificateExpiring "plane_certificate_expiring" Planes =>
+        warning("a certificate of plane {} expires soon", "renew the certificates of {}").alerts(CertificateExpiry),
     StandbyPlaneUnready "standby_plane_unready" Planes =>
         warning("plane {} cannot take over", "see quorate store status").weakens().alerts_as(PlaneProblem, "standby").listed(),
     EtcdSpace "etcd_space" Store =>

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::Plane;
 use crate::health::Facts;
-use crate::model::leader::PlaneRole;
 use crate::model::view::ClusterView;
 use crate::model::{NodeId, Span, WallTime};
 use crate::os;
@@ -42,10 +41,7 @@ impl Plane {
 
     fn facts(&self) -> Facts {
         let (running, observed) = (self.running(), &self.observed);
-        let (planes, mut places) = (self.storage.planes.borrow().clone(), self.config.places());
-        let standbys =
-            planes.iter().filter(|plane| plane.role != PlaneRole::Leader && plane.can_take_over());
-        places.planes.extend(standbys.map(|plane| plane.region.clone()));
+        let (planes, places) = self.planes();
         let other_subject = |(node, subject): (&NodeId, &String)| {
             Some((
                 node.clone(),

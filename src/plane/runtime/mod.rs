@@ -13,6 +13,7 @@ mod incidents;
 mod jobs;
 mod links;
 mod notifications;
+mod placement;
 mod probes;
 mod regions;
 mod reload;
@@ -426,6 +427,7 @@ impl Plane {
         self.tend_evacuation(clusters);
         self.tend_jobs();
         self.record_transfers();
+        self.avoid_primary(&view, clusters);
         self.day.note(self.controller.engine().view());
         if self.news_due.is_none() && self.is_publication_due(self.now()) {
             // Whatever has been recorded since may have changed the view.

@@ -13,6 +13,7 @@ use super::proto::kv_client::KvClient;
 use super::proto::lease_client::LeaseClient;
 use super::proto::{self, Entry, Operation, Transaction, operation::Kind};
 use crate::config::store::EtcdConfig;
+use crate::model::WallTime;
 use crate::store::StoreError;
 
 /// How long one member may take to answer before the next is asked.
@@ -43,11 +44,12 @@ struct Shared {
     password: Option<SecretString>,
     /// The index of the member in use, and the session with it once there is one.
     current: Mutex<(usize, Option<Session>)>,
+    expiring: Mutex<Option<WallTime>>,
 }
 
 #[derive(Clone)]
-struct Session {
-    channel: Channel,
+pub(super) struct Session {
+    pub(super) channel: Channel,
     token: Option<MetadataValue<Ascii>>,
 }
 
@@ -242,7 +244,8 @@ impl Client {
     pub fn new(config: EtcdConfig, password: Option<SecretString>) -> std::io::Result<Self> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("etcd").enable_all().build()?;
-        let shared = Shared { config, password, current: Mutex::new((0, None)) };
+        let shared =
+            Shared { config, password, current: Mutex::new((0, None)), expiring: Mutex::default() };
         Ok(Self { shared: Arc::new(shared), runtime: Arc::new(Background(Some(runtime))) })
     }
 
@@ -251,7 +254,12 @@ impl Client {
         &self.shared.config
     }
 
-    fn call<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send>(
+    /// When one of this plane's certificates expires, if that is soon. The other planes learn it through etcd.
+    pub(crate) fn expiring(&self) -> std::sync::MutexGuard<'_, Option<WallTime>> {
+        self.shared.expiring.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn call<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send>(
         &self,
         call: impl Fn(Session) -> F + Send + Sync + 'static,
     ) -> Result<T, StoreError> {

@@ -113,6 +113,12 @@ pub(super) struct Progress {
     /// The id of the key that it has announced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<String>,
+    /// The host in its `plane.yaml`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) host: Option<String>,
+    /// When one of its certificates expires, if that is soon.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) expiring: Option<crate::model::WallTime>,
 }
 
 impl Progress {
@@ -259,6 +265,8 @@ impl Overview {
             problem: progress.problem.clone(),
             region: progress.region.clone(),
             key: progress.key.clone(),
+            host: progress.host.clone(),
+            expiring: progress.expiring,
         };
         self.planes.iter().map(status).collect()
     }

@@ -11,6 +11,7 @@
 mod client;
 mod copy;
 mod layout;
+pub(crate) mod member;
 mod standby;
 mod term;
 mod upkeep;

@@ -171,6 +171,8 @@ impl Standby {
         self.state.keys.ring().wanted = leader.and_then(|leader| leader.key.clone());
         self.progress.key.clone_from(&self.state.keys.ring().announced);
         self.progress.region.clone_from(&self.client.config().plane_region);
+        self.progress.host.clone_from(&self.client.config().plane_host);
+        self.progress.expiring = *self.client.expiring();
         self.progress.problem =
             self.checked.values().find_map(|checked| checked.copy.clone().err()).or(missing);
         let name = &self.client.config().name;

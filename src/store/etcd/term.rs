@@ -88,7 +88,7 @@ impl Term {
     }
 
     /// Ends the term. The first reason stays.
-    pub(super) fn end(&self, why: impl ToString) -> StoreError {
+    pub(crate) fn end(&self, why: impl ToString) -> StoreError {
         let mut until = self.until();
         let why = until.clone().err().unwrap_or_else(|| why.to_string());
         *until = Err(why.clone());

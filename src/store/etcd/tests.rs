@@ -99,6 +99,8 @@ impl Server {
             certificate: None,
             login: Some(("quorate".into(), Secret::Env(String::new()))),
             compact: true,
+            member: None,
+            plane_host: None,
         };
         Client::new(config, Some(password.to_owned().into())).unwrap()
     }

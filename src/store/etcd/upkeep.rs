@@ -59,6 +59,7 @@ impl Upkeep {
             return Err(self.term.end("etcd no longer has it as leader"));
         }
         self.term.progress().key.clone_from(&self.state.keys.ring().announced);
+        self.term.progress().expiring = *self.term.client.expiring();
         let (name, own) = (self.term.client.config().name.clone(), self.term.progress().clone());
         if overview.planes.insert(name.clone(), own.clone()).as_ref() != Some(&own) {
             self.write(vec![client::put(self.term.layout.plane(&name), layout::json(&own))])?;
@@ -198,13 +199,18 @@ impl Term {
     }
 }
 
-/// Removes a plane that is gone, so that etcd no longer keeps records for it.
+/// Removes a plane that is gone, so that etcd no longer keeps records for it. If quorate runs etcd, its
+/// member is removed too.
 ///
 /// # Errors
 /// [`StoreError`], also if the plane is running or unknown.
 pub fn forget(client: &Client, name: &str) -> Result<(), StoreError> {
     let layout = Layout::of(client);
-    if !Overview::read(client)?.planes.contains_key(name) {
+    let overview = Overview::read(client)?;
+    let was_member = client.config().member.is_some()
+        && !overview.alive.contains(name)
+        && super::member::remove(client, name)?;
+    if !overview.planes.contains_key(name) && !was_member {
         return Err(StoreError::Replica(format!("there is no plane {name:?}")));
     }
     let backfills = layout.backfills(name);

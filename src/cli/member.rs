@@ -1,0 +1,42 @@
+//! `quorate store member`: becomes this host's etcd member, after making it a place among the others.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+
+use super::Outcome;
+use crate::config::{self, member::MemberFlags};
+use crate::store::etcd::member;
+
+/// A file in the data directory, by which an operator declares that all other members are gone for good.
+const ALONE: &str = "force-new-cluster";
+
+/// Runs a first `etcd`, so that no member is added that cannot start.
+pub(super) fn check_program() -> Result<(), String> {
+    let ran = std::process::Command::new("etcd").arg("--version").output();
+    ran.map(drop).map_err(|why| format!("cannot run etcd: {why}. Hint: apt install etcd-server"))
+}
+
+pub(super) fn run(plane: &Path) -> Result<Outcome> {
+    let etcd = config::plane::read_store(&config::whole(plane))?.etcd;
+    let own = etcd.as_ref().and_then(|etcd| Some((etcd, etcd.member.as_ref()?)));
+    let (etcd, file) = own.ok_or_else(|| eyre!("{} has no store.etcd.member", plane.display()))?;
+    let (mut flags, mut logged) = (MemberFlags::read(file)?, String::new());
+    check_program().map_err(|why| eyre!(why))?;
+    let has_data = flags.data_dir.join("member/wal").try_exists()?;
+    while !has_data && let Err(why) = member::admit(etcd, &mut flags) {
+        if std::mem::replace(&mut logged, why.to_string()) != logged {
+            eprintln!("quorate: waiting to join the other etcd members: {why}");
+        }
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    let mut command = std::process::Command::new("etcd");
+    command.args(flags.arguments()).current_dir(file.parent().unwrap_or(file));
+    if std::fs::remove_file(flags.data_dir.join(ALONE)).is_ok() {
+        command.arg(format!("--{ALONE}"));
+    }
+    Err(eyre!("cannot run etcd: {}", command.exec()))
+}

@@ -1,0 +1,63 @@
+//! `etcd.yaml`: the command-line flags of an etcd member that quorate runs.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::Problem;
+
+pub(crate) const FILE: &str = "etcd.yaml";
+const MEMBERS: &str = "initial-cluster";
+const STATE: &str = "initial-cluster-state";
+
+pub(crate) struct MemberFlags {
+    all: BTreeMap<String, String>,
+    pub(crate) name: String,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) peer_url: String,
+    /// `host:port` at which each other member serves clients: the port below its peer port.
+    pub(crate) others: Vec<String>,
+    /// Whether it may form a new cluster with them.
+    pub(crate) is_founder: bool,
+}
+
+impl MemberFlags {
+    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
+        let spanned: BTreeMap<String, super::problem::Spanned<String>> = super::read(path)?;
+        let flag = |key: &str| {
+            spanned
+                .get(key)
+                .ok_or_else(|| Problem::line(path, 1, 1, format!("missing field `{key}`")))
+        };
+        let (name, members) = (flag("name")?.value.clone(), flag(MEMBERS)?);
+        let client = |entry: &str| {
+            let (host, port) = entry.split_once("=https://")?.1.rsplit_once(':')?;
+            Some(format!("{host}:{}", port.parse::<u16>().ok()?.checked_sub(1)?))
+        };
+        let others =
+            members.value.split(',').filter(|entry| !entry.starts_with(&format!("{name}=")));
+        let others = others.map(client).collect::<Option<_>>();
+        Ok(Self {
+            others: others.ok_or_else(|| {
+                Problem::at(path, members, "expected NAME=https://HOST:PORT, separated by commas")
+            })?,
+            data_dir: super::relative_to(path, flag("data-dir")?.value.as_ref()),
+            peer_url: flag("initial-advertise-peer-urls")?.value.clone(),
+            is_founder: flag(STATE)?.value == "new",
+            name,
+            all: spanned.into_iter().map(|(key, flag)| (key, flag.value)).collect(),
+        })
+    }
+
+    /// Has it join these members, each given as `NAME=URL`.
+    pub(crate) fn join(&mut self, others: &[String]) {
+        self.all.insert(
+            MEMBERS.into(),
+            format!("{},{}={}", others.join(","), self.name, self.peer_url),
+        );
+        self.all.insert(STATE.into(), "existing".into());
+    }
+
+    pub(crate) fn arguments(&self) -> impl Iterator<Item = String> {
+        self.all.iter().map(|(key, value)| format!("--{key}={value}"))
+    }
+}

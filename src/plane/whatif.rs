@@ -1,10 +1,12 @@
 //! "If the primary died now" and "if this plan were executed": the simulator, fed with the plane's
 //! current view. Each batch of runs has a low-priority thread; the plane never waits for it.
+//!
+//! Nothing is simulated unless a plan is pending, a console is open, or the status has been requested.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 
 use super::monitoring::Published;
 use super::running::Running;
@@ -18,16 +20,17 @@ use crate::wire::feed::Feed;
 
 /// How often the published view is read.
 const VIEW_INTERVAL: Duration = Duration::from_secs(1);
-/// The runs of each scenario in one batch.
+/// The runs of each scenario in one batch for a console, and in the only one for a request of the status.
 const RUNS: usize = 40;
+const RUNS_UNWATCHED: usize = 5;
 /// The runs of each scenario after which the percentiles no longer change.
-const RUNS_MAX: usize = 2_000;
+const RUNS_MAX: usize = 320;
 /// The shortest and the longest pause between two runs.
 const RUN_PAUSE: (Duration, Duration) = (Duration::from_millis(40), Duration::from_millis(400));
 /// Unless a console is waiting, a pause is this many times as long as its run: 5% of a core.
 const PAUSE_FACTOR: u32 = 19;
-/// The forecast restarts from the current state after this, even if nothing changed.
-const FORECAST_MAX_AGE: Duration = Duration::from_secs(600);
+/// An older forecast is made anew at the next request, even if nothing changed.
+const FORECAST_MAX_AGE: Duration = Duration::from_secs(3_600);
 /// A forecast is withdrawn after this many views that are unlike its basis. It has to outlast the first signs
 /// of a failure, which is when an operator needs it.
 const UNLIKE_MAX: u32 = 10;
@@ -88,12 +91,12 @@ impl Forecast {
         self.begun.elapsed() < FORECAST_MAX_AGE && self.basis.is_like(now)
     }
 
-    /// Adds a batch. `rest` gets each run's processor time, and returns whether to go on.
-    fn extended(mut self, rest: impl Fn(Duration) -> bool) -> Option<Self> {
+    /// Adds a batch, up to this many runs. `rest` gets each run's processor time, and returns whether to go on.
+    fn extended(mut self, runs: usize, rest: impl Fn(Duration) -> bool) -> Option<Self> {
         let (cluster, scenarios) =
             (self.basis.cluster(), [whatif::process_dies(), whatif::host_dies()]);
         for (scenario, samples) in scenarios.iter().zip(&mut self.samples) {
-            for _ in 0..RUNS {
+            while samples.len() < runs {
                 let began = os::thread_time();
                 samples.push(Sample::from(&cluster.play(scenario, samples.len() as u64)));
                 rest(os::thread_time().saturating_sub(began)).then_some(())?;
@@ -147,6 +150,8 @@ pub(super) struct Simulations {
     pub(super) running: watch::Receiver<Arc<Running>>,
     pub(super) views: Published,
     pub(super) results: mpsc::Sender<Simulated>,
+    /// Told of each request for the status, with which a console begins too.
+    pub(super) requested: Arc<Notify>,
 }
 
 impl Simulations {
@@ -206,11 +211,14 @@ impl Simulations {
         let (mut timer, mut last) = (super::runtime::every(VIEW_INTERVAL), None::<Forecast>);
         loop {
             timer.tick().await;
+            if !feed.is_watched() {
+                self.requested.notified().await;
+            }
             last.take_if(|_| shown.borrow().is_none());
             let current = || {
                 last.as_ref().filter(|last| self.basis().is_some_and(|now| last.continues(&now)))
             };
-            if current().is_some_and(|current| current.runs() >= RUNS_MAX) {
+            if current().is_some_and(|current| current.runs() >= RUNS_MAX || !feed.is_watched()) {
                 continue;
             }
             let awaited = async {
@@ -230,17 +238,21 @@ impl Simulations {
                 basis: basis.clone(),
                 samples: Default::default(),
             });
-            let (is_first, feed, simulations) = (forecast.runs() == 0, feed.clone(), self.clone());
+            let runs = if feed.is_watched() {
+                (forecast.runs() / RUNS + 1) * RUNS
+            } else {
+                RUNS_UNWATCHED
+            };
+            let (is_first, feed, simulations) =
+                (forecast.runs() < RUNS, feed.clone(), self.clone());
             let rest = move |took: Duration| {
                 let factor = if is_first && feed.is_watched() { 0 } else { PAUSE_FACTOR };
                 std::thread::sleep((took * factor).clamp(RUN_PAUSE.0, RUN_PAUSE.1));
                 simulations.basis().is_some_and(|now| now.is_like(&basis))
             };
-            last = on_thread(19, || forecast.extended(rest)).await;
+            last = on_thread(19, move || forecast.extended(runs, rest)).await;
             // Published only when the number of runs has doubled, so that an idle screen does not flicker.
-            let is_due = |last: &&Forecast| {
-                (last.runs() / RUNS).is_power_of_two() || last.runs() >= RUNS_MAX
-            };
+            let is_due = |last: &&Forecast| last.runs().div_ceil(RUNS).is_power_of_two();
             if let Some(forecast) = last.as_ref().filter(is_due) {
                 shown.send_replace(Some(forecast.basis.clone()));
                 let _ = self.results.send(Simulated::Death(forecast.view())).await;

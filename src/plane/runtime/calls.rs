@@ -37,7 +37,10 @@ impl Plane {
     /// Answers a request that the controller has permitted and left to this loop.
     fn answer(&mut self, who: &str, request: &CallRequest, caller: Caller) {
         let reply = match request {
-            CallRequest::View => CallReply::View(Box::new(self.full_view())),
+            CallRequest::View => {
+                self.status_requested.notify_one();
+                CallReply::View(Box::new(self.full_view()))
+            }
             &CallRequest::Audit { first, limit } => {
                 return self.audit_log.page(first, limit, |page| _ = caller.send(Ok(page)));
             }

@@ -162,6 +162,7 @@ struct Plane {
     historian: Historian,
     recorder: Recorder,
     idle: idle::Idle,
+    status_requested: Arc<tokio::sync::Notify>,
     /// When the journal last got a checkpoint for the recorder.
     checkpointed: Timestamp,
     observed: facts::Observed,
@@ -246,6 +247,7 @@ pub(super) async fn serve(
         historian: Historian::start(store.local(), &config.state_dir),
         recorder: Recorder::new(config.state_dir.clone(), open),
         idle: idle::Idle::default(),
+        status_requested: Arc::default(),
         store,
         storage,
         checkpointed: now,
@@ -281,7 +283,12 @@ pub(super) async fn serve(
     // The simulator knows only quorate's own protocol, and cannot forecast what a Redis would lose.
     if plane.supervision.is_none() {
         let views = plane.monitoring.published();
-        let simulations = Simulations { running: current, views, results: forecasts };
+        let simulations = Simulations {
+            running: current,
+            views,
+            results: forecasts,
+            requested: Arc::clone(&plane.status_requested),
+        };
         if !plane.controller.engine().cluster().engine.has_redis() {
             tokio::spawn(simulations.clone().forecast_failures(plane.feed.clone()));
         }

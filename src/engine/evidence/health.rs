@@ -43,8 +43,16 @@ impl Latencies {
             }
         }
     }
-    /// The median latency of a check; `None` if its latest run was not answered.
-    fn usual(&self, layer: usize, now: Option<Span>) -> Option<Span> {
+    /// The median latency of a check, or `limit` if it is within that; `None` if its latest run was not answered.
+    fn usual(&self, layer: usize, now: Option<Span>, limit: Span) -> Option<Span> {
+        if self.0[layer]
+            .iter()
+            .filter(|took| **took <= limit)
+            .nth(self.0[layer].len() / 2)
+            .is_some()
+        {
+            return now.map(|_| limit);
+        }
         let (took, mut samples) = (now?, Vec::from_iter(self.0[layer].iter().copied()));
         Some(
             samples
@@ -109,10 +117,11 @@ pub(crate) fn score(evidence: &NodeEvidence, policy: &Policy, now: Timestamp) ->
 pub(crate) fn usual_score(evidence: &NodeEvidence, policy: &Policy, now: Timestamp) -> u64 {
     let last =
         evidence.report.as_ref().map_or_else(CheckTimes::default, |r| r.resource.check.clone());
+    let limits = &policy.constraints.health;
     let usual = CheckTimes {
-        live: evidence.latencies.usual(0, last.live),
-        ready: evidence.latencies.usual(1, last.ready),
-        deep: evidence.latencies.usual(DEEP, last.deep),
+        live: evidence.latencies.usual(0, last.live, limits.live),
+        ready: evidence.latencies.usual(1, last.ready, limits.ready),
+        deep: evidence.latencies.usual(DEEP, last.deep, limits.deep),
     };
     let (reported, parts) = measure(evidence, policy, &usual, now);
     total(reported, &parts)
@@ -257,9 +266,9 @@ mod tests {
             latencies.note(&CheckTimes { live: took(1), ready: took(1), deep: None });
         }
         latencies.note(&CheckTimes { live: took(900), ready: took(900), deep: None });
-        assert_eq!(latencies.usual(0, took(900)), took(1));
-        assert_eq!(latencies.usual(0, None), None, "no answer is not a slow one");
-        assert_eq!(latencies.usual(DEEP, took(7)), took(7));
+        assert_eq!(latencies.usual(0, took(900), Span::ZERO), took(1));
+        assert_eq!(latencies.usual(0, None, Span::ZERO), None, "no answer is not a slow one");
+        assert_eq!(latencies.usual(DEEP, took(7), Span::ZERO), took(7));
     }
 
     /// A node that has only just started reporting must not score 0.

@@ -1,10 +1,10 @@
 //! Slows the periodic work of an idle cluster: one that is healthy, has no console, and has written no
-//! audit record for 30 s. Reports and deadlines are handled as promptly as ever.
+//! audit record for 10 s. Reports and deadlines are handled as promptly as ever.
 
 use crate::model::Span;
 
 /// The ticks without news, at two a second, after which a cluster is idle.
-const IDLE_AFTER: u64 = 60;
+const IDLE_AFTER: u64 = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Idle {
@@ -29,8 +29,9 @@ impl Idle {
         self.is_idle() && self.records == records
     }
 
-    pub(super) fn skips_tick(&self) -> bool {
-        self.is_idle() && self.ticks_without_news % 2 == 1
+    /// The view is then drawn every 2 s, or every second if a link's other cluster reads it.
+    pub(super) fn skips_tick(&self, is_unlinked: bool) -> bool {
+        self.is_idle() && !self.ticks_without_news.is_multiple_of(if is_unlinked { 4 } else { 2 })
     }
 
     /// Whether to leave out this second's check of the store's last record. It then runs every 5 s.
@@ -55,7 +56,9 @@ mod tests {
             (0..=IDLE_AFTER).for_each(|_| idle.tick(true, 7));
             assert!(idle.is_idle_at(7) && !idle.is_idle_at(8));
             idle.tick(is_steady_and_unwatched, records);
-            assert!(!idle.is_idle_at(records) && !idle.skips_tick() && !idle.skips_head_check());
+            assert!(
+                !idle.is_idle_at(records) && !idle.skips_tick(true) && !idle.skips_head_check()
+            );
         }
     }
 }

@@ -418,8 +418,8 @@ impl Plane {
         self.coordinate();
         let is_steady = matches!(self.told, (ClusterState::Healthy, Phase::Steady, ..));
         self.idle.tick(is_steady && !self.feed.is_watched(), self.audit_log.count());
-        if self.idle.skips_tick() {
-            return;
+        if self.idle.skips_tick(self.controller.engine().cluster().links.is_empty()) {
+            return self.monitoring.mark_alive();
         }
         self.tend_probes();
         self.watch_links(clusters);

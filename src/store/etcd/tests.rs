@@ -258,8 +258,10 @@ fn an_idle_leader_notices_that_etcd_is_full() {
         let then = vec![client::put("/another-application".into(), vec![0; 400_000])];
         other.transact(proto::Transaction { then, ..Default::default() }).err()
     });
-    let _ = upkeep.step();
-    let why = term.health().unwritable.clone().unwrap();
+    let why = until("the next check", || {
+        let _ = (term.renew(), upkeep.step());
+        term.health().unwritable.clone()
+    });
     assert!(why.contains("database space exceeded"), "{why}");
 }
 

@@ -17,6 +17,8 @@ use crate::store::{StateDir, StoreError};
 const BACKFILL_BYTES: usize = 768 << 10;
 /// etcd allows 128 operations in a transaction by default.
 const OPERATIONS_MAX: usize = 100;
+/// Each check costs every member a flush, on a disk that it may share with a database.
+const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// etcd keeps its history for at least this long.
 const COMPACT_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -32,6 +34,8 @@ pub struct Upkeep {
     has_begun: bool,
     /// The revision of the next compaction, and when it was current.
     compaction: Option<(i64, Instant)>,
+    /// When etcd was last found to accept writes.
+    written: Option<Instant>,
 }
 
 impl Upkeep {
@@ -44,6 +48,7 @@ impl Upkeep {
             sent: BTreeMap::new(),
             has_begun: false,
             compaction: None,
+            written: None,
         }
     }
 
@@ -52,8 +57,11 @@ impl Upkeep {
     /// # Errors
     /// [`StoreError`]; the next round tries again.
     pub fn step(&mut self) -> Result<Vec<PlaneStatus>, StoreError> {
-        let unwritable = self.term.client.refuses_writes()?;
-        self.term.health().unwritable = unwritable;
+        if self.written.is_none_or(|at| at.elapsed() >= WRITE_CHECK_INTERVAL) {
+            let unwritable = self.term.client.refuses_writes()?;
+            self.written = unwritable.is_none().then(Instant::now);
+            self.term.health().unwritable = unwritable;
+        }
         let mut overview = Overview::read(&self.term.client)?;
         if overview.leader().map(|(_, token)| token) != Some(self.term.token) {
             return Err(self.term.end("etcd no longer has it as leader"));

@@ -21,6 +21,8 @@ pub(crate) struct Facts {
     /// The planes that share an etcd; empty without it.
     pub(crate) planes: Vec<PlaneStatus>,
     pub(crate) places: Places,
+    /// How many clusters the plane has.
+    pub(crate) clusters: usize,
     pub(crate) channels: Vec<ChannelStatus>,
     pub(crate) revision: Option<RevisionState>,
     /// Why the last decision could not be stored.

@@ -71,6 +71,10 @@ impl Clusters {
         }
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
     pub(super) fn all(&self) -> BTreeMap<ClusterId, Slot> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -8,6 +8,9 @@ use crate::model::leader::PlaneRole;
 use crate::model::notification::ChannelState;
 use crate::model::view::Maker;
 
+/// The most clusters with which a plane is known to work; see `docs/benchmarks.md`.
+const CLUSTERS_MEASURED: usize = 200;
+
 pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
     if matches!(case.view.source, Maker::Agent(_)) {
         let found = Code::NoPlane.about("plane");
@@ -45,9 +48,16 @@ pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
             );
             Some(Code::PlaneCertificateExpiring.about(&plane.name).detailed(detail))
         });
+        let crowded = (facts.clusters > CLUSTERS_MEASURED).then(|| {
+            let detail = format!(
+                "the plane has {} clusters; beyond {CLUSTERS_MEASURED}, it may stall",
+                facts.clusters
+            );
+            Code::TooManyClusters.about("plane").detailed(detail)
+        });
         let alone = is_alone
             .then(|| shared_host(case).into_iter().chain([Code::SinglePlane.about("plane")]));
-        Vec::from_iter(unready.chain(expiring).chain(alone.into_iter().flatten()))
+        Vec::from_iter(unready.chain(expiring).chain(crowded).chain(alone.into_iter().flatten()))
     });
 }
 

@@ -299,6 +299,8 @@ codes! {
         info("requests of {} keep being refused", "see quorate audit").alerts(RepeatedRefusals),
     KeyOld "key_old" Credentials => advice("the {} is due for rotation", "replace it").alerts(KeyRotationDue),
     ChannelUntested "channel_untested" Channels => advice("channel {} has delivered nothing yet", "run quorate notify test {}"),
+    TooManyClusters "too_many_clusters" Planes =>
+        advice("the plane has more clusters than are known to work", "move some to another plane"),
     SinglePlane "single_plane" Planes => advice("there is one control plane", "run a second one, with etcd"),
 }
 

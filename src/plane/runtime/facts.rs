@@ -13,6 +13,7 @@ use crate::plane::drift::Drift;
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     pub(super) drift: Drift,
+    pub(super) clusters: usize,
     pub(super) exposure: super::exposure::Exposure,
     /// The subject of the certificate with which each node last connected.
     pub(super) subjects: BTreeMap<NodeId, String>,
@@ -57,6 +58,7 @@ impl Plane {
             chain: self.audit_log.verdict(),
             planes,
             places,
+            clusters: observed.clusters,
             channels: self.notifications.notifier.status(),
             revision: running.sources.revision_state(),
             store_failure: Some(self.trouble.clone()).filter(|trouble| !trouble.is_empty()),

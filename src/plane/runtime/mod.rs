@@ -423,6 +423,7 @@ impl Plane {
         }
         self.tend_probes();
         self.watch_links(clusters);
+        self.observed.clusters = clusters.count();
         self.estimate_exposure();
         self.watch_keys();
         let (view, records) = (self.assess(), self.audit_log.count());
@@ -434,7 +435,7 @@ impl Plane {
         self.tend_evacuation(clusters);
         self.tend_jobs();
         self.record_transfers();
-        self.avoid_primary(&view, clusters);
+        self.avoid_primary(&view);
         self.day.note(self.controller.engine().view());
         if self.news_due.is_none() && self.is_publication_due(self.now()) {
             // Whatever has been recorded since may have changed the view.

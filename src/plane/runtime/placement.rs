@@ -7,7 +7,6 @@ use crate::engine::Input;
 use crate::model::leader::{PlaneRole, PlaneStatus};
 use crate::model::resilience::{Place, Places};
 use crate::model::view::ClusterView;
-use crate::plane::clusters::Clusters;
 
 impl Plane {
     /// The planes, with those of `cluster.yaml` that have never run, and their places.
@@ -49,7 +48,7 @@ impl Plane {
     }
 
     /// Called on a timer.
-    pub(super) fn avoid_primary(&mut self, view: &ClusterView, clusters: &Clusters) {
+    pub(super) fn avoid_primary(&mut self, view: &ClusterView) {
         let Some(host) = self.config.host.clone() else { return };
         let is_only = self.storage.term.is_none() || view.planes.len() == 1;
         if self.trouble.is_empty()
@@ -62,7 +61,7 @@ impl Plane {
             self.storage.handover.lock().unwrap_or_else(PoisonError::into_inner),
         );
         // A plan may have begun since the view was drawn.
-        if clusters.find(None).is_ok()
+        if self.observed.clusters == 1
             && durable.run.is_none()
             && durable.pending.is_none()
             && handover.is_due(&self.config.cluster, view, &host, self.now())

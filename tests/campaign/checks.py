@@ -53,6 +53,11 @@ def lost_writes(history, database, stored):
     lost = [w for w in history.acknowledged(database) if w.number not in stored and w.began > max(reported, default=0)]
     if lost:
         yield "safe/lost", f"{len(lost)} acknowledged writes are missing, and no loss was reported; the first is {lost[0]}"
+    for run in history.runs():
+        if run["body"].get("accept_estimated_loss") and (estimate := (run["rpo"] or {}).get("estimate")):
+            times = [w.ended for w in history.acknowledged(database) if w.number not in stored and w.epoch == run["body"]["epoch"]]
+            if times and max(times) - min(times) > estimate["lag"] / 1e9 + 2 + LEASE_S:
+                yield "truthful/estimate", f"{max(times) - min(times):.1f} s of writes are lost, and the estimate was {estimate}"
 
 
 def two_writers(history):

@@ -91,7 +91,7 @@ class Installation:
     def write_shared_files(self):
         agents, setup = self.running("agent"), self.setup
         # Only the certificates, the allowlist and the operator's key are taken from `init`.
-        listed = " ".join(f"--node {host.name}={host.address}" for host in agents)
+        listed = " ".join(f"--node {host.name}={host.address}" for host in agents) + " --planes 3" * setup.has_own_etcd
         shell(f"{self.program} init --cluster {CLUSTER} --user operator {listed} --data-dir /d --socket-dir /s --out init",
               cwd=self.directory, capture_output=True)
         write(self.identity / "identity.yaml", {
@@ -108,7 +108,7 @@ class Installation:
                       f"lock-path={host.files}/lock\nlog-level-file=off\nstart-fast=y\ncompress-type=lz4\n")
         for host in self.hosts.values():
             write(host.files / "cluster.yaml", cluster | setup.keys)
-            shutil.copy(self.directory / "init/plane/allowlist.yaml", host.files)
+            shutil.copy(self.directory / "init/shared/allowlist.yaml", host.files)
         self.write_policy()
         self.cluster = cluster | setup.keys
 
@@ -150,12 +150,20 @@ class Installation:
 
     def configure_plane(self, host):
         keys = {"listen": "0.0.0.0:7430", "region": self.setup.region_of(host.name)}
+        if self.setup.has_own_etcd:
+            tls = {file: f"plane/etcd/{file}.pem" for file in ["ca", "cert", "key"]}
+            own = {"name": host.name, "member": "etcd.yaml", "endpoints": ["https://127.0.0.1:7440"], "compact": False}
+            return self.configure_quorate(host, "plane", f"nodes/{host.name}", keys | {"host": host.address, "store": {"etcd": own | tls}})
         if endpoints := [f"https://{member.address}:2379" for member in self.running("etcd")]:
             tls = {file: f"../init/plane/plane/{file}.pem" for file in ["ca", "cert", "key"]}
             keys["store"] = {"etcd": {"name": host.name, "endpoints": endpoints} | tls}
         return self.configure_quorate(host, "plane", "plane", keys)
 
     def configure_etcd(self, host):
+        if self.setup.has_own_etcd:
+            shutil.copytree((own := self.directory / "init/nodes" / host.name) / "plane", host.files / "plane")
+            write(host.files / "etcd.yaml", (own / "etcd.yaml").read_text().replace("/var/lib/quorate-etcd", "disk/etcd"))
+            return [self.program, "store", "member", "--config", "plane.yaml"]
         shell(f"""openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout etcd.key -out etcd.pem \
             -subj /CN=etcd -CA ../init/authority/ca.pem -CAkey ../init/authority/ca.key \
             -addext subjectAltName=IP:{host.address} -addext basicConstraints=CA:false""",

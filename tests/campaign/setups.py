@@ -14,6 +14,8 @@ class Setup:
     # Further keys of cluster.yaml.
     keys: dict = field(default_factory=dict)
     has_virtual_ip: bool = False
+    # Whether etcd is set up by `init --planes 3`.
+    has_own_etcd: bool = False
     # The rate at which a database host sends to other regions. With a limit, each round begins with a bulk write.
     link_mbit: int = None
     # Whether the first two regions are clusters of their own, with an active-active link.
@@ -61,6 +63,10 @@ SETUPS = {
     "active-active": Setup(
         databases(6, "postgres pgbouncer") | {"c1": "plane"},
         regions={"east": ["db1", "db2", "db3"], "west": ["db4", "db5", "db6"], "north": ["c1"]}, is_pair=True),
+    "three-hosts": Setup(databases(3, "postgres plane etcd"), has_own_etcd=True),
+    "asynchronous": Setup(
+        databases(2, "postgres plane etcd") | {"w1": "agent plane etcd"}, has_own_etcd=True,
+        keys={"synchronous_standbys": 0, "accept_estimated_loss": {"max_lag": "5s"}}),
     "starved": Setup(databases(3, "postgres") | {"c1": "plane"}, keys={"lease_ms": 1000}, steps=[Step(0, "starve")]),
 }
 

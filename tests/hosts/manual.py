@@ -53,7 +53,7 @@ class Site:
                 after_each_host()
         return outputs
 
-    def healthy(self, besides=("flapping", "error_budget_exhausted")):
+    def healthy(self, besides=("flapping", "error_budget_exhausted", "primary_with_only_plane")):
         """Waits until every host is a healthy node, and returns the primary. The walks' faults use up any budget."""
         def primary():
             status = next(iter(self.hosts.values())).status()

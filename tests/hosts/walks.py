@@ -1,6 +1,8 @@
 """What is done to the hosts, and what has to hold. Each public function is a walk."""
 import json
 import re
+import subprocess
+import time
 
 import psycopg2
 from redis import Redis
@@ -13,7 +15,7 @@ EVERY_HOST = "10.0.0.1,10.0.0.2,10.0.0.3"
 UNCHANGED = "Nothing on this host needs to change"
 
 
-def _existing_server(site, host):
+def _existing_server(site, host, at_once=False):
     """A server as its owner has run it: tuned in three places, with an application that writes."""
     host.run(f"""apt-get install -y postgresql
         echo "listen_addresses = 'localhost,{host.address}'" >>{site.etc}/postgresql.conf
@@ -22,7 +24,7 @@ def _existing_server(site, host):
         systemctl restart postgresql@{site.version}-main""")
     host.sql(f"ALTER SYSTEM SET work_mem = '9MB'; ALTER ROLE postgres PASSWORD 'mine'; {SCHEMA}")
     site.give_package(host)
-    return Writer(EVERY_HOST)
+    return Writer(EVERY_HOST, at_once=at_once)
 
 
 def _gap(what, writer, limit):
@@ -43,11 +45,20 @@ def _codes(host):
     return {finding["code"] for finding in host.status().get("findings", [])}
 
 
+def _leader_besides(site, primary):
+    """Waits until a plane on another host leads a healthy cluster, and returns that host."""
+    def leader():
+        return next((plane["name"] for plane in primary.status().get("planes", []) if plane["role"] == "leader"), primary.name)
+    until(f"{primary.name} to hand over the lead", lambda: leader() != primary.name)
+    site.healthy()
+    return site.hosts[leader()]
+
+
 def _check_package(host):
     host.run(r"""test -z "$(dpkg --verify quorate)"
         test -z "$(dpkg -L quorate | xargs -I{} find {} -maxdepth 0 \( -not -user root -o -perm /022 -not -type l \))"
         getent passwd quorate | grep -q nologin
-        systemd-analyze verify quorate-agent.service quorate-agent@main.service quorate-plane.service
+        systemd-analyze verify quorate-agent.service quorate-agent@main.service quorate-plane.service quorate-etcd.service
         lexgrog /usr/share/man/man1/quorate* | grep -c quorate-install
         source /usr/share/bash-completion/completions/quorate
         COMP_WORDS=(quorate ado) COMP_CWORD=1
@@ -66,11 +77,11 @@ def _install(site, writer):
     assert site.healthy(besides=()) is db1 and db1.sql(own_password) == password
     assert db2.sql("SHOW work_mem; SHOW shared_preload_libraries").split() == ["9MB", "pg_stat_statements"]
     db2.run(f"ls {site.data}.before-quorate/PG_VERSION {site.etc}/{{start,postgresql,pg_hba}}.conf.before-quorate")
-    for host, directories in ((db1, "orders/nodes/db1"), (db2, "db2"), (db3, "db3 plane")):
+    for host, directories in ((db1, "orders/nodes/db1"), (db2, "db2"), (db3, "db3")):
         assert UNCHANGED in host.run(f"quorate install {directories}")
         host.run("quorate status --check && quorate config check && quorate fork list && systemctl is-system-running")
     # The host's certificate reads the status, and nothing else.
-    db2.run("cp -r /etc/quorate/agent own && echo '{name: db2, plane: \"10.0.0.3:7430\"}' >own/identity.yaml")
+    db2.run("cp -r /etc/quorate/agent own && echo '{name: db2, plane: [10.0.0.2:7430, 10.0.0.3:7430]}' >own/identity.yaml")
     for request in ("hold --for 1h --reason test", "audit"):
         db2.run(f"quorate {request} --identity own", expected=3)
     _check_package(db2)
@@ -98,10 +109,10 @@ def _add_routes(site):
 def _break_hosts(site, writers):
     print("  Reboots and power cuts", flush=True)
     db1, db2, db3 = site.hosts.values()
-    # No failover is possible after a cut of the plane's host, so that one is a standby then.
     for host, primary, fault, limit in ((db1, db1, "reboot", 10), (db2, db2, "reboot", 10), (db3, db3, "power_off", 10),
                                         (db1, db1, "cut", 20), (db2, db2, "cut", 20), (db3, db2, "cut", 10)):
         _make_primary(site, primary)
+        _leader_besides(site, primary)
         for writer in writers:
             writer.longest_gap()
         getattr(host, fault)()
@@ -113,7 +124,7 @@ def _break_hosts(site, writers):
     until("the guard's log line", lambda: "the guard killed" in db2.attempt("journalctl -b -p err -u quorate-agent")[1])
     db2.run("systemctl start quorate-agent")
     site.healthy()
-    assert "CRITICAL" in site.follow("hosts.md", "Logs")[-1]
+    assert "CRITICAL" in "".join(site.follow("hosts.md", "Logs"))
     assert not re.search(r"^\d{4}-| INFO |Some\(", db3.run("journalctl -o cat -t quorate"), re.M)
 
 
@@ -140,6 +151,7 @@ def _change_nodes(site, writers):
     assert "quorate node readmit db2" in site.follow("hosts.md", "Replacing a host")[-2]
     _open_pooler(db2)
     _make_primary(site, db2)
+    _leader_besides(site, db2)
     db1.run("quorate reload --dry-run --identity old-identity && quorate backup verify")
     assert not re.search(r"10\.0\.0\.[24]/", db1.file(f"{site.etc}/pg_hba.conf").read_text())
 
@@ -157,7 +169,7 @@ def cluster(site):
     site.follow("hosts.md", "Upgrading the package", site.healthy)
     _gap("the upgrade", writers[1], 3)
     assert "the agent is running" in db1.run("dpkg --remove quorate", expected=1)
-    assert "10.0.0.100 disappears" in site.follow("installation.md", "Releasing a cluster")[1]
+    assert "10.0.0.100 disappears" in "".join(site.follow("installation.md", "Releasing a cluster"))
     site.follow("installation.md", "Uninstalling")
     for host in site.hosts.values():
         host.run("test -z \"$(pgrep quorate; find /usr /etc/systemd /etc/sudoers.d -name '*quorate*')\"")
@@ -166,6 +178,131 @@ def cluster(site):
     writer.longest_gap()
     for one in writers:
         one.check(db1)
+
+
+def _etcdctl(host, *words, holder="plane/etcd", **options):
+    files = host.file("/etc/quorate")
+    return subprocess.run(["etcdctl", f"--endpoints=https://{host.address}:7440", f"--cacert={files}/plane/etcd/ca.pem",
+                           f"--cert={files}/{holder}/cert.pem", f"--key={files}/{holder}/key.pem", "-wjson", *words],
+                          capture_output=True, text=True, **options)
+
+
+def _member(host):
+    return json.loads(_etcdctl(host, "endpoint", "status", check=True).stdout)[0]["Status"]
+
+
+def _lead_etcd(site, host):
+    own = _member(host)["header"]["member_id"]
+    for other in site.hosts.values():
+        _etcdctl(other, "move-leader", f"{own:x}")
+    assert _member(host)["leader"] == own
+
+
+def _cut(site, host, writer, what, limit):
+    writer.longest_gap()
+    host.cut()
+    _gap(f"cut of {host.name}, {what}", writer, limit)
+    survivor = next(other for other in site.hosts.values() if other is not host)
+    until("the lost plane to be reported", lambda: "standby_plane_unready" in _codes(survivor))
+    host.boot()
+
+
+def _maintain_etcd(site):
+    db1, db2, db3 = site.hosts.values()
+    print("  A member loses its data, and etcd's space is reclaimed", flush=True)
+    before = _member(db3)["header"]["member_id"]
+    db3.run("systemctl stop quorate-etcd && rm -r /var/lib/quorate-etcd")
+    until("the finding", lambda: "standby_plane_unready" in _codes(db1))
+    db3.run("systemctl start quorate-etcd")
+    site.healthy()
+    assert _member(db3)["header"]["member_id"] != before
+    for _ in range(40):
+        _etcdctl(db1, "put", "filler", input="x" * 10**6, check=True)
+    assert _member(db1)["dbSize"] > 35e6
+    _etcdctl(db1, "compact", str(_member(db1)["header"]["revision"]), check=True)
+    # etcd counts freed pages only at its next writes.
+    until("the defragmentation", lambda: _etcdctl(db1, "put", "filler", "") and all(_member(host)["dbSize"] < 1e7 for host in (db1, db2, db3)))
+    before = (certificate := db3.file("/etc/quorate/plane/etcd/cert.pem")).read_text()
+    site.follow("hosts.md", "Renewing certificates")
+    assert certificate.read_text() != before
+    site.healthy()
+
+
+def planes(site):
+    """Any one host may be lost, with whatever it leads."""
+    db1, db2, db3 = site.boot(db1=1, db2=2, db3=3)
+    _install(site, writer := _existing_server(site, db1, at_once=True))
+    assert _etcdctl(db2, "get", "/", holder="agent").returncode != 0
+    db2.run("runuser -u postgres cat /etc/quorate/plane/etcd/key.pem || runuser -u quorate cat /etc/quorate/agent/key.pem", expected=1)
+    for host in (db1, db3, db2):
+        _make_primary(site, host)
+        _lead_etcd(site, _leader_besides(site, host))
+        _cut(site, host, writer, "the primary", 7)
+    _make_primary(site, leader := _leader_besides(site, site.healthy()))
+    _lead_etcd(site, leader)
+    assert [plane["name"] for plane in db1.status()["planes"] if plane["role"] == "leader"] == [leader.name]
+    _cut(site, leader, writer, "the primary that led the planes and etcd", 16)
+    _make_primary(site, db1)
+    _leader_besides(site, db1)
+    db2.cut()
+    [db2] = site.boot(db2=12)
+    site.follow("hosts.md", "Replacing a host")
+    site.healthy()
+    assert len(json.loads(_etcdctl(db2, "member", "list").stdout)["members"]) == 3
+    _maintain_etcd(site)
+    db1.run("quorate acknowledge --reason test")
+    _cut(site, db1, later := Writer("10.0.0.1,10.0.0.12,10.0.0.3", at_once=True), "with the new host", 16)
+    for one in (writer, later):
+        one.check(site.healthy())
+    db1.run("quorate audit verify")
+
+
+def asynchronous(site):
+    """Two databases and a witness, with `accept_estimated_loss`."""
+    vote, db1, db2 = site.boot(vote=3, db1=1, db2=2)
+    writer = _existing_server(site, db1, at_once=True)
+    db1.run(r"""apt-get install -y ./quorate_*.deb
+        quorate init --cluster orders --user oncall --out o --planes 3 --node db1=10.0.0.1 --node db2=10.0.0.2 --witness vote=10.0.0.3
+        sed -i 's/^synchronous_standbys: 1/synchronous_standbys: 0/' o/shared/cluster.yaml o/nodes/*/cluster.yaml
+        for host in 2 3; do scp -qr o quorate_*.deb 10.0.0.$host:; done""")
+    assert "apt install etcd-server" in db1.run("quorate install o/nodes/db1 --yes", expected=3)
+    for host in (vote, db2, db1):
+        host.run(f"apt-get install -y ./quorate_*.deb etcd-server && quorate install o/nodes/{host.name} --yes --move-data")
+    vote.exports = ["export QUORATE_IDENTITY=o/users/oncall"]
+    vote.run("echo 'accept_estimated_loss: {max_lag: 5s, max_lag_bytes: 16MiB}' >>o/shared/cluster.yaml")
+    vote.run("quorate config apply o/shared --reason test")
+    _leader_besides(site, db1)
+
+    def die_after_partition(primary, standby, seconds):
+        writer.longest_gap()
+        primary.run(f"ip route add blackhole {standby.address}")
+        end = time.monotonic() + seconds
+        until("writes that no standby has", lambda: writer.times[-1] > end)
+        primary.cut()
+
+    die_after_partition(db1, db2, 2)
+    _gap("a lag within the limits", writer, 16)
+    incident = lambda: next(iter(vote.status().get("incidents", {}).get("recent", [])), {})
+    loss = until("the assessment", lambda: incident().get("loss"))
+    assert loss["account"] == "unknown" and 0 < loss["estimate"]["lag"] <= 5e9, loss
+    vote.run("quorate status")
+    db1.boot()
+    [(_, directory)] = until("the saved WAL", lambda: incident().get("saved_wal"))
+    lost = set(writer.acknowledged) - set(map(int, db2.sql("SELECT id FROM orders", "shop").split()))
+    assert 0 < len(lost) <= incident()["diverged"][0][1]["commits"] and any(db1.file(directory).iterdir())
+    print(f"    {len(lost)} writes lost; estimated {loss['estimate']}, measured {incident()['diverged']}", flush=True)
+    for number in lost:
+        writer.acknowledged.remove(number)
+
+    print("  The primary reaches only the witness for a minute, and dies", flush=True)
+    _make_primary(site, db2)
+    _leader_besides(site, db2)
+    die_after_partition(db2, db1, 60)
+    until("the refusal", lambda: "accept_estimated_loss allows" in json.dumps(vote.status()))
+    vote.run("quorate status; quorate why")
+    assert db1.sql("SELECT pg_is_in_recovery()") == "t"
+    db2.boot()
+    writer.check(site.healthy())
 
 
 def _is_admitted(host):

@@ -26,21 +26,24 @@ def connect(addresses, port=5432, password="secret"):
 
 
 class Writer:
-    def __init__(self, addresses, port=5432):
+    def __init__(self, addresses, port=5432, at_once=False):
+        """`at_once` gives each address a connection of its own, so that a dead host delays no attempt at another."""
         self.addresses, self.port, self.acknowledged, self.times = addresses, port, [], []
-        threading.Thread(target=self.write, daemon=True).start()
+        for address in addresses.split(",") if at_once else [None]:
+            threading.Thread(target=self.write, args=[address], daemon=True).start()
         self.longest_gap()
 
-    def write(self):
+    def write(self, address):
         connection = None
         while self.addresses:
             try:
-                connection = connection or connect(self.addresses, self.port)
+                connection = connection or connect(address or self.addresses, self.port)
                 connection.cursor().execute("INSERT INTO orders VALUES (%s)", [number := next(NUMBERS)])
                 self.acknowledged.append(number)
                 self.times.append(time.monotonic())
             except psycopg2.Error:
                 connection = None
+                time.sleep(0.15 * bool(address))
             time.sleep(0.05)
 
     def longest_gap(self):

@@ -278,6 +278,7 @@ def asynchronous(site):
         primary.run(f"ip route add blackhole {standby.address}")
         end = time.monotonic() + seconds
         until("writes that no standby has", lambda: writer.times[-1] > end)
+        assert "primary_failed" not in _codes(vote)
         primary.cut()
 
     die_after_partition(db1, db2, 2)
@@ -296,7 +297,10 @@ def asynchronous(site):
 
     print("  The primary reaches only the witness for a minute, and dies", flush=True)
     _make_primary(site, db2)
-    _leader_besides(site, db2)
+    # The plane that is cut off with the standby must not count as a second observer.
+    while (leader := _leader_besides(site, db2)) is not db1:
+        for host, verb in ((db2, "stop"), (leader, "restart"), (db2, "start")):
+            host.run(f"systemctl {verb} quorate-plane")
     die_after_partition(db2, db1, 60)
     until("the refusal", lambda: "accept_estimated_loss allows" in json.dumps(vote.status()))
     vote.run("quorate status; quorate why")

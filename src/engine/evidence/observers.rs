@@ -70,3 +70,21 @@ pub(crate) fn votes(
     }
     votes
 }
+
+/// Leaves out the plane's vote if it only repeats that of the node on its host, against one that sees the subject.
+/// Otherwise one broken link between two hosts would be a majority of three observers.
+pub(crate) fn one_a_host(
+    mut votes: Vec<(NodeId, bool)>,
+    cluster: &Cluster,
+    plane_host: Option<&String>,
+) -> Vec<(NodeId, bool)> {
+    let is_beside =
+        |node| cluster.node(node).is_some_and(|node| Some(&node.hostname) == plane_host);
+    if let [(_, false), nodes @ ..] = &votes[..]
+        && nodes.iter().any(|(_, sees)| *sees)
+        && nodes.iter().any(|(node, sees)| !sees && is_beside(node))
+    {
+        votes.remove(0);
+    }
+    votes
+}

@@ -237,7 +237,14 @@ impl Assessor<'_> {
         let ids: Vec<NodeId> = self.nodes.keys().cloned().collect();
         for node in ids {
             let is_primary = primary.as_ref() == Some(&node);
-            let votes = || observers::votes(self.cluster, self.nodes, &node, now);
+            let votes = || {
+                let votes = observers::votes(self.cluster, self.nodes, &node, now);
+                observers::one_a_host(
+                    votes,
+                    self.cluster,
+                    self.plane.plane_host.as_ref().map(|(host, _)| host),
+                )
+            };
             let (mut verdict, mut why) =
                 self.nodes[&node].conclude(now, started, is_primary && released, needed, votes);
             // A primary that cannot write loses its lease. A node with a traffic share is failed

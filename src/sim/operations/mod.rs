@@ -10,6 +10,7 @@ mod fleet;
 mod incidents;
 mod notifications;
 mod outages;
+mod planes;
 mod runs;
 mod schedules;
 

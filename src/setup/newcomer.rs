@@ -88,9 +88,10 @@ impl Newcomer {
                 false => format!("{line}\n"),
             });
             let own_names = ["agent.yaml", "agent/ca.pem", "agent/cert.pem", "agent/key.pem"];
+            let of_plane = planes::files_in(&like);
             for name in bundle::files_below(&like) {
                 if own_names.iter().chain(&FILES).all(|other| name != **other)
-                    && !planes::is_of_plane(&name)
+                    && !of_plane.contains(&name)
                 {
                     set.add_secret(name.clone(), bundle::read(&like.join(name))?);
                 }
@@ -136,7 +137,7 @@ impl Newcomer {
         Ok(())
     }
 
-    /// Adds its plane and its etcd member, if it has them. An existing `plane.yaml` only gets the new place.
+    /// Adds its plane and its etcd member, if it has them. A new plane gets another one's configuration.
     fn add_plane(&self, pki: &Pki, cluster: &Cluster, set: &mut FileSet) -> Result<(), SetupError> {
         let Some((node, port)) =
             cluster.plane_nodes().find(|(node, _)| node.node_id.as_str() == self.name)
@@ -145,8 +146,33 @@ impl Newcomer {
         };
         let (own, plane) =
             (self.directory(), NodePlane { cluster, node, port, directory: PathBuf::new() });
-        let file = own.join("plane.yaml");
-        let text = if file.exists() { read_text(&file)? } else { plane.plane_yaml() };
+        let others = cluster.plane_nodes().map(|(node, _)| node.node_id.as_str());
+        let like = [&*self.name]
+            .into_iter()
+            .chain(others)
+            .find(|name| own.with_file_name(name).join("plane.yaml").exists());
+        let text = match like.map(|name| own.with_file_name(name)) {
+            Some(like) => {
+                let made = [
+                    "plane.yaml",
+                    config::member::FILE,
+                    "plane/etcd",
+                    "plane/ca.pem",
+                    "plane/cert.pem",
+                    "plane/key.pem",
+                ];
+                for name in planes::files_in(&like) {
+                    if like != own && !made.iter().any(|made| name.starts_with(made)) {
+                        set.add_secret(name.clone(), bundle::read(&like.join(name))?);
+                    }
+                }
+                let file = like.join("plane.yaml");
+                edited(&file, &read_text(&file)?, "store", |store| {
+                    _ = store.pointer_mut("/etcd/name").map(|name| *name = json!(self.name))
+                })?
+            }
+            None => plane.plane_yaml(),
+        };
         let placed = text.lines().map(|line| match line.split_once(':') {
             Some(("host", _)) => format!("host: {}\n", quoted(&node.hostname)),
             Some(("region", _)) => format!("region: {}\n", quoted(&node.region)),

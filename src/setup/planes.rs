@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 
 use super::deployment::{Address, plane_yaml, quoted};
 use super::pki::{AUTHORITY_DAYS, CERTIFICATE_DAYS};
-use super::{Authority, Deployment, FileSet, SetupError};
+use super::{Authority, Deployment, FileSet, SetupError, bundle};
 use crate::config::member::FILE;
+use crate::config::read_text;
+use crate::model::revision::FILES;
 use crate::model::topology::{Cluster, Node};
 use crate::model::words::joined;
 
@@ -24,9 +26,28 @@ pub(crate) fn ports(plane: u16) -> [u16; 3] {
     [0, PORT_STEP, PORT_STEP + 1].map(|step| plane.saturating_add(step))
 }
 
-/// Whether a file in a node's directory is its plane's.
-pub(crate) fn is_of_plane(name: &Path) -> bool {
-    ["plane", "plane.yaml", FILE].iter().any(|own| name.starts_with(own))
+/// The files in a node's directory that are its plane's: those with the usual names, and those that only the
+/// plane's configuration names.
+pub(crate) fn files_in(directory: &Path) -> Vec<PathBuf> {
+    let named_in = |files: &[&str]| {
+        let text =
+            joined(files.iter().filter_map(|file| read_text(&directory.join(file)).ok()), "\n");
+        let lines = text.lines().filter_map(|line| line.split('#').next());
+        let words = lines.flat_map(|line| line.split(|c| " \t\"',[]{}".contains(c)));
+        let paths =
+            words.map(|word| word.trim_start_matches("/etc/quorate/").trim_start_matches("./"));
+        Vec::from_iter(paths.filter(|path| !path.is_empty()).map(PathBuf::from))
+    };
+    let configuration = ["plane.yaml", FILE, "notifications.yaml", "probes.yaml", "schedules.yaml"];
+    let (own, agents) = (named_in(&configuration), named_in(&["agent.yaml", "cluster.yaml"]));
+    let mut files = bundle::files_below(directory);
+    files.retain(|name| {
+        let is_agents = agents.contains(name)
+            || ["agent", bundle::SERVER].iter().chain(&FILES).any(|usual| name.starts_with(usual));
+        ["plane", "runbooks"].iter().chain(&configuration).any(|usual| name.starts_with(usual))
+            || !is_agents && own.iter().any(|path| name.starts_with(path))
+    });
+    files
 }
 
 impl Deployment {

@@ -451,6 +451,19 @@ fn three_planes_are_spread_over_the_regions_with_an_authority_of_their_own() {
     assert_eq!(Identity::read(&path("../users/oncall")).unwrap().plane, planes);
     let flags = crate::config::member::MemberFlags::read(&path("db4/etcd.yaml")).unwrap();
     assert_eq!(flags.others, ["[fd00::2]:7440", "vote.example:7440"]);
+    for (name, text) in [
+        ("notifications.yaml", "url: {file: ./hook.url}"),
+        ("hook.url", ""),
+        ("pgbouncer.password", ""),
+    ] {
+        std::fs::write(path("db4").join(name), text).unwrap();
+    }
+    let of_plane =
+        super::planes::files_in(&path("db4")).into_iter().filter(|name| !name.starts_with("plane"));
+    assert_eq!(
+        Vec::from_iter(of_plane),
+        ["etcd.yaml", "hook.url", "notifications.yaml", "plane.yaml"].map(Path::new)
+    );
     let read = |name: &str| std::fs::read(path("db4/plane").join(name)).unwrap();
     assert_ne!(read("etcd/ca.pem"), read("ca.pem"));
     let before = [read("etcd/ca.pem"), read("etcd/cert.pem")];

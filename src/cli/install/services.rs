@@ -130,9 +130,10 @@ fn copy(
     }
     plan.directory(&etc.join(service), Access::of(user, 0o755));
     // A directory may have both services, which must not get each other's keys.
+    let has_both = ["agent.yaml", "plane.yaml"].iter().all(|name| directory.join(name).exists());
+    let of_plane = planes::files_in(directory);
     let is_own = |name: &&std::path::PathBuf| {
-        let is_others =
-            if service == "plane" { name.starts_with("agent") } else { planes::is_of_plane(name) };
+        let is_others = has_both && of_plane.contains(name) != (service == "plane");
         !name.starts_with(bundle::SERVER) && *name != "agent.yaml" && !is_others
     };
     for name in bundle::files_below(directory).iter().filter(is_own) {
@@ -143,7 +144,11 @@ fn copy(
         }
         let access = match source.metadata()?.mode() {
             _ if name.starts_with(service) => Access::of(user, 0o600),
-            _ if is_shared || planes::is_of_plane(name) || name.starts_with("runbooks") => {
+            _ if is_shared
+                || name == "plane.yaml"
+                || name == config::member::FILE
+                || name.starts_with("runbooks") =>
+            {
                 Access::PUBLIC
             }
             mode => Access((0, user.gid()), if mode & 0o100 == 0 { 0o640 } else { 0o750 }),

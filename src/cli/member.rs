@@ -14,7 +14,7 @@ use crate::store::etcd::member;
 /// A file in the data directory, by which an operator declares that all other members are gone for good.
 const ALONE: &str = "force-new-cluster";
 
-/// Runs a first `etcd`, so that no member is added that cannot start.
+/// Checked first, so that no member is added that cannot start.
 pub(super) fn check_program() -> Result<(), String> {
     let ran = std::process::Command::new("etcd").arg("--version").output();
     ran.map(drop).map_err(|why| format!("cannot run etcd: {why}. Hint: apt install etcd-server"))
@@ -27,7 +27,15 @@ pub(super) fn run(plane: &Path) -> Result<Outcome> {
     let (mut flags, mut logged) = (MemberFlags::read(file)?, String::new());
     check_program().map_err(|why| eyre!(why))?;
     let has_data = flags.data_dir.join("member/wal").try_exists()?;
-    while !has_data && let Err(why) = member::admit(etcd, &mut flags) {
+    let is_alone = std::fs::remove_file(flags.data_dir.join(ALONE)).is_ok();
+    if is_alone {
+        flags.join(&[]);
+    }
+    let state_dir = config::plane::read_state_dir(plane)?;
+    while !has_data
+        && !is_alone
+        && let Err(why) = member::admit(etcd, &state_dir, &mut flags)
+    {
         if std::mem::replace(&mut logged, why.to_string()) != logged {
             eprintln!("quorate: waiting to join the other etcd members: {why}");
         }
@@ -35,7 +43,7 @@ pub(super) fn run(plane: &Path) -> Result<Outcome> {
     }
     let mut command = std::process::Command::new("etcd");
     command.args(flags.arguments()).current_dir(file.parent().unwrap_or(file));
-    if std::fs::remove_file(flags.data_dir.join(ALONE)).is_ok() {
+    if is_alone && has_data {
         command.arg(format!("--{ALONE}"));
     }
     Err(eyre!("cannot run etcd: {}", command.exec()))

@@ -48,13 +48,13 @@ impl MemberFlags {
         })
     }
 
-    /// Has it join these members, each given as `NAME=URL`.
+    /// Has it join these members, each given as `NAME=URL`; without any, it forms a cluster alone.
     pub(crate) fn join(&mut self, others: &[String]) {
         self.all.insert(
             MEMBERS.into(),
-            format!("{},{}={}", others.join(","), self.name, self.peer_url),
+            [others, &[format!("{}={}", self.name, self.peer_url)]].concat().join(","),
         );
-        self.all.insert(STATE.into(), "existing".into());
+        self.all.insert(STATE.into(), if others.is_empty() { "new" } else { "existing" }.into());
     }
 
     pub(crate) fn arguments(&self) -> impl Iterator<Item = String> {

@@ -237,6 +237,11 @@ pub(crate) fn read_store(path: &Path) -> Result<StoreConfig, Problem> {
     StoreConfig::check(path, super::read::<File>(path)?.store.as_ref(), [&None; 2])
 }
 
+/// The `state_dir` of a `plane.yaml`.
+pub(crate) fn read_state_dir(path: &Path) -> Result<PathBuf, Problem> {
+    Ok(relative_to(path, &super::read::<File>(path)?.state_dir))
+}
+
 /// The clusters in the directory that a `plane.yaml` names; `None` if that is unknown.
 pub(crate) fn listed_clusters(path: &Path) -> Option<Vec<ClusterId>> {
     subdirectories(&super::read::<File>(path).ok()?.directory(path).ok()??).ok()

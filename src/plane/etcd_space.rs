@@ -24,9 +24,10 @@ const WARN_AT: f64 = 0.8;
 /// The warning about the first member that is nearly full.
 pub(super) fn watch(
     client: Option<Client>,
-    certificate: PathBuf,
+    files: &crate::config::plane::PlaneFiles,
 ) -> watch::Receiver<Option<String>> {
     let (warning, receiver) = watch::channel(None);
+    let paths = (files.tls.cert.clone(), files.state_dir.clone());
     tokio::spawn(async move {
         while let Some(client) = client.as_ref().filter(|_| !warning.is_closed()) {
             let config = client.config();
@@ -42,12 +43,14 @@ pub(super) fn watch(
                 .pop()
                 .filter(|_| config.member.is_some())
                 .and_then(|(_, page)| Space::of(&page));
-            let (client, certificate) = (client.clone(), certificate.clone());
+            let (client, (certificate, state_dir)) = (client.clone(), paths.clone());
             let _ = tokio::task::spawn_blocking(move || {
                 let expiring = first_expiring(client.config(), &certificate);
                 *client.expiring() = expiring;
                 // The next round tries again, and a lack of space has its own warning.
-                own.map(|space| space.maintain(&client))
+                own.map(|space| {
+                    (member::remember_others(&client, &state_dir), space.maintain(&client))
+                })
             })
             .await;
             tokio::time::sleep(INTERVAL).await;

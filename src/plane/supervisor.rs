@@ -166,7 +166,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         (watch::channel(Role::starting()), watch::Sender::default());
     let (etcd, clusters) =
         (storage::etcd_client(&files).await?, files.clusters.keys().cloned().collect());
-    let space = super::etcd_space::watch(etcd.clone(), tls.cert.clone());
+    let space = super::etcd_space::watch(etcd.clone(), &files);
     let rotations = super::rotation::start(&files, state.clone(), planes.subscribe());
     let storage = Storage {
         rotations,

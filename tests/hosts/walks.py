@@ -209,13 +209,22 @@ def _cut(site, host, writer, what, limit):
 
 def _maintain_etcd(site):
     db1, db2, db3 = site.hosts.values()
-    print("  A member loses its data, and etcd's space is reclaimed", flush=True)
+    print("  Members lose their data, and etcd's space is reclaimed", flush=True)
     before = _member(db3)["header"]["member_id"]
     db3.run("systemctl stop quorate-etcd && rm -r /var/lib/quorate-etcd")
     until("the finding", lambda: "standby_plane_unready" in _codes(db1))
     db3.run("systemctl start quorate-etcd")
     site.healthy()
     assert _member(db3)["header"]["member_id"] != before
+    for host in (db1, db2, db3):
+        host.run("systemctl stop quorate-etcd && rm -r /var/lib/quorate-etcd/*")
+    # The flags of the others do not have this host's new address.
+    db2.run("touch /var/lib/quorate-etcd/force-new-cluster")
+    for host in (db1, db3, db2):
+        host.run("systemctl start quorate-etcd")
+    until("a new etcd", lambda: all(_etcdctl(host, "get", "/").returncode == 0 for host in (db1, db2, db3)))
+    site.healthy()
+    assert len({_member(host)["header"]["cluster_id"] for host in (db1, db2, db3)}) == 1
     for _ in range(40):
         _etcdctl(db1, "put", "filler", input="x" * 10**6, check=True)
     assert _member(db1)["dbSize"] > 35e6

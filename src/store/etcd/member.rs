@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs as _};
+use std::path::Path;
 use std::time::Duration;
 
 use super::Client;
@@ -11,6 +12,8 @@ use super::proto::{AlarmRequest, Member, MemberId, NewMember, Nothing};
 use crate::config::member::MemberFlags;
 use crate::config::store::EtcdConfig;
 use crate::store::StoreError;
+
+const OTHERS: &str = "etcd-members";
 
 /// A member answers this even without a quorum.
 fn members(client: &Client) -> Result<Vec<Member>, StoreError> {
@@ -46,6 +49,22 @@ pub(super) fn remove(client: &Client, name: &str) -> Result<bool, StoreError> {
     Ok(found.map(|member| remove_member(client, member)).transpose()?.is_some())
 }
 
+/// Keeps the other members' addresses in the plane's directory, for when this host's member has lost its data.
+pub(crate) fn remember_others(client: &Client, state_dir: &Path) -> std::io::Result<()> {
+    let others = members(client)
+        .map_err(std::io::Error::other)?
+        .into_iter()
+        .filter(|member| member.name != client.config().name);
+    let text =
+        String::from_iter(others.flat_map(|member| member.client_urls).map(|url| url + "\n"));
+    let file = state_dir.join(OTHERS);
+    if std::fs::read_to_string(&file).is_ok_and(|known| known == text) {
+        Ok(())
+    } else {
+        std::fs::write(file, text)
+    }
+}
+
 fn is_host_up(address: &str) -> bool {
     address.to_socket_addrs().into_iter().flatten().any(|address| {
         let failure = TcpStream::connect_timeout(&address, Duration::from_secs(1)).err();
@@ -56,9 +75,18 @@ fn is_host_up(address: &str) -> bool {
 /// Makes a place for a member without data, and sets its flags accordingly. Repeat it until it succeeds.
 ///
 /// A member that has lost its data has forgotten its votes, so it must not return under its old id.
-pub(crate) fn admit(config: &EtcdConfig, flags: &mut MemberFlags) -> Result<(), StoreError> {
-    let (mut problems, mut may_found) = (vec![], flags.is_founder);
-    for address in flags.others.clone() {
+pub(crate) fn admit(
+    config: &EtcdConfig,
+    state_dir: &Path,
+    flags: &mut MemberFlags,
+) -> Result<(), StoreError> {
+    let known = std::fs::read_to_string(state_dir.join(OTHERS)).ok();
+    let (mut problems, mut may_found) = (vec![], flags.is_founder && known.is_none());
+    let known =
+        known.iter().flat_map(|text| text.lines()).filter_map(|url| url.strip_prefix("https://"));
+    for address in
+        std::collections::BTreeSet::from_iter(known.map(String::from).chain(flags.others.clone()))
+    {
         let client = client_of(config, &format!("https://{address}"))?;
         let listed = members(&client);
         // A host that is down may have the cluster.

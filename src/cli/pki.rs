@@ -7,6 +7,7 @@ use color_eyre::Result;
 
 use super::Outcome;
 use super::output::{self, Format, say};
+use crate::config::member;
 use crate::setup::SetupError;
 use crate::setup::pki::{self, AUTHORITY_DAYS, CERTIFICATE_DAYS, Entry, Kind, Pki};
 
@@ -102,10 +103,9 @@ fn execute(command: &Command, dir: &Path) -> Result<()> {
             say!("Set this in the user's entry in allowlist.yaml {RELOAD}:");
             say!("approval_key: \"{public}\"");
         }
-        Command::Renew { directory, validity, .. }
-            if directory.join(crate::config::member::FILE).exists() =>
-        {
+        Command::Renew { directory, validity, .. } if directory.join(member::FILE).exists() => {
             let pki = Pki::open(dir)?;
+            check_has_plane(dir, directory)?;
             for service in ["agent", "plane"] {
                 let (_, new) = pki.renew(&directory.join(service), validity.days)?;
                 say!("Renewed the certificate of {} until {}.", new.name, new.expires);
@@ -140,6 +140,20 @@ fn execute(command: &Command, dir: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A host whose plane has moved must get no new keys for it.
+fn check_has_plane(root: &Path, directory: &Path) -> Result<(), SetupError> {
+    let name = member::MemberFlags::read(&directory.join(member::FILE))?.name;
+    match crate::config::cluster::read(&root.join("shared/cluster.yaml")) {
+        Ok(cluster) if cluster.plane_nodes().all(|(node, _)| node.node_id.as_str() != name) => {
+            Err(SetupError::Invalid(format!(
+                "{name} no longer has a plane_port. Hint: delete plane, plane.yaml and etcd.yaml in {}",
+                directory.display()
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn table(entries: Vec<Entry>) {

@@ -75,19 +75,24 @@ pub(super) struct Candidate {
 impl Candidate {
     /// Runs until `role` has no receiver, and then gives up its lease.
     pub(super) fn run(self) {
-        while let Some(term) = self.stand_by() {
+        let mut has_led = false;
+        while let Some(term) = self.stand_by(std::mem::replace(&mut has_led, true)) {
             tracing::info!(token = %term.token(), "this plane is now the leader");
             self.role.send_replace(Role::Leader(Arc::clone(&term)));
             self.lead(&term);
             term.resign();
-            if !self.role.is_closed() {
-                std::thread::sleep(REST);
-            }
         }
     }
 
-    fn stand_by(&self) -> Option<Arc<Term>> {
+    fn stand_by(&self, has_led: bool) -> Option<Arc<Term>> {
         let mut standby = Standby::new(&self.client, self.state.clone(), self.clusters.clone());
+        if has_led && !self.role.is_closed() {
+            // The next leader would otherwise report this plane as down, which is right if it has stalled.
+            if !self.running.have_stalled() {
+                let _ = standby.renew(Duration::ZERO);
+            }
+            std::thread::sleep(REST);
+        }
         let mut listed: Option<Instant> = None;
         while !self.role.is_closed() {
             if listed.is_none_or(|at| at.elapsed() >= LIST_INTERVAL) {

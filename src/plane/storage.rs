@@ -149,9 +149,8 @@ impl Storage {
     /// Hands the lead to another plane, if one can take it.
     pub(super) fn give_way(&self) {
         if let Some(term) = self.term.clone().filter(|_| self.has_standby()) {
-            // No further decision is stored, so no plan begins while the lease is being revoked.
+            // No further decision is stored, and the election's thread revokes the lease.
             term.end("it stepped down");
-            tokio::task::spawn_blocking(move || term.resign());
         }
     }
 }

@@ -245,7 +245,9 @@ def planes(site):
     db2.run("runuser -u postgres cat /etc/quorate/plane/etcd/key.pem || runuser -u quorate cat /etc/quorate/agent/key.pem", expected=1)
     for host in (db1, db3, db2):
         _make_primary(site, host)
-        _lead_etcd(site, _leader_besides(site, host))
+        since = int(time.time()) + 1
+        _lead_etcd(site, leader := _leader_besides(site, host))
+        assert "cannot take over: " not in leader.run(f"journalctl -p warning -u quorate-plane --since @{since}")
         _cut(site, host, writer, "the primary", 7)
     _make_primary(site, leader := _leader_besides(site, site.healthy()))
     _lead_etcd(site, leader)

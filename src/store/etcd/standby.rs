@@ -227,7 +227,7 @@ impl Standby {
     }
 
     /// Renews the lease if it is older than `age`, or takes a new one.
-    fn renew(&mut self, age: Duration) -> Result<(i64, Instant), StoreError> {
+    pub(crate) fn renew(&mut self, age: Duration) -> Result<(i64, Instant), StoreError> {
         let sent = Instant::now();
         let id = match self.lease {
             Some(lease) if lease.1.elapsed() < age => return Ok(lease),

@@ -385,12 +385,15 @@ impl Account {
         let Some((newest, (_, reached))) = newest.zip(self.best()) else {
             return Basis::Asynchronous { holder }.unknown();
         };
-        let estimate = match newest.trail.as_ref().filter(|_| newest.order.0 == entry.epoch) {
+        let estimate = match &newest.trail {
+            _ if newest.order.0 != entry.epoch => Err("it has not renewed its lease as primary"),
             _ if renewals().count() < self.voters.majority() => Err(
                 "a voter has restarted since the last lease renewal, or lacks accept_estimated_loss",
             ),
             Some(trail) => trail.estimate(reached),
-            None => Err("it lacks accept_estimated_loss, or a voter runs an earlier release"),
+            None => Err(
+                "its last lease renewal had no position (that needs accept_estimated_loss, and 0.10.0 on every voter)",
+            ),
         };
         match estimate {
             Ok(estimate) => {

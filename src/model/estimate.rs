@@ -65,7 +65,8 @@ pub struct LagEstimate {
 
 impl fmt::Display for LagEstimate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.1} s and {} KiB", self.lag.std().as_secs_f64(), self.bytes.div_ceil(1 << 10))
+        let (size, unit) = if self.bytes < 10 << 20 { (1 << 10, "KiB") } else { (1 << 20, "MiB") };
+        write!(f, "{:.1} s and {} {unit}", self.lag.std().as_secs_f64(), self.bytes.div_ceil(size))
     }
 }
 

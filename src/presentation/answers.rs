@@ -172,9 +172,15 @@ pub(crate) fn data(view: &ClusterView) -> Said {
         Some(LossAccount::Unknown { .. }) if last.is_some_and(|run| run.body.restore.is_some()) => {
             (Ink::Warn, "The restore discarded later commits".into())
         }
+        // It must not be taken for the estimate of the failover that is to be decided.
+        Some(LossAccount::Unknown { estimate: Some(_), .. }) if view.primary.is_none() => {
+            return Said::new()
+                .say(ink, now)
+                .then(SPARE, ". ")
+                .say(Ink::Bad, "An earlier failover may have lost writes");
+        }
         Some(LossAccount::Unknown { estimate: Some(estimate), .. }) => {
-            let lag = estimate.lag.std().as_secs_f64();
-            (Ink::Bad, format!("Loss in the failover unknown (estimated lag {lag:.1} s)"))
+            (Ink::Bad, estimated(view, estimate.lag))
         }
         Some(LossAccount::Unknown { .. }) => {
             (Ink::Bad, "The last writes before the failover may be lost".into())
@@ -193,6 +199,28 @@ pub(crate) fn data(view: &ClusterView) -> Said {
     };
     let rank = if is_urgent { 0 } else { SPARE };
     Said::new().say(past.0, past.1).then(rank, ". ").say(ink, now)
+}
+
+/// The loss of the last failover: its estimate, until the former primary's WAL has been measured.
+fn estimated(view: &ClusterView, lag: Span) -> String {
+    // An incident with several such failovers has no estimate.
+    let incident = view
+        .incidents
+        .recent
+        .first()
+        .filter(|one| one.loss.as_ref().and_then(LossAccount::estimate).is_some());
+    let measured =
+        incident.and_then(|incident| incident.diverged.iter().max_by_key(|(_, wal)| wal.commits));
+    match measured {
+        Some((_, wal)) => format!(
+            "The failover lost {} (measured)",
+            crate::model::text::counted(wal.commits as usize, "commit")
+        ),
+        None => format!(
+            "Loss in the failover unknown (estimate: {:.1} s or more)",
+            lag.std().as_secs_f64()
+        ),
+    }
 }
 
 fn of_plan(view: &ClusterView, plan: &Plan) -> Said {

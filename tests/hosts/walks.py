@@ -302,6 +302,7 @@ def asynchronous(site):
     [(_, directory)] = until("the saved WAL", lambda: incident().get("saved_wal"))
     lost = set(writer.acknowledged) - set(map(int, db2.sql("SELECT id FROM orders", "shop").split()))
     assert 0 < len(lost) <= incident()["diverged"][0][1]["commits"] and any(db1.file(directory).iterdir())
+    assert "commits (measured)" in vote.run("quorate status")
     print(f"    {len(lost)} writes lost; estimated {loss['estimate']}, measured {incident()['diverged']}", flush=True)
     for number in lost:
         writer.acknowledged.remove(number)

@@ -33,10 +33,6 @@ impl LagLimits {
             .is_some_and(|own| own.lag <= self.max_lag && own.bytes <= self.max_lag_bytes)
     }
 
-    pub(crate) fn include(self, other: Self) -> bool {
-        other.max_lag <= self.max_lag && other.max_lag_bytes <= self.max_lag_bytes
-    }
-
     /// The line for `cluster.yaml`.
     pub(crate) fn line(self) -> String {
         let (lag, bytes) = (humantime::format_duration(self.max_lag.std()), self.max_lag_bytes);

@@ -473,6 +473,9 @@ impl Machine {
                 );
                 return self.refuse(&why, &claim, win, output);
             }
+            if loss_fine && let Err(why) = self.check_lag_limits(plan, &win.loss) {
+                return self.refuse(&why, &claim, win, output);
+            }
             if !loss_fine {
                 let allowed = match plan.accept_estimated_loss {
                     Some(limits) => format!("an estimate of {limits}"),

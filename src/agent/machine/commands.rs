@@ -41,7 +41,7 @@ impl Machine {
                     return Ok(());
                 }
                 self.fits(&plan)?;
-                self.check_lag_limits(&plan)?;
+                self.check_lag_limits(&plan, &plan.loss)?;
                 if plan.to != self.setup.me {
                     return Err(format!(
                         "the plan's candidate is {:?}, but this node is {:?}",

@@ -4,6 +4,7 @@
 use super::Machine;
 use crate::lease::{Renew, Testimony};
 use crate::model::estimate::{LagLimits, LastRenewal, WalTrail};
+use crate::model::loss::LossAccount;
 use crate::model::plan::Plan;
 use crate::model::protection::PROTOCOL;
 use crate::model::{Member, Position, Span, Timestamp};
@@ -88,15 +89,15 @@ impl Machine {
         move |testimony| (testimony.restarted, testimony.renewal) = known
     }
 
-    pub(super) fn check_lag_limits(&self, plan: &Plan) -> Result<(), String> {
-        match plan.accept_estimated_loss {
-            Some(wanted) if !self.lag_limits().is_some_and(|own| own.include(wanted)) => {
-                Err(format!(
-                    "the plan accepts an estimated lag of {wanted}, which this node's cluster.yaml leaves to an \
-                 operator (accept_estimated_loss)"
-                ))
-            }
-            _ => Ok(()),
+    /// Where the plane's limits differ from this node's, the stricter ones count.
+    pub(super) fn check_lag_limits(&self, plan: &Plan, loss: &LossAccount) -> Result<(), String> {
+        let is_allowed = |own: LagLimits| own.accept(loss) || loss.within(plan.max_loss_bytes);
+        match plan.accept_estimated_loss.is_none() || self.lag_limits().is_some_and(is_allowed) {
+            true => Ok(()),
+            false => Err(
+                "this node's cluster.yaml leaves that loss to an operator (accept_estimated_loss)"
+                    .into(),
+            ),
         }
     }
 }

@@ -272,12 +272,14 @@ fn an_estimate_needs_this_nodes_own_limits_and_no_old_voter() {
     let (mut machine, limits) = (holding(), LagLimits::DEFAULT);
     let mut plan = super::tests::plan();
     plan.accept_estimated_loss = Some(limits);
+    let estimate = Some(crate::model::estimate::LagEstimate { lag: Span::ZERO, bytes: 2 });
+    plan.loss = crate::model::loss::LossAccount::Unknown { why: String::new(), estimate };
     let stricter = LagLimits { max_lag_bytes: 1, ..limits };
     for (own, standbys, accepts) in [
         (None, 0, false),
         (Some(stricter), 0, false),
         (Some(limits), 1, false),
-        (Some(limits), 0, true),
+        (Some(LagLimits { max_lag_bytes: 2, ..limits }), 0, true),
     ] {
         (machine.setup.lag_limits, machine.setup.synchronous_standbys) = (own, standbys);
         let arm = crate::model::command::Order::Arm { plan: plan.clone(), approvals: vec![] };

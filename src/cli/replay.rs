@@ -230,6 +230,8 @@ pub(super) fn simulated(
         };
         let loses = if f.losing > 0 {
             format!(", {} runs lose up to {} writes", f.losing, f.lost_max)
+        } else if cluster.accept_estimated_loss.is_some() || cluster.engine.has_redis() {
+            ", data loss unknown".into()
         } else {
             ", no data loss".into()
         };

@@ -442,6 +442,7 @@ impl World {
             .agent
             .as_ref()
             .and_then(|a| a.machine.armed())
+            .or_else(|| self.hosts[host].estimated_win.clone())
             .filter(|a| a.epoch.is_some_and(|e| e.0 == u64::from(timeline)));
         let (assessment, fence) = armed.map_or((None, None), |a| (a.loss, a.fence));
         // A former primary that resumes after an override has an unknown loss, which two operators

@@ -154,6 +154,8 @@ pub(crate) struct Host {
     pub(crate) db: Database,
     /// Used only in multi-writer clusters.
     pub(crate) store: super::sharing::Store,
+    /// The last win with an estimated loss. The oracle needs it even if the agent restarts before the promotion.
+    pub(crate) estimated_win: Option<crate::model::observation::ArmedFacts>,
     /// End of the WAL that survives a power loss.
     pub(crate) durable_log: crate::model::Lsn,
     pub(crate) disk: Disk,
@@ -205,6 +207,7 @@ impl Host {
             asked: String::new(),
             db: Database::empty(),
             store: super::sharing::Store::default(),
+            estimated_win: None,
             durable_log: crate::model::Lsn(0),
             disk: Disk { flush, full: false, lies: false, corrupt: false, broken: false },
         }

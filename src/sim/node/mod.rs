@@ -567,6 +567,11 @@ impl World {
             Effect::SetGoal(id, goal) => {
                 if let Some(agent) = &mut self.hosts[host].agent {
                     agent.withheld = Some((id, goal));
+                    if let Some(armed) = agent.machine.armed()
+                        && armed.loss.as_ref().is_some_and(|loss| loss.estimate().is_some())
+                    {
+                        self.hosts[host].estimated_win = Some(armed);
+                    }
                 }
                 self.hand_over_goal(host);
             }

@@ -1,8 +1,8 @@
 //! The terminal interface, `quorate console`.
 //!
 //! `runner` turns keys, timers and network messages into `Event`s. The pure function `update`
-//! applies each one to the `Model` and returns `Command`s, which `runner` performs. `view` draws
-//! the model, with text from `presentation` and styles from `theme`.
+//! applies each one to the `Model` and returns `Command`s, which `runner` performs. Each screen is
+//! a module of `screen`. `view` draws it, with text from `presentation` and styles from `theme`.
 //!
 //! `input` maps keys and typed commands to actions and holds the confirmation dialogs. Help, the
 //! key bar and the palette are generated from the same list of actions. `connection` talks to
@@ -18,6 +18,7 @@ pub mod model;
 pub mod output;
 mod runner;
 mod saved;
+mod screen;
 pub mod settings;
 mod state;
 pub mod theme;

@@ -18,7 +18,6 @@ use super::view::Glyphs;
 use crate::access::permissions::Permissions;
 use crate::config::Identity;
 use crate::config::identity::Context;
-use crate::model::record::ChainedRecord;
 use crate::model::view::{ClusterView, Maker, RunView};
 use crate::model::words::Part;
 use crate::model::{ClusterId, Digest, NodeId, NotDone, Span, Timestamp, WallTime};
@@ -75,27 +74,7 @@ impl Screen {
     ];
     /// The name shown in the title bar.
     pub fn name(self) -> &'static str {
-        match self {
-            Screen::Fleet => "fleet",
-            Screen::Cluster => "cluster",
-            Screen::Node => "node",
-            Screen::Plan => "plan",
-            Screen::Run => "run",
-            Screen::Audit => "audit",
-            Screen::Why => "why",
-            Screen::Log => "messages",
-            Screen::Settings => "settings",
-            Screen::Approvals => "approvals",
-            Screen::Runbooks => "runbooks",
-            Screen::Runbook => "runbook",
-            Screen::Drill => "drill",
-            Screen::WarRoom => "war room",
-            Screen::Auditor => "auditor",
-            Screen::Incident => "incident",
-            Screen::Notifications => "notifications",
-            Screen::Schedules => "schedules",
-            Screen::Region => "region",
-        }
+        self.component().name()
     }
 }
 
@@ -294,8 +273,6 @@ pub struct Model {
     pub doors: Vec<Door>,
     /// The newest view of each cluster.
     pub clusters: BTreeMap<ClusterId, Seen>,
-    /// One summary row per cluster, for the Fleet screen.
-    pub(super) roster: super::state::roster::Roster,
     /// The current cluster; `None` until one is known.
     pub cluster: Option<ClusterId>,
     /// Whether the current cluster was chosen or seen live, so that no other replaces it.
@@ -306,12 +283,8 @@ pub struct Model {
     pub lags: BTreeMap<(ClusterId, NodeId), Trace>,
     /// The recent write throughput of each cluster.
     pub(super) writes: BTreeMap<ClusterId, super::state::throughput::Throughput>,
-    /// The current node's lag over the last day.
-    pub(super) day: super::state::daily_lag::Day,
     /// The recent φ × 1000 of each node's heartbeat.
     pub phis: BTreeMap<(ClusterId, NodeId), Trace>,
-    /// Audit records older than those in the views.
-    pub(super) past: super::state::older_records::Past,
     /// The frozen view, and how many views have arrived since.
     pub frozen: Option<(Seen, u32)>,
     /// The current screen.
@@ -341,20 +314,14 @@ pub struct Model {
     pub awaited: Option<(ClusterId, Digest)>,
     /// Whether the last call got no reply, so that its outcome is unknown.
     pub(super) unsure: bool,
-    /// The last run that a plane reported for each cluster. Agents do not report runs.
-    pub(super) runs: BTreeMap<ClusterId, RunView>,
     /// The action behind the call in progress, where the reply alone does not identify it.
     pub(super) asked: Option<Action>,
-    /// The runbook run and approval request being followed.
-    pub(super) guided: super::input::runbook_commands::RunbookInput,
-    /// The drill that this console is playing.
-    pub(super) drill: Option<crate::model::drill::DrillProgress>,
-    /// What the Auditor and Incident screens have read.
-    pub(super) evidence: super::state::evidence::Evidence,
+    /// Each screen's own state.
+    pub(super) screens: super::screen::States,
+    /// What the open screen has read.
+    pub(super) readings: super::state::readings::Readings,
     /// The incident that `frozen` shows a moment of.
     pub(super) replay: Option<super::state::replay::Replay>,
-    /// The state of the War room screen.
-    pub(super) war_room: super::view::WarRoom,
     /// The prompt's history, and the cursor of a dialog.
     pub(super) typing: super::input::line::Typing,
     /// Progress messages from a lab that is starting.
@@ -391,15 +358,12 @@ impl Model {
             size,
             doors: vec![Door::new(who, access)],
             clusters: BTreeMap::new(),
-            roster: super::state::roster::Roster::default(),
             lags: BTreeMap::new(),
             writes: BTreeMap::new(),
-            day: super::state::daily_lag::Day::default(),
             phis: BTreeMap::new(),
             cluster: None,
             settled: false,
             wanted: None,
-            past: super::state::older_records::Past::default(),
             frozen: None,
             screen: Screen::Cluster,
             before: Screen::Fleet,
@@ -415,13 +379,10 @@ impl Model {
             on_light: None,
             awaited: None,
             unsure: false,
-            runs: BTreeMap::new(),
             asked: None,
-            guided: super::input::runbook_commands::RunbookInput::default(),
-            drill: None,
-            evidence: Default::default(),
+            screens: Default::default(),
+            readings: Default::default(),
             replay: None,
-            war_room: Default::default(),
             typing: Default::default(),
             starting: vec![],
             prefix: None,
@@ -437,7 +398,7 @@ impl Model {
     /// Stores a cluster's newest view.
     pub(super) fn see(&mut self, seen: Seen) {
         let cells = unicode_width::UnicodeWidthStr::width(self.whole_name(&seen).as_str());
-        self.roster.put(&seen, cells);
+        self.screens.fleet.put(&seen, cells);
         self.clusters.insert(seen.view.cluster.clone(), seen);
         self.mark_stale_clusters();
     }
@@ -445,7 +406,7 @@ impl Model {
     /// screen.
     pub(super) fn mark_stale_clusters(&mut self) {
         if self.doors.len() > 1 {
-            self.roster.silence(self.moment.now);
+            self.screens.fleet.silence(self.moment.now);
         }
     }
 
@@ -509,7 +470,7 @@ impl Model {
     /// console has not been reported yet.
     pub fn run(&self) -> Option<&RunView> {
         let view = self.view()?;
-        let before = || self.runs.get(&view.cluster).filter(|_| view.source != Maker::Plane);
+        let before = || self.screens.run.get(&view.cluster).filter(|_| view.source != Maker::Plane);
         let run = view.run.as_ref().or_else(before)?;
         self.awaited(&view.cluster).is_none_or(|plan| *plan == run.plan).then_some(run)
     }
@@ -529,7 +490,8 @@ impl Model {
     /// Whether the screen shows stale data. On the Fleet screen, one silent plane among several
     /// makes only its own rows stale.
     pub fn is_old(&self) -> bool {
-        let fresh = self.roster.ages(self.moment.now).is_some_and(|(newest, _)| newest <= STALE);
+        let fresh =
+            self.screens.fleet.ages(self.moment.now).is_some_and(|(newest, _)| newest <= STALE);
         let of_others = self.place() == Screen::Fleet && fresh;
         self.frozen.is_none() && self.stale().is_some() && !of_others
     }
@@ -544,32 +506,6 @@ impl Model {
             )),
             Some(_) => None,
         }
-    }
-    /// Records that pass the filter, newest first.
-    pub fn records(&self) -> Vec<&ChainedRecord> {
-        let filter = self.filters.get(&Screen::Audit).map_or("", String::as_str);
-        let words: Vec<String> =
-            filter.split_whitespace().map(|word| self.dated(word).to_lowercase()).collect();
-        let Some(view) = self.view() else { return vec![] };
-        self.records_here(view)
-            .into_iter()
-            .rev()
-            .filter(|r| words.iter().all(|w| super::view::record_passes(r, w)))
-            .collect()
-    }
-    /// Expands `since:03:06` or `until:03:06` to the last time that the on-screen clock showed
-    /// 03:06.
-    fn dated(&self, word: &str) -> String {
-        const DAY: i64 = 86_400_000;
-        let Some((key @ ("since" | "until"), time)) = word.split_once(':') else {
-            return word.into();
-        };
-        let Ok(shown) = time.parse::<chrono::NaiveTime>() else { return word.into() };
-        let now = self.moment.wall;
-        let clock = if self.settings.local { self.local(now) } else { now };
-        let ago = (clock.0 - (shown - chrono::NaiveTime::MIN).num_milliseconds()).rem_euclid(DAY);
-        let digits = if time.matches(':').count() == 1 { "2026-03-12T03:06".len() } else { 19 };
-        format!("{key}:{:.digits$}", WallTime(now.0 - ago).rfc3339())
     }
     /// The key of the row that the user selected in a panel of this screen.
     pub fn chosen(&self, panel: &'static str) -> Option<&str> {
@@ -617,7 +553,7 @@ impl Model {
         let cells = |wall| self.clock(wall).chars().count();
         cells(oldest).max(cells(self.moment.wall))
     }
-    fn local(&self, wall: WallTime) -> WallTime {
+    pub(super) fn local(&self, wall: WallTime) -> WallTime {
         WallTime(wall.0 + i64::from(self.zone) * 1_000)
     }
 }

@@ -182,7 +182,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     match source {
         Source::Identities(identities) => runner.connect(identities),
         Source::Starting(steps) => {
-            runner.model.guided.demo = true;
+            runner.model.screens.runbook.demo = true;
             starting = Some(steps);
         }
         Source::Views(address, views) => runner.follow(address, views),

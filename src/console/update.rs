@@ -9,11 +9,11 @@ use super::input::confirm::{Confirm, Entered, Field};
 use super::input::confirm_removal::Sure;
 use super::input::keymap::{Found, Key};
 use super::input::palette::{TOGETHER, act};
-use super::input::{form, line, menu, navigation, prompt, runbook_commands};
+use super::input::{form, line, menu, navigation, prompt};
 use super::model::{Model, Overlay, Screen, Seen};
-use super::state::arrivals::{on_changed, on_drill, on_reply, on_view};
+use super::state::arrivals::{on_changed, on_reply, on_view};
 use super::state::planes;
-use super::view;
+use super::{screen, view};
 use crate::model::Span;
 use crate::wire::node_changes::NodeChange;
 
@@ -103,7 +103,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
             vec![]
         }
         Event::Day(cluster, node, cell, worst) => {
-            model.day.take((cluster, node), cell, worst);
+            model.screens.node.day.take((cluster, node), cell, worst);
             vec![]
         }
         Event::Auditor => {
@@ -118,7 +118,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
             vec![]
         }
         Event::Drill(progress) => {
-            on_drill(model, *progress);
+            screen::drill::on_drill(model, *progress);
             vec![]
         }
         Event::Progress(step) => {
@@ -135,7 +135,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
         }
     };
     if !was_choosing && is_choosing(model) {
-        runbook_commands::pin(model);
+        screen::runbook::commands::pin(model);
     }
     if model.overlay.is_none() {
         model.typing.behind = 0;
@@ -143,9 +143,8 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
     invalidate_confirmation(model);
     // Unfreezing the display ends a replay.
     model.replay.take_if(|_| model.frozen.is_none());
-    commands.extend(model.request_evidence());
-    commands.extend(model.request_older_records());
-    commands.extend(model.request_daily_lag());
+    commands.extend(model.request_reading());
+    commands.extend(model.component().fetch(model));
     commands
 }
 
@@ -365,9 +364,7 @@ fn on_answer(model: &mut Model, key: &KeyEvent, answer: Overlay, text: String) -
     match bound(model, key) {
         Some(Action::Open | Action::Back | Action::ReadAll) => vec![],
         // The dialog's text points to these screens.
-        Some(place @ (Action::Why | Action::Run | Action::Audit)) => {
-            navigation::act(model, place, "")
-        }
+        Some(place @ (Action::Why | Action::Run | Action::Audit)) => act(model, place, ""),
         Some(Action::Quit) => vec![Command::Quit],
         Some(Action::Copy) => {
             model.overlay = Some(answer);

@@ -5,19 +5,44 @@ use super::headline::{Label, Line, Mark};
 use super::text::{Ink, SPARE, Said};
 use super::{headline, recovery_options};
 use crate::access::permissions::{Permission, Permissions};
-use crate::model::Span;
 use crate::model::approval::RequestView;
 use crate::model::finding::{Action, Finding};
 use crate::model::plan::{Plan, PlanKind};
 use crate::model::recovery::{Act, Ground, WayOut};
 use crate::model::runbook::{Awaits, RunbookRun, StepType};
 use crate::model::view::{ClusterState, ClusterView, Maker, Phase};
+use crate::model::{NodeId, Span};
 
 /// The user at the console. The audience of a shared screen has no name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct User<'a> {
     pub(crate) name: &'a str,
     pub(crate) may: Permissions,
+}
+
+/// The screen or form in which a step is taken.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Target {
+    /// A runbook by its id, a run by its number, or else the list.
+    Runbook(Option<String>),
+    Promote {
+        to: Option<NodeId>,
+        accepts_loss: bool,
+    },
+    Restart(NodeId),
+    Undrain(NodeId),
+    Readmit(NodeId),
+    Resume,
+    Failback,
+    Acknowledge,
+    Approve,
+    Execute,
+    Dismiss,
+    Done,
+    Answer,
+    Request,
+    Menu,
+    Pick,
 }
 
 /// What has to happen next.
@@ -27,7 +52,7 @@ pub(crate) struct NextStep {
     /// Whether this user has to act.
     pub(crate) is_yours: bool,
     /// The console command that leads there, without a reason. The plane would accept it from this user.
-    pub(crate) command: Option<String>,
+    pub(crate) command: Option<Target>,
     /// The same for a shell.
     pub(crate) shell: Option<String>,
 }
@@ -37,12 +62,12 @@ impl NextStep {
         Self { text: text.into(), is_yours: false, command: None, shell: None }
     }
 
-    pub(crate) fn yours(task: &str, command: Option<String>) -> Self {
+    pub(crate) fn yours(task: &str, command: Option<Target>) -> Self {
         Self { text: format!("You: {task}"), is_yours: true, command, shell: None }
     }
 
     /// The user's own task if they may do it, and otherwise an operator's.
-    fn task(may: bool, task: &str, command: Option<String>) -> Self {
+    fn task(may: bool, task: &str, command: Option<Target>) -> Self {
         if may {
             Self::yours(task, command)
         } else {
@@ -96,9 +121,10 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
         let waits = run.current.as_ref().is_some_and(|current| current.awaits == Awaits::Cluster);
         if !waits || view.state == ClusterState::Healthy {
             // A step is done on the Runbook screen, where it can be read.
-            let of_step = |command: &String| !matches!(command.as_str(), "approve" | "execute");
-            let command =
-                next.command.map(|c| if of_step(&c) { format!("runbook {}", run.run) } else { c });
+            let of_step = |command: &Target| !matches!(command, Target::Approve | Target::Execute);
+            let command = next
+                .command
+                .map(|c| if of_step(&c) { Target::Runbook(Some(run.run.to_string())) } else { c });
             return NextStep {
                 command,
                 shell: Some(format!("quorate runbook status {}", run.run)),
@@ -108,7 +134,11 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
     }
     // In a drill, choosing the runbook is the participant's task.
     if view.drill.as_ref().is_some_and(|drill| drill.ready) && open.is_none() {
-        return NextStep::task(operates, "choose the runbook that fits", Some("runbook".into()));
+        return NextStep::task(
+            operates,
+            "choose the runbook that fits",
+            Some(Target::Runbook(None)),
+        );
     }
     if let Some(plan) =
         view.plan.as_ref().filter(|_| outage.is_none_or(|one| one.action == Action::Recover))
@@ -142,7 +172,7 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
     // Manual work leads to the suggested runbook.
     match suggested.filter(|_| next.is_yours && next.command.is_none()) {
         Some(runbook) => NextStep {
-            command: Some(format!("runbook {}", runbook.id)),
+            command: Some(Target::Runbook(Some(runbook.id.clone()))),
             shell: next.shell.or(Some(format!("quorate runbook start {}", runbook.id))),
             ..next
         },
@@ -170,10 +200,10 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
             return note.in_shell(finding.action.command());
         }
         Action::RestartServer { node } => {
-            (user.may.has(Permission::Operate), Some(format!("restart {node}")))
+            (user.may.has(Permission::Operate), Some(Target::Restart(node.clone())))
         }
         Action::Undrain { node } => {
-            (user.may.has(Permission::Operate), Some(format!("undrain {node}")))
+            (user.may.has(Permission::Operate), Some(Target::Undrain(node.clone())))
         }
         Action::EndHold | Action::RunBackup | Action::RunJob { .. } => {
             (user.may.has(Permission::Operate), None)
@@ -231,7 +261,7 @@ pub(crate) fn of_plan(view: &ClusterView, plan: &Plan, user: User<'_>) -> NextSt
             {
                 NextStep::yours(
                     &format!("approve the {title}; another user executes it"),
-                    Some("approve".into()),
+                    Some(Target::Approve),
                 )
             }
             [] => NextStep::note(format!("The {title} needs an approval, and no user may give it")),
@@ -249,7 +279,7 @@ pub(crate) fn of_plan(view: &ClusterView, plan: &Plan, user: User<'_>) -> NextSt
         _ => NextStep::task(
             user.may.executes(request),
             &format!("execute the {title}"),
-            Some("execute".into()),
+            Some(Target::Execute),
         ),
     }
 }
@@ -266,24 +296,24 @@ pub(crate) fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> Ne
     let Some((current, step)) = run.at() else {
         return NextStep::note("Nothing: the run has ended");
     };
-    let task = |may: bool, verb: &str, command: &str| {
+    let task = |may: bool, verb: &str, command: Target| {
         let task = format!("{verb}step {}, “{}”", current.number, step.title);
-        NextStep::task(may && user.may.runs_runbooks(), &task, Some(command.into()))
+        NextStep::task(may && user.may.runs_runbooks(), &task, Some(command))
     };
     match (current.awaits, &view.plan) {
         (Awaits::Approval | Awaits::Execution, Some(plan)) => of_plan(view, plan, user),
-        (Awaits::Done, _) => task(true, "do ", "done"),
-        (Awaits::Answer, _) => task(true, "answer ", "answer"),
+        (Awaits::Done, _) => task(true, "do ", Target::Done),
+        (Awaits::Answer, _) => task(true, "answer ", Target::Answer),
         (Awaits::Request, _) if step.kind == StepType::Action => {
-            task(user.may.has(Permission::Operate), "run ", "request")
+            task(user.may.has(Permission::Operate), "run ", Target::Request)
         }
         (Awaits::Request, _) => {
             let loses = current.accepts_unknown_loss;
             let may =
                 user.may.has(Permission::Plan) && (!loses || user.may.has(Permission::AcceptLoss));
-            task(may, "request the plan of ", "request")
+            task(may, "request the plan of ", Target::Request)
         }
-        (Awaits::Retry, _) => task(true, "retry or skip ", "menu"),
+        (Awaits::Retry, _) => task(true, "retry or skip ", Target::Menu),
         (Awaits::Simulation, _) => NextStep::note("Waiting for the simulation to pass"),
         _ => NextStep::note(format!("quorate is at step {}, “{}”", current.number, step.title)),
     }
@@ -304,8 +334,7 @@ fn of_option(view: &ClusterView, recovery_option: &WayOut, user: User<'_>) -> Ne
     };
     let at = view.phase.ways_out.iter().position(|other| other == recovery_option).unwrap_or(0);
     let option = recovery_options::ways(view, "").swap_remove(at);
-    let command = option.command.as_deref().and_then(|command| command.strip_prefix(':'));
-    let command = command.map(|command| command.trim_end_matches(" WORDS").to_owned());
+    let command = recovery_options::target(view, &recovery_option.act);
     let task = match &recovery_option.ground {
         Ground::Moves { kind: PlanKind::Failover, to, loses, .. } => {
             format!("fail over to {to}{}", if *loses { ", and accept unknown loss" } else { "" })

@@ -1,5 +1,6 @@
 //! The operator's recovery options, best first, each with its cost and its command.
 
+use super::next_step::Target;
 use super::text::{Ink, Said};
 use super::{number, recovery_reasons};
 use crate::model::loss::LossAccount;
@@ -65,6 +66,26 @@ fn command(act: &Act) -> Option<String> {
         Act::Dismiss { .. } => ":dismiss".to_owned(),
         Act::Acknowledge => ":acknowledge WORDS".to_owned(),
         other => return other.command(),
+    })
+}
+
+/// Where the console carries out an action; `None` if it cannot.
+pub(crate) fn target(view: &ClusterView, act: &Act) -> Option<Target> {
+    Some(match act {
+        Act::Propose(what) if !what.away.is_empty() || what.resume && what.accept_unknown_loss => {
+            return None;
+        }
+        Act::Propose(what) if what.resume => Target::Resume,
+        Act::Propose(what) if what.failback => Target::Failback,
+        Act::Propose(what) => {
+            Target::Promote { to: what.to.clone(), accepts_loss: what.accept_unknown_loss }
+        }
+        Act::Readmit { node } => Target::Readmit(node.clone()),
+        Act::Undrain { node } => Target::Undrain(node.clone()),
+        Act::Execute { .. } => Target::Execute,
+        Act::Dismiss { .. } => Target::Dismiss,
+        Act::Acknowledge => Target::Acknowledge,
+        other => Target::Restart(stuck_standby(view, other)?.clone()),
     })
 }
 

@@ -3,7 +3,6 @@
 
 use crate::console::event::Link;
 use crate::console::model::{Access, Model, Screen};
-
 use crate::wire::node_changes::NodeChange;
 
 macro_rules! actions {
@@ -283,7 +282,11 @@ impl Action {
                 Some("only a single cluster can be frozen: open one first".into())
             }
             Action::Pick | Action::Hint | Action::CueDone | Action::EndDrill
-                if model.drill.as_ref().is_none_or(|drill| !drill.report.ending.is_empty()) =>
+                if model
+                    .screens
+                    .drill
+                    .as_ref()
+                    .is_none_or(|drill| !drill.report.ending.is_empty()) =>
             {
                 Some("this console is not playing a drill".into())
             }

@@ -4,13 +4,13 @@ use crossterm::event::{KeyCode, KeyEvent, KeyEventKind};
 
 use super::command::Action;
 use super::confirm::{READ_FIRST, READ_FOR};
-use super::line;
-use super::navigation;
 use super::palette::TOGETHER;
+use super::{line, navigation};
 use crate::console::event::{Change, Command, EvacuationChange};
 use crate::console::model::{Model, Overlay, Screen};
-use crate::engine::evacuation::{self, FleetKind, FleetPlan, Standing, Terms};
-use crate::engine::regions;
+use crate::console::screen::Done;
+use crate::engine::evacuation::{FleetKind, FleetPlan, Standing, Terms};
+use crate::engine::{evacuation, regions};
 use crate::model::Timestamp;
 use crate::model::view::ClusterView;
 use crate::wire::evacuation::Unapproved;
@@ -83,8 +83,8 @@ impl Model {
 }
 
 /// Carries out `action` if it is one of these commands; `None` if it is not.
-pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Option<Vec<Command>> {
-    let done = match action {
+pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Option<Done> {
+    Some(match action {
         Action::Region => show(model, argument).map(|()| None),
         Action::Evacuate | Action::ApproveEvacuation | Action::StopEvacuation => {
             let (region, reason) = argument.split_once(' ').unwrap_or((argument, ""));
@@ -99,9 +99,7 @@ pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Option<V
             }
         }
         _ => return None,
-    };
-    done.as_ref().err().inspect(|why| model.tell(format!("{}: {why}", action.name()), true));
-    Some(done.into_iter().flatten().collect())
+    })
 }
 
 fn show(model: &mut Model, region: &str) -> Result<(), String> {

@@ -5,10 +5,12 @@ use crossterm::event::{KeyCode, KeyEvent};
 use tui_input::Input;
 
 use super::command::Action;
+use super::intent::{Intent, Subject};
 use super::palette::{TOGETHER, act};
-use super::{line, menu, navigation, prompt, runbook_commands};
+use super::{line, menu, navigation, prompt};
 use crate::console::event::Command;
 use crate::console::model::{Model, Overlay, Screen};
+use crate::console::screen;
 use crate::model::runbook::RunbookSummary;
 use crate::model::view::ClusterView;
 use crate::model::{Span, Timestamp, WallTime};
@@ -20,9 +22,7 @@ const REPEAT_GAP: Span = Span::millis(150);
 /// An open form.
 #[derive(Clone, Debug)]
 pub struct Form {
-    action: Action,
-    /// The arguments before those of the fields.
-    given: String,
+    intent: Intent,
     pub(crate) title: String,
     /// What sending it does.
     pub(crate) effect: String,
@@ -110,49 +110,37 @@ pub(super) fn restore_time(text: &str, now: WallTime) -> Result<WallTime, String
     }
 }
 
-/// Opens whatever leads to `command`: a screen, a list, a form or a confirmation. It sends no change.
-pub(crate) fn open(model: &mut Model, command: &str) -> Vec<Command> {
-    let (name, given) = command.split_once(' ').unwrap_or((command, ""));
-    let (Some(action), Some(seen)) = (Action::by_name(name), model.shown().cloned()) else {
-        return vec![];
-    };
-    let runbooks = &seen.view.runbooks;
-    let is_new = runbooks.joinable().all(|run| run.runbook != given);
+/// Opens whatever leads to `intent`: a screen, a list, a form or a confirmation. It sends no change.
+pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
+    let Some(seen) = model.shown().cloned() else { return vec![] };
+    let (action, subject) = (intent.action, &intent.subject);
     match action {
+        Action::Open if let Subject::Node(node) = subject => screen::node::show(model, node),
         Action::Runbook
-            if is_new && runbooks.available.iter().any(|runbook| runbook.id == given) =>
+            if let Subject::Runbook(id) = subject
+                && screen::runbooks::select_new(model, &seen.view, id) =>
         {
-            model.guided.run = None;
-            model.selected.insert((Screen::Runbooks, "runbooks"), given.into());
-            navigation::to(model, Screen::Runbooks);
-            return open(model, &format!("start {given}"));
+            return open(model, &Action::Start.on(subject.clone()));
         }
-        Action::Answer | Action::Pick if given.is_empty() => menu::open_question(model, action),
+        Action::Answer | Action::Pick if *subject == Subject::None => {
+            menu::open_question(model, action)
+        }
         Action::Execute | Action::BreakGlass => return act(model, action, ""),
         _ if !action.is_mutating() && action != Action::EndDrill => {
-            return act(model, action, given);
+            return act(model, action, &subject.word());
         }
         _ if let Some(why) = action.unavailable(model) => {
-            model.tell(format!("{name}: {why}"), true)
+            model.tell(format!("{}: {why}", action.name()), true)
         }
         _ => {
             if matches!(action, Action::Approve | Action::Reject | Action::CloseReview) {
                 navigation::to(model, Screen::Approvals);
-                runbook_commands::pin(model);
+                screen::runbook::commands::pin(model);
             }
-            let (title, effect, fields) = describe(model, &seen.view, action, given);
-            let (given, hint, last_enter) = (given.to_owned(), String::new(), model.moment.now);
-            let form = Form {
-                action,
-                given,
-                title,
-                effect,
-                fields,
-                at: 0,
-                hint,
-                is_edited: false,
-                last_enter,
-            };
+            let (title, effect, fields) = describe(model, &seen.view, intent);
+            let (intent, hint, last_enter) = (intent.clone(), String::new(), model.moment.now);
+            let form =
+                Form { intent, title, effect, fields, at: 0, hint, is_edited: false, last_enter };
             model.overlay = Some(Overlay::Form(Box::new(form)));
         }
     }
@@ -160,14 +148,10 @@ pub(crate) fn open(model: &mut Model, command: &str) -> Vec<Command> {
 }
 
 /// The title, the effect and the fields of a command's form.
-fn describe(
-    model: &Model,
-    view: &ClusterView,
-    action: Action,
-    given: &str,
-) -> (String, String, Vec<Field>) {
+fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, String, Vec<Field>) {
     use Action::*;
     const ONLY_PLANS: &str = "This requests a plan. Nothing changes until it is executed.";
+    let (action, subject, given) = (intent.action, &intent.subject, &*intent.subject.word());
     let reason = || field("Reason", Kind::Required, "");
     let note = || field("Note", Kind::Optional, "");
     let consent = || vec![field("Go ahead", Kind::Consent, "no")];
@@ -181,7 +165,7 @@ fn describe(
     let (title, effect, fields): (String, &str, _) = match action {
         Switchover | AcceptLoss => {
             let mut targets = prompt::ranked_nodes(model);
-            targets.retain(|node| menu::why_not_primary(view, node).is_none());
+            targets.retain(|node| screen::node::why_not_primary(view, node).is_none());
             let target = given.is_empty().then(|| choice("New primary", targets, None));
             let title = match (action, &view.primary) {
                 (AcceptLoss, _) => "Fail over with data loss",
@@ -218,7 +202,7 @@ fn describe(
         ),
         Reject => (format!("Reject the {plan}"), "This ends the request.", vec![reason()]),
         Dismiss => (format!("Dismiss the {plan}"), "The plan is dropped.", consent()),
-        Hold if given == "end" => {
+        Hold if *subject == Subject::CurrentHold => {
             ("End the hold".into(), "Automatic failover is possible again.", vec![reason()])
         }
         Hold => {
@@ -258,9 +242,8 @@ fn describe(
             )
         }
         Done => (format!("Finish {step}"), "The run goes on to the next step.", vec![note()]),
-        Answer => {
-            let option =
-                given.parse().ok().and_then(|n: usize| at?.0.options.get(n.checked_sub(1)?));
+        Answer if let Subject::Option(number) = subject => {
+            let option = at.and_then(|(current, _)| current.options.get(number - 1));
             (
                 format!("Answer “{}”", option.map_or(given, String::as_str)),
                 "The answer is recorded.",
@@ -360,6 +343,7 @@ impl Form {
     fn argument(&self) -> String {
         let values =
             self.fields.iter().filter(|field| field.kind != Kind::Consent).map(|field| match self
+                .intent
                 .action
             {
                 Action::Start => format!("{}={}", field.label, shell_words::quote(field.value())),
@@ -369,7 +353,7 @@ impl Form {
                 _ if field.kind == Kind::Time => field.value().replacen(' ', "T", 1),
                 _ => field.value().to_owned(),
             });
-        std::iter::once(self.given.clone())
+        std::iter::once(self.intent.subject.word())
             .chain(values)
             .collect::<Vec<_>>()
             .join(" ")
@@ -392,7 +376,7 @@ impl Form {
             TOGETHER.clone_into(&mut self.hint);
         } else if is_held {
             "Enter came too quickly: press Enter again".clone_into(&mut self.hint);
-        } else if let Some(why) = self.action.unavailable(model) {
+        } else if let Some(why) = self.intent.action.unavailable(model) {
             self.hint = why;
         } else {
             return true;
@@ -404,7 +388,7 @@ impl Form {
 pub(crate) fn on_key(model: &mut Model, key: &KeyEvent, mut form: Box<Form>) -> Vec<Command> {
     form.hint.clear();
     if key.code == KeyCode::Enter && form.enter(model) {
-        return act(model, form.action, &form.argument());
+        return act(model, form.intent.action, &form.argument());
     }
     match (key.code, form.fields.get(form.at).map(Field::choices)) {
         (KeyCode::Enter, _) => {}

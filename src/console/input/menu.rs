@@ -1,19 +1,15 @@
-//! Menus: the actions of a node, cluster, plan, route, incident or runbook run, and the answers to a
-//! question. Each item is a command, which `form::open` leads to. Choosing one changes no cluster.
+//! Menus: the actions that a screen offers for its selection, and the answers to a
+//! question. Each item is an `Intent`, which `form::open` leads to. Choosing one changes no cluster.
 
 use crossterm::event::{KeyCode, KeyEvent};
 
 use super::command::Action;
+use super::intent::{Intent, Subject};
 use super::keymap::Key;
 use super::{form, navigation};
 use crate::console::event::Command;
-use crate::console::model::{Model, Overlay, Screen};
-use crate::console::view;
-use crate::model::NodeId;
-use crate::model::runbook::Awaits;
-use crate::model::topology::Role;
-use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::presentation::next_step;
+use crate::console::model::{Model, Overlay};
+use crate::console::screen;
 
 /// An open menu.
 #[derive(Clone, Debug)]
@@ -29,245 +25,83 @@ pub struct Menu {
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
     pub(crate) label: String,
-    command: String,
+    intent: Intent,
     /// Why it does not apply to the menu's subject.
     unfit: Option<String>,
 }
 
-/// The command of the item that opens the Node screen, which is not typed.
-const DETAILS: &str = "details ";
-
-fn item(label: impl Into<String>, command: impl Into<String>) -> Item {
-    Item { label: label.into(), command: command.into(), unfit: None }
+pub(crate) fn item(label: impl Into<String>, intent: impl Into<Intent>) -> Item {
+    Item { label: label.into(), intent: intent.into(), unfit: None }
 }
 
 impl Item {
-    fn unless(self, unfit: bool, why: &str) -> Self {
+    pub(crate) fn unless(self, unfit: bool, why: &str) -> Self {
         Self { unfit: self.unfit.or(unfit.then(|| why.into())), ..self }
     }
 
     /// Why it cannot be chosen now.
     pub(crate) fn unavailable(&self, model: &Model) -> Option<String> {
-        let action = Action::by_name(self.command.split(' ').next()?)?;
+        let action = self.intent.action;
         action.forbidden(model).or(self.unfit.clone()).or_else(|| action.unavailable(model))
     }
 }
 
-fn show(model: &mut Model, title: String, items: Vec<Item>) {
-    let menu = Menu { title, question: String::new(), items, at: Some(0) };
+impl Menu {
+    pub(crate) fn new(title: impl Into<String>, items: Vec<Item>) -> Self {
+        Self { title: title.into(), question: String::new(), items, at: Some(0) }
+    }
+}
+
+/// Opens the menu of the selection, or that of the cluster.
+pub(crate) fn open(model: &mut Model, is_of_cluster: bool) {
+    let Some(view) = model.view() else { return model.tell("no status received yet", true) };
+    let (panel, key) = navigation::selection(model).unwrap_or_default();
+    let node = |name: &str| view.nodes.iter().find(|node| node.node.as_str() == name);
+    let menu = match (panel, key.as_deref()) {
+        _ if is_of_cluster => None,
+        // Several screens have these panels.
+        ("nodes" | "candidates", Some(name)) if let Some(node) = node(name) => {
+            Some(screen::node::menu(view, node))
+        }
+        ("applications", Some(name)) => Some(Menu::new(name, of_route(name))),
+        selection => model.component().menu(model, view, selection),
+    };
+    let menu = menu.unwrap_or_else(|| screen::cluster::menu(view));
     model.overlay = Some(Overlay::Menu(Box::new(menu)));
 }
 
-/// Opens the menu of the selection, or with `cluster` that of the cluster.
-pub(crate) fn open(model: &mut Model, subject: &str) {
-    if model.place() == Screen::Fleet {
-        navigation::to(model, Screen::Cluster);
-        return open(model, "cluster");
-    }
-    let Some(seen) = model.shown().cloned() else {
-        return model.tell("no status received yet", true);
-    };
-    let selection = {
-        let page = view::page(model);
-        page.focused(model).and_then(|panel| Some((panel.id, panel.selected(model)?)))
-    };
-    let (view, selection) =
-        (&*seen.view, selection.as_ref().map(|(panel, key)| (*panel, key.as_str())));
-    let node = |name: &str| view.nodes.iter().find(|node| node.node.as_str() == name);
-    let (title, items) = match (model.place(), selection) {
-        _ if subject == "cluster" => (view.name.clone(), of_cluster(view)),
-        (_, Some(("nodes" | "candidates", name))) if let Some(node) = node(name) => {
-            (name.into(), of_node(view, node))
-        }
-        (Screen::Node, _) if let Some(node) = model.node_view() => {
-            (node.node.to_string(), of_node(view, node))
-        }
-        (_, Some(("applications", name))) => (name.into(), of_route(name)),
-        (Screen::Runbook, _) => ("This run".into(), of_run(model)),
-        (Screen::Incident, _) => ("This incident".into(), of_incident()),
-        (Screen::Region, _) => (model.shown_region(), of_region()),
-        (Screen::Drill, _) => ("This drill".into(), of_drill()),
-        (Screen::Plan | Screen::Approvals, _) if view.plan.is_some() => {
-            ("This plan".into(), of_plan(view))
-        }
-        _ => (view.name.clone(), of_cluster(view)),
-    };
-    show(model, title, items);
-}
-
-/// Why a node cannot become the primary, as far as the console can tell.
-pub(super) fn why_not_primary(view: &ClusterView, name: &str) -> Option<&'static str> {
-    let node = view.nodes.iter().find(|node| node.node.as_str() == name)?;
-    match node.role {
-        _ if view.primary.as_ref() == Some(&node.node) => Some("it is the primary"),
-        Role::Witness => Some("a witness has no data"),
-        _ if node.verdict == Verdict::Failed => Some("it has failed"),
-        _ if node.drained.is_some() => Some("it is drained"),
-        _ => None,
-    }
-}
-
-fn of_node(view: &ClusterView, node: &NodeView) -> Vec<Item> {
-    let (id, is_primary) = (&node.node, view.primary.as_ref() == Some(&node.node));
-    let verb = if view.primary.is_some() { "Switch" } else { "Fail" };
-    let promote = item(format!("{verb} over to {id}…"), format!("switchover {id}"));
-    let mut items = vec![item("Details", format!("{DETAILS}{id}"))];
-    items.extend(
-        view.plan.iter().map(|plan| item(format!("Review the {}", next_step::title(plan)), "plan")),
-    );
-    items.extend([
-        Item { unfit: why_not_primary(view, id.as_str()).map(Into::into), ..promote },
-        item("Restart its server…", format!("restart {id}"))
-            .unless(is_primary, "it is the primary; switch over first")
-            .unless(node.role == Role::Witness, "a witness has no server")
-            .unless(
-                !crate::presentation::votes::heard(node, crate::model::Span::ZERO),
-                "it does not report",
-            ),
-        match node.drained {
-            Some(_) => item("Undrain…", format!("undrain {id}")),
-            None => item("Drain…", format!("drain {id}"))
-                .unless(is_primary && node.share.is_none(), "it is the primary; switch over first"),
-        },
-        item("Actions of the cluster…", "menu cluster"),
-    ]);
-    items
-}
-
-fn of_plan(view: &ClusterView) -> Vec<Item> {
-    let needs_none = view.approvals.request.as_ref().is_none_or(|request| request.required == 0);
-    vec![
-        item("Review the plan", "plan"),
-        item("Approve…", "approve").unless(needs_none, "it needs no approval"),
-        item("Reject…", "reject").unless(needs_none, "it needs no approval"),
-        item("Execute…", "execute"),
-        item("Execute without approvers (break-glass)…", "break-glass"),
-        item("Dismiss…", "dismiss"),
-    ]
-}
-
-fn of_cluster(view: &ClusterView) -> Vec<Item> {
-    let mut items = vec![item("Runbooks", "runbook")];
-    if view.plan.is_some() {
-        items.extend(of_plan(view));
-    }
-    match view.primary {
-        Some(_) => items.push(item("Switch over…", "switchover")),
-        None => items.extend([
-            item("Fail over…", "switchover"),
-            item("Fail over with data loss…", "accept-loss"),
-        ]),
-    }
-    items.extend(
-        view.failback_ready.iter().map(|node| item(format!("Fail back to {node}…"), "failback")),
-    );
-    items.extend(
-        view.approvals
-            .reviews
-            .first()
-            .map(|_| item("Close the break-glass review…", "close-review")),
-    );
-    items.extend([
-        match view.automation_off {
-            Some(_) => item("End the hold…", "hold end"),
-            None => item("Hold automatic role changes…", "hold"),
-        },
-        item("Verify with a test write…", "verify"),
-        item("Reset the failover limits…", "acknowledge"),
-        item("Evacuate a region…", "evacuate"),
-        item("Restore to an earlier time…", "restore")
-            .unless(view.backup.is_none(), "no backups are configured"),
-        item("Change PostgreSQL settings…", "set-setting")
-            .unless(!view.engine.capabilities().durable_writes, "the cluster has no PostgreSQL"),
-        item("Reset a PostgreSQL setting…", "reset-setting")
-            .unless(!view.engine.capabilities().durable_writes, "the cluster has no PostgreSQL"),
-        item("The newest incident", "incident")
-            .unless(view.incidents.recent.is_empty(), "there is none"),
-    ]);
-    items
+/// The answer to Enter that opens the menu of the selection.
+pub(crate) fn on_enter(model: &mut Model) -> Vec<Command> {
+    open(model, false);
+    vec![]
 }
 
 /// The menu of a row of routes, probes and backups.
 fn of_route(name: &str) -> Vec<Item> {
     let own = match name.split(' ').next() {
-        Some("route") => {
-            Some(item("Follow the runbook for failed routes…", "runbook routing-failed"))
-        }
-        Some("backup") => Some(item("Restore to an earlier time…", "restore")),
+        Some("route") => Some(item(
+            "Follow the runbook for failed routes…",
+            Action::Runbook.on(Subject::Runbook("routing-failed".into())),
+        )),
+        Some("backup") => Some(item("Restore to an earlier time…", Action::Restore)),
         _ => None,
     };
-    let verify = item("Verify with a test write…", "verify");
-    [item("Details", "read-all")].into_iter().chain(own).chain([verify]).collect()
-}
-
-fn of_run(model: &Model) -> Vec<Item> {
-    let awaits = model.runbook_run().and_then(|run| Some(run.current.as_ref()?.awaits));
-    let mut items = match awaits {
-        None => {
-            return vec![
-                item("Details", "read-all"),
-                item("Actions of the cluster…", "menu cluster"),
-            ];
-        }
-        Some(Awaits::Done) => vec![item("Mark the step as done…", "done")],
-        Some(Awaits::Answer) => vec![item("Answer…", "answer")],
-        Some(Awaits::Request) => vec![item("Send the step's request…", "request")],
-        Some(Awaits::Retry) => vec![item("Retry the step…", "retry-step")],
-        Some(Awaits::Simulation) => {
-            vec![item("Review the plan", "plan"), item("Waive the simulation…", "waive")]
-        }
-        Some(Awaits::Approval | Awaits::Execution) => model.view().map(of_plan).unwrap_or_default(),
-        Some(Awaits::Cluster) => vec![item("Details", "read-all")],
-    };
-    items.extend([
-        item("Skip the step…", "skip")
-            .unless(awaits == Some(Awaits::Answer), "a question needs an answer"),
-        item("Add a note…", "note"),
-        item("Abort the run…", "abort"),
-        item("Actions of the cluster…", "menu cluster"),
-    ]);
-    items
-}
-
-fn of_incident() -> Vec<Item> {
-    vec![
-        item("Add a note…", "note"),
-        item("Take command…", "take"),
-        item("Replay", "replay"),
-        item("War room", "war-room"),
-    ]
-}
-
-fn of_region() -> Vec<Item> {
-    vec![
-        item("Evacuate…", "evacuate"),
-        item("Approve the evacuation…", "approve-region"),
-        item("Stop the evacuation…", "cancel-region"),
-    ]
-}
-
-fn of_drill() -> Vec<Item> {
-    vec![
-        item("Runbooks", "runbook"),
-        item("Show a hint, for 5 points", "hint"),
-        item("Confirm the cue", "cue-done"),
-        item("End the drill…", "end"),
-    ]
+    let verify = item("Verify with a test write…", Action::Verify);
+    [item("Details", Action::ReadAll)].into_iter().chain(own).chain([verify]).collect()
 }
 
 /// Opens the answers to the question of the runbook (`Answer`) or of the drill (`Pick`).
 pub(super) fn open_question(model: &mut Model, action: Action) {
     let question = match action {
-        Action::Pick => model.drill.as_ref().and_then(|drill| drill.question.clone()),
+        Action::Pick => model.screens.drill.as_ref().and_then(|drill| drill.question.clone()),
         _ => model
             .runbook_run()
             .and_then(|run| run.current.as_ref())
             .map(|at| (at.text.clone(), at.options.clone())),
     };
     let Some((question, options)) = question else { return };
-    let items = (1..)
-        .zip(options)
-        .map(|(number, label)| item(label, format!("{} {number}", action.name())));
+    let items =
+        (1..).zip(options).map(|(number, label)| item(label, action.on(Subject::Option(number))));
     let menu = Menu { title: "Question".into(), question, items: items.collect(), at: None };
     model.overlay = Some(Overlay::Menu(Box::new(menu)));
 }
@@ -289,12 +123,7 @@ pub(crate) fn on_key(model: &mut Model, key: &KeyEvent, mut menu: Box<Menu>) -> 
         (KeyCode::Enter, _) => {
             let chosen = menu.at.and_then(|at| menu.items.get(at));
             if let Some(item) = chosen.filter(|item| item.unavailable(model).is_none()) {
-                let Some(node) = item.command.strip_prefix(DETAILS) else {
-                    return form::open(model, &item.command);
-                };
-                model.node = Some(NodeId::new(node));
-                navigation::to(model, Screen::Node);
-                return vec![];
+                return form::open(model, &item.intent);
             }
         }
         _ => {}

@@ -2,8 +2,8 @@
 //!
 //! `Action` (in `command`) names everything that a user can ask for. A `Keymap` maps key presses to
 //! actions, `prompt` parses typed ones, and `menu` and `form` build them. `palette` dispatches each action:
-//! `navigation` handles those that only affect the console, `runbook_commands` those for runbooks and
-//! approvals, and the rest become requests to the plane. Executing a plan first opens a `Confirm` dialog, and
+//! the screens handle their own, `navigation` those that only affect the console,
+//! and the rest become requests to the plane. Executing a plan first opens a `Confirm` dialog, and
 //! removing a voter opens a `Sure` dialog. `permissions` decides what this user is offered.
 
 pub mod command;
@@ -11,7 +11,7 @@ pub mod confirm;
 pub mod confirm_removal;
 pub mod evacuation;
 pub(super) mod form;
-mod incident_commands;
+pub(super) mod intent;
 pub mod keymap;
 pub(super) mod line;
 pub(super) mod menu;
@@ -19,5 +19,4 @@ pub(super) mod navigation;
 pub(super) mod palette;
 pub(super) mod permissions;
 pub(super) mod prompt;
-pub(super) mod runbook_commands;
 mod settings;

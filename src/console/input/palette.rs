@@ -3,9 +3,10 @@
 use super::command::Action;
 use super::confirm::Confirm;
 use super::confirm_removal::Sure;
-use super::{navigation, runbook_commands};
+use super::navigation;
 use crate::console::event::{Change, Command};
 use crate::console::model::{Model, Overlay, Screen};
+use crate::console::screen;
 use crate::model::plan::Proposal;
 use crate::model::restore::RestoreRequest;
 use crate::model::view::ClusterView;
@@ -21,12 +22,9 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
         model.tell(format!("{}: {why}", action.name()), true);
         return vec![];
     }
-    navigation::enter_selected_cluster(model, action);
-    if let Some(commands) = super::evacuation::act(model, action, argument) {
-        return commands;
-    }
-    if let Some(commands) = super::incident_commands::act(model, action, argument) {
-        return commands;
+    if let Some(done) = screen::act(model, action, argument) {
+        let done = done.inspect_err(|why| model.tell(format!("{}: {why}", action.name()), true));
+        return done.into_iter().flatten().collect();
     }
     match action {
         Action::Switchover
@@ -50,14 +48,13 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
                 None => {}
             }
         }
-        _ if action.is_guided() => return runbook_commands::act(model, action, argument),
         Action::Dismiss => {
-            if let Some(digest) = model.guided.dismissible.clone() {
+            if let Some(digest) = model.screens.runbook.dismissible.clone() {
                 (model.calling, model.asked) = (Some(model.moment.now), Some(action));
                 return vec![Command::Change(Change::Dismiss(digest))];
             }
         }
-        Action::Menu => super::menu::open(model, argument),
+        Action::Menu => super::menu::open(model, argument == "cluster"),
         Action::SetSetting | Action::ResetSetting => {
             return super::settings::request(model, argument, action == Action::ResetSetting);
         }

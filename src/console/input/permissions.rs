@@ -1,11 +1,11 @@
 //! What this user may do, and so what the console offers and suggests.
 
 use super::command::Action;
+use super::intent::Intent;
 use crate::access::permissions::{Permission, Permissions};
-use crate::console::model::{Access, Model, Screen};
+use crate::console::model::{Access, Model};
 use crate::model::text::counted;
-use crate::model::view::Maker;
-use crate::presentation::next_step::{self, NextStep, User};
+use crate::presentation::next_step::{NextStep, Target, User};
 
 /// The focus while it is on the summary's NEXT line, and on no panel.
 pub(crate) const NEXT: &str = "next";
@@ -24,33 +24,17 @@ impl Model {
 
     /// This user's next step, on the screens whose summary has one.
     pub(crate) fn next_step(&self) -> Option<NextStep> {
-        let (view, user) = (self.view().filter(|_| !self.is_old())?, self.user());
-        let asks = self.drill.as_ref().is_some_and(|drill| drill.question.is_some());
-        let next = match self.place() {
-            Screen::Cluster | Screen::Drill if asks => {
-                NextStep::yours("answer the drill's question", Some("pick".into()))
-            }
-            Screen::Drill if self.drill.as_ref()?.report.ending.is_empty() => {
-                next_step::of_cluster(view, user, self.since())
-            }
-            Screen::Cluster => next_step::of_cluster(view, user, self.since()),
-            Screen::Plan | Screen::Approvals => next_step::of_plan(view, view.plan.as_ref()?, user),
-            Screen::Runbook if matches!(view.source, Maker::Agent(_)) => {
-                next_step::of_cluster(view, user, self.since())
-            }
-            Screen::Runbook => next_step::of_run(view, self.runbook_run()?, user),
-            _ => return None,
-        };
-        let opens = |command: &String| {
-            let action = Action::by_name(command.split(' ').next().unwrap_or_default());
-            action.is_some_and(|action| action.unavailable(self).is_none())
-        };
+        let next = self.component().next_step(self, self.view().filter(|_| !self.is_old())?)?;
+        let opens =
+            |target: &Target| Intent::from(target.clone()).action.unavailable(self).is_none();
         Some(NextStep { command: next.command.filter(opens), ..next })
     }
 
     /// The command that Enter opens, while the focus is on the NEXT line.
-    pub(crate) fn focused_command(&self) -> Option<String> {
-        self.focus().is_none_or(|focus| focus == NEXT).then(|| self.next_step()?.command)?
+    pub(crate) fn focused_command(&self) -> Option<Intent> {
+        self.focus()
+            .is_none_or(|focus| focus == NEXT)
+            .then(|| self.next_step()?.command.map(Intent::from))?
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
             }
         }
         if let Some(run) = &seen.view.run {
-            model.runs.insert(seen.view.cluster.clone(), run.clone());
+            model.screens.run.insert(seen.view.cluster.clone(), run.clone());
         }
     }
     model.retain_older_records(&seen.view);
@@ -70,16 +70,6 @@ pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
         }
     }
     if rings { vec![Command::Bell] } else { vec![] }
-}
-
-/// Opens the Drill screen for the briefing and for the debrief, and never in between.
-pub(crate) fn on_drill(model: &mut Model, progress: crate::model::drill::DrillProgress) {
-    let ends = !progress.report.ending.is_empty();
-    if (ends || model.drill.is_none()) && model.overlay.is_none() {
-        navigation::to(model, Screen::Drill);
-        model.focus.extend(ends.then_some((Screen::Drill, "debrief")));
-    }
-    model.drill = Some(progress);
 }
 
 /// Agents keep no audit records or runbook runs, so without a plane the last ones received are retained.
@@ -157,7 +147,7 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
         }
         Ok(CallReply::Runbook(run)) => {
             if here {
-                model.guided.run = Some(run.run);
+                model.screens.runbook.run = Some(run.run);
                 // The selection follows the current step again.
                 model.selected.remove(&(Screen::Runbook, "steps"));
                 model.scroll.remove(&(Screen::Runbook, "step"));

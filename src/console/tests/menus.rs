@@ -118,7 +118,7 @@ fn a_form_acts_on_the_plan_that_it_names() {
 fn a_held_enter_sends_nothing_from_any_screen() {
     for screen in Screen::ALL {
         let mut m = model((80, 24), &[guided::with_runbook(Some(0))]);
-        (m.screen, m.guided.run) = (screen, Some(1));
+        (m.screen, m.screens.runbook.run) = (screen, Some(1));
         // The first repeat of a key comes late.
         for ms in [0].into_iter().chain((500..1_500).step_by(33)) {
             let commands = press(&mut m, ms, Enter);

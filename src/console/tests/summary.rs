@@ -6,6 +6,7 @@ use crate::model::approval::Remark;
 use crate::model::loss::LossAccount;
 use crate::model::route::{RouteState, RouteStatus};
 use crate::model::view::{ClusterState, Maker};
+use crate::presentation::next_step::Target;
 
 /// The healthy cluster with a PgBouncer on each of three nodes.
 fn pooled(states: [RouteState; 3]) -> ClusterView {
@@ -94,7 +95,7 @@ fn an_unknown_loss_stays_in_the_summary_after_the_failover() {
     assert_shows(&model((80, 24), &[view]), "The last writes before the failover may be lost");
 }
 
-fn next_for(name: &str, permissions: &str, view: &ClusterView) -> (String, Option<String>) {
+fn next_for(name: &str, permissions: &str, view: &ClusterView) -> (String, Option<Target>) {
     let mut m = model((80, 24), std::slice::from_ref(view));
     m.doors[0].who = name.into();
     feed(&mut m, 0, Event::Permissions(0, permissions.into()));
@@ -107,7 +108,7 @@ fn each_user_is_told_their_own_next_step() {
     const ALL: &str = "plan,operate,approve,execute,execute-approved";
     let mut view = guided::awaiting_approval();
     let waits = |text: &str| (text.to_owned(), None);
-    assert_eq!(next_for("admin-2", ALL, &view), ("You: approve".into(), Some("approve".into())));
+    assert_eq!(next_for("admin-2", ALL, &view), ("You: approve".into(), Some(Target::Approve)));
     assert_eq!(
         next_for("sre-lead", ALL, &view),
         waits("Waiting for admin-2 or oncall-ab to approve")
@@ -116,16 +117,19 @@ fn each_user_is_told_their_own_next_step() {
     let approval = Remark { by: "admin-2".into(), at: view.made, text: "ok".into() };
     view.approvals.request.as_mut().unwrap().approvals.push(approval);
     assert_eq!(next_for("admin-2", ALL, &view), waits("Waiting for sre-lead to execute"));
-    assert_eq!(next_for("sre-lead", ALL, &view), ("You: execute".into(), Some("execute".into())));
+    assert_eq!(next_for("sre-lead", ALL, &view), ("You: execute".into(), Some(Target::Execute)));
     assert_eq!(next_for("planner", "plan", &view), waits("Waiting for an operator to execute"));
 }
 
 #[test]
 fn a_run_that_does_not_lead_to_the_pending_plan_does_not_hide_it() {
     let mut view = guided::with_runbook(Some(0));
-    assert_eq!(next_for("admin-2", "plan,approve", &view).1.unwrap(), "runbook 1");
+    assert_eq!(
+        next_for("admin-2", "plan,approve", &view).1.unwrap(),
+        Target::Runbook(Some("1".into()))
+    );
     view.runbooks.runs[0].steps.retain(|step| step.id != "switchover");
-    assert_eq!(next_for("admin-2", "plan,approve", &view).1.unwrap(), "approve");
+    assert_eq!(next_for("admin-2", "plan,approve", &view).1.unwrap(), Target::Approve);
 }
 
 #[test]

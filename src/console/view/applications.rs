@@ -4,13 +4,13 @@ use super::super::model::Model;
 use super::page::Panel;
 use super::parts;
 use crate::model::view::ClusterView;
-use crate::presentation::applications::{self, Row};
-use crate::presentation::{Ink, Said};
+use crate::presentation::applications::Row;
+use crate::presentation::{Ink, Said, applications};
 
 const LABEL_WIDTH_MAX: usize = 30;
 
 /// `None` if the cluster has none of it.
-pub(super) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'a>> {
+pub(crate) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'a>> {
     let (rows, label) =
         (applications::rows(view), |row: &Row| format!("{} {}", row.what, row.name));
     let indent = (rows.iter().map(|row| label(row).len()).max()? + 3).min(LABEL_WIDTH_MAX);

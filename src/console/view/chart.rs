@@ -39,7 +39,7 @@ type Series = (Vec<(f64, u64)>, Role);
 
 /// The ten-minute chart of every standby, or of `only` that one, with the primary's write throughput
 /// beside it.
-pub(super) fn lag<'a>(
+pub(crate) fn lag<'a>(
     model: &'a Model,
     view: &ClusterView,
     only: Option<&str>,
@@ -114,7 +114,7 @@ pub(super) fn lag<'a>(
 }
 
 /// The chart of the last day, as far back as the plane has data.
-pub(super) fn day(
+pub(crate) fn day(
     model: &Model,
     view: &ClusterView,
     node: &NodeId,
@@ -123,7 +123,7 @@ pub(super) fn day(
     if model.size.1 < ROWS || width < 70 {
         return None;
     }
-    let (reaches, worst) = model.day.of(&view.cluster, node, width * 2)?;
+    let (reaches, worst) = model.screens.node.day.of(&view.cluster, node, width * 2)?;
     let known = worst.iter().enumerate();
     let points: Vec<(f64, u64)> = known.filter_map(|(i, lag)| Some((i as f64, (*lag)?))).collect();
     let last = (worst.len() - 1).max(1) as f64;

@@ -14,7 +14,7 @@ use crate::console::input::confirm::{Confirm, Field};
 use crate::model::plan::PlanKind;
 use crate::presentation::{Ink, Said, number, outlook, recovery_options};
 
-pub(super) fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect, confirm: &Confirm) {
+pub(crate) fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect, confirm: &Confirm) {
     let environment = model.view().map_or(String::new(), |v| v.environment.clone());
     let name = model.view().map_or(String::new(), |v| v.name.clone());
     let width = usize::from(area.width.min(78)).saturating_sub(4);
@@ -59,7 +59,7 @@ pub(super) fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect, confirm: &C
 }
 
 /// How many lines of the dialog do not fit in `area`.
-pub(super) fn missing(model: &Model, area: Rect, confirm: &Confirm) -> usize {
+pub(crate) fn missing(model: &Model, area: Rect, confirm: &Confirm) -> usize {
     let width = usize::from(area.width.min(78)).saturating_sub(4);
     let words = what(model, confirm, width).iter().filter(|l| l.width() > 0).count();
     let below = field(model, confirm, width).len() + armed(model, confirm, width).len() + 1;

@@ -45,7 +45,7 @@ fn inner_width(area: Rect) -> usize {
     usize::from(WIDTH_MAX.min(area.width - 2)) - 3
 }
 
-pub(super) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, menu: &Menu) {
+pub(crate) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, menu: &Menu) {
     let width = inner_width(area);
     let mut lines: Vec<_> = menu
         .question
@@ -73,7 +73,7 @@ pub(super) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, menu: &Menu
     place(model, frame, area, &menu.title, lines, shown);
 }
 
-pub(super) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, form: &Form) {
+pub(crate) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, form: &Form) {
     let width = inner_width(area);
     let column = form.fields.iter().map(|field| field.label.width()).max().unwrap_or(0).min(20) + 2;
     let mut lines = vec![];

@@ -15,7 +15,7 @@ use crate::presentation::{Ink, Said, number};
 const EVENTS_MAX: usize = 60;
 
 /// The newest record of each run of routine or repeated ones, with their number and the oldest one's.
-pub(super) fn folded(view: &ClusterView, most: usize) -> Vec<(&ChainedRecord, usize, u64)> {
+pub(crate) fn folded(view: &ClusterView, most: usize) -> Vec<(&ChainedRecord, usize, u64)> {
     let alike =
         |a: &ChainedRecord, b: &ChainedRecord| match (is_routine(&a.record), is_routine(&b.record))
         {
@@ -27,7 +27,7 @@ pub(super) fn folded(view: &ClusterView, most: usize) -> Vec<(&ChainedRecord, us
 }
 
 /// One event. `hide` rewrites its text for the audience.
-pub(super) fn line(
+pub(crate) fn line(
     model: &Model,
     (chained, count): (&ChainedRecord, usize),
     clock: usize,
@@ -54,7 +54,7 @@ pub(super) fn line(
 }
 
 /// The panel, below the panels `above`.
-pub(super) fn panel<'a>(
+pub(crate) fn panel<'a>(
     model: &Model,
     view: &ClusterView,
     above: &[Panel<'_>],

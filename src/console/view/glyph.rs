@@ -192,7 +192,7 @@ impl Glyphs {
 }
 
 /// Replaces the remaining non-ASCII characters, such as those in text from the plane.
-pub(super) fn to_ascii(buffer: &mut ratatui::buffer::Buffer) {
+pub(crate) fn to_ascii(buffer: &mut ratatui::buffer::Buffer) {
     for cell in &mut buffer.content {
         let twin = match cell.symbol() {
             symbol if symbol.is_ascii() => continue,

@@ -36,7 +36,7 @@ struct Entry {
     is_current: bool,
 }
 
-pub(super) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: Rect) {
+pub(crate) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: Rect) {
     let width = usize::from(area.width);
     let line = match &model.overlay {
         Some(Overlay::Palette { input, .. }) => prompt(model, input, width),

@@ -18,7 +18,7 @@ const GAP: usize = 5;
 const BOX_WIDTH: (usize, usize) = (22, 46);
 
 /// The map in at most `height` lines, which have to be at least four.
-pub(super) fn lines(
+pub(crate) fn lines(
     model: &Model,
     view: &ClusterView,
     width: usize,

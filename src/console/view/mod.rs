@@ -1,48 +1,31 @@
 //! Renders a `Model` into a frame, without side effects.
 //!
 //! The screen has four fixed zones, from the top: the title bar, the summary (`band` in the code),
-//! the panels in their shared border (`sheet`), and the key bar. Each screen has a file that builds
+//! the panels in their shared border (`sheet`), and the key bar. Each module of `screen` builds
 //! a `Page` of `Panel`s. `page` lays out and draws the panels, `zones` and `key_bar` draw the other
 //! zones, and `overlay` and `dialogs` draw dialogs on top.
 //!
 //! Everything essential fits in 80×24. A wider terminal adds columns and side panels, but never
 //! rearranges the screen.
 
-mod applications;
-mod approvals;
-mod audit;
-mod auditor;
-mod chart;
-mod cluster;
-mod confirmation;
-mod dialogs;
-mod drill;
-mod events;
-mod fleet;
-mod glyph;
-mod incident;
-mod key_bar;
-mod map;
-mod node;
-mod node_table;
-mod notifications;
-mod overlay;
-mod page;
-mod parts;
-mod plan;
-mod problems;
-mod recovery_options;
-mod region;
-mod run;
-mod runbook;
-mod schedules;
-mod settings;
-mod states;
-mod supervised;
-mod topology;
-mod war_room;
-mod why;
-mod zones;
+pub(super) mod applications;
+pub(super) mod chart;
+pub(super) mod confirmation;
+pub(super) mod dialogs;
+pub(super) mod events;
+pub(super) mod glyph;
+pub(super) mod key_bar;
+pub(super) mod map;
+pub(super) mod node_table;
+pub(super) mod overlay;
+pub(super) mod page;
+pub(super) mod parts;
+pub(super) mod problems;
+pub(super) mod recovery_options;
+pub(super) mod states;
+pub(super) mod supervised;
+pub(super) mod topology;
+pub(super) mod zones;
 
 use ratatui::Frame;
 use ratatui::buffer::Cell;
@@ -54,23 +37,20 @@ use ratatui::widgets::{Clear, Paragraph};
 use super::event::Link;
 use super::input::command::Action;
 use super::model::{Model, Overlay, Screen};
+use super::screen;
+pub use super::screen::audit::record_passes;
 use super::theme::Role;
 use crate::presentation::{Ink, SIMULATED, Said};
-pub use audit::record_passes;
-pub(super) use fleet::{next_trouble, selected_cluster};
 use glyph::Border;
 pub use glyph::Glyphs;
-pub(super) use incident::selected_incident;
 pub(super) use overlay::{HINT_AFTER, scroll_max};
 pub(super) use page::{Page, Panel};
-pub(super) use settings::choices;
-pub(super) use war_room::WarRoom;
 
 /// Minimum terminal size (columns, rows). A smaller terminal shows only a notice.
 pub const SIZE_MIN: (u16, u16) = (72, 21);
 
 /// Below this height, in rows, secondary information makes way for the recovery options.
-const ROOMY_ROWS: u16 = 30;
+pub(super) const ROOMY_ROWS: u16 = 30;
 
 /// Draws the whole screen.
 pub fn view(model: &Model, frame: &mut Frame<'_>) {
@@ -133,9 +113,10 @@ fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let panel_area = panel_area_below(lines.len(), area);
     let summary_rows = panel_area.y - area.y - 1;
     zones::bar(model, frame, Rect { height: 1, ..area });
-    if let Some(view) = model.view().filter(|_| model.place() == Screen::WarRoom) {
-        war_room::draw(model, view, frame, panel_area_below(0, area));
-    } else {
+    if !model
+        .view()
+        .is_some_and(|view| model.component().draw(model, view, frame, panel_area_below(0, area)))
+    {
         zones::draw_summary(
             model,
             frame,
@@ -220,23 +201,23 @@ fn columns(area: Rect, beside: usize) -> (Rect, Option<Rect>) {
 }
 
 /// Inner widths of the main column and of the side column, if there is one.
-fn widths(model: &Model) -> (usize, Option<usize>) {
+pub(super) fn widths(model: &Model) -> (usize, Option<usize>) {
     widths_at(model.size.0, 2)
 }
 
 /// Like `widths`, for a page with a single side panel.
-fn widths_with_one_side_panel(model: &Model) -> (usize, Option<usize>) {
+pub(super) fn widths_with_one_side_panel(model: &Model) -> (usize, Option<usize>) {
     widths_at(model.size.0, 1)
 }
 
 /// The width that the main column has on this terminal and on every wider one. Tables use it so
 /// that they lose no column when a side panel appears.
-fn stable_width(model: &Model) -> usize {
+pub(super) fn stable_width(model: &Model) -> usize {
     let wider = [120, 160, 200].map(|from| widths_at(model.size.0.max(from), 2).0);
     wider.into_iter().fold(widths(model).0, usize::min)
 }
 
-fn widths_at(width: u16, beside: usize) -> (usize, Option<usize>) {
+pub(super) fn widths_at(width: u16, beside: usize) -> (usize, Option<usize>) {
     let (left, side) = columns(Rect::new(0, 0, width, 1), beside);
     (usize::from(left.width).saturating_sub(2), side.map(|s| usize::from(s.width) - 2))
 }
@@ -284,11 +265,11 @@ fn foot(model: &Model, page: &Page<'_>) -> Said {
     if let Some(replay) = &model.replay {
         return Said::from_words(&replay.record().record.text, Ink::Unreal);
     }
-    if let Some(progress) = &model.drill {
+    if let Some(progress) = &model.screens.drill {
         return if model.place() == Screen::Drill {
             page.foot.clone()
         } else {
-            drill::foot(progress)
+            screen::drill::foot(progress)
         };
     }
     if model.view().is_some_and(|v| v.simulated) {
@@ -300,47 +281,16 @@ fn foot(model: &Model, page: &Page<'_>) -> Said {
 
 /// The page of the current screen, used for both drawing and navigation.
 pub(super) fn page(model: &Model) -> Page<'_> {
-    let Some(view) = model.view() else {
-        return match model.place() {
-            Screen::Settings => settings::page(model),
-            Screen::Log => settings::log(model),
-            _ => zones::waiting(model),
-        };
-    };
-    let mut page = match model.place() {
-        Screen::Fleet => fleet::page(model),
-        Screen::Cluster => cluster::page(model, view),
-        Screen::Node => match model.node_view() {
-            Some(node) if view.supervisor.is_some() => supervised::node_page(model, view, node),
-            Some(node) => node::page(model, view, node),
-            None => cluster::page(model, view),
-        },
-        Screen::Plan => plan::page(model, view),
-        Screen::Run => run::page(model, view),
-        Screen::Audit => audit::page(model, view),
-        Screen::Why => why::page(model, view),
-        Screen::Log => settings::log(model),
-        Screen::Settings => settings::page(model),
-        Screen::Approvals => approvals::page(model, view),
-        Screen::Runbook if let Some(run) = model.runbook_run() => runbook::page(model, view, run),
-        Screen::Runbook | Screen::Runbooks => runbook::list(model, view),
-        Screen::Notifications => notifications::page(model, view),
-        Screen::Schedules => schedules::page(model, view),
-        Screen::Region => region::page(model, view),
-        Screen::Drill => drill::page(model, view),
-        Screen::WarRoom => war_room::page(),
-        Screen::Auditor => auditor::page(model, view),
-        Screen::Incident => incident::page(model, view),
-    };
+    let screen = model.component();
+    let Some(view) = model.view() else { return screen.page_without_status(model) };
+    let mut page = screen.page(model, view);
     if model.replay.is_some() {
         page.keys = vec![Action::Earlier, Action::Later, Action::Run, Action::Why, Action::Back];
-    } else if model.drill.is_some() && model.place() != Screen::Drill {
+    } else if model.screens.drill.is_some() && model.place() != Screen::Drill {
         page.keys.insert(0, Action::Drill);
     }
-    // The Fleet and Audit screens have filters of their own, with more terms.
     let filter = model.filters.get(&model.place()).filter(|filter| !filter.trim().is_empty());
-    if let Some(filter) = filter.filter(|_| !matches!(model.place(), Screen::Fleet | Screen::Audit))
-    {
+    if let Some(filter) = filter.filter(|_| !screen.has_own_filter()) {
         page.panels = page.panels.into_iter().map(|panel| panel.filtered(filter)).collect();
     }
     page.is_below_focus = model.focused_command().is_some();
@@ -387,7 +337,7 @@ pub(crate) fn piece(model: &Model, ink: Ink, text: impl Into<String>) -> Text<'s
 
 /// The labels of an action's keys. The ASCII form is substituted here, so that callers measure the
 /// width that is drawn.
-fn keys_of(model: &Model, action: Action) -> Vec<String> {
+pub(super) fn keys_of(model: &Model, action: Action) -> Vec<String> {
     let drawn = |key: String| match model.glyphs {
         Glyphs::Ascii => key.replace('⏎', "Enter"),
         Glyphs::Full | Glyphs::Blocks => key,

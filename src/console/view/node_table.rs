@@ -121,13 +121,13 @@ fn aligned(text: &str, (_, cells, to_right): (&str, usize, bool)) -> String {
 }
 
 /// The default selection: a failed node, else a degraded node, else the primary.
-pub(super) fn default_node(view: &ClusterView) -> Option<usize> {
+pub(crate) fn default_node(view: &ClusterView) -> Option<usize> {
     let with = |verdict| view.nodes.iter().position(|n| n.verdict == verdict);
     let primary = || view.nodes.iter().position(|n| Some(&n.node) == view.primary.as_ref());
     with(Verdict::Failed).or_else(|| with(Verdict::Degraded)).or_else(primary).or(Some(0))
 }
 
-pub(super) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Panel<'a> {
+pub(crate) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Panel<'a> {
     // Only the names may use width that some wider terminal would not have.
     let (name, lasting) = (name_width(view, width), super::stable_width(model).min(width));
     let columns = columns(view, lasting.saturating_sub(MARGIN + name_width(view, lasting)));
@@ -155,7 +155,7 @@ pub(super) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -
     .before(rows.len().min(if model.size.1 < ROOMY_ROWS { 4 } else { 5 }) + 1)
 }
 
-pub(super) fn quorum(model: &Model, view: &ClusterView) -> (Ink, String) {
+pub(crate) fn quorum(model: &Model, view: &ClusterView) -> (Ink, String) {
     let (have, word) = votes(view, model.since());
     let dots: String = (0..view.voters).map(|i| model.glyphs.vote(i < have)).collect();
     let ink = if have >= view.quorum { Ink::Good } else { Ink::Bad };

@@ -17,14 +17,14 @@ use crate::console::event::EvacuationChange;
 use crate::console::input::command::Action;
 use crate::console::input::confirm_removal::Sure;
 use crate::console::input::evacuation::EvacuationDialog;
-
+use crate::console::screen;
 use crate::model::{NotDone, Span};
 use crate::presentation::{Ink, Said};
 
 /// Delay before the hints for an incomplete key sequence appear.
-pub(in super::super) const HINT_AFTER: Span = Span::millis(150);
+pub(crate) const HINT_AFTER: Span = Span::millis(150);
 
-pub(super) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: Rect) {
+pub(crate) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: Rect) {
     match &model.overlay {
         // These two are in the key bar.
         None | Some(Overlay::Palette { .. } | Overlay::Filter(_)) => {}
@@ -44,7 +44,7 @@ pub(super) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: 
 }
 
 /// Draws a bordered dialog in the middle of `area` and returns its inner area.
-pub(super) fn window(
+pub(crate) fn window(
     model: &Model,
     frame: &mut Frame<'_>,
     area: Rect,
@@ -327,7 +327,7 @@ fn help(model: &Model, frame: &mut Frame<'_>, area: Rect, scroll: usize, filter:
 }
 
 /// The maximum scroll position of the help or the full-text view.
-pub(in super::super) fn scroll_max(model: &Model) -> usize {
+pub(crate) fn scroll_max(model: &Model) -> usize {
     let width =
         usize::from(model.size.0.min(if model.size.0 >= 120 { 112 } else { 78 })).saturating_sub(2);
     match &model.overlay {
@@ -348,7 +348,7 @@ fn read_rows(height: u16) -> usize {
 }
 
 /// The full-text view: the whole summary, the details of the selection, and the focused panel.
-pub(in super::super) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> Vec<Line<'static>> {
+pub(crate) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![];
     if model.view().is_some() {
         for line in super::zones::about(model) {
@@ -373,7 +373,7 @@ pub(in super::super) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> 
                 v.nodes.iter().find(|n| Some(n.node.as_str()) == chosen.as_deref()).map(|n| (v, n))
             });
             if let Some((view, node)) = node {
-                for sentence in super::node::in_words(view, node) {
+                for sentence in screen::node::in_words(view, node) {
                     lines.extend(parts::said(model, &sentence, 1, width));
                 }
             }
@@ -567,7 +567,7 @@ fn evacuation(model: &Model, frame: &mut Frame<'_>, area: Rect, dialog: &Evacuat
 }
 
 /// Shows the keys that can complete a sequence, after a short delay.
-pub(super) fn which_key(model: &Model, frame: &mut Frame<'_>, area: Rect) {
+pub(crate) fn which_key(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let Some((keys, since)) = &model.prefix else { return };
     let Moment { now, .. } = model.moment;
     if now.since(*since) < HINT_AFTER {

@@ -12,7 +12,7 @@ use crate::model::words::Part;
 use crate::presentation::{Gauge, Ink, Said};
 
 /// Wraps a whole sentence, indenting each line by `indent` cells.
-pub(super) fn said(
+pub(crate) fn said(
     model: &Model,
     sentence: &Said,
     indent: usize,
@@ -22,7 +22,7 @@ pub(super) fn said(
 }
 
 /// One line of a sentence, with the clauses that fit; the others are counted.
-pub(super) fn fitted(
+pub(crate) fn fitted(
     model: &Model,
     sentence: &Said,
     indent: usize,
@@ -47,7 +47,7 @@ fn lines(model: &Model, lines: Vec<Vec<(Ink, String)>>, indent: usize) -> Vec<Li
 }
 
 /// The parts of a verification, each with its name, result and finding.
-pub(super) fn proofs(model: &Model, parts: &[Part], width: usize) -> Vec<Line<'static>> {
+pub(crate) fn proofs(model: &Model, parts: &[Part], width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![];
     for part @ (name, held, found) in parts {
         let proved = crate::model::words::is_proved(part);
@@ -63,7 +63,7 @@ pub(super) fn proofs(model: &Model, parts: &[Part], width: usize) -> Vec<Line<'s
 }
 
 /// A label, then a sentence with a hanging indent.
-pub(super) fn labelled(
+pub(crate) fn labelled(
     model: &Model,
     label: &str,
     label_ink: Ink,
@@ -79,7 +79,7 @@ pub(super) fn labelled(
 }
 
 /// The text of a field with its cursor, scrolled to keep the cursor within `width` cells.
-pub(super) fn field(
+pub(crate) fn field(
     model: &Model,
     input: &tui_input::Input,
     width: usize,
@@ -103,7 +103,7 @@ pub(super) fn field(
 }
 
 /// A label, then the text that is being typed into a dialog.
-pub(super) fn typed(
+pub(crate) fn typed(
     model: &Model,
     label: Line<'static>,
     text: &str,
@@ -117,13 +117,13 @@ pub(super) fn typed(
 }
 
 /// A time, then a sentence with a hanging indent.
-pub(super) fn dated(model: &Model, at: WallTime, text: &Said, width: usize) -> Vec<Line<'static>> {
+pub(crate) fn dated(model: &Model, at: WallTime, text: &Said, width: usize) -> Vec<Line<'static>> {
     let clock = model.clock(at);
     labelled(model, &clock, Ink::Muted, text, clock.len() + 2, width)
 }
 
 /// A gauge without a label.
-pub(super) fn gauge(model: &Model, ink: Ink, gauge: Gauge) -> Vec<ratatui::text::Span<'static>> {
+pub(crate) fn gauge(model: &Model, ink: Ink, gauge: Gauge) -> Vec<ratatui::text::Span<'static>> {
     let (full, rest) = gauge.cells();
     vec![
         piece(model, ink, model.glyphs.full().repeat(full)),
@@ -132,7 +132,7 @@ pub(super) fn gauge(model: &Model, ink: Ink, gauge: Gauge) -> Vec<ratatui::text:
 }
 
 /// The latest samples, one cell each. A missing sample is blank, and one over `limit` is `!`.
-pub(super) fn sparkline(
+pub(crate) fn sparkline(
     model: &Model,
     samples: &[Option<u64>],
     limit: u64,
@@ -162,7 +162,7 @@ pub(super) fn sparkline(
 const LAG_SHOWN_MIN: u64 = 1 << 10;
 
 /// Formats a lag for a table. A lag over its limit is never rounded away.
-pub(super) fn lag(bytes: u64, limit: u64) -> String {
+pub(crate) fn lag(bytes: u64, limit: u64) -> String {
     if bytes < LAG_SHOWN_MIN && limit >= LAG_SHOWN_MIN {
         "<1 KiB".into()
     } else {
@@ -171,7 +171,7 @@ pub(super) fn lag(bytes: u64, limit: u64) -> String {
 }
 
 /// A histogram of `counts`, scaled to the largest.
-pub(super) fn counts(model: &Model, counts: &[u64]) -> String {
+pub(crate) fn counts(model: &Model, counts: &[u64]) -> String {
     let most = counts.iter().copied().max().unwrap_or(1).max(1);
     let bars = model.glyphs.bars();
     counts.iter().map(|n| bars[usize::try_from(n * 7 / most).unwrap_or(7)]).collect()
@@ -179,7 +179,7 @@ pub(super) fn counts(model: &Model, counts: &[u64]) -> String {
 
 /// How many events, up to `most`, to format below the given panels. Until the events panel has the
 /// focus or a selection, only those that may be visible are formatted.
-pub(super) fn visible_events(model: &Model, above: &[Panel<'_>], most: usize) -> usize {
+pub(crate) fn visible_events(model: &Model, above: &[Panel<'_>], most: usize) -> usize {
     if model.focus() == Some("facts")
         || model.filters.contains_key(&model.place())
         || model.chosen("facts").is_some()
@@ -192,7 +192,7 @@ pub(super) fn visible_events(model: &Model, above: &[Panel<'_>], most: usize) ->
 
 /// The lines of an events panel, newest first. Repeated records are merged and counted. With
 /// `of_many`, each event names its cluster.
-pub(super) fn facts<'a>(
+pub(crate) fn facts<'a>(
     model: &'a Model,
     records: impl Iterator<Item = &'a ChainedRecord>,
     of_many: bool,
@@ -247,7 +247,7 @@ pub(super) fn facts<'a>(
 
 /// Whether two records have the same rule, node and text, apart from measured values. In the text, a
 /// node that is named by its address looks like a measurement.
-pub(super) fn same(a: &ChainedRecord, b: &ChainedRecord) -> bool {
+pub(crate) fn same(a: &ChainedRecord, b: &ChainedRecord) -> bool {
     use crate::model::record::shape;
     (a.record.rule, &a.record.cluster) == (b.record.rule, &b.record.cluster)
         && a.record.data["node"] == b.record.data["node"]
@@ -255,7 +255,7 @@ pub(super) fn same(a: &ChainedRecord, b: &ChainedRecord) -> bool {
 }
 
 /// A check with its measured value and limit and, if it failed, what would make it pass.
-pub(super) fn check(model: &Model, check: &Check, width: usize) -> Vec<Line<'static>> {
+pub(crate) fn check(model: &Model, check: &Check, width: usize) -> Vec<Line<'static>> {
     let (glyph, ink) = model.glyphs.held(check.passed);
     let text = crate::presentation::check::found(check);
     if width < 60 {
@@ -273,7 +273,7 @@ pub(super) fn check(model: &Model, check: &Check, width: usize) -> Vec<Line<'sta
 }
 
 /// The failed checks in full, then the number that pass.
-pub(super) fn checks(model: &Model, checks: &[Check], width: usize) -> Vec<Line<'static>> {
+pub(crate) fn checks(model: &Model, checks: &[Check], width: usize) -> Vec<Line<'static>> {
     let failed = checks.iter().filter(|c| !c.passed);
     let passed = checks.len() - failed.clone().count();
     let mut lines: Vec<_> = failed.flat_map(|c| check(model, c, width)).collect();
@@ -286,7 +286,7 @@ pub(super) fn checks(model: &Model, checks: &[Check], width: usize) -> Vec<Line<
 }
 
 /// A candidate with its rank, or with its failed checks and what would make them pass.
-pub(super) fn candidate(model: &Model, candidate: &Candidate, width: usize) -> Vec<Line<'static>> {
+pub(crate) fn candidate(model: &Model, candidate: &Candidate, width: usize) -> Vec<Line<'static>> {
     let (glyph, ink) = model.glyphs.held(candidate.eligible);
     let text = crate::presentation::check::candidate(candidate);
     let name = candidate.node.as_str();

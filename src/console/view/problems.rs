@@ -9,7 +9,7 @@ use crate::model::view::ClusterView;
 use crate::presentation::{Ink, Said, answers, number};
 
 /// `None` if there is nothing but advice, which only a tall screen has room for.
-pub(super) fn panel<'a>(
+pub(crate) fn panel<'a>(
     model: &Model,
     view: &ClusterView,
     width: usize,

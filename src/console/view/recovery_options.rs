@@ -17,7 +17,7 @@ const COLUMNS_FROM: usize = 60;
 
 /// One row per option. Below the selected one: its description, and its command if that does not
 /// fit in the row.
-pub(super) fn options_panel(model: &Model, options: &[Way], width: usize) -> Panel<'static> {
+pub(crate) fn options_panel(model: &Model, options: &[Way], width: usize) -> Panel<'static> {
     if width < COLUMNS_FROM {
         return in_sentences(model, options, width);
     }

@@ -14,7 +14,7 @@ use crate::presentation::{Ink, Said, headline};
 
 /// Two lines: the track, and the names below it. `here` is the colour of the current state, and
 /// `travelled(i)` tells whether to highlight the track from state `i` to the next.
-pub(super) fn track(
+pub(crate) fn track(
     model: &Model,
     states: &[(&'static str, Stop)],
     here: Ink,
@@ -46,7 +46,7 @@ pub(super) fn track(
 }
 
 /// The health states of a node.
-pub(super) fn of_node(
+pub(crate) fn of_node(
     model: &Model,
     view: &ClusterView,
     node: &NodeView,
@@ -60,7 +60,7 @@ pub(super) fn of_node(
 }
 
 /// The states of the cluster.
-pub(super) fn of_cluster(model: &Model, view: &ClusterView, width: usize) -> Panel<'static> {
+pub(crate) fn of_cluster(model: &Model, view: &ClusterView, width: usize) -> Panel<'static> {
     use ClusterState::{Critical, Degraded, Healthy, Unknown};
     let states = [Unknown, Healthy, Degraded, Critical].map(ClusterState::word);
     let current = (view.state.word(), headline::state(view.state).1);

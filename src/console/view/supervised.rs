@@ -3,6 +3,7 @@
 use super::super::model::Model;
 use super::page::{Page, Panel};
 use super::parts;
+use crate::console::screen;
 use crate::model::supervised::SupervisorView;
 use crate::model::view::{ClusterView, NodeView};
 use crate::presentation::{Ink, Said, nodes};
@@ -22,7 +23,7 @@ fn facts<'a>(
 }
 
 /// The tool's version and settings.
-pub(super) fn tool<'a>(
+pub(crate) fn tool<'a>(
     model: &Model,
     view: &ClusterView,
     supervisor: &SupervisorView,
@@ -39,7 +40,7 @@ pub(super) fn tool<'a>(
 }
 
 /// The Node screen.
-pub(super) fn node_page<'a>(
+pub(crate) fn node_page<'a>(
     model: &'a Model,
     view: &'a ClusterView,
     node: &'a NodeView,
@@ -83,6 +84,6 @@ pub(super) fn node_page<'a>(
         );
     }
     let mut page = Page::new(panels);
-    page.foot = super::cluster::view_age(model, view);
+    page.foot = screen::cluster::view_age(model, view);
     page
 }

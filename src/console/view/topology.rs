@@ -19,7 +19,7 @@ fn region(node: &NodeView) -> &str {
     node.place.split('/').next().unwrap_or_default()
 }
 
-pub(super) fn panel(model: &Model, view: &ClusterView) -> Panel<'static> {
+pub(crate) fn panel(model: &Model, view: &ClusterView) -> Panel<'static> {
     let (primary, others): (Vec<_>, Vec<_>) =
         view.nodes.iter().partition(|n| view.primary.as_ref() == Some(&n.node));
     let mut regions: BTreeMap<&str, Vec<&NodeView>> = BTreeMap::new();

@@ -13,8 +13,9 @@ use super::page::{Page, Panel, fit};
 use super::piece;
 use crate::console::input::command::Action;
 use crate::console::input::confirm::STALE;
+use crate::console::screen;
+use crate::model::Span;
 use crate::model::view::{ClusterState, ClusterView};
-use crate::model::{DatabaseKind, Span};
 use crate::presentation::headline::{Label, Mark};
 use crate::presentation::{Gauge, Ink, Said, answers, headline, number};
 
@@ -56,72 +57,11 @@ fn link(model: &Model) -> (Ink, String) {
     }
 }
 
-/// The cluster's database, with the major version of PostgreSQL.
-fn engine(view: &ClusterView) -> String {
-    let reported =
-        view.nodes.iter().filter_map(|node| Some(node.report.as_ref()?.resource.version.as_str()));
-    let major = reported
-        .filter_map(|version| version.strip_prefix("PostgreSQL ")?.split(['.', ' ']).next())
-        .next();
-    match (view.engine, major) {
-        _ if let Some(supervisor) = &view.supervisor => supervisor.tool.name().into(),
-        (DatabaseKind::Postgres, Some(major)) => format!("PostgreSQL {major}"),
-        (DatabaseKind::PostgresRedis, _) => "PostgreSQL, Redis".into(),
-        (DatabaseKind::Service, _) => "service".into(),
-        (engine, _) => engine.vocabulary().product.into(),
-    }
-}
-
 fn crumbs(model: &Model) -> Vec<(Ink, String)> {
-    let mut crumbs = vec![(Ink::Muted, "fleet".to_owned())];
-    let place = model.place();
-    if place == Screen::Region {
-        crumbs.push((Ink::Muted, format!("region {}", model.shown_region())));
-    } else if let Some(view) =
-        model.view().filter(|_| !matches!(place, Screen::Fleet | Screen::Log | Screen::Settings))
-    {
-        let engine =
-            if place == Screen::Cluster { format!(" · {}", engine(view)) } else { String::new() };
-        crumbs.push((Ink::Muted, format!("{}{engine}", view.name)));
-        match place {
-            Screen::Node => {
-                if let Some(node) = &model.node {
-                    crumbs.push((Ink::Muted, node.as_str().to_owned()));
-                }
-            }
-            Screen::Plan => {
-                let digest = view.plan.as_ref().map(|p| p.digest().short().to_owned());
-                crumbs.push((
-                    Ink::Muted,
-                    format!("plan {}", digest.unwrap_or_default()).trim_end().to_owned(),
-                ));
-            }
-            Screen::Run => {
-                let digest = view.run.as_ref().map(|r| r.plan.short().to_owned());
-                crumbs.push((
-                    Ink::Muted,
-                    format!("run {}", digest.unwrap_or_default()).trim_end().to_owned(),
-                ));
-            }
-            Screen::Runbook => {
-                let run = model.runbook_run().map_or("", |run| &run.runbook);
-                crumbs.push((Ink::Muted, format!("runbook {run}")));
-            }
-            Screen::Audit
-            | Screen::Why
-            | Screen::Approvals
-            | Screen::Notifications
-            | Screen::Schedules
-            | Screen::Runbooks
-            | Screen::Drill
-            | Screen::WarRoom
-            | Screen::Auditor
-            | Screen::Incident => crumbs.push((Ink::Muted, place.name().to_owned())),
-            _ => {}
-        }
-    } else if place != Screen::Fleet {
-        crumbs = vec![(Ink::Muted, place.name().to_owned())];
-    }
+    let screen = model.component();
+    let path =
+        model.view().map_or_else(|| vec![screen.name().into()], |view| screen.path(model, view));
+    let mut crumbs = Vec::from_iter(path.into_iter().map(|name| (Ink::Muted, name)));
     if let Some(last) = crumbs.last_mut() {
         last.0 = Ink::Strong;
     }
@@ -129,7 +69,7 @@ fn crumbs(model: &Model) -> Vec<(Ink, String)> {
 }
 
 /// Draws the title bar.
-pub(super) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
+pub(crate) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let surface = model.theme.style(Role::Surface);
     frame.buffer_mut().set_style(area, surface);
     let mut left = vec![];
@@ -196,7 +136,7 @@ pub(super) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     }
     let (ink, words) = link(model);
     let mut right = vec![piece(model, ink, words)];
-    let anonymous = model.place() == Screen::WarRoom && !model.war_room.names_shown;
+    let anonymous = model.place() == Screen::WarRoom && !model.screens.war_room.names_shown;
     if !model.door().who.is_empty() && !anonymous {
         right.push(piece(model, Ink::Muted, format!("  {}", fit(&model.door().who, 16))));
     }
@@ -232,7 +172,7 @@ type Row = (Option<Label>, Vec<(Ink, String)>);
 
 /// The rows of the summary. Their number is the same in every state, so that the panels do not
 /// move, unless long names need more rows for essential text.
-pub(super) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
+pub(crate) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
     let width = usize::from(area.width - LABEL);
     let want = if area.height >= 30 { 5 } else { 4 };
     let lines = about(model);
@@ -268,17 +208,17 @@ pub(super) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
 }
 
 /// The summary sentences of the current screen.
-pub(super) fn about(model: &Model) -> Vec<headline::Line> {
+pub(crate) fn about(model: &Model) -> Vec<headline::Line> {
     let Some(view) = model.view() else { return connecting(model) };
     if model.is_old() && model.place() != Screen::Settings {
         return old(model);
     }
-    let mut lines = of_place(model, view);
+    let mut lines = model.component().summary(model, view);
     if model.door().access == Access::ReadOnly || model.replay.is_some() {
         lines = lines.into_iter().map(headline::Line::for_reader).collect();
     }
     if let Some(replay) = &model.replay {
-        lines.insert(0, super::incident::replay_line(model, replay));
+        lines.insert(0, screen::incident::replay_line(model, replay));
     } else if let (Some((seen, missed)), Some(line)) = (&model.frozen, lines.first_mut()) {
         line.label = Label::Badge(Mark::Unknown, Ink::Unknown, "FROZEN".into());
         let words = std::mem::take(&mut line.said);
@@ -307,35 +247,8 @@ fn frozen(model: &Model, seen: &Seen, missed: u32) -> Said {
     sentence.then(0, " · ").say(Ink::Key, key).say(Ink::Text, " unfreezes")
 }
 
-fn of_place(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
-    match model.place() {
-        Screen::Fleet => super::fleet::summary_lines(model),
-        Screen::Node => match model.node_view().filter(|_| view.supervisor.is_none()) {
-            Some(node) => super::node::summary_lines(view, node),
-            None => of_cluster(model, view),
-        },
-        Screen::Plan => super::plan::summary_lines(model, view),
-        Screen::Run => super::run::summary_lines(model, view),
-        Screen::Audit => super::audit::summary_lines(model, view),
-        Screen::Why => super::why::summary_lines(model, view),
-        Screen::Settings => super::settings::summary_lines(model),
-        Screen::Approvals => super::approvals::summary_lines(model, view),
-        Screen::Runbook if let Some(run) = model.runbook_run() => {
-            super::runbook::summary_lines(model, view, run)
-        }
-        Screen::Runbook | Screen::Runbooks => super::runbook::list_summary(view),
-        Screen::Region => super::region::summary_lines(model),
-        Screen::Notifications => super::notifications::summary_lines(view),
-        Screen::Schedules => super::schedules::summary_lines(view),
-        Screen::Drill => super::drill::summary_lines(model, view),
-        Screen::Auditor => super::auditor::summary_lines(model, view),
-        Screen::Incident => super::incident::summary_lines(model, view),
-        Screen::Cluster | Screen::Log | Screen::WarRoom => of_cluster(model, view),
-    }
-}
-
 /// The four answers, and on a tall terminal the last role change or the cost of a failure.
-pub(super) fn of_cluster(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+pub(crate) fn of_cluster(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
     let (since, mut lines) = (model.since(), answers::lines(view, model.since()));
     lines.extend(next(model));
     lines.push(headline::moved(view, since).unwrap_or_else(|| headline::cost(view, since)));
@@ -343,7 +256,7 @@ pub(super) fn of_cluster(model: &Model, view: &ClusterView) -> Vec<headline::Lin
 }
 
 /// The user's next step, with the key that opens it while it has the focus.
-pub(super) fn next(model: &Model) -> Option<headline::Line> {
+pub(crate) fn next(model: &Model) -> Option<headline::Line> {
     let mut line = model.next_step()?.line();
     if model.overlay.is_none() && model.focused_command().is_some() {
         let key = super::keys_of(model, Action::Open).into_iter().next().unwrap_or_default();
@@ -378,7 +291,7 @@ fn old(model: &Model) -> Vec<headline::Line> {
 }
 
 /// The state of one connection, as a sentence.
-pub(super) fn tries(model: &Model, endpoint: &Door) -> Said {
+pub(crate) fn tries(model: &Model, endpoint: &Door) -> Said {
     match &endpoint.link {
         Link::Lost { why, attempt, retry_at, since } => {
             let left = model.moment.now.until(*retry_at);
@@ -422,7 +335,7 @@ fn connecting(model: &Model) -> Vec<headline::Line> {
 }
 
 /// The panel of connection attempts, newest first.
-pub(super) fn tried(model: &Model) -> Panel<'static> {
+pub(crate) fn tried(model: &Model) -> Panel<'static> {
     let (width, _) = super::widths(model);
     let mut lines = vec![];
     for (at, what) in model.door().tries.iter().rev() {
@@ -441,7 +354,7 @@ pub(super) fn tried(model: &Model) -> Panel<'static> {
 }
 
 /// The page shown until the first view arrives.
-pub(super) fn waiting(model: &Model) -> Page<'_> {
+pub(crate) fn waiting(model: &Model) -> Page<'_> {
     let mut lines: Vec<Line<'static>> = vec![];
     for step in &model.starting {
         lines.extend(super::parts::said(
@@ -468,7 +381,7 @@ pub(super) fn waiting(model: &Model) -> Page<'_> {
 }
 
 /// Draws the summary.
-pub(super) fn draw_summary(model: &Model, frame: &mut Frame<'_>, lines: Vec<Row>, area: Rect) {
+pub(crate) fn draw_summary(model: &Model, frame: &mut Frame<'_>, lines: Vec<Row>, area: Rect) {
     frame.buffer_mut().set_style(area, model.theme.style(Role::Surface));
     for (i, (label, words)) in lines.into_iter().enumerate() {
         let y = area.y + u16::try_from(i).unwrap_or(0);

@@ -2,7 +2,7 @@
 //! screen is open.
 
 use crate::console::event::{Command, Link};
-use crate::console::model::{Model, Screen};
+use crate::console::model::Model;
 use crate::model::{ClusterId, NodeId, Span, Timestamp};
 
 /// Refresh interval. The chart moves by at most one cell in this time.
@@ -50,16 +50,16 @@ impl Model {
     /// The command to fetch the daily lag, if the Node screen is open and a refresh is due.
     pub(crate) fn request_daily_lag(&mut self) -> Option<Command> {
         let by_a_plane = matches!(self.door().link, Link::Live { plane: true, .. });
-        if self.place() != Screen::Node || !by_a_plane {
+        if !by_a_plane {
             return None;
         }
         let of = (self.view()?.cluster.clone(), self.node.clone()?);
         let now = self.moment.now;
         let lately = |(whose, at): &(_, Timestamp)| *whose == of && now.since(*at) < AGAIN;
-        if self.day.asked.as_ref().is_some_and(lately) {
+        if self.screens.node.day.asked.as_ref().is_some_and(lately) {
             return None;
         }
-        self.day.asked = Some((of.clone(), now));
+        self.screens.node.day.asked = Some((of.clone(), now));
         Some(Command::Day(of.0, of.1))
     }
 }

@@ -9,30 +9,26 @@ use ratatui::text::Line;
 use ratatui::widgets::Paragraph;
 use tui_big_text::{BigText, PixelSize};
 
-use super::super::model::Model;
-use super::super::theme::Role;
-use super::page::Page;
-use super::{Glyphs, parts, piece};
+use super::{Component, Done};
 use crate::access::permissions::Permissions;
 use crate::console::input::command::Action;
+use crate::console::model::Model;
+use crate::console::theme::Role;
+use crate::console::view;
+use crate::console::view::page::Page;
+use crate::console::view::{Glyphs, parts, piece};
 use crate::model::incident::Incident;
 use crate::model::view::{ClusterState, ClusterView, Phase};
 use crate::model::writes::Writes;
 use crate::model::{Span, WallTime};
-use crate::presentation::next_step::{self, User};
-use crate::presentation::{Gauge, Ink, Said, answers, drill, headline, number};
+use crate::presentation::next_step::User;
+use crate::presentation::{Gauge, Ink, Said, answers, drill, headline, next_step, number};
 
 /// The screen's state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WarRoom {
+pub(crate) struct State {
     /// Whether users' names are shown.
-    pub(super) names_shown: bool,
-}
-
-impl WarRoom {
-    pub(crate) fn toggle_names(&mut self) {
-        self.names_shown = !self.names_shown;
-    }
+    pub(crate) names_shown: bool,
 }
 
 /// The width of the column of labels.
@@ -40,12 +36,39 @@ const LABEL: usize = 12;
 /// A resolved incident stays on the screen for this long.
 const SHOWN_FOR: Span = Span::secs(3_600);
 
-/// The screen has no panels; this gives it its keys.
-pub(super) fn page<'a>() -> Page<'a> {
-    Page { keys: vec![Action::Names, Action::Back], ..Page::new(vec![]) }
+pub(super) struct WarRoomScreen;
+
+impl Component for WarRoomScreen {
+    fn name(&self) -> &'static str {
+        "war room"
+    }
+
+    fn command(&self) -> Option<Action> {
+        Some(Action::WarRoom)
+    }
+
+    fn page<'a>(&self, _: &'a Model, _: &'a ClusterView) -> Page<'a> {
+        Page { keys: vec![Action::Names, Action::Back], ..Page::new(vec![]) }
+    }
+
+    fn draw(&self, model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) -> bool {
+        draw(model, view, frame, area);
+        true
+    }
+
+    fn act(&self, model: &mut Model, action: Action, _: &str) -> Option<Done> {
+        (action == Action::Names).then(|| {
+            model.screens.war_room.names_shown ^= true;
+            Ok(None)
+        })
+    }
+
+    fn stays_frozen(&self) -> bool {
+        false
+    }
 }
 
-pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
+fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
     let (now, width) = (view.made + model.since(), usize::from(area.width));
     let recent = |i: &&Incident| i.resolved.is_none_or(|at| at.until(now) < SHOWN_FOR);
     let shown = view.incidents.recent.first().filter(recent);
@@ -85,7 +108,7 @@ pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, are
         }
         if let Some(first) = rows.first_mut() {
             first.spans[0] =
-                piece(model, Ink::Muted, super::page::left(&format!(" {label}"), LABEL));
+                piece(model, Ink::Muted, view::page::left(&format!(" {label}"), LABEL));
         }
         lines.extend(rows);
     }
@@ -95,7 +118,7 @@ pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, are
     let follows = view.phase.phase != Phase::Steady && is_decided && !model.is_old();
     let mut left = usize::from(area.height - top).saturating_sub(lines.len() + 2);
     if left >= 4 && !model.is_old() {
-        let map = super::map::lines(
+        let map = view::map::lines(
             model,
             view,
             width,
@@ -116,12 +139,12 @@ pub(super) fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, are
         }
         None => piece(model, Ink::Muted, format!(" {}", model.glyphs.rest().repeat(width - 2))),
     }));
-    let events = super::events::folded(view, usize::from(area.height)).into_iter();
+    let events = view::events::folded(view, usize::from(area.height)).into_iter();
     let notable =
         events.filter(|(chained, ..)| !crate::presentation::events::is_routine(&chained.record));
     lines.extend(notable.map(|(record, count, _)| {
         let clock = model.clock_cells(record.record.wall);
-        super::events::line(model, (record, count), clock, width, |text| names.hide(text))
+        view::events::line(model, (record, count), clock, width, |text| names.hide(text))
     }));
     frame.render_widget(
         Paragraph::new(lines),
@@ -184,7 +207,7 @@ fn caption(
         (_, Writes::Partly) => "outage, not over for all",
         (_, Writes::Yes) => "outage, now over",
     };
-    let right = super::page::right(clock, width.saturating_sub(left.chars().count() + 4));
+    let right = view::page::right(clock, width.saturating_sub(left.chars().count() + 4));
     left + &right
 }
 
@@ -196,7 +219,7 @@ fn facts(
 ) -> Vec<(&'static str, Said)> {
     if let Some(why) = model.stale().filter(|_| model.is_old()) {
         let was = Said::text(format!("Unknown: {why}. The last state was {}", view.state.word()));
-        return vec![("WRITES", was), ("NEXT", super::zones::tries(model, model.door()))];
+        return vec![("WRITES", was), ("NEXT", view::zones::tries(model, model.door()))];
     }
     let run = view.runbooks.joinable().next_back();
     // The audience can act on nothing, so it is told whom the cluster waits for.
@@ -211,7 +234,7 @@ fn facts(
     facts.extend(["WRITERS", ""].into_iter().zip(crate::presentation::links::writers(view)));
     let commander = shown
         .and_then(|incident| incident.commander.as_ref())
-        .filter(|_| model.war_room.names_shown);
+        .filter(|_| model.screens.war_room.names_shown);
     facts.extend(commander.map(|name| ("COMMANDER", Said::text(name))));
     if let Some((run, (current, step))) = run.and_then(|run| Some((run, run.at()?))) {
         let text = format!(
@@ -270,7 +293,7 @@ impl<'a> Names<'a> {
             users
                 .map(String::as_str)
                 .filter(is_user)
-                .filter(|_| !model.war_room.names_shown)
+                .filter(|_| !model.screens.war_room.names_shown)
                 .collect(),
         )
     }

@@ -1,26 +1,82 @@
 //! The Node screen: health checks, eligibility for promotion, reachability and WAL positions.
 
+pub(crate) mod daily_lag;
+
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::Model;
-use super::page::{Page, Panel, left, right};
-use super::{parts, piece};
+use super::{Component, Selection};
+use crate::console::event::Command;
 use crate::console::input::command::Action;
-use crate::model::Span;
+use crate::console::input::intent::Subject;
+use crate::console::input::menu::{Menu, item};
+use crate::console::input::navigation;
+use crate::console::model::{Model, Screen};
+use crate::console::view;
+use crate::console::view::page::{Page, Panel, left, right};
+use crate::console::view::{parts, piece};
 use crate::model::observation::{ResourceState, VoteFacts};
+use crate::model::topology::Role;
 use crate::model::view::{ClusterView, Maker, NodeView, Verdict};
+use crate::model::{NodeId, Span};
 use crate::presentation::headline::Mark;
-use crate::presentation::{Gauge, Ink, Said, headline, nodes, number};
+use crate::presentation::{Gauge, Ink, Said, headline, next_step, nodes, number};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct State {
+    pub(crate) day: daily_lag::Day,
+}
+
+pub(super) struct NodeScreen;
+
+impl Component for NodeScreen {
+    fn name(&self) -> &'static str {
+        "node"
+    }
+
+    fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
+        match model.node_view() {
+            Some(node) if view.supervisor.is_some() => {
+                view::supervised::node_page(model, view, node)
+            }
+            Some(node) => page(model, view, node),
+            None => Screen::Cluster.component().page(model, view),
+        }
+    }
+
+    fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+        match model.node_view().filter(|_| view.supervisor.is_none()) {
+            Some(node) => summary_lines(view, node),
+            None => view::zones::of_cluster(model, view),
+        }
+    }
+
+    fn path(&self, model: &Model, view: &ClusterView) -> Vec<String> {
+        super::in_cluster(view, model.node.as_ref().map_or("", NodeId::as_str))
+    }
+
+    fn menu(&self, model: &Model, view: &ClusterView, _: Selection<'_>) -> Option<Menu> {
+        Some(menu(view, model.node_view()?))
+    }
+
+    fn fetch(&self, model: &mut Model) -> Option<Command> {
+        model.request_daily_lag()
+    }
+}
+
+pub(crate) fn show(model: &mut Model, node: &NodeId) {
+    model.node = Some(node.clone());
+    navigation::to(model, Screen::Node);
+}
 
 /// The node's location and PostgreSQL version.
-pub(super) fn location_and_version(node: &NodeView) -> String {
+pub(crate) fn location_and_version(node: &NodeView) -> String {
     let version = node.report.as_ref().map(|r| r.resource.version.as_str()).unwrap_or_default();
     if version.is_empty() { node.place.clone() } else { format!("{} · {version}", node.place) }
 }
 
 /// Sentences about a node: the reason for its health state, its activity and who can reach it.
-pub(super) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
+pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
     let mut sentence = vec![];
     let first = if node.why.is_empty() {
         let ink = if node.verdict == Verdict::Healthy { Ink::Text } else { Ink::Warn };
@@ -120,7 +176,7 @@ pub(super) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
     sentence
 }
 
-pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline::Line> {
+fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline::Line> {
     let (mark, ink) = match node.verdict {
         Verdict::Healthy => (Mark::Holds, Ink::Good),
         Verdict::Degraded | Verdict::Suspect => (Mark::Degraded, Ink::Warn),
@@ -170,8 +226,8 @@ pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline
     lines
 }
 
-pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeView) -> Page<'a> {
-    let (width, side) = super::widths_with_one_side_panel(model);
+fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeView) -> Page<'a> {
+    let (width, side) = view::widths_with_one_side_panel(model);
     let mut panels = vec![
         Panel::lines("layers", "HEALTH CHECKS", layers(model, view, node, width))
             .fact(Ink::Muted, location_and_version(node))
@@ -209,11 +265,11 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeVi
         )
         .least(2),
     );
-    panels.push(super::states::of_node(model, view, node, width));
+    panels.push(view::states::of_node(model, view, node, width));
     if node.lag_bytes.is_some() {
-        panels.extend(super::chart::lag(model, view, Some(node.node.as_str()), width));
+        panels.extend(view::chart::lag(model, view, Some(node.node.as_str()), width));
     }
-    panels.extend(super::chart::day(model, view, &node.node, width));
+    panels.extend(view::chart::day(model, view, &node.node, width));
     let of_it = || {
         view.records.iter().rev().filter(|r| headline::names(&r.record.text, node.node.as_str()))
     };
@@ -506,4 +562,47 @@ fn side_panels<'a>(model: &'a Model, node: &'a NodeView, width: usize) -> Vec<Pa
         }
     }
     vec![Panel::lines("identity", "IDENTITY", lines).least(8)]
+}
+
+/// Why a node cannot become the primary, as far as the console can tell.
+pub(crate) fn why_not_primary(view: &ClusterView, name: &str) -> Option<&'static str> {
+    let node = view.nodes.iter().find(|node| node.node.as_str() == name)?;
+    match node.role {
+        _ if view.primary.as_ref() == Some(&node.node) => Some("it is the primary"),
+        Role::Witness => Some("a witness has no data"),
+        _ if node.verdict == Verdict::Failed => Some("it has failed"),
+        _ if node.drained.is_some() => Some("it is drained"),
+        _ => None,
+    }
+}
+
+pub(crate) fn menu(view: &ClusterView, node: &NodeView) -> Menu {
+    let (id, is_primary) = (&node.node, view.primary.as_ref() == Some(&node.node));
+    let of_node = |action: Action| action.on(Subject::Node(id.clone()));
+    let verb = if view.primary.is_some() { "Switch" } else { "Fail" };
+    let unfit = why_not_primary(view, id.as_str());
+    let promote = item(format!("{verb} over to {id}…"), of_node(Action::Switchover));
+    let mut items = vec![item("Details", of_node(Action::Open))];
+    items.extend(
+        view.plan
+            .iter()
+            .map(|plan| item(format!("Review the {}", next_step::title(plan)), Action::Plan)),
+    );
+    items.extend([
+        promote.unless(unfit.is_some(), unfit.unwrap_or_default()),
+        item("Restart its server…", of_node(Action::Restart))
+            .unless(is_primary, "it is the primary; switch over first")
+            .unless(node.role == Role::Witness, "a witness has no server")
+            .unless(
+                !crate::presentation::votes::heard(node, crate::model::Span::ZERO),
+                "it does not report",
+            ),
+        match node.drained {
+            Some(_) => item("Undrain…", of_node(Action::Undrain)),
+            None => item("Drain…", of_node(Action::Drain))
+                .unless(is_primary && node.share.is_none(), "it is the primary; switch over first"),
+        },
+        item("Actions of the cluster…", Action::Menu.on(Subject::Cluster)),
+    ]);
+    Menu::new(id.as_str(), items)
 }

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::command::Action;
-use super::navigation;
 use crate::access::Verdict;
-use crate::console::event::{Change, Command};
+use crate::console::event::Change;
+use crate::console::input::command::Action;
+use crate::console::input::navigation;
 use crate::console::model::{Model, Screen};
 use crate::model::runbook::{RunbookRequest, RunbookRun, StepInput, StepRef};
 use crate::model::{Digest, WallTime};
@@ -23,13 +23,13 @@ pub(crate) struct RunbookInput {
     /// The plan that was shown then, with its deadline.
     plan: Option<(Digest, WallTime)>,
     /// The plan that was running or pending then.
-    pub(super) dismissible: Option<Digest>,
+    pub(crate) dismissible: Option<Digest>,
 }
 
 impl Model {
     /// The run on the Runbook screen.
     pub(crate) fn runbook_run(&self) -> Option<&RunbookRun> {
-        self.view()?.runbooks.runs.iter().find(|run| Some(run.run) == self.guided.run)
+        self.view()?.runbooks.runs.iter().find(|run| Some(run.run) == self.screens.runbook.run)
     }
 }
 
@@ -45,7 +45,8 @@ pub(crate) fn pin(model: &mut Model) {
         let running = view.run.as_ref().filter(|run| run.outcome.is_none());
         running.map(|run| run.plan.clone()).or_else(|| Some(view.plan.as_ref()?.digest()))
     });
-    (model.guided.step, model.guided.plan, model.guided.dismissible) = (step, plan, dismissible);
+    (model.screens.runbook.step, model.screens.runbook.plan, model.screens.runbook.dismissible) =
+        (step, plan, dismissible);
 }
 
 /// Opens the named or the newest open run, or else the list of runbooks.
@@ -56,8 +57,8 @@ pub(crate) fn show_runbook(model: &mut Model, name: &str) {
         "" => followed.or_else(|| runbooks?.joinable().next_back()),
         name => runbooks.and_then(|runbooks| runbooks.find(name)),
     };
-    model.guided.run = run.map(|run| run.run);
-    if model.guided.run.is_none() {
+    model.screens.runbook.run = run.map(|run| run.run);
+    if model.screens.runbook.run.is_none() {
         model.selected.remove(&(Screen::Runbooks, "runbooks"));
         if !name.is_empty() {
             model.selected.insert((Screen::Runbooks, "runbooks"), name.to_owned());
@@ -65,25 +66,12 @@ pub(crate) fn show_runbook(model: &mut Model, name: &str) {
     }
     navigation::to(
         model,
-        if model.guided.run.is_some() { Screen::Runbook } else { Screen::Runbooks },
+        if model.screens.runbook.run.is_some() { Screen::Runbook } else { Screen::Runbooks },
     );
 }
 
-/// Carries out a runbook or approval command.
-pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
-    match change(model, action, argument) {
-        Ok(change) => {
-            (model.calling, model.asked) = (Some(model.moment.now), Some(action));
-            vec![Command::Change(change)]
-        }
-        Err(why) => {
-            model.tell(format!("{}: {why}", action.name()), true);
-            vec![]
-        }
-    }
-}
-
-fn change(model: &mut Model, action: Action, argument: &str) -> Result<Change, String> {
+/// The request of a runbook or approval command.
+pub(super) fn change(model: &mut Model, action: Action, argument: &str) -> Result<Change, String> {
     let required = |what: &str| match argument {
         "" => Err(format!("add {what}, as in :{} TEXT", action.name())),
         text => Ok(text.to_owned()),
@@ -91,7 +79,7 @@ fn change(model: &mut Model, action: Action, argument: &str) -> Result<Change, S
     let (first, rest) = argument.split_once(' ').unwrap_or((argument, ""));
     let input = match action {
         Action::Approve | Action::Reject => {
-            let Some((plan, deadline)) = model.guided.plan.clone() else {
+            let Some((plan, deadline)) = model.screens.runbook.plan.clone() else {
                 navigation::to(model, Screen::Approvals);
                 return Err("nothing was signed; decide here, after reading the plan".into());
             };
@@ -137,7 +125,7 @@ fn change(model: &mut Model, action: Action, argument: &str) -> Result<Change, S
 }
 
 fn pinned_step(model: &mut Model) -> Result<StepRef, String> {
-    model.guided.step.clone().ok_or_else(|| {
+    model.screens.runbook.step.clone().ok_or_else(|| {
         show_runbook(model, "");
         "nothing was sent; this command acts on the open run shown on the Runbook screen".into()
     })

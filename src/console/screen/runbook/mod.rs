@@ -1,21 +1,82 @@
-//! The runbook screens: the list of runbooks, one run, and the offer on the cluster screen.
+//! The Runbook screen, which follows one run, and the offer on the Cluster screen.
+
+pub(crate) mod commands;
 
 use ratatui::text::Line;
 
-use super::super::model::Model;
-use super::page::{Page, Panel, left, right};
-use super::{parts, piece};
+use super::{Component, Done, Selection};
+use crate::console::event::Command;
 use crate::console::input::command::Action;
-
+use crate::console::input::intent::Subject;
+use crate::console::input::menu;
+use crate::console::input::menu::{Item, Menu, item};
+use crate::console::model::{Model, Screen};
+use crate::console::view;
+use crate::console::view::page::{Page, Panel, left, right};
+use crate::console::view::{parts, piece};
 use crate::model::runbook::{Awaits, Progress, RunState, RunbookRun};
 use crate::model::text::visible;
 use crate::model::view::{ClusterView, Maker};
 use crate::presentation::headline::{Label, Mark};
+use crate::presentation::next_step::NextStep;
 use crate::presentation::runbook::{details, mark, outcome, waiting_for};
-use crate::presentation::{Ink, Said, answers, headline};
+use crate::presentation::{Ink, Said, answers, headline, next_step};
+
+pub(super) struct RunbookScreen;
+
+impl Component for RunbookScreen {
+    fn name(&self) -> &'static str {
+        "runbook"
+    }
+
+    fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
+        model.runbook_run().map_or_else(|| Page::new(vec![]), |run| page(model, view, run))
+    }
+
+    fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+        model.runbook_run().map_or(vec![], |run| summary_lines(model, view, run))
+    }
+
+    fn path(&self, model: &Model, view: &ClusterView) -> Vec<String> {
+        super::in_cluster(
+            view,
+            &format!("runbook {}", model.runbook_run().map_or("", |run| &run.runbook)),
+        )
+    }
+
+    fn next_step(&self, model: &Model, view: &ClusterView) -> Option<NextStep> {
+        Some(match is_stale(view) {
+            true => next_step::of_cluster(view, model.user(), model.since()),
+            false => next_step::of_run(view, model.runbook_run()?, model.user()),
+        })
+    }
+
+    fn menu(&self, model: &Model, _: &ClusterView, _: Selection<'_>) -> Option<Menu> {
+        Some(Menu::new("This run", actions(model)))
+    }
+
+    fn open(&self, model: &mut Model, selection: Selection<'_>) -> Option<Vec<Command>> {
+        matches!(selection.0, "steps" | "step").then(|| menu::on_enter(model))
+    }
+
+    fn back(&self, _: &mut Model) -> Screen {
+        Screen::Runbooks
+    }
+
+    fn act(&self, model: &mut Model, action: Action, argument: &str) -> Option<Done> {
+        if action == Action::Runbook {
+            commands::show_runbook(model, argument);
+            return Some(Ok(None));
+        }
+        action.is_guided().then(|| {
+            let change = commands::change(model, action, argument)?;
+            super::send(model, action, change)
+        })
+    }
+}
 
 /// The cluster's state and whether applications can write, as one line of the summary.
-pub(super) fn cluster_line(view: &ClusterView) -> headline::Line {
+pub(crate) fn cluster_line(view: &ClusterView) -> headline::Line {
     let (mark, ink) = headline::state(view.state);
     let ink = if view.writes() == crate::model::writes::Writes::No { Ink::Bad } else { ink };
     let label = Label::Word(mark, ink, view.state.word().to_owned());
@@ -27,8 +88,8 @@ pub(super) fn cluster_line(view: &ClusterView) -> headline::Line {
 }
 
 /// The line on the cluster screen that leads to a runbook, if there is a reason for one.
-pub(super) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'static>> {
-    let key = super::keys_of(model, Action::Runbook).into_iter().next();
+pub(crate) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'static>> {
+    let key = view::keys_of(model, Action::Runbook).into_iter().next();
     let key = key.unwrap_or_else(|| ":runbook".into());
     let press = |text: &str| Said::text("Press ").say(Ink::Key, &key).say(Ink::Text, text);
     let runbooks = &view.runbooks;
@@ -51,7 +112,7 @@ pub(super) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<P
             runbook.id.clone(),
             sentence.and(1, "; ", others.unwrap_or_default()),
         )
-    } else if model.guided.demo && runbooks.runs.is_empty() {
+    } else if model.screens.runbook.demo && runbooks.runs.is_empty() {
         let sentence = press(" for the list, and start ").say(Ink::Strong, "planned-maintenance");
         let drill =
             Said::text("New here? Quit and run ").say(Ink::Key, "quorate drill run first-failover");
@@ -65,7 +126,8 @@ pub(super) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<P
     } else {
         return None;
     };
-    let fact = if model.guided.demo { "a scripted approver signs your requests" } else { "" };
+    let fact =
+        if model.screens.runbook.demo { "a scripted approver signs your requests" } else { "" };
     let panel =
         Panel::marked("runbook", title, parts::fitted(model, &sentence, 1, width), vec![(0, key)])
             .ink(Ink::Warn);
@@ -77,74 +139,7 @@ fn is_stale(view: &ClusterView) -> bool {
     matches!(view.source, Maker::Agent(_))
 }
 
-pub(super) fn list_summary(view: &ClusterView) -> Vec<headline::Line> {
-    let first = match view.runbooks.suggested().next() {
-        Some(runbook) => {
-            let sentence = Said::new().say(Ink::Strong, &runbook.title);
-            headline::Line::badge(Mark::Yours, Ink::Warn, "SUGGESTED", sentence)
-        }
-        None if view.drill.is_some() => headline::Line::quiet(
-            "drill",
-            Said::text("Choose the runbook that fits. A wrong one costs points."),
-        ),
-        None => headline::Line::quiet("runbooks", Said::text("None is suggested now")),
-    };
-    let how = Said::text("Select one and press Enter. Starting a runbook changes nothing.");
-    vec![first, headline::Line::quiet("to start", how), cluster_line(view)]
-}
-
-pub(super) fn list<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
-    let (width, _) = super::widths_at(model.size.0, 0);
-    let runbooks = &view.runbooks;
-    let mut available: Vec<_> = runbooks.available.iter().collect();
-    available.sort_by_key(|runbook| (!runbook.suggested).then_some(&runbook.id));
-    let column = available.iter().map(|runbook| runbook.id.len()).max().unwrap_or(0).min(28);
-    let (mut lines, mut marks) = (vec![], vec![]);
-    for runbook in &available {
-        let status = match runbooks.joinable().find(|run| run.runbook == runbook.id) {
-            Some(run) => format!("run {} open", run.run),
-            None if runbook.suggested => "suggested".to_owned(),
-            None => String::new(),
-        };
-        marks.push((lines.len(), runbook.id.clone()));
-        let space = width.saturating_sub(column + 18).min(50);
-        lines.push(Line::from(vec![
-            piece(model, Ink::Strong, format!(" {}  ", left(&runbook.id, column))),
-            piece(model, Ink::Text, left(&visible(&runbook.title), space)),
-            piece(model, Ink::Warn, format!(" {status}")),
-        ]));
-    }
-    let all = Panel::marked("runbooks", "RUNBOOKS", lines, marks).least(6);
-    let about = match all.at(model).and_then(|at| available.get(at)) {
-        Some(runbook) => format!("{} ({} steps)", runbook.description, runbook.steps),
-        None if available.is_empty() => {
-            "Runbooks run on the control plane, and none is connected.".into()
-        }
-        None => "There is no such runbook.".into(),
-    };
-    let about =
-        Panel::lines("about", "WHEN TO USE IT", parts::said(model, &Said::text(about), 1, width));
-    let mut page = Page::new(vec![all, about.least(2)]);
-    let (mut lines, mut marks) = (vec![], vec![]);
-    for run in runbooks.runs.iter().rev() {
-        marks.push((lines.len(), run.run.to_string()));
-        let (state, by) = (run.state.word(), run.participants.join(", "));
-        let sentence = Said::text(format!("run {} of {}: {state}; {by}", run.run, run.runbook));
-        lines.extend(parts::dated(model, run.started, &sentence, width));
-    }
-    if !lines.is_empty() {
-        page.panels.push(Panel::marked("runs", "RUNS", lines, marks).least(3));
-    }
-    page.keys = vec![Action::Open, Action::Next, Action::NextPanel, Action::Back];
-    page.foot = super::cluster::view_age(model, view);
-    page
-}
-
-pub(super) fn summary_lines(
-    model: &Model,
-    view: &ClusterView,
-    run: &RunbookRun,
-) -> Vec<headline::Line> {
+fn summary_lines(model: &Model, view: &ClusterView, run: &RunbookRun) -> Vec<headline::Line> {
     let Some((current, step)) = run.at() else {
         let (mark, ink) = match run.state {
             RunState::Completed => (Mark::Holds, Ink::Good),
@@ -173,12 +168,12 @@ pub(super) fn summary_lines(
         headline::Line::badge(mark, ink, word, position.say(Ink::Strong, &step.title)),
         headline::Line::quiet("waiting for", Said::text(waiting)),
     ];
-    lines.extend(super::zones::next(model).into_iter().chain([cluster_line(view)]));
+    lines.extend(view::zones::next(model).into_iter().chain([cluster_line(view)]));
     lines
 }
 
-pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Page<'a> {
-    let (width, side) = super::widths(model);
+fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Page<'a> {
+    let (width, side) = view::widths(model);
     let mut page = Page::new(vec![steps(model, run, width)]);
     if let Some((current, step)) = run.at() {
         let mut lines = vec![];
@@ -206,18 +201,17 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a Runbook
             .push(Panel::lines("notes", "NOTES", notes.collect()).fact(Ink::Muted, "newest first"));
     }
     let about = about(model, run, side.unwrap_or(width));
-    let nodes = super::node_table::panel(model, view, side.unwrap_or(width));
+    let nodes = view::node_table::panel(model, view, side.unwrap_or(width));
     match side {
         Some(side) => {
             let (have, _) = crate::presentation::votes::votes(view, model.since());
             let ink = if have >= view.quorum { Ink::Good } else { Ink::Bad };
             page.side.push(nodes.only_fact(ink, format!("quorum {have} of {}", view.voters)));
-            page.side.extend(super::applications::panel(model, view, side));
-            page.side
-                .extend(view.supervisor.is_none().then(|| super::topology::panel(model, view)));
+            page.side.extend(view::applications::panel(model, view, side));
+            page.side.extend(view.supervisor.is_none().then(|| view::topology::panel(model, view)));
             page.side.push(about);
-            page.panels.extend(super::chart::lag(model, view, None, width));
-            page.panels.push(super::events::panel(model, view, &page.panels, width).before(0));
+            page.panels.extend(view::chart::lag(model, view, None, width));
+            page.panels.push(view::events::panel(model, view, &page.panels, width).before(0));
         }
         None => page.panels.extend([nodes.before(0).least(0), about.before(0).least(0)]),
     }
@@ -284,4 +278,38 @@ fn about(model: &Model, run: &RunbookRun, width: usize) -> Panel<'static> {
         )
     });
     Panel::lines("about", "CONTACTS AND PARAMETERS", lines.collect())
+}
+
+fn actions(model: &Model) -> Vec<Item> {
+    let awaits = model.runbook_run().and_then(|run| Some(run.current.as_ref()?.awaits));
+    let mut items = match awaits {
+        None => {
+            return vec![
+                item("Details", Action::ReadAll),
+                item("Actions of the cluster…", Action::Menu.on(Subject::Cluster)),
+            ];
+        }
+        Some(Awaits::Done) => vec![item("Mark the step as done…", Action::Done)],
+        Some(Awaits::Answer) => vec![item("Answer…", Action::Answer)],
+        Some(Awaits::Request) => vec![item("Send the step's request…", Action::Request)],
+        Some(Awaits::Retry) => vec![item("Retry the step…", Action::RetryStep)],
+        Some(Awaits::Simulation) => {
+            vec![
+                item("Review the plan", Action::Plan),
+                item("Waive the simulation…", Action::Waive),
+            ]
+        }
+        Some(Awaits::Approval | Awaits::Execution) => {
+            model.view().map(super::plan::actions).unwrap_or_default()
+        }
+        Some(Awaits::Cluster) => vec![item("Details", Action::ReadAll)],
+    };
+    items.extend([
+        item("Skip the step…", Action::Skip)
+            .unless(awaits == Some(Awaits::Answer), "a question needs an answer"),
+        item("Add a note…", Action::Note),
+        item("Abort the run…", Action::Abort),
+        item("Actions of the cluster…", Action::Menu.on(Subject::Cluster)),
+    ]);
+    items
 }

@@ -2,38 +2,110 @@
 
 use ratatui::text::Line;
 
-use super::super::model::Model;
-use super::page::{Page, Panel, left, right};
-use super::{parts, piece};
+use super::{Component, Selection};
+use crate::console::event::Command;
 use crate::console::input::command::Action;
+use crate::console::input::menu;
+use crate::console::input::menu::{Item, Menu, item};
+use crate::console::model::Model;
+use crate::console::view;
+use crate::console::view::page::{Page, Panel, left, right};
+use crate::console::view::{parts, piece};
 use crate::model::loss::LossAccount;
 use crate::model::plan::{Candidate, Plan};
 use crate::model::view::ClusterView;
 use crate::presentation::headline::Mark;
-use crate::presentation::{Ink, Said, approval, headline, number, outlook, recovery_options};
+use crate::presentation::next_step::NextStep;
+use crate::presentation::{
+    Ink, Said, approval, headline, next_step, number, outlook, recovery_options,
+};
 
-pub(super) fn summary_lines(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
-    let Some(plan) = &view.plan else {
-        return super::zones::of_cluster(model, view);
-    };
-    let what = match plan.maintenance {
-        Some(_) => Said::new().say(Ink::Strong, plan.title()),
-        None => Said::text(format!("{} ", plan.kind.word()))
-            .say(Ink::Strong, plan.nodes(model.glyphs.to())),
-    };
-    let first = what.then(1, "; ").say(Ink::Text, "not started");
-    let cost = headline::cost(view, model.since());
-    let expiry = headline::Line::quiet(
-        "expiry",
-        headline::next(view, model.since()).without_offer_of(":execute"),
-    );
-    let mut lines = vec![headline::Line::badge(Mark::Yours, Ink::Warn, "PENDING", first)];
-    lines.extend(super::zones::next(model).into_iter().chain([cost, expiry]));
-    lines
+pub(super) struct PlanScreen;
+
+impl Component for PlanScreen {
+    fn name(&self) -> &'static str {
+        "plan"
+    }
+
+    fn command(&self) -> Option<Action> {
+        Some(Action::Plan)
+    }
+
+    fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
+        let (width, side) = view::widths(model);
+        let Some(plan) = &view.plan else { return none(model, view, width) };
+        let costs = costs(model, view, plan, width);
+        let (steps, marks) = steps(model, plan, width);
+        let needed = costs.len().min(6);
+        let mut page = Page::new(vec![
+            Panel::lines("cost", "DATA LOSS AND IMPACT", costs)
+                .fact(
+                    Ink::Muted,
+                    format!(
+                        "plan {} · epoch {} · by {}",
+                        plan.digest().short(),
+                        plan.epoch,
+                        plan.requested_by
+                    ),
+                )
+                .least(needed),
+            Panel::marked("steps", "STEPS", steps, marks)
+                .first(None)
+                .fact(Ink::Muted, format!("time budget {}", number::span(plan.budget)))
+                .least(plan.steps.len().min(7)),
+            candidates(model, &plan.candidates, width),
+        ]);
+
+        page.keys = vec![Action::NextPanel, Action::ReadAll, Action::Why, Action::Back];
+        page.foot = super::cluster::view_age(model, view)
+            .then(1, " · ")
+            .say(Ink::Muted, "the digest covers the whole plan");
+        if let Some(side) = side {
+            page.side = side_panels(model, view, plan, side);
+        }
+        page
+    }
+
+    fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+        let Some(plan) = &view.plan else {
+            return view::zones::of_cluster(model, view);
+        };
+        let what = match plan.maintenance {
+            Some(_) => Said::new().say(Ink::Strong, plan.title()),
+            None => Said::text(format!("{} ", plan.kind.word()))
+                .say(Ink::Strong, plan.nodes(model.glyphs.to())),
+        };
+        let first = what.then(1, "; ").say(Ink::Text, "not started");
+        let cost = headline::cost(view, model.since());
+        let expiry = headline::Line::quiet(
+            "expiry",
+            headline::next(view, model.since()).without_offer_of(":execute"),
+        );
+        let mut lines = vec![headline::Line::badge(Mark::Yours, Ink::Warn, "PENDING", first)];
+        lines.extend(view::zones::next(model).into_iter().chain([cost, expiry]));
+        lines
+    }
+
+    fn path(&self, _: &Model, view: &ClusterView) -> Vec<String> {
+        let digest = view.plan.as_ref().map(|plan| plan.digest().short().to_owned());
+        super::in_cluster(view, &format!("plan {}", digest.unwrap_or_default()))
+    }
+
+    fn next_step(&self, model: &Model, view: &ClusterView) -> Option<NextStep> {
+        Some(next_step::of_plan(view, view.plan.as_ref()?, model.user()))
+    }
+
+    fn menu(&self, _: &Model, view: &ClusterView, _: Selection<'_>) -> Option<Menu> {
+        view.plan.as_ref().map(|_| Menu::new("This plan", actions(view)))
+    }
+
+    fn open(&self, model: &mut Model, selection: Selection<'_>) -> Option<Vec<Command>> {
+        matches!(selection, ("steps", _) | (_, None)).then(|| menu::on_enter(model))
+    }
 }
 
 /// The data-loss assessment, with its reason and the writes that it does not cover.
-pub(super) fn loss(model: &Model, assessment: &LossAccount, width: usize) -> Vec<Line<'static>> {
+pub(crate) fn loss(model: &Model, assessment: &LossAccount, width: usize) -> Vec<Line<'static>> {
     let mark = match assessment {
         LossAccount::None { .. } => model.glyphs.held(true).0,
         LossAccount::AtMost { .. } => "!",
@@ -144,12 +216,12 @@ fn steps(model: &Model, plan: &Plan, width: usize) -> (Vec<Line<'static>>, Vec<(
     (lines, marks)
 }
 
-pub(super) fn candidates<'a>(model: &'a Model, list: &'a [Candidate], width: usize) -> Panel<'a> {
+pub(crate) fn candidates<'a>(model: &'a Model, list: &'a [Candidate], width: usize) -> Panel<'a> {
     in_this_order(model, &list.iter().collect::<Vec<_>>(), width)
 }
 
 /// The candidates panel, in the given order, with each candidate's failed checks.
-pub(super) fn in_this_order(model: &Model, list: &[&Candidate], width: usize) -> Panel<'static> {
+pub(crate) fn in_this_order(model: &Model, list: &[&Candidate], width: usize) -> Panel<'static> {
     let (mut lines, mut marks) = (vec![], vec![]);
     for candidate in list {
         marks.push((lines.len(), candidate.node.as_str().to_owned()));
@@ -164,41 +236,6 @@ pub(super) fn in_this_order(model: &Model, list: &[&Candidate], width: usize) ->
         .first(None)
         .fact(Ink::Muted, fact)
         .least(list.len().min(4))
-}
-
-pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView) -> Page<'a> {
-    let (width, side) = super::widths(model);
-    let Some(plan) = &view.plan else { return none(model, view, width) };
-    let costs = costs(model, view, plan, width);
-    let (steps, marks) = steps(model, plan, width);
-    let needed = costs.len().min(6);
-    let mut page = Page::new(vec![
-        Panel::lines("cost", "DATA LOSS AND IMPACT", costs)
-            .fact(
-                Ink::Muted,
-                format!(
-                    "plan {} · epoch {} · by {}",
-                    plan.digest().short(),
-                    plan.epoch,
-                    plan.requested_by
-                ),
-            )
-            .least(needed),
-        Panel::marked("steps", "STEPS", steps, marks)
-            .first(None)
-            .fact(Ink::Muted, format!("time budget {}", number::span(plan.budget)))
-            .least(plan.steps.len().min(7)),
-        candidates(model, &plan.candidates, width),
-    ]);
-
-    page.keys = vec![Action::NextPanel, Action::ReadAll, Action::Why, Action::Back];
-    page.foot = super::cluster::view_age(model, view)
-        .then(1, " · ")
-        .say(Ink::Muted, "the digest covers the whole plan");
-    if let Some(side) = side {
-        page.side = side_panels(model, view, plan, side);
-    }
-    page
 }
 
 fn none<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Page<'a> {
@@ -268,4 +305,17 @@ fn side_panels<'a>(
         );
     }
     panels
+}
+
+/// The actions of the pending plan.
+pub(super) fn actions(view: &ClusterView) -> Vec<Item> {
+    let needs_none = view.approvals.request.as_ref().is_none_or(|request| request.required == 0);
+    vec![
+        item("Review the plan", Action::Plan),
+        item("Approve…", Action::Approve).unless(needs_none, "it needs no approval"),
+        item("Reject…", Action::Reject).unless(needs_none, "it needs no approval"),
+        item("Execute…", Action::Execute),
+        item("Execute without approvers (break-glass)…", Action::BreakGlass),
+        item("Dismiss…", Action::Dismiss),
+    ]
 }

@@ -1,0 +1,180 @@
+//! The Incident screen: one incident's facts and its timeline. Also the summary line of a replay.
+
+use super::{Component, Done, Selection};
+use crate::console::event::{Change, Command, Reading};
+use crate::console::input::command::Action;
+use crate::console::input::menu::{Menu, item};
+use crate::console::input::{menu, navigation};
+use crate::console::model::{Access, Model, Screen};
+use crate::console::state::readings::Topic;
+use crate::console::state::replay::Replay;
+use crate::console::view;
+use crate::console::view::page::{Page, Panel};
+use crate::console::view::parts;
+use crate::incident::postmortem;
+use crate::model::incident::{IncidentRequest, IncidentStatus};
+use crate::model::view::ClusterView;
+use crate::presentation::headline::Mark;
+use crate::presentation::{Ink, Said, headline};
+
+/// The most events in the timeline. `quorate incident show` has all of them.
+const EVENTS_MAX: usize = 300;
+
+pub(super) struct IncidentScreen;
+
+impl Component for IncidentScreen {
+    fn name(&self) -> &'static str {
+        "incident"
+    }
+
+    fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
+        let (width, _) = view::widths_at(model.size.0, 0);
+        let mut page = Page::new(vec![]);
+        page.foot = super::cluster::view_age(model, view);
+        page.keys = vec![Action::NextPanel, Action::Replay, Action::WarRoom, Action::Back];
+        let Some((incident, records)) = model.incident() else {
+            let lines = parts::said(model, &Said::text(model.unread()), 1, width);
+            page.panels.push(Panel::lines("unread", "INCIDENT", lines));
+            return page;
+        };
+        let facts = postmortem::facts(incident, view.made).into_iter().skip(1);
+        let facts = facts.flat_map(|(label, value)| {
+            parts::labelled(model, label, Ink::Muted, &Said::text(value), 15, width)
+        });
+        page.panels.push(Panel::lines("summary", "SUMMARY", facts.collect()).least(8));
+        let notable = records.iter().rev().filter(|record| postmortem::is_notable(record));
+        let (lines, marks) = parts::facts(model, notable, false, EVENTS_MAX, width);
+        page.panels.push(
+            Panel::marked("facts", "TIMELINE", lines, marks)
+                .fact(Ink::Muted, "newest first")
+                .least(6),
+        );
+        if model.door().access != Access::ReadOnly {
+            page.foot = page
+                .foot
+                .then(1, " · ")
+                .say(Ink::Muted, "the menu adds a note, or makes you commander");
+        }
+        page
+    }
+
+    fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+        let cluster = super::runbook::cluster_line(view);
+        let Some((incident, _)) = model.incident() else {
+            return vec![headline::Line::quiet("incident", Said::text(model.unread())), cluster];
+        };
+        let (mark, ink) = match incident.status {
+            IncidentStatus::Open => (Mark::Critical, Ink::Bad),
+            IncidentStatus::Resolved => (Mark::Degraded, Ink::Warn),
+            IncidentStatus::Closed => (Mark::Holds, Ink::Good),
+        };
+        let title = Said::new().say(Ink::Strong, &incident.id).and(
+            0,
+            " ",
+            Said::from_words(&incident.title, Ink::Text),
+        );
+        let mut lines =
+            vec![headline::Line::badge(mark, ink, &incident.status.word().to_uppercase(), title)];
+        if incident.status == IncidentStatus::Resolved && model.door().access != Access::ReadOnly {
+            let command = format!("quorate incident close {} --cause TEXT", incident.id);
+            lines.push(headline::Line::quiet("review", Said::new().say(Ink::Key, command)));
+        }
+        let export = format!("quorate incident export {}", incident.id);
+        lines.extend([headline::Line::quiet("export", Said::new().say(Ink::Key, export)), cluster]);
+        lines
+    }
+
+    fn menu(&self, _: &Model, _: &ClusterView, _: Selection<'_>) -> Option<Menu> {
+        let items = vec![
+            item("Add a note…", Action::Note),
+            item("Take command…", Action::Take),
+            item("Replay", Action::Replay),
+            item("War room", Action::WarRoom),
+        ];
+        Some(Menu::new("This incident", items))
+    }
+
+    fn open(&self, model: &mut Model, selection: Selection<'_>) -> Option<Vec<Command>> {
+        selection.1.is_none().then(|| menu::on_enter(model))
+    }
+
+    fn back(&self, _: &mut Model) -> Screen {
+        Screen::Auditor
+    }
+
+    fn act(&self, model: &mut Model, action: Action, argument: &str) -> Option<Done> {
+        let named = (!argument.is_empty()).then(|| argument.to_owned());
+        Some(match action {
+            Action::Incident => {
+                model.screens.incident = named;
+                super::show(model, Screen::Incident)
+            }
+            Action::Replay => {
+                let selected = selected_incident(model);
+                let cluster = model.seen()?.view.cluster.clone();
+                model.tell("loading the incident's journal", false);
+                Ok(Some(Command::Read(cluster, Reading::Replay(named.or(selected)))))
+            }
+            Action::Earlier | Action::Later if model.replay.is_some() => {
+                model.step_replay(if action == Action::Later { 1 } else { -1 });
+                Ok(None)
+            }
+            Action::Take => change(model, action, |id| Ok(IncidentRequest::Take { id })),
+            Action::Note if model.place() == Screen::Incident => change(model, action, |id| {
+                Ok(IncidentRequest::Note {
+                    id,
+                    text: named.ok_or("add the note, as in :note TEXT")?,
+                })
+            }),
+            _ => return None,
+        })
+    }
+
+    fn topic(&self, model: &Model) -> Option<Topic> {
+        Some(Topic::Fixed(Reading::Incident(model.screens.incident.clone())))
+    }
+
+    fn stays_frozen(&self) -> bool {
+        false
+    }
+}
+
+/// The id of the incident that is shown or selected.
+fn selected_incident(model: &Model) -> Option<String> {
+    match model.place() {
+        Screen::Auditor => {
+            view::page(model).panels.iter().find(|p| p.id == "incidents")?.selected(model)
+        }
+        _ => model.incident().map(|(incident, _)| incident.id.clone()),
+    }
+}
+
+/// The first line of the summary during a replay. It shows the present too, so that a replay never
+/// hides a real incident.
+pub(crate) fn replay_line(model: &Model, replay: &Replay) -> headline::Line {
+    let ((step, steps), at) = (replay.position(), model.clock(replay.record().record.wall));
+    let mut sentence = Said::text(format!("{} at {at}, step {step} of {steps}", replay.incident));
+    if let Some(live) = model.seen() {
+        let state = if model.stale().is_some() { Default::default() } else { live.view.state };
+        sentence = sentence
+            .then(0, " · ")
+            .say(Ink::Text, "now: ")
+            .say(headline::state(state).1, state.word());
+    }
+    headline::Line::badge(Mark::Running, Ink::Unreal, "REPLAY", sentence)
+}
+
+/// Sends a request about the incident on the screen.
+fn change(
+    model: &mut Model,
+    action: Action,
+    request: impl FnOnce(String) -> Result<IncidentRequest, String>,
+) -> Done {
+    let Some((incident, _)) = model.incident() else {
+        model.screens.incident = None;
+        navigation::to(model, Screen::Incident);
+        return Err("nothing was sent; this command acts on the incident shown here".into());
+    };
+    let request = request(incident.id.clone())?;
+    super::send(model, action, Change::Incident(request))
+}

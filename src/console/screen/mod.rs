@@ -1,0 +1,201 @@
+//! The screens. Each is one module with its state, commands, menu and drawing, behind [`Component`].
+//!
+//! What all screens share is elsewhere: `view` lays out and draws a `Page`, and `input` moves the
+//! selection and runs menus and forms. A new screen needs a variant of `Screen`, and an `Action` that
+//! opens it.
+
+pub(super) mod approvals;
+pub(super) mod audit;
+pub(super) mod auditor;
+pub(super) mod cluster;
+pub(super) mod drill;
+pub(super) mod fleet;
+pub(super) mod incident;
+pub(super) mod messages;
+pub(super) mod node;
+pub(super) mod notifications;
+pub(super) mod plan;
+pub(super) mod region;
+pub(super) mod run;
+pub(super) mod runbook;
+pub(super) mod runbooks;
+pub(super) mod schedules;
+pub(super) mod settings;
+pub(super) mod war_room;
+pub(super) mod why;
+
+use std::collections::BTreeMap;
+
+use ratatui::Frame;
+use ratatui::layout::Rect;
+
+use super::event::{Change, Command};
+use super::input::command::Action;
+use super::input::menu::Menu;
+use super::input::navigation;
+use super::model::{Model, Screen};
+use super::state::readings::Topic;
+use super::view::{Page, zones};
+use crate::model::ClusterId;
+use crate::model::drill::DrillProgress;
+use crate::model::view::{ClusterView, RunView};
+use crate::presentation::headline;
+use crate::presentation::next_step::NextStep;
+
+/// What each screen remembers, beside its selection, focus and filter.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct States {
+    pub(crate) fleet: fleet::roster::Roster,
+    pub(crate) node: node::State,
+    /// The last run that a plane reported for each cluster. Agents do not report runs.
+    pub(crate) run: BTreeMap<ClusterId, RunView>,
+    pub(crate) audit: audit::older_records::Past,
+    pub(crate) runbook: runbook::commands::RunbookInput,
+    /// The drill that this console is playing.
+    pub(crate) drill: Option<DrillProgress>,
+    pub(crate) war_room: war_room::State,
+    pub(crate) auditor: auditor::Period,
+    /// The incident to show; `None` for the newest.
+    pub(crate) incident: Option<String>,
+}
+
+/// The focused panel's id, and the key of its selected row.
+pub(crate) type Selection<'a> = (&'static str, Option<&'a str>);
+
+/// What a command asks the runner to do, or why it did nothing.
+pub(crate) type Done = Result<Option<Command>, String>;
+
+/// A screen. The defaults suit one that only shows something about the current cluster.
+pub(crate) trait Component {
+    /// The name in the title bar and the help.
+    fn name(&self) -> &'static str;
+
+    /// The command that opens it, unless `act` does that.
+    fn command(&self) -> Option<Action> {
+        None
+    }
+
+    /// Its panels, for both drawing and navigation.
+    fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a>;
+
+    /// Its panels until the first status arrives.
+    fn page_without_status<'a>(&self, model: &'a Model) -> Page<'a> {
+        zones::waiting(model)
+    }
+
+    /// The sentences above the panels.
+    fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
+        zones::of_cluster(model, view)
+    }
+
+    /// Draws in place of the summary and the panels, and returns whether it did.
+    fn draw(&self, _: &Model, _: &ClusterView, _: &mut Frame<'_>, _: Rect) -> bool {
+        false
+    }
+
+    /// Its path in the title bar.
+    fn path(&self, _: &Model, view: &ClusterView) -> Vec<String> {
+        in_cluster(view, self.name())
+    }
+
+    /// The NEXT line of its summary.
+    fn next_step(&self, _: &Model, _: &ClusterView) -> Option<NextStep> {
+        None
+    }
+
+    /// Its menu; `None` for that of the cluster.
+    fn menu(&self, _: &Model, _: &ClusterView, _: Selection<'_>) -> Option<Menu> {
+        None
+    }
+
+    /// Handles Enter, which never changes production. `None` leaves it to the shared panels.
+    fn open(&self, _: &mut Model, _: Selection<'_>) -> Option<Vec<Command>> {
+        None
+    }
+
+    /// Handles Esc, and returns the screen to go to.
+    fn back(&self, _: &mut Model) -> Screen {
+        Screen::Cluster
+    }
+
+    /// Carries out one of its own commands, from whichever screen; `None` for any other command.
+    fn act(&self, _: &mut Model, _: Action, _argument: &str) -> Option<Done> {
+        None
+    }
+
+    /// What it shows beyond the cluster's status. That is read only while the screen is open.
+    fn topic(&self, _: &Model) -> Option<Topic> {
+        None
+    }
+
+    /// A further request for data, if one is due. It is called after every event.
+    fn fetch(&self, _: &mut Model) -> Option<Command> {
+        None
+    }
+
+    /// Whether it shows one moment of one cluster, and so keeps a frozen display.
+    fn stays_frozen(&self) -> bool {
+        true
+    }
+
+    /// Whether `page` applies the filter itself.
+    fn has_own_filter(&self) -> bool {
+        false
+    }
+}
+
+fn in_cluster(view: &ClusterView, last: &str) -> Vec<String> {
+    vec!["fleet".into(), view.name.clone(), last.trim_end().into()]
+}
+
+fn show(model: &mut Model, screen: Screen) -> Done {
+    navigation::to(model, screen);
+    Ok(None)
+}
+
+fn send(model: &mut Model, action: Action, change: Change) -> Done {
+    (model.calling, model.asked) = (Some(model.moment.now), Some(action));
+    Ok(Some(Command::Change(change)))
+}
+
+/// Offers a command to the current screen, and then to the others.
+pub(super) fn act(model: &mut Model, action: Action, argument: &str) -> Option<Done> {
+    [model.place()].into_iter().chain(Screen::ALL).find_map(|screen| {
+        let own = screen.component();
+        let done = own.act(model, action, argument);
+        done.or_else(|| (own.command() == Some(action)).then(|| show(model, screen)))
+    })
+}
+
+impl Model {
+    /// The screen that is drawn.
+    pub(crate) fn component(&self) -> &'static dyn Component {
+        self.place().component()
+    }
+}
+
+impl Screen {
+    pub(crate) fn component(self) -> &'static dyn Component {
+        match self {
+            Screen::Log => &messages::MessagesScreen,
+            Screen::Approvals => &approvals::ApprovalsScreen,
+            Screen::Audit => &audit::AuditScreen,
+            Screen::Auditor => &auditor::AuditorScreen,
+            Screen::Cluster => &cluster::ClusterScreen,
+            Screen::Drill => &drill::DrillScreen,
+            Screen::Fleet => &fleet::FleetScreen,
+            Screen::Incident => &incident::IncidentScreen,
+            Screen::Node => &node::NodeScreen,
+            Screen::Notifications => &notifications::NotificationsScreen,
+            Screen::Plan => &plan::PlanScreen,
+            Screen::Region => &region::RegionScreen,
+            Screen::Run => &run::RunScreen,
+            Screen::Runbook => &runbook::RunbookScreen,
+            Screen::Schedules => &schedules::SchedulesScreen,
+            Screen::Settings => &settings::SettingsScreen,
+            Screen::WarRoom => &war_room::WarRoomScreen,
+            Screen::Why => &why::WhyScreen,
+            Screen::Runbooks => &runbooks::RunbooksScreen,
+        }
+    }
+}

@@ -63,7 +63,9 @@ fn start(dispatch: tracing::Dispatch) {
 }
 
 pub(super) fn to_stderr() {
-    start(dispatch(std::io::stderr, crate::os::logs_to_journal()));
+    use tracing_subscriber::fmt::writer::MakeWriterExt as _;
+    let writer = std::io::stderr.and(|| crate::os::recent_log::Writer);
+    start(dispatch(writer, crate::os::logs_to_journal()));
 }
 
 /// Logs to a file, so that log lines do not corrupt the console's screen.

@@ -36,6 +36,7 @@ mod host;
 mod identity;
 mod incident;
 mod init;
+mod inspect;
 mod install;
 mod lab;
 mod link;

@@ -75,6 +75,10 @@ enum What {
     /// primary's host loses commits. Needs two operators: the first writes a signed request (--sign), and
     /// the second signs and executes it (--with).
     CommitAlone(CommitAlone),
+    /// Show a node's sessions and who blocks whom, or the clients and slow log of its Redis.
+    Activity(super::inspect::ActivityArguments),
+    /// Show the end of the log of a node's server or agent.
+    Log(super::inspect::LogArguments),
 }
 
 #[derive(Debug, Args)]
@@ -196,6 +200,10 @@ impl<T: serde::Serialize + serde::de::DeserializeOwned> Signed<T> {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     match &arguments.what {
         What::Enrol(arguments) => super::enrol::run(arguments),
+        What::Activity(arguments) => {
+            super::runtime()?.block_on(super::inspect::activity(arguments))
+        }
+        What::Log(arguments) => super::runtime()?.block_on(super::inspect::log(arguments)),
         What::Add(one) => change(one, NodeChange::Add),
         What::Remove(one) => change(one, NodeChange::Remove),
         What::Readmit(one) => change(one, NodeChange::Readmit),

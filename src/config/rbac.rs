@@ -58,6 +58,8 @@ privileges! {
     EmergencyOverride "emergency_override",
     /// Reload the configuration files.
     ConfigurePolicy "configure_policy",
+    /// Read query text and the logs of servers and agents.
+    ViewActivity "view_activity",
 }
 
 const EVERYTHING: &str = "continuity:*";
@@ -78,7 +80,7 @@ const BUILT_IN: [&str; 9] = [
 fn built_in(role: &str) -> BTreeSet<Privilege> {
     use Privilege::*;
     let read = [ReadStatus, ViewAudit, ListPlans, Simulate].into_iter();
-    let operate = read.clone().chain([GeneratePlan, Operate, OverrideConstraints]);
+    let operate = read.clone().chain([GeneratePlan, Operate, OverrideConstraints, ViewActivity]);
     match role {
         "viewer" | "auditor" => read.collect(),
         "operator" => operate.collect(),
@@ -125,8 +127,8 @@ struct RoleEntry {
     name: Spanned<String>,
     /// The role's permissions, each with the prefix `continuity:`: `read_status`, `view_audit`,
     /// `list_plans`, `simulate`, `generate_plan`, `operate`, `trigger_manual_failover`,
-    /// `override_constraints`, `manage_cluster`, `emergency_override`, `configure_policy`, or `*`
-    /// for all. Required.
+    /// `override_constraints`, `manage_cluster`, `emergency_override`, `configure_policy`,
+    /// `view_activity`, or `*` for all. Required.
     permissions: Vec<Spanned<String>>,
     /// A note for readers of the file; quorate ignores it. Default: none.
     #[serde(default, rename = "description")]

@@ -74,6 +74,7 @@ impl Controller {
                 require(&self.allowlist, who, &[Privilege::ManageCluster])
                     .map_err(Rejection::Denied)?;
             }
+            CallRequest::Intervene(asked) => required("a reason", &asked.reason)?,
             CallRequest::Incident(request) => admit_incident_texts(request)?,
             CallRequest::Drill(request) => {
                 self.admit_drill(who, request)?;
@@ -376,6 +377,8 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
         | CallRequest::Regions
         | CallRequest::Backups
         | CallRequest::RunbookSource { .. } => &[ReadStatus],
+        CallRequest::Inspect(_) => &[ViewActivity],
+        CallRequest::Intervene(_) => &[Operate],
         CallRequest::Approvals => &[ListPlans, ReadStatus],
         CallRequest::DryRun { .. } | CallRequest::Simulation => &[Simulate],
         // Each signer's own permission is checked when their signature is submitted.

@@ -102,6 +102,8 @@ impl Controller {
             | CallRequest::Settings
             | CallRequest::NodeSettings { .. }
             | CallRequest::Link(_)
+            | CallRequest::Inspect(_)
+            | CallRequest::Intervene(_)
             | CallRequest::CheckSettings(_)
             | CallRequest::Revision(_)
             | CallRequest::ReloadClusters(_)

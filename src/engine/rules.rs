@@ -134,6 +134,7 @@ rules! {
     JOB = 917, "A job was scheduled, removed, postponed or started, has measured a recovery, or has succeeded.";
     JOB_FAILED = 918, "A scheduled job was missed or interrupted, has failed, or is overdue.";
     JOB_NOTICE = 919, "A scheduled runbook has started, and needs operators or approvers.";
+    INTERVENTION = 920, "An operator asked to terminate a session or to resume replay. A second record has the outcome.";
 }
 
 /// The description of a rule; `None` if the number is unknown.

@@ -29,6 +29,7 @@ pub mod history;
 pub mod id;
 pub mod incident;
 pub mod injected_bugs;
+pub mod inspection;
 pub mod keys;
 pub mod latency;
 pub mod leader;

@@ -30,6 +30,12 @@ pub(crate) fn shortened(text: &str, limit: usize) -> String {
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
+/// Whether the text has every word of a filter, in any case.
+pub(crate) fn has_words(text: &str, filter: &str) -> bool {
+    let text = std::cell::LazyCell::new(|| text.to_lowercase());
+    filter.split_whitespace().all(|word| text.contains(&word.to_lowercase()))
+}
+
 /// `1 approval`, `2 approvals`.
 pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

@@ -197,6 +197,9 @@ impl Attach for Service {
         if request.metadata().contains_key(wire::STORES_HEADS) {
             cluster.requests.send(Inward::StoresHeads(node.clone())).await.map_err(ending)?;
         }
+        if request.metadata().contains_key(wire::INTERVENES) {
+            cluster.requests.send(Inward::Intervenes(node.clone())).await.map_err(ending)?;
+        }
         let requests = cluster.requests.clone();
         let mut up = request.into_inner();
         tokio::spawn(async move {

@@ -13,6 +13,7 @@
 //! This module knows nothing of colours, keys or terminals, and draws no conclusions of its own:
 //! what the engine does not know is shown as unknown.
 
+pub(crate) mod activity;
 pub(crate) mod answers;
 pub mod applications;
 pub mod approval;

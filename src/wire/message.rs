@@ -15,6 +15,7 @@ use crate::model::evacuation::EvacuationRequest;
 use crate::model::fleet::{ClusterSummary, ClustersChange};
 use crate::model::history::{Configuration, History};
 use crate::model::incident::{Incident, IncidentRequest};
+use crate::model::inspection::{Inquiry, Inspection, Intervened, Intervention};
 use crate::model::observation::NodeReport;
 use crate::model::outlook::Rehearsed;
 use crate::model::plan::{Approval, Plan};
@@ -159,6 +160,8 @@ pub enum FromAgent {
     /// The agent's critical settings, whenever they change. Sent only to a plane that announces that
     /// it compares them.
     Settings(Box<crate::model::drift::Settings>),
+    /// The outcome of the intervention with this number.
+    Intervened(u64, Intervened),
 }
 
 /// From a plane to an agent.
@@ -171,6 +174,8 @@ pub enum ToAgent {
     AuditHead(Option<Box<Seal>>),
     /// The number of the plane's revision. Sent only to an agent that reports an older one.
     Revision(u64),
+    /// A numbered intervention. Sent only to an agent that announces that it takes them.
+    Intervene(u64, Intervention),
 }
 
 /// A user's request.
@@ -282,6 +287,10 @@ pub enum CallRequest {
         /// Its name.
         job: String,
     },
+    /// Asks an agent for its sessions, slots or logs.
+    Inspect(Inquiry),
+    /// Terminates a session, or resumes replay.
+    Intervene(Intervention),
 }
 
 /// A question that is answered from the audit log.
@@ -317,6 +326,7 @@ impl CallRequest {
             | Self::Incident(_)
             | Self::Drill(_)
             | Self::RunJob { .. }
+            | Self::Intervene(_)
             | Self::Relay { .. } => true,
             Self::Evacuation(request) => *request != EvacuationRequest::Check,
             Self::Reload(request) => !request.dry_run,
@@ -338,6 +348,7 @@ impl CallRequest {
             | Self::Regions
             | Self::Settings
             | Self::Backups
+            | Self::Inspect(_)
             | Self::NodeSettings { .. }
             | Self::CheckSettings(_)
             | Self::Link(_)
@@ -380,6 +391,8 @@ impl CallRequest {
             CallRequest::Evacuation(_) => "an evacuation".into(),
             CallRequest::Backups => "the list of backups".into(),
             CallRequest::RunJob { job } => format!("a run of job {job:.64}"),
+            CallRequest::Inspect(_) => "the activity of a node".into(),
+            CallRequest::Intervene(asked) => asked.words(),
             CallRequest::Link(_) => "a link".into(),
             CallRequest::Revision(_) => "a revision".into(),
             CallRequest::Settings
@@ -503,4 +516,8 @@ pub enum CallReply {
     Link(Box<crate::model::link::LinkReply>),
     /// The job that was started.
     JobStarted(Box<crate::model::schedule::JobRun>),
+    /// What an agent found on its node.
+    Inspection(Inspection),
+    /// The outcome of an intervention.
+    Intervened(Intervened),
 }

@@ -14,6 +14,7 @@ pub mod evacuation;
 pub mod feed;
 pub mod http;
 pub mod incidents;
+pub(crate) mod inspection;
 pub mod leader;
 pub mod message;
 pub mod metrics;
@@ -77,6 +78,8 @@ pub fn open<T: DeserializeOwned>(
 /// The metadata key with which an agent announces that it stores heads of the audit log. An older
 /// agent would close the stream on receiving one.
 pub const STORES_HEADS: &str = "quorate-stores-heads";
+/// The same for interventions.
+pub(crate) const INTERVENES: &str = "quorate-intervenes";
 
 /// The metadata key with which a plane announces that it records its agents' reloads. An older
 /// plane would report such a message as a version mismatch.

@@ -104,6 +104,7 @@ async fn session(
     let mut stub = AttachClient::new(client.channel()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let mut request = client.request(ReceiverStream::new(up_stream));
     request.metadata_mut().insert(wire::STORES_HEADS, MetadataValue::from_static("1"));
+    request.metadata_mut().insert(wire::INTERVENES, MetadataValue::from_static("1"));
     leader::add_token(request.metadata_mut(), obeyed.token);
     let (announced, mut down, _) = stub.attach(request).await?.into_parts();
     // Every command on this stream is that plane's, and the agent has no other stream.
@@ -146,6 +147,15 @@ async fn session(
                     Ok(ToAgent::Command(command)) => command,
                     Ok(ToAgent::Revision(number)) => {
                         reloader.offer(number, "plane");
+                        continue;
+                    }
+                    Ok(ToAgent::Intervene(number, asked)) => {
+                        let (config, up) = (reloader.config(), up.clone());
+                        tokio::spawn(async move {
+                            let outcome = super::inspection::intervene(config, asked.remedy).await;
+                            let reply = FromAgent::Intervened(number, outcome);
+                            let _ = up.send(wire::seal("from-agent", &reply)).await;
+                        });
                         continue;
                     }
                     Ok(ToAgent::AuditHead(seal)) => {

@@ -262,6 +262,12 @@ impl Console for Service {
                     Err(_) => return Err(Status::unavailable("the agent is shutting down")),
                 }
             }
+            CallRequest::Inspect(inquiry) => {
+                let who = self.credentials.caller(&request)?;
+                return Ok(Response::new(
+                    super::inspection::answer(self.reloader.config(), &who, inquiry).await,
+                ));
+            }
             CallRequest::Backups => {
                 self.blocking(async |config| {
                     backup::list(&config)

@@ -16,6 +16,7 @@ pub(crate) mod hba;
 pub(super) mod heartbeat;
 pub mod host_checks;
 mod inputs;
+mod inspection;
 mod logical;
 mod maintenance;
 mod node_list;

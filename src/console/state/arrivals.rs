@@ -10,6 +10,7 @@ use crate::console::input::command::Action;
 use crate::console::input::navigation;
 use crate::console::model::{Model, Overlay, Screen, Seen, Verified};
 use crate::console::settings::Bell;
+use crate::model::inspection::Intervened;
 use crate::model::view::{ClusterState, Maker, NodeView};
 use crate::model::words::PartName;
 use crate::model::{NodeId, NotDone, Span};
@@ -181,6 +182,11 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
         Ok(CallReply::Incident(Some(incident))) => {
             model.tell(format!("recorded in {}", incident.id), false);
         }
+        Ok(CallReply::Intervened(Intervened::Done(what))) => model.tell(what, false),
+        Ok(CallReply::Intervened(Intervened::Refused(why))) => {
+            refused(model, NotDone::new("node", why), here)
+        }
+        Ok(CallReply::Intervened(Intervened::Unknown(why))) => unknown(model, why, here),
         Ok(CallReply::Refused(why)) => refused(model, why, here),
         Ok(CallReply::Verified { parts, confidence }) => {
             let at = model.clock(model.moment.wall);
@@ -222,6 +228,7 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             | CallReply::Settings(_)
             | CallReply::NodeSettings(_)
             | CallReply::Link(_)
+            | CallReply::Inspection(_)
             | CallReply::SettingsChecked { .. }
             | CallReply::Revision(_)
             | CallReply::Backups(_)

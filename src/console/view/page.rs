@@ -166,7 +166,7 @@ impl<'a> Panel<'a> {
     }
     /// Keeps the items whose text has every word of `filter`. A panel that is no list stays as it is.
     pub(crate) fn filtered(self, filter: &str) -> Self {
-        let (count, words) = (self.count(), filter.to_lowercase());
+        let count = self.count();
         if count == 0 {
             return self;
         }
@@ -174,8 +174,8 @@ impl<'a> Panel<'a> {
         for at in 0..count {
             let item: Vec<_> =
                 self.lines_of(at).filter_map(|line| self.line(line)).map(Cow::into_owned).collect();
-            let text = item.iter().map(ToString::to_string).collect::<String>().to_lowercase();
-            if words.split_whitespace().all(|word| text.contains(word)) {
+            let text = item.iter().map(ToString::to_string).collect::<String>();
+            if crate::model::text::has_words(&text, filter) {
                 marks.extend(self.key(at).map(|key| (lines.len(), key)));
                 lines.extend(item);
             }

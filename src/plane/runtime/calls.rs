@@ -58,6 +58,7 @@ impl Plane {
             CallRequest::TestChannel { channel } => {
                 return self.test_channel(who, channel, caller);
             }
+            CallRequest::Intervene(asked) => return self.intervene(who, asked, caller),
             CallRequest::AcceptAuditLoss { reason } => self.accept_audit_loss(who, reason),
             CallRequest::Why { within } => {
                 let mut explanation = self.controller.engine().explain();
@@ -94,6 +95,7 @@ impl Plane {
             | CallRequest::Backups
             | CallRequest::NodeSettings { .. }
             | CallRequest::Link(_)
+            | CallRequest::Inspect(_)
             | CallRequest::CheckSettings(_)
             | CallRequest::AuditHeads { .. }
             | CallRequest::Clusters

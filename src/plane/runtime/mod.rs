@@ -10,6 +10,7 @@ mod host_checks;
 mod idle;
 mod inbox;
 mod incidents;
+mod interventions;
 mod jobs;
 mod links;
 mod notifications;
@@ -83,6 +84,8 @@ pub(super) enum Request {
     Subject(NodeId, String),
     /// The agent that has just connected stores heads of the audit log.
     StoresHeads(NodeId),
+    /// It also takes interventions.
+    Intervenes(NodeId),
     /// A message from an agent.
     FromAgent(NodeId, FromAgent),
     /// An agent sent something that cannot be read, and why.
@@ -162,6 +165,7 @@ struct Plane {
     historian: Historian,
     recorder: Recorder,
     idle: idle::Idle,
+    interventions: interventions::Interventions,
     status_requested: Arc<tokio::sync::Notify>,
     /// When the journal last got a checkpoint for the recorder.
     checkpointed: Timestamp,
@@ -247,6 +251,7 @@ pub(super) async fn serve(
         historian: Historian::start(store.local(), &config.state_dir),
         recorder: Recorder::new(config.state_dir.clone(), open),
         idle: idle::Idle::default(),
+        interventions: Default::default(),
         status_requested: Arc::default(),
         store,
         storage,
@@ -359,7 +364,12 @@ impl Plane {
         match request {
             Request::Attached(node, sender) => {
                 tracing::info!(%node, "agent connected");
+                self.interventions.supported.remove(&node);
                 self.agents.insert(node, sender);
+            }
+            Request::Intervenes(node) => _ = self.interventions.supported.insert(node),
+            Request::FromAgent(node, FromAgent::Intervened(number, outcome)) => {
+                self.intervened(&node, number, outcome)
             }
             Request::FromAgent(node, FromAgent::Report(report)) => {
                 if report.member.node == node {
@@ -416,6 +426,7 @@ impl Plane {
     /// The periodic work. Its parts share one view, which is costly to build.
     fn tick(&mut self, clusters: &Clusters) {
         self.coordinate();
+        self.expire_interventions();
         let is_steady = matches!(self.told, (ClusterState::Healthy, Phase::Steady, ..));
         self.idle.tick(is_steady && !self.feed.is_watched(), self.audit_log.count());
         if self.idle.skips_tick(self.controller.engine().cluster().links.is_empty()) {

@@ -10,6 +10,7 @@
 //! only a promotion makes it writable. A postmaster exit is detected immediately through a pidfd,
 //! without waiting for the next poll.
 
+pub(in crate::agent) mod activity;
 pub mod archive;
 pub mod backup;
 pub(super) mod database;

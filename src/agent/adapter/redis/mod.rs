@@ -9,6 +9,7 @@
 //! data that a full synchronisation would overwrite. `fitness` checks the server's own configuration.
 //! `unmanaged` deals with a server before its adoption and after its release.
 
+pub(in crate::agent) mod clients;
 pub(super) mod database;
 mod diverged;
 mod fitness;

@@ -90,8 +90,10 @@ pub(super) fn config_file(state_dir: &Path) -> PathBuf {
 
 /// The file that receives the server's output, unless its configuration names a `logfile`.
 pub(super) fn log_file(setup: &Setup) -> PathBuf {
-    setup.state_dir.join("redis.log")
+    setup.state_dir.join(LOG)
 }
+
+pub(super) const LOG: &str = "redis.log";
 
 /// Creates the data directory if it is missing.
 pub(super) fn create_data_dir(data_dir: &Path) -> std::io::Result<()> {

@@ -121,7 +121,7 @@ impl Driver {
     }
 }
 
-pub(super) fn path(config: &PostgresConfig, state_dir: &Path) -> PathBuf {
+pub(crate) fn path(config: &PostgresConfig, state_dir: &Path) -> PathBuf {
     if let Some(configured) = &config.log_file {
         return configured.clone();
     }

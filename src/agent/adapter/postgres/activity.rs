@@ -1,0 +1,207 @@
+//! The queries behind a node's Activity and Replication tabs, and the interventions.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::monitor::server_log;
+use super::session::{Row, Session};
+use super::sql::LookError;
+use crate::config::agent::PostgresConfig;
+use crate::model::WallTime;
+use crate::model::inspection::{
+    Activity, Backend, CHARS_MAX, Intervened, ROWS_MAX, Remedy, Replication, SessionId, Slot,
+    lock_tree,
+};
+use crate::model::text::shortened;
+
+/// `pg_stat_activity` with each session's start, and why it may not be terminated. Any client can call itself
+/// `quorate`, so the name counts only for a role that quorate could use.
+macro_rules! with_sessions {
+    ($query:literal) => {
+        concat!(
+            "WITH sessions AS (SELECT a.*, \
+            (extract(epoch FROM backend_start) * 1e6)::bigint AS started, \
+            CASE WHEN backend_type ~ 'walsender|replication' THEN 'it is replication' \
+            WHEN backend_type <> 'client backend' THEN 'it is not a client' \
+            WHEN application_name LIKE 'quorate%' AND (rolsuper OR rolreplication) \
+                THEN 'it is one of quorate''s own' \
+            WHEN wait_event = 'SyncRep' THEN 'its commit is waiting for a standby' END AS protected \
+            FROM pg_stat_activity a LEFT JOIN pg_roles r ON r.oid = usesysid \
+            WHERE pid <> pg_backend_pid() AND (datid IS NOT NULL OR backend_type = 'walsender')) ",
+            $query
+        )
+    };
+}
+
+/// `pg_blocking_pids` stalls the lock manager for a moment, so only the longest waits are looked up.
+const SESSIONS: &str = with_sessions!(
+    ", waits AS MATERIALIZED (SELECT pid, (pg_blocking_pids(pid))[1:32] AS blocked_by FROM \
+        (SELECT pid FROM sessions WHERE wait_event_type = 'Lock' ORDER BY query_start LIMIT 100) w) \
+    SELECT pid, started, usename::text, datname::text, application_name, host(client_addr) AS client, \
+        state, wait_event_type, wait_event, query, protected, blocked_by, count(*) OVER () AS total, \
+        (extract(epoch FROM clock_timestamp() - xact_start) * 1e3)::bigint AS age \
+    FROM sessions LEFT JOIN waits USING (pid) \
+    ORDER BY pid NOT IN (SELECT unnest(blocked_by) FROM waits), xact_start, protected IS NOT NULL, pid \
+    LIMIT $1"
+);
+const TOTALS: &str = "SELECT (extract(epoch FROM now()) * 1e3)::bigint AS now, \
+    (SELECT count(*) - 1 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend') AS used, \
+    current_setting('max_connections')::bigint AS most, \
+    sum(pg_stat_get_db_xact_commit(oid) + pg_stat_get_db_xact_rollback(oid))::bigint AS transactions \
+    FROM pg_database";
+const SLOTS: &str = "SELECT slot_name::text, slot_type, active, wal_status, \
+    (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END \
+        - restart_lsn)::bigint AS retained FROM pg_replication_slots ORDER BY 1 LIMIT $1";
+const ARCHIVER: &str = "SELECT last_archived_wal, last_failed_wal, \
+    (extract(epoch FROM last_archived_time) * 1e3)::bigint AS archived, \
+    (extract(epoch FROM last_failed_time) * 1e3)::bigint AS failed, \
+    CASE current_setting('archive_mode') WHEN 'on' THEN NOT pg_is_in_recovery() \
+        WHEN 'always' THEN true ELSE false END AS archives, \
+    (SELECT count(*) FROM pg_ls_dir('pg_wal/archive_status') f WHERE f LIKE '%.ready') AS waiting \
+    FROM pg_stat_archiver";
+const TERMINATE: &str = with_sessions!(
+    "SELECT usename::text, datname::text, protected, \
+        CASE WHEN protected IS NULL AND $3 THEN pg_terminate_backend(pid) END \
+    FROM sessions WHERE pid = $1 AND started = $2"
+);
+
+async fn connect(config: &PostgresConfig) -> Result<Session, LookError> {
+    let session = Session::connect(config).await?;
+    // Other sessions' text is in the encodings of their databases. It is passed on unconverted only if the
+    // client's encoding is the server's.
+    session
+        .execute(
+            "SET statement_timeout = '2s'; SET jit = off; \
+        SELECT set_config('client_encoding', current_setting('server_encoding'), false)",
+        )
+        .await?;
+    Ok(session)
+}
+
+pub(in crate::agent) fn failure(error: LookError) -> String {
+    super::without_secrets(&format!("cannot query PostgreSQL: {error}"))
+}
+
+fn text(row: &Row, column: &str) -> String {
+    row.get::<_, Option<String>>(column).unwrap_or_default()
+}
+
+fn number(row: &Row, column: &str) -> Option<u64> {
+    row.get::<_, Option<i64>>(column).map(|number| number.max(0).unsigned_abs())
+}
+
+pub(in crate::agent) async fn sessions(config: &PostgresConfig) -> Result<Activity, LookError> {
+    let session = connect(config).await?;
+    // Both queries share the transaction's one copy of the statistics.
+    session.execute("BEGIN").await?;
+    let rows = session.query(SESSIONS, &[&(ROWS_MAX as i64)]).await?;
+    let totals = session.query_one(TOTALS, &[]).await?;
+    session.execute("COMMIT").await?;
+    let backend = |row: &Row| Backend {
+        id: SessionId {
+            pid: row.get("pid"),
+            started_us: row.get::<_, Option<i64>>("started").unwrap_or(0),
+        },
+        user: text(row, "usename"),
+        database: text(row, "datname"),
+        application: text(row, "application_name"),
+        client: text(row, "client"),
+        state: text(row, "state"),
+        wait_event_type: text(row, "wait_event_type"),
+        wait_event: text(row, "wait_event"),
+        transaction_ms: number(row, "age"),
+        query: shortened(&text(row, "query"), CHARS_MAX),
+        blocked_by: row.get::<_, Option<Vec<i32>>>("blocked_by").unwrap_or_default(),
+        protected: row.get("protected"),
+        ..Backend::default()
+    };
+    let [connections, max_connections, transactions] =
+        ["used", "most", "transactions"].map(|column| number(&totals, column).unwrap_or(0));
+    Ok(Activity {
+        at: WallTime(totals.get("now")),
+        connections,
+        max_connections,
+        transactions,
+        transactions_per_second: None,
+        omitted: rows.first().and_then(|row| number(row, "total")).unwrap_or(0) - rows.len() as u64,
+        sessions: lock_tree(rows.iter().map(backend).collect()),
+    })
+}
+
+pub(in crate::agent) async fn replication(
+    config: &PostgresConfig,
+) -> Result<Replication, LookError> {
+    let session = connect(config).await?;
+    let slot = |row: &Row| Slot {
+        name: text(row, "slot_name"),
+        kind: text(row, "slot_type"),
+        active: row.get("active"),
+        wal_status: text(row, "wal_status"),
+        retained_bytes: number(row, "retained"),
+    };
+    let slots = session.query(SLOTS, &[&(ROWS_MAX as i64)]).await?.iter().map(slot).collect();
+    let row = session.query_one(ARCHIVER, &[]).await?;
+    let event =
+        |file, at: &str| row.get::<_, Option<i64>>(at).map(|at| (text(&row, file), WallTime(at)));
+    Ok(Replication {
+        slots,
+        archives: row.get("archives"),
+        files_waiting: number(&row, "waiting").unwrap_or(0),
+        last_archived: event("last_archived_wal", "archived"),
+        last_failed: event("last_failed_wal", "failed"),
+    })
+}
+
+/// The collector's file, unless the server's own output is newer, as it is after a failed start.
+pub(in crate::agent) fn log_file(config: &PostgresConfig, state_dir: &Path) -> PathBuf {
+    let own = server_log::path(config, state_dir);
+    let written = |path: &Path| std::fs::metadata(path).and_then(|file| file.modified()).ok();
+    server_log::collected(&config.data_dir)
+        .filter(|file| written(file) >= written(&own))
+        .unwrap_or(own)
+}
+
+pub(in crate::agent) async fn intervene(config: &PostgresConfig, remedy: Remedy) -> Intervened {
+    let outcome = match (connect(config).await, remedy) {
+        (Err(error), _) => return Intervened::Refused(failure(error)),
+        (Ok(session), Remedy::Terminate(id)) => terminate(&session, id).await,
+        (Ok(session), Remedy::ResumeReplay) => resume_replay(&session).await,
+    };
+    outcome.unwrap_or_else(|error| Intervened::Unknown(failure(error)))
+}
+
+async fn terminate(
+    session: &Session,
+    SessionId { pid, started_us }: SessionId,
+) -> Result<Intervened, LookError> {
+    let find = async |signals: bool| session.query(TERMINATE, &[&pid, &started_us, &signals]).await;
+    let Some(row) = find(true).await?.pop() else {
+        return Ok(Intervened::Refused("that session has already ended".into()));
+    };
+    if let Some(why) = row.get::<_, Option<String>>("protected") {
+        return Ok(Intervened::Refused(why));
+    }
+    for _ in 0..40 {
+        if find(false).await?.is_empty() {
+            let (user, database) = (text(&row, "usename"), text(&row, "datname"));
+            return Ok(Intervened::Done(format!(
+                "terminated session {pid} of {user} in {database}"
+            )));
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    Ok(Intervened::Unknown(format!("session {pid} was signalled, but has not ended yet")))
+}
+
+async fn resume_replay(session: &Session) -> Result<Intervened, LookError> {
+    // At a recovery target, resuming would promote the server.
+    const OBSTACLE: &str = "SELECT CASE WHEN NOT pg_is_in_recovery() THEN 'it is not a standby' \
+        WHEN NOT pg_is_wal_replay_paused() THEN 'replay is not paused' \
+        WHEN EXISTS (SELECT FROM pg_settings WHERE setting <> '' \
+            AND name ~ '^recovery_target(|_lsn|_name|_time|_xid)$') THEN 'it has a recovery target' END";
+    if let Some(why) = session.query_one(OBSTACLE, &[]).await?.get::<_, Option<String>>(0) {
+        return Ok(Intervened::Refused(why));
+    }
+    session.execute("SELECT pg_wal_replay_resume()").await?;
+    Ok(Intervened::Done("resumed replay".into()))
+}

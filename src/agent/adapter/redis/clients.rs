@@ -1,0 +1,88 @@
+//! The commands behind a node's Clients tab.
+
+use std::path::{Path, PathBuf};
+
+use redis::Value;
+
+use crate::config::redis::RedisConfig;
+use crate::model::WallTime;
+use crate::model::inspection::{CHARS_MAX, Clients, ROWS_MAX, RedisClient, SlowCommand};
+use crate::model::text::shortened;
+use crate::wire::redis::Connection;
+
+/// `CLIENT LIST` has no limit and blocks the server, so more clients than this are only counted.
+const LISTED_MAX: u64 = 5_000;
+
+async fn connect(config: &RedisConfig) -> Result<Connection, String> {
+    Connection::unix(&config.socket, &super::login(config)?)
+        .await
+        .map_err(|why| format!("cannot query Redis: {why}"))
+}
+
+pub(in crate::agent) async fn read(config: &RedisConfig) -> Result<Clients, String> {
+    let mut server = connect(config).await?;
+    let info = server.info().await?;
+    let connections = info.number("connected_clients").unwrap_or(0)
+        + info.number("connected_slaves").unwrap_or(0);
+    let list = match connections {
+        ..=LISTED_MAX => server.call(&["CLIENT", "LIST"]).await?,
+        _ => String::new(),
+    };
+    let slow: Vec<Value> = server.call(&["SLOWLOG", "GET", "128"]).await?;
+    Ok(Clients {
+        connections,
+        commands_per_second: info.number("instantaneous_ops_per_sec").unwrap_or(0),
+        clients: list.lines().take(ROWS_MAX).map(client).collect(),
+        slow_log: slow.iter().filter_map(slow_command).collect(),
+    })
+}
+
+fn client(line: &str) -> RedisClient {
+    let text = |name| {
+        shortened(line.split(' ').find_map(|pair| pair.strip_prefix(name)).unwrap_or_default(), 100)
+    };
+    let number = |name| text(name).parse().unwrap_or(0);
+    RedisClient {
+        id: number("id="),
+        address: text("addr="),
+        user: text("user="),
+        name: text("name="),
+        idle_s: number("idle="),
+        command: text("cmd="),
+    }
+}
+
+fn slow_command(entry: &Value) -> Option<SlowCommand> {
+    let [Value::Int(id), Value::Int(at), Value::Int(took), Value::Array(words), ..] =
+        entry.as_sequence()?
+    else {
+        return None;
+    };
+    let words = words.iter().filter_map(|word| match word {
+        Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes)),
+        _ => None,
+    });
+    Some(SlowCommand {
+        id: id.unsigned_abs(),
+        at: WallTime(at.saturating_mul(1_000)),
+        duration_us: took.unsigned_abs(),
+        command: shortened(&Vec::from_iter(words).join(" "), CHARS_MAX),
+    })
+}
+
+/// The `logfile` of the running server, or else the file that has its output.
+pub(in crate::agent) async fn log_file(config: &RedisConfig, state_dir: &Path) -> PathBuf {
+    let named = async {
+        connect(config)
+            .await
+            .ok()?
+            .call::<Vec<String>>(&["CONFIG", "GET", "logfile"])
+            .await
+            .ok()?
+            .pop()
+    };
+    match named.await.filter(|name| !name.is_empty()) {
+        Some(name) => config.data_dir.join(name),
+        None => state_dir.join(super::server::LOG),
+    }
+}

@@ -1,0 +1,199 @@
+//! Answers inquiries and carries out interventions. Each runs on another thread than the lease and the health
+//! checks, with a database connection of its own that ends with it.
+
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::agent::adapter::postgres::{activity, without_secrets};
+use crate::agent::adapter::redis::clients;
+use crate::config::AgentConfig;
+use crate::config::agent::PostgresConfig;
+use crate::config::rbac::Privilege;
+use crate::model::NotDone;
+use crate::model::inspection::{
+    CHARS_MAX, Inquiry, Inspection, Intervened, LINES_MAX, LogSource, LogTail, Remedy,
+};
+use crate::model::text::{TEXT_MAX, has_words, shortened, visible};
+use crate::wire::proto::Envelope;
+use crate::wire::{self, CallReply};
+
+const WORK_MAX: Duration = Duration::from_secs(3);
+/// How much of the end of a log file is searched.
+const SEARCHED_BYTES: u64 = 1 << 20;
+
+/// One at a time, so that any number of consoles take one of the connections reserved for superusers.
+static SERVER: Semaphore = Semaphore::const_new(1);
+/// A log on a hung disk blocks one thread, and no intervention.
+static FILES: Semaphore = Semaphore::const_new(1);
+
+/// `None` if the work did not end in time.
+async fn apart<T: Send + 'static>(
+    turns: &'static Semaphore,
+    work: impl AsyncFnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let run = async {
+        let turn = turns.acquire().await.ok()?;
+        let work = move || {
+            let _turn = turn;
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+            runtime.block_on(async { timeout(WORK_MAX, work()).await.ok() })
+        };
+        tokio::task::spawn_blocking(work).await.ok()?
+    };
+    timeout(WORK_MAX, run).await.ok()?
+}
+
+fn too_slow() -> String {
+    format!("the node did not answer within {} s", WORK_MAX.as_secs())
+}
+
+fn postgres(config: &AgentConfig) -> Result<&PostgresConfig, &'static str> {
+    config
+        .postgres
+        .as_ref()
+        .filter(|_| config.resource.has_postgres())
+        .ok_or("this node has no PostgreSQL")
+}
+
+/// The reply is encoded on the other thread too, because it can be large.
+pub(super) async fn answer(config: Arc<AgentConfig>, who: &str, inquiry: Inquiry) -> Envelope {
+    let refusal = |check, why| wire::seal("call", &CallReply::Refused(NotDone::new(check, why)));
+    if inquiry != Inquiry::Replication && !config.allowlist.may(who, Privilege::ViewActivity) {
+        return refusal(
+            "role",
+            format!(
+                "{who} may not read queries and logs; that needs {}",
+                Privilege::ViewActivity.word()
+            ),
+        );
+    }
+    let turns = if matches!(inquiry, Inquiry::Log(..)) { &FILES } else { &SERVER };
+    let work = async move || match inspect(&config, inquiry).await {
+        Ok(found) => wire::seal("call", &CallReply::Inspection(found)),
+        Err(why) => refusal("node", why),
+    };
+    apart(turns, work).await.unwrap_or_else(|| refusal("node", too_slow()))
+}
+
+async fn inspect(config: &AgentConfig, inquiry: Inquiry) -> Result<Inspection, String> {
+    let redis = config.redis.as_ref().ok_or("this node has no Redis");
+    Ok(match inquiry {
+        Inquiry::Activity => Inspection::Activity(
+            activity::sessions(postgres(config)?).await.map_err(activity::failure)?,
+        ),
+        Inquiry::Replication => Inspection::Replication(
+            activity::replication(postgres(config)?).await.map_err(activity::failure)?,
+        ),
+        Inquiry::Clients => Inspection::Clients(clients::read(redis?).await?),
+        Inquiry::Log(_, filter) if filter.len() > TEXT_MAX => {
+            return Err(format!("a filter is limited to {TEXT_MAX} bytes"));
+        }
+        Inquiry::Log(LogSource::Agent, filter) => {
+            let (numbers, lines) = crate::os::recent_log::lines();
+            let numbered = numbers.clone().rev().zip(lines.iter().rev().map(Vec::as_slice));
+            Inspection::Log(select(
+                format!("agent, pid {}", std::process::id()),
+                numbers,
+                numbered,
+                &filter,
+            ))
+        }
+        Inquiry::Log(source, filter) => {
+            let path = match (source, postgres(config)) {
+                (LogSource::Server, Ok(postgres)) => {
+                    activity::log_file(postgres, &config.state_dir)
+                }
+                (LogSource::Server, _) if redis.is_err() => {
+                    return Err("this node has no server".into());
+                }
+                _ => clients::log_file(redis?, &config.state_dir).await,
+            };
+            Inspection::Log(
+                tail(&path, &filter).map_err(|e| format!("cannot read {}: {e}", path.display()))?,
+            )
+        }
+    })
+}
+
+pub(super) async fn intervene(config: Arc<AgentConfig>, remedy: Remedy) -> Intervened {
+    let work = async move || match postgres(&config) {
+        Ok(postgres) => activity::intervene(postgres, remedy).await,
+        Err(why) => Intervened::Refused(why.into()),
+    };
+    apart(&SERVER, work).await.unwrap_or_else(|| Intervened::Unknown(too_slow()))
+}
+
+fn tail(path: &Path, filter: &str) -> std::io::Result<LogTail> {
+    // Reading a pipe would take the lines from its real reader.
+    let found = std::fs::metadata(path)?;
+    if !found.is_file() {
+        return Err(std::io::Error::other("it is not a regular file"));
+    }
+    let (mut file, mut bytes) = (std::fs::File::open(path)?, vec![]);
+    let start = file.seek(SeekFrom::Start(found.len().saturating_sub(SEARCHED_BYTES)))?;
+    file.take(SEARCHED_BYTES).read_to_end(&mut bytes)?;
+    // The last line may be half written, and the first may begin in the middle.
+    bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
+    let end = start + bytes.len() as u64;
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n').rev().scan(end, |at, line| {
+        *at -= line.len() as u64;
+        (*at > start || start == 0).then_some((*at, line))
+    });
+    Ok(select(path.display().to_string(), start..end, lines, filter))
+}
+
+fn select<'a>(
+    origin: String,
+    mut searched: Range<u64>,
+    newest_first: impl Iterator<Item = (u64, &'a [u8])>,
+    filter: &str,
+) -> LogTail {
+    let shown = |(at, line)| {
+        let line = Some(String::from_utf8_lossy(line)).filter(|line| has_words(line, filter))?;
+        let line =
+            shortened(&visible(&without_secrets(line.trim_end()).replace('\t', "  ")), CHARS_MAX);
+        // A filter must not confirm a guess at what was masked.
+        has_words(&line, filter).then_some((at, line))
+    };
+    let mut lines = Vec::from_iter(newest_first.filter_map(shown).take(LINES_MAX));
+    searched.start = lines.get(LINES_MAX - 1).map_or(searched.start, |(at, _)| *at);
+    lines.reverse();
+    LogTail { origin, searched, lines }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(log: &[u8], filter: &str) -> LogTail {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, log).unwrap();
+        tail(file.path(), filter).unwrap()
+    }
+
+    #[test]
+    fn a_log_is_whole_lines_of_text_without_known_secrets() {
+        let log = b"a \x1b[2J \xff\r\nERROR password=hunter2\nhalf";
+        assert_eq!(
+            read(log, "").lines,
+            [(0, "a \\u{1b}[2J \u{fffd}".into()), (10, "ERROR password=***".into())]
+        );
+        assert_eq!(read(log, "error PASS").lines.len(), 1);
+        assert_eq!(read(log, "hunter").lines, []);
+    }
+
+    #[test]
+    fn a_long_log_says_where_the_search_began() {
+        let log = "123456789\n".repeat(200_000);
+        let all = read(log.as_bytes(), "");
+        assert_eq!((all.lines.len(), all.searched), (LINES_MAX, 1_995_000..2_000_000));
+        assert_eq!(read(log.as_bytes(), "x").searched.start, 2_000_000 - SEARCHED_BYTES);
+    }
+}

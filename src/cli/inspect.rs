@@ -1,0 +1,144 @@
+//! `quorate node activity` and `quorate node log`. Both ask the node's agent, and need no plane.
+
+use std::time::Duration;
+
+use clap::Args;
+use color_eyre::Result;
+use color_eyre::eyre::bail;
+
+use super::Outcome;
+use super::identity::{IdentityArguments, refused};
+use super::output::{self, Format, say};
+use crate::model::inspection::{Inquiry, Inspection, LINES_MAX, LogSource};
+use crate::model::{DatabaseKind, NodeId};
+use crate::presentation::activity;
+use crate::wire::inspection::Agents;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+struct Server {
+    /// Name of the node.
+    node: String,
+    /// On a node with PostgreSQL and Redis, show Redis.
+    #[arg(long)]
+    redis: bool,
+    #[command(flatten)]
+    person: IdentityArguments,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ActivityArguments {
+    #[command(flatten)]
+    server: Server,
+    /// Output format; default: `table` on a terminal, otherwise `json`.
+    #[arg(long, value_enum)]
+    output: Option<Format>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct LogArguments {
+    #[command(flatten)]
+    server: Server,
+    /// Show the agent's log since it started, instead of the server's.
+    #[arg(long, conflicts_with = "redis")]
+    agent: bool,
+    /// Show only the lines that have all these words.
+    #[arg(long, value_name = "WORDS")]
+    filter: Option<String>,
+    /// How many lines to show, up to 500.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(..=LINES_MAX as i64))]
+    lines: u16,
+    /// Keep printing new lines.
+    #[arg(long)]
+    follow: bool,
+}
+
+pub(super) async fn activity(
+    ActivityArguments { server, output }: &ActivityArguments,
+) -> Result<Outcome> {
+    let (agents, node) = (Agents::of(&server.person.identity()?).await?, NodeId::new(&server.node));
+    let inquiry = match agents.0.get(&node) {
+        Some(agent)
+            if server.redis
+                || IdentityArguments::view(agent).await?.engine == DatabaseKind::Redis =>
+        {
+            Inquiry::Clients
+        }
+        _ => Inquiry::Activity,
+    };
+    let mut found = agents.inspect(&node, inquiry).await?;
+    if let Ok(Inspection::Activity(earlier)) = found {
+        tokio::time::sleep(INTERVAL).await;
+        found = agents.inspect(&node, Inquiry::Activity).await?;
+        if let Ok(Inspection::Activity(later)) = &mut found {
+            later.measure_rate(&earlier);
+        }
+    }
+    match (found, Format::or_default(*output)) {
+        (Err(why), _) => return Ok(refused(&why)),
+        (Ok(Inspection::Activity(found)), Format::Json) => output::json(&found),
+        (Ok(Inspection::Clients(found)), Format::Json) => output::json(&found),
+        (Ok(Inspection::Activity(found)), _) => {
+            say!("{}\n{}\n", activity::load(&found), activity::transactions(&found));
+            let rows = found.sessions.iter().map(activity::session).map(|mut row| {
+                row[6] = crate::model::text::shortened(&row[6], output::width() / 3);
+                row
+            });
+            output::fitted_table(activity::SESSION, rows, &[2, 1]);
+        }
+        (Ok(Inspection::Clients(found)), _) => {
+            say!("{}\n", activity::redis_load(&found));
+            output::table(activity::CLIENT, found.clients.iter().map(activity::client));
+            say!("\nSlow log");
+            output::table(activity::SLOW, found.slow_log.iter().map(activity::slow));
+        }
+        _ => bail!("unexpected answer from the agent"),
+    }
+    Ok(Outcome::Done)
+}
+
+pub(super) async fn log(
+    LogArguments { server, agent, filter, lines, follow }: &LogArguments,
+) -> Result<Outcome> {
+    use std::io::Write as _;
+    let (agents, node) = (Agents::of(&server.person.identity()?).await?, NodeId::new(&server.node));
+    let source = match (agent, server.redis) {
+        (true, _) => LogSource::Agent,
+        (_, true) => LogSource::Redis,
+        _ => LogSource::Server,
+    };
+    let mut printed: Option<(String, u64)> = None;
+    loop {
+        let tail = match agents
+            .inspect(&node, Inquiry::Log(source, filter.clone().unwrap_or_default()))
+            .await?
+        {
+            Ok(Inspection::Log(tail)) => tail,
+            Ok(_) => bail!("unexpected answer from the agent"),
+            Err(why) => return Ok(refused(&why)),
+        };
+        let first = match printed {
+            None => tail.lines.len().saturating_sub(usize::from(*lines)),
+            // The log was rotated, or the agent has restarted.
+            Some((origin, end)) if origin != tail.origin || end > tail.searched.end => 0,
+            Some((_, end)) => {
+                if end < tail.searched.start {
+                    eprintln!("quorate: the log grows too fast, and lines were skipped");
+                }
+                tail.lines.partition_point(|(at, _)| *at < end)
+            }
+        };
+        let written = tail.lines[first..]
+            .iter()
+            .try_for_each(|(_, line)| writeln!(std::io::stdout(), "{}", output::text(line)));
+        match written {
+            Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+                return Err(error.into());
+            }
+            Ok(()) if *follow => printed = Some((tail.origin, tail.searched.end)),
+            _ => return Ok(Outcome::Done),
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}

@@ -1,0 +1,312 @@
+//! A look inside one node: its sessions, logs and slots, and the two interventions that follow from it.
+//!
+//! Query text and logs can hold personal data and passwords. So an `Inquiry` goes from the user straight
+//! to the agent, and the plane never sees the answer. An `Intervention` goes through the plane, which
+//! records it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{NodeId, WallTime};
+
+/// The most sessions, clients or slots in one answer.
+pub(crate) const ROWS_MAX: usize = 1_000;
+/// The most lines of a log in one answer.
+pub(crate) const LINES_MAX: usize = 500;
+/// A longer query or line is cut to this many characters.
+pub(crate) const CHARS_MAX: usize = 1_000;
+
+/// A question to an agent about its node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Inquiry {
+    /// PostgreSQL's sessions.
+    Activity,
+    /// Redis's clients and slow log.
+    Clients,
+    /// PostgreSQL's slots and archiver.
+    Replication,
+    /// The last lines of a log that have every word of the filter.
+    Log(LogSource, String),
+}
+
+/// One of a node's logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LogSource {
+    /// That of PostgreSQL, or of Redis on a node without PostgreSQL.
+    Server,
+    /// That of Redis.
+    Redis,
+    /// The agent's own, since it started.
+    Agent,
+}
+
+/// The answer to the [`Inquiry`] of the same name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "documented in `Inquiry`")]
+pub enum Inspection {
+    Activity(Activity),
+    Clients(Clients),
+    Replication(Replication),
+    Log(LogTail),
+}
+
+/// The sessions of a PostgreSQL server at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Activity {
+    /// By the server's clock.
+    pub(crate) at: WallTime,
+    pub(crate) connections: u64,
+    pub(crate) max_connections: u64,
+    /// Commits and rollbacks since the statistics were reset.
+    pub(crate) transactions: u64,
+    /// Computed by the client, from two answers.
+    pub(crate) transactions_per_second: Option<u64>,
+    /// The sessions beyond [`ROWS_MAX`]. Idle ones are left out first.
+    pub(crate) omitted: u64,
+    pub(crate) sessions: Vec<Backend>,
+}
+
+/// Identifies a session, because a pid alone is reused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SessionId {
+    pub(crate) pid: i32,
+    /// `backend_start`, in microseconds since 1970.
+    pub(crate) started_us: i64,
+}
+
+/// One row of `pg_stat_activity`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Backend {
+    #[serde(flatten)]
+    pub(crate) id: SessionId,
+    pub(crate) user: String,
+    pub(crate) database: String,
+    pub(crate) application: String,
+    pub(crate) client: String,
+    pub(crate) state: String,
+    pub(crate) wait_event_type: String,
+    pub(crate) wait_event: String,
+    pub(crate) transaction_ms: Option<u64>,
+    pub(crate) query: String,
+    /// A prepared transaction is pid 0.
+    pub(crate) blocked_by: Vec<i32>,
+    /// Why it may not be terminated.
+    pub(crate) protected: Option<String>,
+    /// Its level in the tree of who blocks whom, and the number of sessions below it.
+    pub(crate) depth: usize,
+    pub(crate) blocks: usize,
+}
+
+impl Backend {
+    pub(crate) fn status(&self) -> &str {
+        match (&*self.wait_event_type, &*self.wait_event) {
+            ("Lock", _) => "waiting for a lock",
+            (_, "SyncRep") => "waiting for standby",
+            _ => &self.state,
+        }
+    }
+
+    /// Its pid, indented as a node of the tree.
+    pub(crate) fn branch(&self) -> String {
+        match self.depth {
+            0 => self.id.pid.to_string(),
+            depth => format!("{}└ {}", " ".repeat(depth.min(3) - 1), self.id.pid),
+        }
+    }
+}
+
+/// Puts each waiting session below one that blocks it, and the largest trees first.
+pub(crate) fn lock_tree(sessions: Vec<Backend>) -> Vec<Backend> {
+    let index: BTreeMap<i32, usize> = sessions.iter().map(|one| one.id.pid).zip(0..).collect();
+    let mut parents = vec![None; sessions.len()];
+    let path = |parents: &[Option<usize>], at: usize| {
+        Vec::from_iter(std::iter::successors(Some(at), |at| parents[*at]))
+    };
+    for (at, session) in sessions.iter().enumerate() {
+        let blockers = session.blocked_by.iter().filter_map(|pid| index.get(pid).copied());
+        // A deadlock is a cycle. One who has the lock comes before one who is ahead in its queue.
+        parents[at] = blockers
+            .filter(|by| !path(&parents, *by).contains(&at))
+            .min_by_key(|by| sessions[*by].blocked_by.len());
+    }
+    let paths = Vec::from_iter((0..sessions.len()).map(|at| path(&parents, at)));
+    let mut blocks = vec![0; sessions.len()];
+    paths.iter().flat_map(|path| &path[1..]).for_each(|above| blocks[*above] += 1);
+    let rank = |at: &usize| (std::cmp::Reverse(blocks[*at]), *at);
+    let placed = sessions.into_iter().zip(&paths).map(|(session, path)| {
+        (
+            Vec::from_iter(path.iter().rev().map(rank)),
+            Backend { depth: path.len() - 1, blocks: blocks[path[0]], ..session },
+        )
+    });
+    BTreeMap::from_iter(placed).into_values().collect()
+}
+
+impl Activity {
+    pub(crate) fn measure_rate(&mut self, earlier: &Self) {
+        let count = self.transactions.checked_sub(earlier.transactions);
+        self.transactions_per_second = count.and_then(|count| {
+            count.saturating_mul(1_000).checked_div(earlier.at.until(self.at).as_millis())
+        });
+    }
+
+    pub(crate) fn oldest_transaction(&self) -> Option<(i32, u64)> {
+        self.sessions
+            .iter()
+            .filter_map(|one| Some((one.id.pid, one.transaction_ms?)))
+            .max_by_key(|(_, ms)| *ms)
+    }
+}
+
+/// The clients and the slow log of a Redis server.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Clients {
+    pub(crate) connections: u64,
+    pub(crate) commands_per_second: u64,
+    pub(crate) clients: Vec<RedisClient>,
+    /// Newest first.
+    pub(crate) slow_log: Vec<SlowCommand>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RedisClient {
+    pub(crate) id: u64,
+    pub(crate) address: String,
+    pub(crate) user: String,
+    pub(crate) name: String,
+    pub(crate) idle_s: u64,
+    pub(crate) command: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SlowCommand {
+    pub(crate) id: u64,
+    pub(crate) at: WallTime,
+    pub(crate) duration_us: u64,
+    pub(crate) command: String,
+}
+
+/// The replication slots and the archiver of a PostgreSQL server.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Replication {
+    pub(crate) slots: Vec<Slot>,
+    /// Whether `archive_mode` makes this server archive in its current role.
+    pub(crate) archives: bool,
+    pub(crate) files_waiting: u64,
+    pub(crate) last_archived: Option<(String, WallTime)>,
+    pub(crate) last_failed: Option<(String, WallTime)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Slot {
+    pub(crate) name: String,
+    pub(crate) kind: String,
+    pub(crate) active: bool,
+    pub(crate) wal_status: String,
+    pub(crate) retained_bytes: Option<u64>,
+}
+
+/// The end of a log.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogTail {
+    /// The file, or the agent's process.
+    pub(crate) origin: String,
+    /// The positions that were searched: bytes of a file, or numbers of the agent's lines.
+    pub(crate) searched: std::ops::Range<u64>,
+    /// Each line with its position, oldest first.
+    pub(crate) lines: Vec<(u64, String)>,
+}
+
+/// A change inside a server, which an operator asks for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Intervention {
+    pub(crate) node: NodeId,
+    pub(crate) remedy: Remedy,
+    pub(crate) reason: String,
+}
+
+/// There is no cancel: cancelling a commit that waits for a standby acknowledges it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Remedy {
+    Terminate(SessionId),
+    ResumeReplay,
+}
+
+impl Intervention {
+    pub(crate) fn words(&self) -> String {
+        match self.remedy {
+            Remedy::Terminate(session) => {
+                format!("the termination of session {} on {}", session.pid, self.node)
+            }
+            Remedy::ResumeReplay => format!("the resumption of replay on {}", self.node),
+        }
+    }
+}
+
+/// How an [`Intervention`] ended. Its text never quotes a query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Intervened {
+    /// The agent has seen the effect.
+    Done(String),
+    /// Nothing was changed.
+    Refused(String),
+    /// It may or may not take effect.
+    Unknown(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tree(waits: &[(i32, &[i32])]) -> Vec<(i32, usize, usize)> {
+        let session = |(pid, by): &(i32, &[i32])| Backend {
+            id: SessionId { pid: *pid, started_us: 0 },
+            blocked_by: by.to_vec(),
+            ..Backend::default()
+        };
+        lock_tree(waits.iter().map(session).collect())
+            .iter()
+            .map(|one| (one.id.pid, one.depth, one.blocks))
+            .collect()
+    }
+
+    #[test]
+    fn waiters_are_below_the_session_that_has_the_lock() {
+        let found = tree(&[(1, &[]), (2, &[3, 4]), (3, &[4]), (4, &[]), (5, &[3]), (6, &[0])]);
+        assert_eq!(found, [(4, 0, 3), (3, 1, 1), (5, 2, 0), (2, 1, 0), (1, 0, 0), (6, 0, 0)]);
+    }
+
+    #[test]
+    fn a_deadlock_hides_no_session() {
+        assert_eq!(tree(&[(1, &[2]), (2, &[1]), (3, &[3])]), [(2, 0, 1), (1, 1, 0), (3, 0, 0)]);
+    }
+
+    #[test]
+    fn the_rate_is_unknown_after_the_statistics_were_reset() {
+        let at =
+            |ms, transactions| Activity { at: WallTime(ms), transactions, ..Activity::default() };
+        for (mut later, rate) in
+            [(at(2_000, 700), Some(100)), (at(2_000, 3), None), (at(0, 500), None)]
+        {
+            later.measure_rate(&at(0, 500));
+            assert_eq!(later.transactions_per_second, rate);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Terminating a session and resuming replay. The request is stored before the agent gets it, and is never
+//! sent twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+
+use super::{Caller, Plane};
+use crate::engine::rules;
+use crate::model::inspection::{Intervened, Intervention};
+use crate::model::text::{TEXT_MAX, shortened, visible};
+use crate::model::{NodeId, Span, Timestamp};
+use crate::os;
+use crate::wire::message::{CallReply, ToAgent};
+
+/// Shorter than a call's timeout, so that the operator is told what was recorded.
+const ANSWER_MAX: Span = Span::secs(4);
+
+#[derive(Default)]
+pub(super) struct Interventions {
+    /// The connected agents that take them.
+    pub(super) supported: BTreeSet<NodeId>,
+    /// By the number of the request's audit record.
+    pending: BTreeMap<u64, Pending>,
+}
+
+struct Pending {
+    who: String,
+    asked: Intervention,
+    caller: Caller,
+    deadline: Timestamp,
+}
+
+impl Plane {
+    pub(super) fn intervene(&mut self, who: &str, asked: &Intervention, caller: Caller) {
+        let text = format!("{who} requested {}: {}", asked.words(), asked.reason);
+        let is_stored = self.record_intervention(who, &text, json!(asked));
+        let (node, number) = (&asked.node, self.audit_log.count());
+        let pending = Pending {
+            who: who.into(),
+            asked: asked.clone(),
+            caller,
+            deadline: self.now() + ANSWER_MAX,
+        };
+        let why = match self.agents.get(node) {
+            _ if !is_stored => self.trouble.clone(),
+            Some(_) if !self.interventions.supported.contains(node) => {
+                format!("the agent of {node} is too old for this; upgrade it")
+            }
+            Some(agent) if agent.try_send(ToAgent::Intervene(number, asked.clone())).is_ok() => {
+                self.interventions.pending.insert(number, pending);
+                return;
+            }
+            _ => format!("no agent of {node} is connected"),
+        };
+        self.conclude_intervention(pending, Intervened::Refused(why));
+    }
+
+    pub(super) fn intervened(&mut self, node: &NodeId, number: u64, outcome: Intervened) {
+        let found = self
+            .interventions
+            .pending
+            .extract_if(number..=number, |_, one| one.asked.node == *node)
+            .next();
+        if let Some((_, pending)) = found {
+            self.conclude_intervention(pending, outcome);
+        }
+    }
+
+    pub(super) fn expire_interventions(&mut self) {
+        let now = self.now();
+        for (_, pending) in
+            Vec::from_iter(self.interventions.pending.extract_if(.., |_, one| one.deadline <= now))
+        {
+            self.conclude_intervention(
+                pending,
+                Intervened::Unknown("the agent did not answer in time".into()),
+            );
+        }
+    }
+
+    fn conclude_intervention(
+        &mut self,
+        Pending { who, asked, caller, .. }: Pending,
+        outcome: Intervened,
+    ) {
+        let (word, text) = match &outcome {
+            Intervened::Done(what) => ("done", format!("{}: {what}", asked.node)),
+            Intervened::Refused(why) => {
+                ("refused", format!("{} was refused: {why}", asked.words()))
+            }
+            Intervened::Unknown(why) => {
+                ("unknown", format!("the outcome of {} is unknown: {why}", asked.words()))
+            }
+        };
+        self.record_intervention(
+            &who,
+            &text,
+            json!({"node": asked.node, "remedy": asked.remedy, "outcome": word}),
+        );
+        let _ = caller.send(Ok(CallReply::Intervened(outcome)));
+    }
+
+    fn record_intervention(&mut self, who: &str, text: &str, data: serde_json::Value) -> bool {
+        let (rule, text) =
+            ((rules::INTERVENTION, "intervention"), shortened(&visible(text), 2 * TEXT_MAX));
+        let decision = self.controller.note_as(self.now(), os::wall(), rule, who, text, data);
+        self.settle(decision)
+    }
+}

@@ -1,0 +1,47 @@
+//! A user's own connections to the agents of a cluster, for what the plane never sees.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{CallReply, CallRequest, Client, Refused};
+use crate::config::Identity;
+use crate::model::inspection::{Inquiry, Inspection};
+use crate::model::{NodeId, NotDone};
+
+/// After this long without the plane's list of agents, that of the identity is used.
+const PLANE_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Agents(pub(crate) BTreeMap<NodeId, Client>);
+
+impl Agents {
+    pub(crate) async fn of(identity: &Identity) -> Result<Self, Refused> {
+        let current = tokio::time::timeout(PLANE_MAX, Client::with_current_agents(identity)).await;
+        let Identity { agents, tls, cluster, .. } =
+            current.unwrap_or_else(|_| Ok(identity.clone()))?;
+        let connect = |(node, address): (NodeId, String)| {
+            Ok((
+                node.clone(),
+                Client::watcher(&address, node.as_str(), &tls)?.about(cluster.as_ref()),
+            ))
+        };
+        agents.into_iter().map(connect).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(crate) async fn inspect(
+        &self,
+        node: &NodeId,
+        inquiry: Inquiry,
+    ) -> Result<Result<Inspection, NotDone>, Refused> {
+        let refusal = |why: String| Ok(Err(NotDone::new("node", why)));
+        let Some(agent) = self.0.get(node) else {
+            return refusal(format!("no agent is known for a node {node}"));
+        };
+        match agent.call(&CallRequest::Inspect(inquiry)).await {
+            Ok(CallReply::Inspection(found)) => Ok(Ok(found)),
+            Ok(CallReply::Refused(why)) => Ok(Err(why)),
+            Err(error) if !error.unreadable => Err(error),
+            _ => refusal(format!("the agent of {node} is too old for this; upgrade it")),
+        }
+    }
+}

@@ -9,12 +9,13 @@ use crate::access::Verdict;
 use crate::model::drill::{DrillInput, DrillProgress};
 use crate::model::history::History;
 use crate::model::incident::{Incident, IncidentRequest};
+use crate::model::inspection::{Inquiry, Inspection};
 use crate::model::plan::Proposal;
 use crate::model::record::ChainedRecord;
 use crate::model::runbook::RunbookRequest;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Digest, NodeId, Span, Timestamp, WallTime};
-use crate::wire::message::CallReply;
+use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::node_changes::{Changed, NodeChange};
 
 /// An input to `update`, which receives the current time with it. A `usize` field is an index into
@@ -65,7 +66,7 @@ pub enum Event {
     Drill(Box<DrillProgress>),
 }
 
-/// What the console reads about the past. An incident's id is `None` for the newest.
+/// What the console reads beyond a cluster's status. An incident's id is `None` for the newest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reading {
     /// The summary of the period between two times; `None` leaves an end open.
@@ -74,6 +75,10 @@ pub enum Reading {
     Incident(Option<String>),
     /// The same, with the views that the engine had during it.
     Replay(Option<String>),
+    /// Something inside a node, from its agent.
+    Node(NodeId, Inquiry),
+    /// Each node's running settings, or why they are unknown.
+    Settings,
 }
 
 /// The answer to the [`Reading`] of the same name.
@@ -83,6 +88,8 @@ pub enum Found {
     Summary(History),
     Incident(Incident, Vec<ChainedRecord>),
     Replay(Incident, Vec<ChainedRecord>, Vec<ClusterView>),
+    Node(Inspection),
+    Settings(Vec<(NodeId, Result<crate::model::drift::Settings, String>)>),
 }
 
 /// A call that got no reply.
@@ -167,6 +174,8 @@ pub enum Change {
     },
     /// Act on an evacuation of the plane's clusters.
     Evacuation(EvacuationChange),
+    /// Send a request that needs no signature.
+    Call(Box<CallRequest>),
 }
 
 /// What the console does with an evacuation. Starting and approving need a typed confirmation.

@@ -511,6 +511,10 @@ impl Model {
     pub fn chosen(&self, panel: &'static str) -> Option<&str> {
         self.selected.get(&(self.place(), panel)).map(String::as_str)
     }
+    /// This screen's filter; empty if it has none.
+    pub(super) fn filter(&self) -> &str {
+        self.filters.get(&self.place()).map_or("", |filter| filter.trim())
+    }
     /// First line shown of a panel.
     pub fn scrolled(&self, panel: &'static str) -> usize {
         self.scroll.get(&(self.place(), panel)).copied().unwrap_or(0)

@@ -12,8 +12,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::StreamExt as _;
 
+use super::connection::link;
+use super::connection::reader::Reader;
 use super::connection::requests::CommandExecutor;
-use super::connection::{evidence, link};
 use super::event::{Command, Event, Moment};
 use super::input::keymap::Keymap;
 use super::model::{Access, Door, Model, Screen};
@@ -87,6 +88,7 @@ const COUNTDOWN: Span = Span::millis(200);
 /// The I/O side of a `Door`.
 struct PlaneConnection {
     identity: Arc<Identity>,
+    reader: Reader,
     /// Sends changes; `None` in a read-only console.
     executor: Option<CommandExecutor>,
     /// Triggers an immediate reconnection attempt.
@@ -417,7 +419,12 @@ impl Runner {
             .then(|| CommandExecutor::of(endpoint, &identity, self.events.clone()));
         let (identity, now) = (Arc::new(identity), Arc::new(Notify::new()));
         tokio::spawn(link::run(endpoint, identity.clone(), self.events.clone(), now.clone()));
-        self.connections.push(PlaneConnection { identity, executor, now });
+        self.connections.push(PlaneConnection {
+            reader: Reader::new(identity.clone()),
+            identity,
+            executor,
+            now,
+        });
     }
 
     /// Connects to those of a plane's clusters that have no connection yet.
@@ -524,11 +531,13 @@ impl Runner {
             }
             Command::Read(cluster, reading) => {
                 if let Some(way) = self.way(Some(&cluster)) {
-                    let (identity, events) = (way.identity.clone(), self.events.clone());
+                    let (reader, events) = (way.reader.clone(), self.events.clone());
                     tokio::spawn(async move {
-                        let found = evidence::read(&identity, &reading).await.map(Box::new);
+                        let found = reader.read(&reading).await;
                         events.send(Event::Read(reading, found)).await
                     });
+                } else {
+                    self.model.on_read(&reading, Err("this needs a control plane".into()));
                 }
             }
             Command::Drill(input) => {

@@ -6,7 +6,7 @@ use super::text::{Ink, SPARE, Said};
 use super::{headline, recovery_options};
 use crate::access::permissions::{Permission, Permissions};
 use crate::model::approval::RequestView;
-use crate::model::finding::{Action, Finding};
+use crate::model::finding::{Action, Code, Finding};
 use crate::model::plan::{Plan, PlanKind};
 use crate::model::recovery::{Act, Ground, WayOut};
 use crate::model::runbook::{Awaits, RunbookRun, StepType};
@@ -32,6 +32,10 @@ pub(crate) enum Target {
     Restart(NodeId),
     Undrain(NodeId),
     Readmit(NodeId),
+    Blocker(NodeId, i32),
+    Activity(NodeId),
+    Log(NodeId),
+    ResumeReplay(NodeId),
     Resume,
     Failback,
     Acknowledge,
@@ -95,7 +99,7 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
     let view = &*view.assessed();
     let (operates, worst) = (user.may.runs_runbooks(), view.problems().next());
     if matches!(view.source, Maker::Agent(_))
-        && let Some(absent) = view.finding(crate::model::finding::Code::NoPlane)
+        && let Some(absent) = view.finding(Code::NoPlane)
     {
         return NextStep::task(operates, &absent.remedy, None);
     }
@@ -193,28 +197,35 @@ fn is_response(view: &ClusterView, run: &RunbookRun, outage: &Finding) -> bool {
 
 /// The remedy of a finding.
 fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep {
-    let (may, command) = match &finding.action {
+    let may = match &finding.action {
         Action::Wait => return NextStep::note(sentence(view, &finding.remedy)),
         _ if !finding.degrades() && !matches!(finding.action, Action::Undrain { .. }) => {
             let note = NextStep::note(format!("Nothing urgent; {}", finding.remedy));
             return note.in_shell(finding.action.command());
         }
-        Action::RestartServer { node } => {
-            (user.may.has(Permission::Operate), Some(Target::Restart(node.clone())))
-        }
-        Action::Undrain { node } => {
-            (user.may.has(Permission::Operate), Some(Target::Undrain(node.clone())))
-        }
-        Action::EndHold | Action::RunBackup | Action::RunJob { .. } => {
-            (user.may.has(Permission::Operate), None)
-        }
-        Action::Recover
-        | Action::ResumeReplay { .. }
-        | Action::TerminateSession { .. }
-        | Action::Reload
-        | Action::Manual => (user.may.runs_runbooks(), None),
+        Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
+        _ => user.may.has(Permission::Operate),
     };
-    NextStep::task(may, &finding.remedy, command).in_shell(finding.action.command())
+    NextStep::task(may, &finding.remedy, target_of(view, finding))
+        .in_shell(finding.action.command())
+}
+
+/// Where a finding is remedied, or else where its cause can be read.
+pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target> {
+    let is = |codes: &[Code]| codes.iter().any(|code| finding.is(*code));
+    let node =
+        view.nodes.iter().map(|node| &node.node).find(|id| id.as_str() == finding.subject).cloned();
+    Some(match finding.action.clone() {
+        Action::RestartServer { node } => Target::Restart(node),
+        Action::Undrain { node } => Target::Undrain(node),
+        Action::ResumeReplay { node } => Target::ResumeReplay(node),
+        Action::TerminateSession { node, pid } => Target::Blocker(node, pid),
+        _ if is(&[Code::ArchiveFailing, Code::ArchiveBacklog]) => Target::Log(node?),
+        _ if is(&[Code::ConnectionsFull, Code::LockWaits, Code::ReplayBlocked]) => {
+            Target::Activity(node?)
+        }
+        _ => return None,
+    })
 }
 
 fn follows_the_plan(run: &RunbookRun) -> bool {

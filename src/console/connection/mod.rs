@@ -4,6 +4,6 @@
 //! breaks. `CommandExecutor` (in `requests`) sends each change in a task of its own. Both report to
 //! the event loop through a channel of `Event`s, so the screen never waits for the network.
 
-pub(super) mod evidence;
 pub(super) mod link;
+pub(super) mod reader;
 pub(super) mod requests;

@@ -64,6 +64,7 @@ impl CommandExecutor {
             Change::Node(change, node, reason) => return self.change_node(change, node, reason),
             Change::Evacuation(change) => return self.evacuate(change),
             Change::Execute(proof) => return self.send(self.sign(&proof).map(CallRequest::Order)),
+            Change::Call(request) => return self.send(Ok(*request)),
             Change::Runbook(request) => return self.send(Ok(CallRequest::Runbook(request))),
             Change::Incident(request) => return self.send(Ok(CallRequest::Incident(request))),
             Change::Decide { verdict, plan, deadline, reason } => {

@@ -124,6 +124,12 @@ actions! {
     Restore "restore" "restore" "plan a restore from the backups: restore TIME REASON";
     SetSetting "set-setting" "set" "plan a change of PostgreSQL settings: set-setting NAME=VALUE… -- REASON";
     ResetSetting "reset-setting" "reset" "plan the reset of a PostgreSQL setting: reset-setting NAME… -- REASON";
+    NextTab "next-tab" "tab" "show the node's next tab";
+    PreviousTab "previous-tab" "tab" "show the node's previous tab";
+    Activity "activity" "activity" "show sessions, locks and queries: activity [NODE]";
+    ServerLog "server-log" "log" "follow the log of a server: server-log [NODE]";
+    Terminate "terminate" "terminate" "terminate the session selected in a node's activity";
+    ResumeReplay "resume-replay" "resume replay" "resume a standby's paused replay: resume-replay [NODE]";
 }
 
 impl Action {
@@ -145,6 +151,8 @@ impl Action {
                 | Action::Take
                 | Action::Restore
                 | Action::SetSetting
+                | Action::Terminate
+                | Action::ResumeReplay
                 | Action::ResetSetting
         ) || self.of_a_node().is_some()
             || self.is_guided()
@@ -179,6 +187,7 @@ impl Action {
     /// Whether the command takes a node name.
     pub fn takes_node(self) -> bool {
         matches!(self, Action::Switchover | Action::FreeReplay | Action::AcceptLoss)
+            || matches!(self, Action::Activity | Action::ServerLog | Action::ResumeReplay)
             || self.of_a_node().is_some()
     }
 
@@ -247,6 +256,8 @@ impl Action {
             Action::Evacuate => "quorate evacuate --leave REGION",
             Action::ApproveEvacuation => "quorate evacuate --leave REGION --approve",
             Action::StopEvacuation => "quorate evacuate --leave REGION --stop",
+            Action::Activity => "quorate node activity NODE",
+            Action::ServerLog => "quorate node log NODE",
             Action::Why => "quorate why",
             Action::Audit => "quorate audit",
             Action::Cluster => "quorate status",
@@ -326,6 +337,7 @@ impl Action {
         let runs = view.run.as_ref().filter(|r| r.outcome.is_none());
         match self {
             Action::Acknowledge | Action::Verify | Action::Hold | Action::Take => None,
+            Action::Terminate | Action::ResumeReplay => None,
             _ if self.is_guided() || self.is_of_region() => None,
             // The plane decides whether the run can still be stopped.
             Action::Dismiss if runs.is_some() => None,

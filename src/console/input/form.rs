@@ -8,7 +8,7 @@ use super::command::Action;
 use super::intent::{Intent, Subject};
 use super::palette::{TOGETHER, act};
 use super::{line, menu, navigation, prompt};
-use crate::console::event::Command;
+use crate::console::event::{Change, Command};
 use crate::console::model::{Model, Overlay, Screen};
 use crate::console::screen;
 use crate::model::runbook::RunbookSummary;
@@ -115,7 +115,10 @@ pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
     let Some(seen) = model.shown().cloned() else { return vec![] };
     let (action, subject) = (intent.action, &intent.subject);
     match action {
-        Action::Open if let Subject::Node(node) = subject => screen::node::show(model, node),
+        _ if let Subject::Tab(node, tab) = subject => screen::node::show(model, node, *tab),
+        _ if let Subject::Blocker(node, pid) = subject => {
+            screen::node::show_blocker(model, node, *pid)
+        }
         Action::Runbook
             if let Subject::Runbook(id) = subject
                 && screen::runbooks::select_new(model, &seen.view, id) =>
@@ -163,6 +166,13 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
         .map(|(current, step)| format!("step {}: {}", current.number, step.title))
         .unwrap_or_default();
     let (title, effect, fields): (String, &str, _) = match action {
+        _ if let Subject::Request(request) = subject => {
+            let fields = request
+                .clone()
+                .text()
+                .map_or_else(consent, |(label, _)| vec![field(label, Kind::Required, "")]);
+            (request.title.clone(), &request.effect, fields)
+        }
         Switchover | AcceptLoss => {
             let mut targets = prompt::ranked_nodes(model);
             targets.retain(|node| screen::node::why_not_primary(view, node).is_none());
@@ -388,7 +398,15 @@ impl Form {
 pub(crate) fn on_key(model: &mut Model, key: &KeyEvent, mut form: Box<Form>) -> Vec<Command> {
     form.hint.clear();
     if key.code == KeyCode::Enter && form.enter(model) {
-        return act(model, form.intent.action, &form.argument());
+        let (text, Intent { action, subject }) = (form.argument(), form.intent);
+        let Subject::Request(mut request) = subject else { return act(model, action, &text) };
+        if let Some((_, place)) = request.text() {
+            *place = text;
+        }
+        return screen::send(model, action, Change::Call(request.call.into()))
+            .into_iter()
+            .flatten()
+            .collect();
     }
     match (key.code, form.fields.get(form.at).map(Field::choices)) {
         (KeyCode::Enter, _) => {}

@@ -2,8 +2,11 @@
 //! other values that a form asks for.
 
 use super::command::Action;
+use crate::console::screen;
+use crate::console::screen::node::Tab;
 use crate::model::NodeId;
 use crate::presentation::next_step::Target;
+use crate::wire::CallRequest;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Intent {
@@ -21,16 +24,39 @@ pub(crate) enum Subject {
     Runbook(String),
     /// An answer to a question, from 1.
     Option(usize),
+    Tab(NodeId, Tab),
+    /// The session that a finding names. Its start time is not known yet.
+    Blocker(NodeId, i32),
+    Request(Box<Request>),
+}
+
+/// A request that is complete but for the user's consent, and any reason.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Request {
+    pub(crate) title: String,
+    /// What sending it does.
+    pub(crate) effect: String,
+    pub(crate) call: CallRequest,
+}
+
+impl Request {
+    /// The text that the form asks for, with its label.
+    pub(super) fn text(&mut self) -> Option<(&'static str, &mut String)> {
+        match &mut self.call {
+            CallRequest::Intervene(asked) => Some(("Reason", &mut asked.reason)),
+            _ => None,
+        }
+    }
 }
 
 impl Subject {
     /// The argument that names it at the prompt.
     pub(super) fn word(&self) -> String {
         match self {
-            Self::None => String::new(),
+            Self::None | Self::Request(_) => String::new(),
             Self::Cluster => "cluster".into(),
             Self::CurrentHold => "end".into(),
-            Self::Node(node) => node.to_string(),
+            Self::Node(node) | Self::Tab(node, _) | Self::Blocker(node, _) => node.to_string(),
             Self::Runbook(name) => name.clone(),
             Self::Option(number) => number.to_string(),
         }
@@ -38,6 +64,19 @@ impl Subject {
 }
 
 impl Action {
+    pub(crate) fn asking(
+        self,
+        title: impl Into<String>,
+        effect: impl Into<String>,
+        call: CallRequest,
+    ) -> Intent {
+        self.on(Subject::Request(Box::new(Request {
+            title: title.into(),
+            effect: effect.into(),
+            call,
+        })))
+    }
+
     pub(crate) fn on(self, subject: Subject) -> Intent {
         Intent { action: self, subject }
     }
@@ -62,6 +101,10 @@ impl From<Target> for Intent {
             Target::Restart(node) => Action::Restart.on(Subject::Node(node)),
             Target::Undrain(node) => Action::Undrain.on(Subject::Node(node)),
             Target::Readmit(node) => Action::Readmit.on(Subject::Node(node)),
+            Target::Blocker(node, pid) => Action::Activity.on(Subject::Blocker(node, pid)),
+            Target::Activity(node) => Action::Open.on(Subject::Tab(node, Tab::Activity)),
+            Target::Log(node) => Action::Open.on(Subject::Tab(node, Tab::Log)),
+            Target::ResumeReplay(node) => screen::node::resume_replay(&node),
             Target::Resume => Action::Resume.into(),
             Target::Failback => Action::Failback.into(),
             Target::Acknowledge => Action::Acknowledge.into(),

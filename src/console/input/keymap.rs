@@ -210,6 +210,15 @@ impl Keymap {
                 problems.push(format!("{} must have a key", needed.name()));
             }
         }
+        // A keymap that does not mention the tabs gets the arrow keys for them, if those are free.
+        for (key, action) in [("Left", Action::PreviousTab), ("Right", Action::NextTab)] {
+            if let Ok(key) = sequence(key)
+                && !keys.contains_key(action.name())
+                && keymap.find(&key) == Found::Nothing
+            {
+                keymap.keys.insert(key, action);
+            }
+        }
         keymap.lint(&mut problems);
         if problems.is_empty() { Ok(keymap) } else { Err(problems) }
     }

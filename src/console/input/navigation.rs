@@ -142,6 +142,9 @@ fn open(model: &mut Model) -> Vec<Command> {
             model.selected.insert((Screen::Audit, "records"), key);
             to(model, Screen::Audit);
         }
+        "problems" if let Some(intent) = view::problems::remedy(model, &key) => {
+            return form::open(model, &intent);
+        }
         "ways" => {
             if let Some(command) = recovery_command(model, &key) {
                 return form::open(model, &command);

@@ -63,6 +63,7 @@ impl Action {
             SetSetting | ResetSetting => may.has(Permission::Plan),
             AcceptLoss | Restore => may.has(Permission::Plan) && may.has(Permission::AcceptLoss),
             Acknowledge | Hold | Verify | Drain | Undrain | Restart => may.has(Permission::Operate),
+            Terminate | ResumeReplay => may.has(Permission::Operate),
             Add | Remove | Readmit => may.has(Permission::Manage),
             Approve | Reject | ApproveEvacuation | CloseReview => may.has(Permission::Approve),
             Execute => request.is_none() || may.executes(request),

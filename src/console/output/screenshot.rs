@@ -12,7 +12,8 @@ use tokio::sync::{Notify, mpsc};
 
 use super::export;
 use crate::config::Identity;
-use crate::console::connection::{evidence, link};
+use crate::console::connection::link;
+use crate::console::connection::reader::Reader;
 use crate::console::event::{Command, Event};
 use crate::console::input::keymap::{BUILT_IN as KEYMAPS, Keymap};
 use crate::console::model::{Access, Door, Model, Screen};
@@ -80,12 +81,12 @@ pub async fn still(
         let key = KeyEvent::new(KeyCode::Char(key), KeyModifiers::NONE);
         commands.extend(update(&mut model, moment(), Event::Key(key)));
     }
-    while let Some(command) = commands.pop() {
+    for command in commands {
         if let (Command::Read(_, reading), Some(identity)) =
             (command, identities.get(model.door_number()))
         {
-            let found = evidence::read(identity, &reading).await.map(Box::new);
-            commands.extend(update(&mut model, moment(), Event::Read(reading, found)));
+            let found = Reader::new(identity.clone().into()).read(&reading).await;
+            update(&mut model, moment(), Event::Read(reading, found));
         }
     }
     update(&mut model, moment(), Event::Tick);

@@ -31,8 +31,9 @@ use ratatui::layout::Rect;
 
 use super::event::{Change, Command};
 use super::input::command::Action;
+use super::input::intent::Intent;
 use super::input::menu::Menu;
-use super::input::navigation;
+use super::input::{form, navigation};
 use super::model::{Model, Screen};
 use super::state::readings::Topic;
 use super::view::{Page, zones};
@@ -139,7 +140,7 @@ pub(crate) trait Component {
     }
 
     /// Whether `page` applies the filter itself.
-    fn has_own_filter(&self) -> bool {
+    fn has_own_filter(&self, _: &Model) -> bool {
         false
     }
 }
@@ -153,7 +154,12 @@ fn show(model: &mut Model, screen: Screen) -> Done {
     Ok(None)
 }
 
-fn send(model: &mut Model, action: Action, change: Change) -> Done {
+/// Opens the form of a typed command that acts on the selection.
+fn confirm(model: &mut Model, intent: Result<Intent, String>) -> Done {
+    Ok(form::open(model, &intent?).pop())
+}
+
+pub(super) fn send(model: &mut Model, action: Action, change: Change) -> Done {
     (model.calling, model.asked) = (Some(model.moment.now), Some(action));
     Ok(Some(Command::Change(change)))
 }

@@ -8,10 +8,11 @@ use crate::console::model::Model;
 use crate::console::screen::auditor::Period;
 use crate::model::history::History;
 use crate::model::incident::Incident;
+use crate::model::inspection::Inspection;
 use crate::model::record::ChainedRecord;
 use crate::model::{ClusterId, Span, Timestamp};
 
-/// While the log grows, a screen is read again at most this often.
+/// A screen is read again at most this often.
 const REFRESH: Span = Span::secs(2);
 
 /// What a screen shows.
@@ -22,12 +23,25 @@ pub(crate) enum Topic {
     Fixed(Reading),
 }
 
+impl Topic {
+    /// How often it is read again; `None` if only new audit records change it.
+    fn interval(&self) -> Option<Span> {
+        match self {
+            Self::Fixed(Reading::Node(..)) => Some(REFRESH),
+            Self::Fixed(Reading::Settings) => Some(Span::secs(15)),
+            _ => None,
+        }
+    }
+}
+
 type Subject = (ClusterId, Topic);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Readings {
-    /// The last request: its subject, its time, the log's length then, and whether it is unanswered.
-    asked: Option<(Subject, Timestamp, u64, bool)>,
+    /// The last request: its subject, its time, and the audit log's length then.
+    asked: Option<(Subject, Timestamp, u64)>,
+    /// An answer names only its reading, so no two of these have the same one.
+    unanswered: Vec<(Reading, Subject)>,
     /// The last answer, with its subject.
     found: Option<(Subject, Result<Arc<Found>, String>)>,
 }
@@ -39,7 +53,7 @@ impl Model {
     }
 
     /// The answer for the current screen; `None` until it has arrived.
-    fn found(&self) -> Option<Result<&Found, &str>> {
+    pub(crate) fn found(&self) -> Option<Result<&Found, &str>> {
         let (subject, found) = self.readings.found.as_ref()?;
         (self.subject().as_ref() == Some(subject)).then(|| found.as_deref().map_err(String::as_str))
     }
@@ -60,26 +74,36 @@ impl Model {
 
     /// Why the current screen has nothing to show yet.
     pub(crate) fn unread(&self) -> &str {
-        self.found().and_then(Result::err).unwrap_or("Reading the audit log")
+        self.found().and_then(Result::err).unwrap_or("Loading…")
     }
 
     /// Asks for what the current screen shows, if that is missing or out of date.
     pub(crate) fn request_reading(&mut self) -> Option<Command> {
-        let (subject, now) = (self.subject()?, self.moment.now);
-        let count = self.seen()?.view.record_count;
-        if let Some((asked, at, then, waiting)) = &self.readings.asked {
-            let outdated = *then != count || self.found().is_some_and(|found| found.is_err());
-            if *waiting || *asked == subject && !(outdated && now.since(*at) >= REFRESH) {
+        let (subject, now) = (self.subject(), self.moment.now);
+        // What was live on another screen is out of date by the time that screen is opened again.
+        let is_left = |old: &Subject| old.1.interval().is_some() && Some(old) != subject.as_ref();
+        self.readings.found.take_if(|(old, _)| is_left(old));
+        self.readings.asked.take_if(|(old, ..)| is_left(old));
+        let (subject, count) = (subject?, self.seen()?.view.record_count);
+        if let Some((asked, at, then)) = &self.readings.asked
+            && *asked == subject
+        {
+            let has_failed = self.found().is_some_and(|found| found.is_err());
+            let wait = subject.1.interval().or((*then != count || has_failed).then_some(REFRESH))?;
+            if now.since(*at) < wait || self.frozen.is_some() {
                 return None;
             }
         }
-        self.readings.asked = Some((subject.clone(), now, count, true));
-        Some(match subject {
-            (cluster, Topic::Period(period)) => {
-                Command::Read(cluster, period.reading(self.moment.wall))
-            }
-            (cluster, Topic::Fixed(reading)) => Command::Read(cluster, reading),
-        })
+        let reading = match &subject.1 {
+            Topic::Period(period) => period.reading(self.moment.wall),
+            Topic::Fixed(reading) => reading.clone(),
+        };
+        if self.readings.unanswered.iter().any(|(other, of)| *other == reading || *of == subject) {
+            return None;
+        }
+        self.readings.asked = Some((subject.clone(), now, count));
+        self.readings.unanswered.push((reading.clone(), subject.clone()));
+        Some(Command::Read(subject.0, reading))
     }
 
     /// Takes the answer to a `Command::Read`.
@@ -89,10 +113,20 @@ impl Model {
                 self.start_replay(Replay::new(incident.id, records, views));
             }
             (Reading::Replay(_), Err(why)) => self.tell(format!("replay: {why}"), true),
-            (_, found) => {
-                let Some((subject, _, _, waiting)) = &mut self.readings.asked else { return };
-                *waiting = false;
-                self.readings.found = Some((subject.clone(), found.map(Arc::new)));
+            (_, mut found) => {
+                let asked =
+                    self.readings.unanswered.extract_if(.., |(other, _)| other == reading).next();
+                let Some((_, subject)) = asked else { return };
+                if self.subject().as_ref() != Some(&subject) {
+                    self.readings.asked.take_if(|(asked, ..)| *asked == subject);
+                    return;
+                }
+                if let Ok(Found::Node(Inspection::Activity(later))) = &mut found
+                    && let Some(Ok(Found::Node(Inspection::Activity(earlier)))) = self.found()
+                {
+                    later.measure_rate(earlier);
+                }
+                self.readings.found = Some((subject, found.map(Arc::new)));
             }
         }
     }

@@ -15,6 +15,7 @@ pub(super) mod dialogs;
 pub(super) mod events;
 pub(super) mod glyph;
 pub(super) mod key_bar;
+pub(super) mod list;
 pub(super) mod map;
 pub(super) mod node_table;
 pub(super) mod overlay;
@@ -290,7 +291,7 @@ pub(super) fn page(model: &Model) -> Page<'_> {
         page.keys.insert(0, Action::Drill);
     }
     let filter = model.filters.get(&model.place()).filter(|filter| !filter.trim().is_empty());
-    if let Some(filter) = filter.filter(|_| !screen.has_own_filter()) {
+    if let Some(filter) = filter.filter(|_| !screen.has_own_filter(model)) {
         page.panels = page.panels.into_iter().map(|panel| panel.filtered(filter)).collect();
     }
     page.is_below_focus = model.focused_command().is_some();

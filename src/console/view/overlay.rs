@@ -284,7 +284,8 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
 }
 
 /// Opposite actions that share a line in the help.
-const PAIRS: [(Action, Action, &str); 6] = [
+const PAIRS: [(Action, Action, &str); 7] = [
+    (Action::NextTab, Action::PreviousTab, "show the node's next or previous tab"),
     (Action::Next, Action::Previous, "select the next or previous row, or scroll"),
     (Action::NextPanel, Action::PreviousPanel, "focus the next or previous panel"),
     (Action::PageDown, Action::PageUp, "scroll one page down or up"),

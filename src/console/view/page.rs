@@ -674,7 +674,7 @@ fn scrollbar(
 }
 
 /// The leading graphemes that fit in `available` cells.
-fn taken<'t>(letters: impl Iterator<Item = &'t str>, available: usize) -> Vec<&'t str> {
+pub(super) fn taken<'t>(letters: impl Iterator<Item = &'t str>, available: usize) -> Vec<&'t str> {
     let mut used = 0;
     letters
         .take_while(|g| {

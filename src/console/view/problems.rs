@@ -3,10 +3,11 @@
 use super::super::model::Model;
 use super::page::Panel;
 use super::parts;
+use crate::console::input::intent::Intent;
 use crate::model::finding::Finding;
 use crate::model::text::counted;
 use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said, answers, number};
+use crate::presentation::{Ink, Said, answers, next_step, number};
 
 /// `None` if there is nothing but advice, which only a tall screen has room for.
 pub(crate) fn panel<'a>(
@@ -28,10 +29,7 @@ pub(crate) fn panel<'a>(
             None if view.drill.is_some() => text,
             None => text.say(Ink::Muted, " · ").say(Ink::Text, &finding.remedy),
         };
-        marks.push((
-            lines.len(),
-            format!("{} {}: {}", finding.code, finding.subject, finding.detail),
-        ));
+        marks.push((lines.len(), key(finding)));
         lines.extend(parts::labelled(model, model.glyphs.mark(mark), ink, &text, 3, width));
         if is_tall && finding.detail != finding.summary {
             lines.extend(parts::said(
@@ -47,4 +45,17 @@ pub(crate) fn panel<'a>(
     (!marks.is_empty()).then(|| {
         Panel::marked("problems", "PROBLEMS", lines, marks).fact(Ink::Muted, fact).least(least)
     })
+}
+
+fn key(finding: &Finding) -> String {
+    format!("{} {}: {}", finding.code, finding.subject, finding.detail)
+}
+
+/// What Enter on a row opens, if this user can use it.
+pub(crate) fn remedy(model: &Model, row: &str) -> Option<Intent> {
+    let view = model.view().filter(|view| view.drill.is_none())?;
+    let finding = view.findings.iter().find(|finding| key(finding) == row)?;
+    next_step::target_of(view, finding)
+        .map(Intent::from)
+        .filter(|intent| intent.action.unavailable(model).is_none())
 }

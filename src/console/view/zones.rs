@@ -177,9 +177,12 @@ pub(crate) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
     let want = if area.height >= 30 { 5 } else { 4 };
     let lines = about(model);
     let least: Vec<usize> = lines.iter().map(|l| l.said.least(width)).collect();
-    // Further sentences are shown only if they all fit. The next step always is.
-    let always =
-        lines.iter().rposition(|line| line.label.word() == "NEXT").map_or(0, |at| at + 1).max(3);
+    // Further sentences are shown only if they all fit. The next step and the tabs always are.
+    let always = lines
+        .iter()
+        .rposition(|line| matches!(line.label.word(), "NEXT" | "tabs"))
+        .map_or(0, |at| at + 1)
+        .max(3);
     let mut shown = lines.len().min(want).max(always.min(lines.len()));
     while shown > always && least[..shown].iter().sum::<usize>() > want {
         shown -= 1;

@@ -189,7 +189,7 @@ impl Component for AuditScreen {
         model.request_older_records()
     }
 
-    fn has_own_filter(&self) -> bool {
+    fn has_own_filter(&self, _: &Model) -> bool {
         true
     }
 }

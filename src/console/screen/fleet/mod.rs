@@ -210,7 +210,10 @@ impl Component for FleetScreen {
         // Here, a command that shows one cluster means the selected one.
         let of_one =
             matches!(action, Cluster | Plan | Run | Audit | Why | WhatIf | Earlier | Later)
-                || matches!(action, Notifications | Schedules | Region | Menu)
+                || matches!(
+                    action,
+                    Notifications | Schedules | Region | Menu | Activity | ServerLog
+                )
                 || matches!(
                     action,
                     Approvals | Runbook | Drill | WarRoom | Auditor | Incident | Replay
@@ -244,7 +247,7 @@ impl Component for FleetScreen {
         false
     }
 
-    fn has_own_filter(&self) -> bool {
+    fn has_own_filter(&self, _: &Model) -> bool {
         true
     }
 }

@@ -1,0 +1,84 @@
+//! Fetches what a screen shows beyond the status. It changes nothing, so a read-only console uses it too.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use futures_util::future::join_all;
+use tokio::sync::Mutex;
+
+use crate::config::Identity;
+use crate::console::event::{Found, Reading};
+use crate::engine::journal;
+use crate::wire::inspection::Agents;
+use crate::wire::{CallReply, CallRequest, Client};
+
+#[derive(Clone)]
+pub(crate) struct Reader {
+    identity: Arc<Identity>,
+    /// Kept, so that an open tab costs an agent one TLS handshake.
+    agents: Arc<Mutex<Option<Agents>>>,
+}
+
+impl Reader {
+    pub(crate) fn new(identity: Arc<Identity>) -> Self {
+        Self { identity, agents: Arc::default() }
+    }
+
+    pub(crate) async fn read(&self, reading: &Reading) -> Result<Box<Found>, String> {
+        let found = self.fetch(reading).await;
+        if found.is_err() {
+            // A host may have been added or replaced.
+            self.agents.lock().await.take();
+        }
+        found.map(Box::new).map_err(|error| error.to_string())
+    }
+
+    async fn agents(&self) -> Result<Agents> {
+        Ok(match &mut *self.agents.lock().await {
+            Some(agents) => agents.clone(),
+            none => none.insert(Agents::of(&self.identity).await?).clone(),
+        })
+    }
+
+    async fn fetch(&self, reading: &Reading) -> Result<Found> {
+        let plane = || Client::of(&self.identity);
+        Ok(match reading {
+            Reading::Summary(from, to) => Found::Summary(plane()?.history(*from, *to).await?),
+            Reading::Incident(id) => incident(&plane()?, id.as_deref(), false).await?,
+            Reading::Replay(id) => incident(&plane()?, id.as_deref(), true).await?,
+            Reading::Node(node, inquiry) => {
+                let found = self.agents().await?.inspect(node, inquiry.clone()).await?;
+                Found::Node(found.map_err(|refusal| eyre!(refusal.why))?)
+            }
+            Reading::Settings => {
+                let calls =
+                    Agents::of(&self.identity).await?.0.into_iter().map(async |(node, agent)| {
+                        match agent.call(&CallRequest::Settings).await {
+                            Ok(CallReply::Settings(settings)) => (node, Ok(settings)),
+                            Ok(_) => (node, Err("its agent refused".into())),
+                            Err(error) => (node, Err(error.to_string())),
+                        }
+                    });
+                Found::Settings(join_all(calls).await)
+            }
+        })
+    }
+}
+
+async fn incident(plane: &Client, id: Option<&str>, replays: bool) -> Result<Found> {
+    let incident = plane.incident(id).await?;
+    let records = plane.timeline(&incident).await?;
+    if !replays {
+        return Ok(Found::Incident(incident, records));
+    }
+    let text = plane.journal(&incident.id).await?;
+    let replay = move || {
+        let entries = journal::parse(Path::new(&incident.id), &text)?;
+        let moments: Vec<_> = records.iter().map(|record| record.record.wall).collect();
+        let views = journal::views(&entries, &moments);
+        Ok(Found::Replay(incident, records, views))
+    };
+    tokio::task::spawn_blocking(replay).await?
+}

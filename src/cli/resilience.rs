@@ -13,7 +13,7 @@ use crate::config::plane::PlaneFiles;
 use crate::config::{PlaneConfig, Problem};
 use crate::model::Span;
 use crate::model::protection::Domain;
-use crate::model::resilience::{DomainLoss, Hint, Lost, Places, Returns};
+use crate::model::resilience::{DomainLoss, Hint, Places};
 use crate::sim::{Conditions, whatif};
 
 #[derive(Debug, Args)]
@@ -105,35 +105,15 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     let mut notes: Vec<String> = vec![];
     let row = |loss: &DomainLoss| {
-        let writes = match loss.writes {
-            Returns::Automatic if loss.is_survived().is_none() => "automatic?",
-            Returns::Automatic => "automatic",
-            Returns::Operator => "operator",
-            Returns::Never => "never",
-        };
-        let downtime = match loss.downtime_ms {
-            Some(0) => "none".into(),
-            Some(ms) => format!("about {}", Span::millis(ms)),
-            None => "-".into(),
-        };
-        let lost = match loss.loss {
-            Lost::None => "none",
-            Lost::Unknown => "unknown",
-            Lost::All => "all",
-        };
         let note = loss.advice().map(|advice| {
             let known = notes.iter().position(|note| *note == advice);
             notes.extend(known.is_none().then_some(advice));
             format!("[{}]", known.map_or(notes.len(), |at| at + 1))
         });
-        let what = format!("{} {}", loss.kind.word(), loss.name);
-        [what, writes.into(), downtime, lost.into(), note.unwrap_or_default()]
+        loss.cells(note.unwrap_or_default())
     };
     let rows: Vec<_> = losses.iter().map(row).collect();
-    output::table(
-        ["IF THIS IS LOST", "WRITES RETURN", "DOWNTIME", "DATA LOSS", "HINT"],
-        rows.into_iter(),
-    );
+    output::table(DomainLoss::COLUMNS, rows.into_iter());
     for (at, note) in notes.iter().enumerate() {
         say!("[{}] {}", at + 1, output::text(note));
     }

@@ -15,6 +15,7 @@ use crate::model::record::ChainedRecord;
 use crate::model::runbook::RunbookRequest;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Digest, NodeId, Span, Timestamp, WallTime};
+use crate::sim::recording::{Failure, Recording};
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::node_changes::{Changed, NodeChange};
 
@@ -79,6 +80,8 @@ pub enum Reading {
     Node(NodeId, Inquiry),
     /// Each node's running settings, or why they are unknown.
     Settings,
+    /// A failure, simulated in this process from the plane's configuration and status.
+    Simulation(Failure),
 }
 
 /// The answer to the [`Reading`] of the same name.
@@ -90,6 +93,7 @@ pub enum Found {
     Replay(Incident, Vec<ChainedRecord>, Vec<ClusterView>),
     Node(Inspection),
     Settings(Vec<(NodeId, Result<crate::model::drift::Settings, String>)>),
+    Simulation(Box<Recording>),
 }
 
 /// A call that got no reply.

@@ -47,11 +47,15 @@ pub enum Screen {
     Region,
     /// The scheduled jobs.
     Schedules,
+    /// The failures that can be simulated.
+    WhatIf,
+    /// One of them, played on the map.
+    Simulation,
 }
 
 impl Screen {
     /// Every screen, in declaration order.
-    pub const ALL: [Screen; 19] = [
+    pub const ALL: [Screen; 21] = [
         Screen::Fleet,
         Screen::Cluster,
         Screen::Node,
@@ -71,6 +75,8 @@ impl Screen {
         Screen::Notifications,
         Screen::Region,
         Screen::Schedules,
+        Screen::WhatIf,
+        Screen::Simulation,
     ];
     /// The name shown in the title bar.
     pub fn name(self) -> &'static str {
@@ -455,10 +461,10 @@ impl Model {
     pub fn view(&self) -> Option<&ClusterView> {
         self.shown().map(|s| &*s.view)
     }
-    /// The age of the view on the screen; zero while it is frozen.
+    /// The age of the view on the screen; zero while it is frozen or simulated.
     pub fn since(&self) -> Span {
         match (&self.frozen, self.seen()) {
-            (None, Some(seen)) => seen.age(self.moment.now),
+            (None, Some(seen)) if self.screen != Screen::Simulation => seen.age(self.moment.now),
             _ => Span::ZERO,
         }
     }

@@ -171,6 +171,29 @@ impl DomainLoss {
         (!is_automatic || self.unlocated.is_empty()).then_some(is_automatic)
     }
 
+    pub(crate) const COLUMNS: [&str; 5] =
+        ["IF THIS IS LOST", "WRITES RETURN", "DOWNTIME", "DATA LOSS", "HINT"];
+
+    pub(crate) fn cells(&self, hint: String) -> [String; 5] {
+        let writes = match self.writes {
+            Returns::Automatic if self.is_survived().is_none() => "automatic?",
+            Returns::Automatic => "automatic",
+            Returns::Operator => "operator",
+            Returns::Never => "never",
+        };
+        let downtime = match self.downtime_ms {
+            Some(0) => "none".into(),
+            Some(ms) => format!("about {}", Span::millis(ms)),
+            None => "-".into(),
+        };
+        let lost = match self.loss {
+            Lost::None => "none",
+            Lost::Unknown => "unknown",
+            Lost::All => "all",
+        };
+        [format!("{} {}", self.kind.word(), self.name), writes.into(), downtime, lost.into(), hint]
+    }
+
     /// The outcome in one clause.
     pub(crate) fn outcome(&self) -> String {
         let writes = match (self.writes, self.downtime_ms) {

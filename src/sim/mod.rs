@@ -20,6 +20,7 @@ mod node;
 mod plane;
 mod queue;
 mod random;
+pub(crate) mod recording;
 pub mod run;
 pub mod scenario;
 pub mod whatif;

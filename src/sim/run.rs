@@ -240,7 +240,24 @@ pub fn run(
     WarmCluster::new(cluster, policy, conditions, seed, true).play(scenario, seed)
 }
 
-fn play(mut world: World, scenario: &Scenario, seed: u64) -> Outcome {
+fn play(world: World, scenario: &Scenario, seed: u64) -> Outcome {
+    play_with(world, scenario, seed, |world| {
+        let begin = world.now;
+        let last = scenario.events.last().map_or(begin, |(at, _)| begin + *at);
+        match scenario.run_for {
+            Some(span) => world.run_watched(begin + span),
+            None => world.run_until_idle(last + Span(1), begin + LIMIT),
+        }
+    })
+}
+
+/// Schedules the scenario's faults, lets `advance` run the world, and collects the outcome.
+pub(super) fn play_with(
+    mut world: World,
+    scenario: &Scenario,
+    seed: u64,
+    advance: impl FnOnce(&mut World),
+) -> Outcome {
     let begin = world.now;
     let before = (world.primary(), world.epoch());
     world.first = before.0;
@@ -250,11 +267,7 @@ fn play(mut world: World, scenario: &Scenario, seed: u64) -> Outcome {
         world.script.push(fault.clone());
         world.queue.push(begin + *at, Event::Script(line));
     }
-    let last = scenario.events.last().map_or(begin, |(at, _)| begin + *at);
-    match scenario.run_for {
-        Some(span) => world.run_watched(begin + span),
-        None => world.run_until_idle(last + Span(1), begin + LIMIT),
-    }
+    advance(&mut world);
     let end = world.now;
     let writable =
         end.since(world.oracle.last_ack()) < Span::secs(1) && world.oracle.last_ack() > begin;

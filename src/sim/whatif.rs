@@ -160,7 +160,7 @@ pub fn rehearse(
     })
 }
 
-fn scenario(name: &str, fault: Fault) -> Scenario {
+pub(super) fn scenario(name: &str, fault: Fault) -> Scenario {
     Scenario {
         name: name.into(),
         story: String::new(),

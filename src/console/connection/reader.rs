@@ -11,6 +11,9 @@ use tokio::sync::Mutex;
 use crate::config::Identity;
 use crate::console::event::{Found, Reading};
 use crate::engine::journal;
+use crate::runbook::{Library, Runbook};
+use crate::sim::recording;
+use crate::sim::recording::Failure;
 use crate::wire::inspection::Agents;
 use crate::wire::{CallReply, CallRequest, Client};
 
@@ -52,6 +55,7 @@ impl Reader {
                 let found = self.agents().await?.inspect(node, inquiry.clone()).await?;
                 Found::Node(found.map_err(|refusal| eyre!(refusal.why))?)
             }
+            Reading::Simulation(failure) => simulate(&plane()?, failure.clone()).await?,
             Reading::Settings => {
                 let calls =
                     Agents::of(&self.identity).await?.0.into_iter().map(async |(node, agent)| {
@@ -81,4 +85,32 @@ async fn incident(plane: &Client, id: Option<&str>, replays: bool) -> Result<Fou
         Ok(Found::Replay(incident, records, views))
     };
     tokio::task::spawn_blocking(replay).await?
+}
+
+async fn simulate(plane: &Client, failure: Failure) -> Result<Found> {
+    let replies = tokio::try_join!(
+        plane.call(&CallRequest::Simulation),
+        plane.call(&CallRequest::Configuration),
+        plane.call(&CallRequest::View)
+    )?;
+    let (CallReply::Accepted { .. }, CallReply::Configuration(running), CallReply::View(view)) =
+        replies
+    else {
+        return Err(eyre!("unexpected reply from the plane"));
+    };
+    let mut own = vec![];
+    for runbook in view.runbooks.available.iter().filter(|runbook| !runbook.built_in) {
+        if let CallReply::RunbookSource(text) =
+            plane.call(&CallRequest::RunbookSource { runbook: runbook.id.clone() }).await?
+        {
+            own.push(Runbook::parse(Path::new(&runbook.id), &text)?);
+        }
+    }
+    let record = move || {
+        let runbooks = Library::of(own).with_built_in()?;
+        let recording =
+            recording::record((&running.cluster, &running.policy), &view, &runbooks, &failure);
+        Ok(Found::Simulation(recording.map_err(|why| eyre!(why))?.into()))
+    };
+    tokio::task::spawn_blocking(record).await?
 }

@@ -47,7 +47,7 @@ actions! {
     NextTrouble "next-trouble" "next problem" "open the next unhealthy cluster";
     PreviousTrouble "previous-trouble" "problem" "open the previous unhealthy cluster";
     Why "why" "why" "explain the current state, with every check";
-    WhatIf "what-if" "what-if" "show the simulated result of a primary failure";
+    WhatIf "what-if" "what-if" "simulate the loss of a node or region (resilience)";
     Fleet "fleet" "fleet" "list all clusters, those that need action first";
     Cluster "cluster" "cluster" "show the cluster: state, nodes and recovery options";
     Plan "plan" "plan" "show the pending plan: data loss, steps and candidates";
@@ -258,6 +258,7 @@ impl Action {
             Action::StopEvacuation => "quorate evacuate --leave REGION --stop",
             Action::Activity => "quorate node activity NODE",
             Action::ServerLog => "quorate node log NODE",
+            Action::WhatIf => "quorate resilience",
             Action::Why => "quorate why",
             Action::Audit => "quorate audit",
             Action::Cluster => "quorate status",
@@ -318,8 +319,8 @@ impl Action {
         if let Some(why) = self.forbidden(model) {
             return Some(why);
         }
-        if model.place() == Screen::WarRoom {
-            return Some("the war room sends no requests; leave it first".into());
+        if model.place() == Screen::WarRoom || model.place() == Screen::Simulation {
+            return Some(format!("the {} sends no requests; leave it first", model.place().name()));
         }
         if model.place() == Screen::Fleet && model.clusters.len() > 1 && !self.is_of_region() {
             return Some("open a cluster first".into());

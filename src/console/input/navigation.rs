@@ -166,10 +166,14 @@ fn recovery_command(model: &Model, name: &str) -> Option<Intent> {
     (!matches!(target, Target::Execute | Target::Dismiss)).then(|| target.into())
 }
 
-/// On a screen with a next step, the arrow keys go on from the end of one list to the next one, and from the
-/// first list up to that step. Returns the focus that they move to.
+/// On a screen with a next step, and among failures, the arrow keys go on from the end of one list to the next
+/// one, and from the first list up to that step. Returns the focus that they move to.
 fn crossed(model: &Model, down: bool) -> Option<&'static str> {
-    let next = model.next_step()?;
+    let next = match model.next_step() {
+        Some(next) => next.command,
+        None if model.place() == Screen::WhatIf => None,
+        None => return None,
+    };
     let page = view::page(model);
     let focused = page.focused(model);
     let is_at_end = |panel: &view::Panel<'_>| match (panel.count(), panel.at(model)) {
@@ -188,11 +192,9 @@ fn crossed(model: &Model, down: bool) -> Option<&'static str> {
             page.panels.iter().find(is_list).or(page.panels.first()).map(|panel| panel.id)
         }
         (Some(at), true) => page.panels[at + 1..].iter().find(is_list).map(|panel| panel.id),
-        (Some(at), false) => page.panels[..at]
-            .iter()
-            .rfind(is_list)
-            .map(|panel| panel.id)
-            .or(next.command.map(|_| NEXT)),
+        (Some(at), false) => {
+            page.panels[..at].iter().rfind(is_list).map(|panel| panel.id).or(next.map(|_| NEXT))
+        }
         (None, _) => None,
     }
 }

@@ -21,7 +21,9 @@ pub(super) mod runbook;
 pub(super) mod runbooks;
 pub(super) mod schedules;
 pub(super) mod settings;
+pub(super) mod simulation;
 pub(super) mod war_room;
+pub(super) mod what_if;
 pub(super) mod why;
 
 use std::collections::BTreeMap;
@@ -55,6 +57,7 @@ pub(crate) struct States {
     /// The drill that this console is playing.
     pub(crate) drill: Option<DrillProgress>,
     pub(crate) war_room: war_room::State,
+    pub(crate) simulation: Option<simulation::Playback>,
     pub(crate) auditor: auditor::Period,
     /// The incident to show; `None` for the newest.
     pub(crate) incident: Option<String>,
@@ -200,6 +203,8 @@ impl Screen {
             Screen::Schedules => &schedules::SchedulesScreen,
             Screen::Settings => &settings::SettingsScreen,
             Screen::WarRoom => &war_room::WarRoomScreen,
+            Screen::WhatIf => &what_if::WhatIfScreen,
+            Screen::Simulation => &simulation::SimulationScreen,
             Screen::Why => &why::WhyScreen,
             Screen::Runbooks => &runbooks::RunbooksScreen,
         }

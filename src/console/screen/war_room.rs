@@ -129,9 +129,7 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
     }
     if follows && left >= 2 {
         lines.extend((left > 4).then(Line::default));
-        let margin = piece(model, Ink::Text, " ".repeat(width.saturating_sub(74) / 2));
-        let track = super::cluster::ladder(model, view, width).into_iter().take(2);
-        lines.extend(track.map(|line| Line::from([vec![margin.clone()], line.spans].concat())));
+        lines.extend(track(model, view, width));
     }
     lines.push(Line::from(match &model.told {
         Some(told) => {
@@ -150,6 +148,13 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
         Paragraph::new(lines),
         Rect { y: area.y + top, height: area.height - top, ..area },
     );
+}
+
+/// The phases of a role change, centred like the map.
+pub(super) fn track(model: &Model, view: &ClusterView, width: usize) -> Vec<Line<'static>> {
+    let margin = piece(model, Ink::Text, " ".repeat(width.saturating_sub(74) / 2));
+    let track = super::cluster::ladder(model, view, width).into_iter().take(2);
+    track.map(|line| Line::from([vec![margin.clone()], line.spans].concat())).collect()
 }
 
 /// Draws the state at the left and the clock at the right, and returns the rows taken.

@@ -1,9 +1,9 @@
 //! The Why screen: the reason for the current state, the policy's checks on a role change now,
 //! every candidate's checks, and recent refusals.
 
-use super::{Component, Done};
+use super::Component;
 use crate::console::input::command::Action;
-use crate::console::model::{Model, Screen};
+use crate::console::model::Model;
 use crate::console::view;
 use crate::console::view::page::{Page, Panel};
 use crate::console::view::parts;
@@ -86,19 +86,6 @@ impl Component for WhyScreen {
             lines[0].said = answer;
         }
         lines
-    }
-
-    fn act(&self, model: &mut Model, action: Action, _: &str) -> Option<Done> {
-        (action == Action::WhatIf).then(|| {
-            if model.place() == Screen::Why {
-                let text = match model.view().is_some_and(|v| v.outlook.forecast.is_some()) {
-                    true => "the forecast for a primary failure is below the candidates",
-                    false => "no forecast without a primary, or during a role change",
-                };
-                model.tell(text, false);
-            }
-            super::show(model, Screen::Why)
-        })
     }
 }
 

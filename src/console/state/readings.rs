@@ -28,6 +28,7 @@ impl Topic {
     fn interval(&self) -> Option<Span> {
         match self {
             Self::Fixed(Reading::Node(..)) => Some(REFRESH),
+            Self::Fixed(Reading::Simulation(_)) => Some(Span(u64::MAX)),
             Self::Fixed(Reading::Settings) => Some(Span::secs(15)),
             _ => None,
         }

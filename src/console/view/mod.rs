@@ -240,7 +240,7 @@ fn manner(model: &Model) -> page::Manner {
 }
 
 /// The footer in the bottom border: the latest message, or else the page's own footer.
-fn foot(model: &Model, page: &Page<'_>) -> Said {
+pub(super) fn foot(model: &Model, page: &Page<'_>) -> Said {
     if let Some(told) = &model.told {
         let (mark, ink) = if told.bad {
             (model.glyphs.held(false).0, Ink::Bad)

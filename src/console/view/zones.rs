@@ -46,6 +46,7 @@ fn link(model: &Model) -> (Ink, String) {
         (Link::Live { .. }, Some(_)) if let Some(why) = unavailable => {
             (Ink::Bad, format!("NO FAILOVER, {}", fit(why, 24)))
         }
+        _ if model.place() == Screen::Simulation => (Ink::Unreal, "not live".into()),
         (Link::Live { plane: true, .. }, Some(age)) => (Ink::Good, words(age)),
         (Link::Live { target, .. }, Some(_)) => {
             (Ink::Warn, format!("NO PLANE, {}", fit(target, 24)))
@@ -83,7 +84,7 @@ pub(crate) fn bar(model: &Model, frame: &mut Frame<'_>, area: Rect) {
             Role::Environment
         };
         left.push(Text::styled(format!(" {} ", v.environment), model.theme.style(role)));
-        if v.simulated {
+        if v.simulated || model.place() == Screen::Simulation {
             left.push(Text::styled(" SIMULATED ", model.theme.style(Role::UnrealBadge)));
         }
         if v.drill.is_some() {

@@ -1,0 +1,128 @@
+//! The What-if screen: the rows of `quorate resilience` and the built-in scenarios. Enter simulates one.
+
+use std::sync::LazyLock;
+
+use super::{Component, Selection};
+use crate::console::event::Command;
+use crate::console::input::command::Action;
+use crate::console::model::Model;
+use crate::console::view::list;
+use crate::console::view::list::List;
+use crate::console::view::page::Page;
+use crate::model::resilience::{DomainLoss, Lost};
+use crate::model::view::ClusterView;
+use crate::presentation::headline::Mark;
+use crate::presentation::{Ink, Said, headline};
+use crate::sim::recording::Failure;
+use crate::sim::{recording, scenario};
+
+/// Each built-in scenario's name and description.
+static SCENARIOS: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
+    let story = |text| {
+        Some(
+            crate::config::parse::<serde_json::Value>("".as_ref(), text).ok()?["story"]
+                .as_str()?
+                .trim()
+                .to_owned(),
+        )
+    };
+    scenario::NAMED.iter().map(|(name, text)| (*name, story(text).unwrap_or_default())).collect()
+});
+
+fn failure(loss: &DomainLoss) -> Failure {
+    Failure::Loss(loss.kind, loss.name.clone())
+}
+
+pub(super) struct WhatIfScreen;
+
+impl Component for WhatIfScreen {
+    fn name(&self) -> &'static str {
+        "what if"
+    }
+
+    fn command(&self) -> Option<Action> {
+        Some(Action::WhatIf)
+    }
+
+    fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
+        let mut widest_first = Vec::from_iter(&view.losses);
+        widest_first.sort_by_key(|loss| std::cmp::Reverse(loss.kind));
+        let first = (list::width(model) / 4).max(22);
+        let list = List {
+            id: "losses",
+            title: "LOSS OF A NODE, SITE OR REGION",
+            columns: &DomainLoss::COLUMNS,
+            widths: &[first, 14, 13, 10],
+            none: "Not assessed: that needs a plane, agents, one primary and no running plan.",
+        };
+        let (losses, loss) = list.show(
+            model,
+            widest_first,
+            |loss| failure(loss).title(),
+            |loss| {
+                let is_safe = loss.is_survived() == Some(true) && loss.loss == Lost::None;
+                (
+                    if is_safe { Ink::Text } else { Ink::Warn },
+                    loss.cells(loss.advice().unwrap_or_default()),
+                )
+            },
+        );
+        let list = List {
+            id: "scenarios",
+            title: "SCENARIOS",
+            columns: &["NAME", "WHAT HAPPENS"],
+            widths: &[first],
+            none: "",
+        };
+        let (scenarios, story) = list.show(
+            model,
+            SCENARIOS.iter(),
+            |(name, _)| (*name).into(),
+            |(name, story)| (Ink::Text, [name.replace('_', " "), story.clone()]),
+        );
+        let about = match loss.filter(|_| model.focus() != Some("scenarios")) {
+            Some(loss) => loss.sentence(),
+            None => story.map(|(_, story)| story.clone()).unwrap_or_default(),
+        };
+        let about = list::text(model, "about", "SELECTED", &[Said::text(about)]).least(4);
+        Page {
+            keys: vec![Action::Open, Action::NextPanel, Action::Filter, Action::Back],
+            foot: super::cluster::view_age(model, view),
+            ..Page::new(vec![losses, scenarios.least(4), about])
+        }
+    }
+
+    fn summary(&self, _: &Model, view: &ClusterView) -> Vec<headline::Line> {
+        let how = recording::obstacle(view)
+            .map_or("Enter simulates a failure. The real cluster is not touched.".into(), |why| {
+                format!("Nothing can be played: {why}")
+            });
+        vec![
+            headline::Line::badge(Mark::None, Ink::Unreal, "WHAT IF", Said::text(how)),
+            super::runbook::cluster_line(view),
+        ]
+    }
+
+    fn open(&self, model: &mut Model, selection: Selection<'_>) -> Option<Vec<Command>> {
+        let view = model.view()?;
+        let chosen = match selection {
+            ("losses", Some(key)) => {
+                view.losses.iter().map(failure).find(|one| one.title() == key)?
+            }
+            (_, name) => Failure::Scenario(name?.into()),
+        };
+        match model.stale().or(recording::obstacle(view).map(Into::into)) {
+            Some(why) => model.tell(why, true),
+            None => super::simulation::start(model, chosen),
+        }
+        Some(vec![])
+    }
+
+    fn stays_frozen(&self) -> bool {
+        false
+    }
+
+    fn has_own_filter(&self, _: &Model) -> bool {
+        true
+    }
+}

@@ -1,0 +1,243 @@
+//! Simulates one failure from the state of a live cluster, and keeps what the plane saw at each step.
+
+use super::scenario::{self, requirements};
+use super::world::World;
+use super::{Fault, Outcome, Scenario, Whom, run, whatif};
+use crate::health;
+use crate::model::protection::Domain;
+use crate::model::record::Record;
+use crate::model::resilience::{DomainLoss, Hint};
+use crate::model::topology::{Cluster, Policy, Strategy};
+use crate::model::view::{ClusterView, Verdict};
+use crate::model::{DatabaseKind, Span};
+use crate::presentation::events::is_routine;
+use crate::runbook::Library;
+
+const TICK: Span = Span::millis(50);
+/// Writes count as stopped after this long without an acknowledgement.
+const STALL: Span = Span::millis(250);
+/// Later steps are merged into the last.
+const STEPS_MAX: usize = 60;
+
+/// What to simulate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Failure {
+    /// Every host of a node, site or region loses power.
+    Loss(Domain, String),
+    /// A built-in scenario.
+    Scenario(String),
+}
+
+impl Failure {
+    pub(crate) fn title(&self) -> String {
+        match self {
+            Self::Loss(kind, name) => format!("{} {name} is lost", kind.word()),
+            Self::Scenario(name) => name.replace('_', " "),
+        }
+    }
+}
+
+/// A finished simulation.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Recording {
+    /// At least two: the start and the end.
+    pub(crate) steps: Vec<Step>,
+    pub(crate) outcome: Outcome,
+    /// The real plane's assessment of the same loss. It also knows the lag, the routes and where the planes are.
+    pub(crate) assessed: Option<DomainLoss>,
+    /// The title of the runbook that was suggested, preferably while writes were stopped.
+    pub(crate) runbook: Option<String>,
+    /// Whether the scenario has an operator who confirms plans.
+    pub(crate) has_operator: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Step {
+    pub(crate) at: Span,
+    pub(crate) view: ClusterView,
+    /// Without a plane, the view says only which hosts are off.
+    pub(crate) has_plane: bool,
+    /// What the simulated client experiences.
+    pub(crate) writes: bool,
+    /// The records since the previous step.
+    pub(crate) events: Vec<Record>,
+}
+
+/// Why the simulator cannot stand in for this cluster now.
+pub(crate) fn obstacle(view: &ClusterView) -> Option<&'static str> {
+    match view.engine {
+        _ if view.supervisor.is_some() => Some("another tool runs this cluster"),
+        DatabaseKind::Postgres => view
+            .losses
+            .is_empty()
+            .then_some("a simulation needs a plane, a primary and no running plan"),
+        _ => Some("the simulator models only PostgreSQL"),
+    }
+}
+
+fn of_loss(loss: &DomainLoss, lease: Span) -> Scenario {
+    let mut scenario = whatif::scenario(
+        &loss.name,
+        Fault::PowerOff(loss.nodes.iter().cloned().map(Whom::Node).collect()),
+    );
+    if matches!(loss.hint, Some(Hint::Plane | Hint::Etcd | Hint::PlaneDown)) {
+        scenario.events.push((Span::ZERO, Fault::KillPlane(0)));
+    }
+    Scenario {
+        run_for: Some(lease + Span::millis(loss.downtime_ms.unwrap_or(0)) + Span::secs(12)),
+        ..scenario
+    }
+}
+
+pub(crate) fn record(
+    (cluster, policy): (&Cluster, &Policy),
+    live: &ClusterView,
+    runbooks: &Library,
+    failure: &Failure,
+) -> Result<Recording, String> {
+    obstacle(live).map_or(Ok(()), Err)?;
+    let (scenario, assessed) = match failure {
+        Failure::Loss(kind, name) => {
+            let loss = live
+                .losses
+                .iter()
+                .find(|loss| (&loss.kind, &loss.name) == (kind, name))
+                .ok_or("it is no longer part of the cluster")?;
+            (of_loss(loss, cluster.lease), Some(loss.clone()))
+        }
+        Failure::Scenario(name) => {
+            let text = scenario::named(name).ok_or("there is no such scenario")?;
+            (
+                scenario::parse(name.as_ref(), text, cluster)
+                    .map_err(|problem| problem.to_string())?,
+                None,
+            )
+        }
+    };
+    if let lacks @ [_, ..] = &requirements::lacks(cluster, policy, &scenario.needs)[..] {
+        return Err(format!("this scenario needs {}", lacks.join("; ")));
+    }
+    // The copy has no hold, lag, fallback or drift. Where one of them blocks a real failover, it waits too.
+    let of_primary = live.losses.iter().find(|loss| loss.kind == Domain::Node && loss.fails_over);
+    let is_blocked = live.automation_off.is_some()
+        || matches!(
+            assessed.as_ref().or(of_primary).and_then(|loss| loss.hint),
+            Some(
+                Hint::Policy
+                    | Hint::InFallback
+                    | Hint::Unproved
+                    | Hint::Drift
+                    | Hint::Estimate
+                    | Hint::NoCandidate
+                    | Hint::VotersDown
+            )
+        );
+    let policy = Policy {
+        strategy: if is_blocked { Strategy::Manual } else { policy.strategy },
+        ..policy.clone()
+    };
+    let (world, mut steps) = (whatif::stand(cluster, &policy, live).world(), vec![]);
+    let length = scenario.run_for.unwrap_or(cluster.lease + Span::secs(20));
+    let outcome = run::play_with(world, &scenario, 1, |world| steps = watch(world, live, length));
+    let stopped_first = steps
+        .iter()
+        .rev()
+        .filter(|step| !step.writes)
+        .chain(steps.iter().rev().filter(|step| step.writes));
+    let runbook = stopped_first.filter(|step| step.has_plane).find_map(|step| {
+        runbooks.summaries(Some(&step.view)).into_iter().find(|one| one.suggested)
+    });
+    Ok(Recording {
+        runbook: runbook.map(|one| one.title),
+        has_operator: scenario.person_confirms_after.is_some(),
+        steps,
+        outcome,
+        assessed,
+    })
+}
+
+fn watch(world: &mut World, live: &ClusterView, length: Span) -> Vec<Step> {
+    let (begin, mut seen, mut steps) = (world.now, world.records.len(), Vec::<Step>::new());
+    loop {
+        let (at, writes) =
+            (world.now.since(begin), world.now.since(world.oracle.last_ack()) < STALL);
+        let engine = world.planes.iter().find_map(|plane| plane.engine());
+        let events = world.records[seen..]
+            .iter()
+            .map(|(_, record)| record)
+            .filter(|record| !is_routine(record));
+        let has_news = events.clone().next().is_some()
+            || steps
+                .last()
+                .is_none_or(|last| (last.writes, last.has_plane) != (writes, engine.is_some()));
+        if has_news && steps.len() < STEPS_MAX || at >= length {
+            let mut view = engine.map_or(live, |engine| engine.view()).clone();
+            match engine {
+                Some(_) => {
+                    health::assess(&mut view, health::Sources { engine, ..Default::default() })
+                }
+                None => {
+                    for node in &mut view.nodes {
+                        let is_up =
+                            world.index(&node.node).is_some_and(|host| world.hosts[host].up);
+                        node.verdict = if is_up { Verdict::Unknown } else { Verdict::Failed };
+                    }
+                }
+            }
+            steps.push(Step {
+                at,
+                view,
+                has_plane: engine.is_some(),
+                writes,
+                events: events.cloned().collect(),
+            });
+            seen = world.records.len();
+        }
+        if at >= length {
+            return steps;
+        }
+        world.run_until(world.now + TICK);
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::model::resilience::{Places, Returns};
+    use crate::sim::{Conditions, WarmCluster};
+
+    /// The example cluster's view, and the loss of its primary's host after `change` to the plane's assessment.
+    pub(crate) fn primary_lost(change: impl Fn(&mut DomainLoss)) -> (ClusterView, Recording) {
+        let cluster = crate::config::cluster::parse("c".as_ref(), scenario::CLUSTER).unwrap();
+        let policy =
+            crate::config::policy::parse("p".as_ref(), scenario::POLICY, &cluster).unwrap();
+        let warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
+        let mut view =
+            ClusterView { losses: warm.domain_losses(&Places::default()), ..warm.view() };
+        view.losses.retain(|loss| loss.kind == Domain::Node && loss.fails_over);
+        change(&mut view.losses[0]);
+        let failure = Failure::Loss(Domain::Node, view.losses[0].name.clone());
+        let recording = record((&cluster, &policy), &view, &Library::load(None).unwrap(), &failure);
+        (view, recording.unwrap())
+    }
+
+    #[test]
+    fn writes_stop_and_return_on_another_node() {
+        let (view, Recording { steps, outcome, runbook, .. }) = primary_lost(|_| ());
+        let mut writes = Vec::from_iter(steps.iter().map(|step| step.writes));
+        writes.dedup();
+        assert_eq!(writes, [true, false, true]);
+        assert!(outcome.primary_after.is_some() && outcome.primary_after != view.primary);
+        assert!(runbook.is_some());
+    }
+
+    #[test]
+    fn what_blocks_the_real_failover_blocks_the_simulated_one() {
+        for hint in [Hint::Plane, Hint::Policy, Hint::InFallback] {
+            let (_, recording) = primary_lost(|loss| loss.needs(Returns::Operator, hint));
+            assert!(!recording.outcome.writable, "{hint:?}");
+        }
+    }
+}

@@ -11,14 +11,14 @@ use super::Outcome;
 use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
 use super::submission::{self, Submission};
-use crate::config::Identity;
 use crate::engine::PersonOrder;
-use crate::model::backup::{Backup, BackupReport, BackupTask};
+use crate::model::backup::{BackupReport, BackupTask};
 use crate::model::plan::Proposal;
 use crate::model::restore::RestoreRequest;
-use crate::model::{NodeId, NotDone, WallTime};
+use crate::model::{NodeId, WallTime};
 use crate::os;
 use crate::presentation::{applications, number};
+use crate::wire::inspection::Agents;
 use crate::wire::message::{CallReply, CallRequest};
 
 /// A task that its agent has not reported for this long has an unknown result.
@@ -197,22 +197,9 @@ async fn follow(
     Ok(Outcome::Unknown)
 }
 
-/// Asks the agents in turn, so it works without a plane.
-async fn fetch_list(identity: &Identity) -> Result<Result<Vec<Backup>, NotDone>> {
-    let mut refusal = NotDone::new("backup", "no agent is reachable");
-    for (_, agent) in super::reload::processes(identity)?.into_iter().skip(1) {
-        match agent.call(&CallRequest::Backups).await {
-            Ok(CallReply::Backups(backups)) => return Ok(Ok(backups)),
-            Ok(CallReply::Refused(why)) => refusal = why,
-            _ => {}
-        }
-    }
-    Ok(Err(refusal))
-}
-
 async fn list(common: &Common) -> Result<Outcome> {
     let identity = common.person.identity()?;
-    let backups = match fetch_list(&identity).await? {
+    let backups = match Agents::of(&identity).await?.backups().await {
         Ok(backups) => backups,
         Err(why) => return Ok(refused(&why)),
     };

@@ -6,12 +6,15 @@ use super::input::confirm::TypedProof;
 use super::model::Access;
 use super::settings::Settings;
 use crate::access::Verdict;
+use crate::model::backup::Backup;
 use crate::model::drill::{DrillInput, DrillProgress};
 use crate::model::history::History;
 use crate::model::incident::{Incident, IncidentRequest};
 use crate::model::inspection::{Inquiry, Inspection};
 use crate::model::plan::Proposal;
 use crate::model::record::ChainedRecord;
+use crate::model::reload::FileChange;
+use crate::model::revision::Revision;
 use crate::model::runbook::RunbookRequest;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Digest, NodeId, Span, Timestamp, WallTime};
@@ -82,6 +85,10 @@ pub enum Reading {
     Settings,
     /// A failure, simulated in this process from the plane's configuration and status.
     Simulation(Failure),
+    /// The backups in the repository, newest first.
+    Backups,
+    /// This revision and those before it, each with its changes.
+    Revisions(u64),
 }
 
 /// The answer to the [`Reading`] of the same name.
@@ -94,6 +101,8 @@ pub enum Found {
     Node(Inspection),
     Settings(Vec<(NodeId, Result<crate::model::drift::Settings, String>)>),
     Simulation(Box<Recording>),
+    Backups(Vec<Backup>),
+    Revisions(Vec<(Revision, Vec<FileChange>)>),
 }
 
 /// A call that got no reply.

@@ -51,11 +51,19 @@ pub enum Screen {
     WhatIf,
     /// One of them, played on the map.
     Simulation,
+    /// The backups in the repository.
+    Backups,
+    /// The logical replication links to and from the cluster.
+    Links,
+    /// The revisions of the shared configuration files, with their diffs.
+    Config,
+    /// The cluster's incidents, newest first.
+    Incidents,
 }
 
 impl Screen {
     /// Every screen, in declaration order.
-    pub const ALL: [Screen; 21] = [
+    pub const ALL: [Screen; 25] = [
         Screen::Fleet,
         Screen::Cluster,
         Screen::Node,
@@ -77,6 +85,10 @@ impl Screen {
         Screen::Schedules,
         Screen::WhatIf,
         Screen::Simulation,
+        Screen::Backups,
+        Screen::Links,
+        Screen::Config,
+        Screen::Incidents,
     ];
     /// The name shown in the title bar.
     pub fn name(self) -> &'static str {

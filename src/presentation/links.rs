@@ -22,7 +22,7 @@ pub(crate) fn lag(link: &LinkStatus) -> String {
     link.lag_bytes.map_or(time.clone(), |bytes| format!("{time} ({})", number::bytes(bytes)))
 }
 
-pub(super) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
+pub(crate) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
     let count = |count: Option<u64>, what| {
         count.filter(|count| *count > 0).map(|count| counted(count as usize, what))
     };

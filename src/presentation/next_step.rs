@@ -6,7 +6,7 @@ use super::text::{Ink, SPARE, Said};
 use super::{headline, recovery_options};
 use crate::access::permissions::{Permission, Permissions};
 use crate::model::approval::RequestView;
-use crate::model::finding::{Action, Code, Finding};
+use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::plan::{Plan, PlanKind};
 use crate::model::recovery::{Act, Ground, WayOut};
 use crate::model::runbook::{Awaits, RunbookRun, StepType};
@@ -36,6 +36,8 @@ pub(crate) enum Target {
     Activity(NodeId),
     Log(NodeId),
     ResumeReplay(NodeId),
+    Backups,
+    Jobs,
     Resume,
     Failback,
     Acknowledge,
@@ -215,14 +217,29 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
     let is = |codes: &[Code]| codes.iter().any(|code| finding.is(*code));
     let node =
         view.nodes.iter().map(|node| &node.node).find(|id| id.as_str() == finding.subject).cloned();
+    let report = view
+        .nodes
+        .iter()
+        .find(|one| Some(&one.node) == node.as_ref())
+        .and_then(|one| one.report.as_ref());
+    let cannot_archive =
+        report.and_then(|report| report.backup.as_ref()?.unwritable.as_ref()).is_some();
     Some(match finding.action.clone() {
         Action::RestartServer { node } => Target::Restart(node),
         Action::Undrain { node } => Target::Undrain(node),
         Action::ResumeReplay { node } => Target::ResumeReplay(node),
+        Action::RunBackup => Target::Backups,
+        Action::RunJob { .. } => Target::Jobs,
         Action::TerminateSession { node, pid } => Target::Blocker(node, pid),
         _ if is(&[Code::ArchiveFailing, Code::ArchiveBacklog]) => Target::Log(node?),
         _ if is(&[Code::ConnectionsFull, Code::LockWaits, Code::ReplayBlocked]) => {
             Target::Activity(node?)
+        }
+        // A fault of the repository shows in the log of the server that archives.
+        _ if cannot_archive
+            || [Part::Archive, Part::Backups].iter().any(|part| finding.part == part.word()) =>
+        {
+            Target::Log(NodeId::new(&view.finding(Code::ArchiveFailing)?.subject))
         }
         _ => return None,
     })

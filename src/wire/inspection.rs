@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{CallReply, CallRequest, Client, Refused};
 use crate::config::Identity;
+use crate::model::backup::Backup;
 use crate::model::inspection::{Inquiry, Inspection};
 use crate::model::{NodeId, NotDone};
 
@@ -26,6 +27,19 @@ impl Agents {
             ))
         };
         agents.into_iter().map(connect).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Asks the agents in turn for the backups in the repository, oldest first.
+    pub(crate) async fn backups(&self) -> Result<Vec<Backup>, NotDone> {
+        let mut refusal = NotDone::new("backup", "no agent is reachable");
+        for agent in self.0.values() {
+            match agent.call(&CallRequest::Backups).await {
+                Ok(CallReply::Backups(backups)) => return Ok(backups),
+                Ok(CallReply::Refused(why)) => refusal = why,
+                _ => {}
+            }
+        }
+        Err(refusal)
     }
 
     pub(crate) async fn inspect(

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use crate::config::Identity;
 use crate::console::event::{Found, Reading};
 use crate::engine::journal;
+use crate::model::revision::RevisionQuery;
 use crate::runbook::{Library, Runbook};
 use crate::sim::recording;
 use crate::sim::recording::Failure;
@@ -56,6 +57,12 @@ impl Reader {
                 Found::Node(found.map_err(|refusal| eyre!(refusal.why))?)
             }
             Reading::Simulation(failure) => simulate(&plane()?, failure.clone()).await?,
+            Reading::Backups => {
+                let backups =
+                    self.agents().await?.backups().await.map_err(|refusal| eyre!(refusal.why))?;
+                Found::Backups(backups.into_iter().rev().collect())
+            }
+            Reading::Revisions(newest) => revisions(&plane()?, *newest).await?,
             Reading::Settings => {
                 let calls =
                     Agents::of(&self.identity).await?.0.into_iter().map(async |(node, agent)| {
@@ -113,4 +120,22 @@ async fn simulate(plane: &Client, failure: Failure) -> Result<Found> {
         Ok(Found::Simulation(recording.map_err(|why| eyre!(why))?.into()))
     };
     tokio::task::spawn_blocking(record).await?
+}
+
+async fn revisions(plane: &Client, newest: u64) -> Result<Found> {
+    /// `quorate config history` has the older ones.
+    const LISTED: usize = 30;
+    let mut chain = vec![];
+    for number in (0..=newest).rev().take(LISTED + 1).filter(|_| newest > 0) {
+        let found = plane.revision(RevisionQuery::Number(number)).await?;
+        chain.push(found.ok_or_else(|| {
+            eyre!(
+                "the plane lacks revision {number}; `quorate config history` also asks the agents"
+            )
+        })?);
+    }
+    let diffs = chain
+        .windows(2)
+        .map(|two| (two[0].clone(), crate::config::sources::diff(&two[1].files, &two[0].files)));
+    Ok(Found::Revisions(diffs.collect()))
 }

@@ -130,6 +130,16 @@ actions! {
     ServerLog "server-log" "log" "follow the log of a server: server-log [NODE]";
     Terminate "terminate" "terminate" "terminate the session selected in a node's activity";
     ResumeReplay "resume-replay" "resume replay" "resume a standby's paused replay: resume-replay [NODE]";
+    Backups "backups" "backups" "list the backups; take, verify or restore one";
+    Jobs "jobs" "jobs" "list the scheduled jobs, and run one";
+    Links "links" "links" "list the logical replication links";
+    Config "config" "config" "list the configuration's revisions, with their diffs";
+    Incidents "incidents" "incidents" "list the incidents; declare or close one";
+    RunBackup "run-backup" "back up" "take or verify a backup, from their list";
+    RunJob "run-job" "run job" "run a scheduled job now, from their list";
+    Divert "divert" "divert" "plan to move clients across a link, from their list";
+    Declare "declare" "declare" "declare an incident, from their list";
+    CloseIncident "close-incident" "close" "close a resolved incident, from their list";
 }
 
 impl Action {
@@ -153,6 +163,11 @@ impl Action {
                 | Action::SetSetting
                 | Action::Terminate
                 | Action::ResumeReplay
+                | Action::RunBackup
+                | Action::RunJob
+                | Action::Divert
+                | Action::Declare
+                | Action::CloseIncident
                 | Action::ResetSetting
         ) || self.of_a_node().is_some()
             || self.is_guided()
@@ -338,7 +353,9 @@ impl Action {
         let runs = view.run.as_ref().filter(|r| r.outcome.is_none());
         match self {
             Action::Acknowledge | Action::Verify | Action::Hold | Action::Take => None,
-            Action::Terminate | Action::ResumeReplay => None,
+            Action::Terminate | Action::ResumeReplay | Action::Declare | Action::CloseIncident => {
+                None
+            }
             _ if self.is_guided() || self.is_of_region() => None,
             // The plane decides whether the run can still be stopped.
             Action::Dismiss if runs.is_some() => None,

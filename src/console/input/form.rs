@@ -19,6 +19,8 @@ use crate::presentation::next_step;
 /// An Enter this soon after the last one is a held key, and sends nothing.
 const REPEAT_GAP: Span = Span::millis(150);
 
+pub(crate) const ONLY_PLANS: &str = "This requests a plan. Nothing changes until it is executed.";
+
 /// An open form.
 #[derive(Clone, Debug)]
 pub struct Form {
@@ -153,7 +155,6 @@ pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
 /// The title, the effect and the fields of a command's form.
 fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, String, Vec<Field>) {
     use Action::*;
-    const ONLY_PLANS: &str = "This requests a plan. Nothing changes until it is executed.";
     let (action, subject, given) = (intent.action, &intent.subject, &*intent.subject.word());
     let reason = || field("Reason", Kind::Required, "");
     let note = || field("Note", Kind::Optional, "");

@@ -4,7 +4,9 @@
 use super::command::Action;
 use crate::console::screen;
 use crate::console::screen::node::Tab;
+use crate::engine::PersonOrder;
 use crate::model::NodeId;
+use crate::model::incident::IncidentRequest;
 use crate::presentation::next_step::Target;
 use crate::wire::CallRequest;
 
@@ -28,6 +30,8 @@ pub(crate) enum Subject {
     /// The session that a finding names. Its start time is not known yet.
     Blocker(NodeId, i32),
     Request(Box<Request>),
+    /// An incident's id, or what to copy.
+    Text(String),
 }
 
 /// A request that is complete but for the user's consent, and any reason.
@@ -44,6 +48,13 @@ impl Request {
     pub(super) fn text(&mut self) -> Option<(&'static str, &mut String)> {
         match &mut self.call {
             CallRequest::Intervene(asked) => Some(("Reason", &mut asked.reason)),
+            CallRequest::Order(PersonOrder::Propose(proposal)) => {
+                Some(("Reason", &mut proposal.reason))
+            }
+            CallRequest::Incident(IncidentRequest::Declare { title }) => Some(("Title", title)),
+            CallRequest::Incident(IncidentRequest::Close { findings, .. }) => {
+                Some(("Cause", &mut findings.cause))
+            }
             _ => None,
         }
     }
@@ -57,7 +68,7 @@ impl Subject {
             Self::Cluster => "cluster".into(),
             Self::CurrentHold => "end".into(),
             Self::Node(node) | Self::Tab(node, _) | Self::Blocker(node, _) => node.to_string(),
-            Self::Runbook(name) => name.clone(),
+            Self::Runbook(name) | Self::Text(name) => name.clone(),
             Self::Option(number) => number.to_string(),
         }
     }
@@ -105,6 +116,8 @@ impl From<Target> for Intent {
             Target::Activity(node) => Action::Open.on(Subject::Tab(node, Tab::Activity)),
             Target::Log(node) => Action::Open.on(Subject::Tab(node, Tab::Log)),
             Target::ResumeReplay(node) => screen::node::resume_replay(&node),
+            Target::Backups => Action::Backups.into(),
+            Target::Jobs => Action::Jobs.into(),
             Target::Resume => Action::Resume.into(),
             Target::Failback => Action::Failback.into(),
             Target::Acknowledge => Action::Acknowledge.into(),

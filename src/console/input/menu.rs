@@ -83,7 +83,9 @@ fn of_route(name: &str) -> Vec<Item> {
             "Follow the runbook for failed routes…",
             Action::Runbook.on(Subject::Runbook("routing-failed".into())),
         )),
-        Some("backup") => Some(item("Restore to an earlier time…", Action::Restore)),
+        Some("backup") => Some(item("List the backups", Action::Backups)),
+        Some("link") => Some(item("List the links", Action::Links)),
+        Some("job") => Some(item("List the jobs", Action::Jobs)),
         _ => None,
     };
     let verify = item("Verify with a test write…", Action::Verify);

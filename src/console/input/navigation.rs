@@ -68,6 +68,7 @@ pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Comm
             return vec![Command::Keep(model.settings.clone())];
         }
         Action::Theme => return screen::settings::switch_theme(model, argument),
+        Action::Copy if !argument.is_empty() => return vec![Command::Copy(argument.into())],
         Action::Copy => return vec![Command::Copy(view::all_text(model))],
         Action::CopyScreen => return vec![Command::CopyScreen],
         Action::Save => return vec![Command::Save],

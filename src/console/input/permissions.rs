@@ -60,10 +60,10 @@ impl Action {
             Switchover | FreeReplay | Failback | Resume | Dismiss | Evacuate | StopEvacuation => {
                 may.has(Permission::Plan)
             }
-            SetSetting | ResetSetting => may.has(Permission::Plan),
+            SetSetting | ResetSetting | Divert => may.has(Permission::Plan),
             AcceptLoss | Restore => may.has(Permission::Plan) && may.has(Permission::AcceptLoss),
             Acknowledge | Hold | Verify | Drain | Undrain | Restart => may.has(Permission::Operate),
-            Terminate | ResumeReplay => may.has(Permission::Operate),
+            Terminate | ResumeReplay | RunBackup | RunJob => may.has(Permission::Operate),
             Add | Remove | Readmit => may.has(Permission::Manage),
             Approve | Reject | ApproveEvacuation | CloseReview => may.has(Permission::Approve),
             Execute => request.is_none() || may.executes(request),

@@ -436,6 +436,15 @@ pub(crate) fn menu(view: &ClusterView) -> Menu {
         item("The newest incident", Action::Incident)
             .unless(view.incidents.recent.is_empty(), "there is none"),
     ]);
+    let lists = [
+        ("What if", Action::WhatIf),
+        ("Incidents", Action::Incidents),
+        ("Backups", Action::Backups),
+        ("Jobs", Action::Jobs),
+        ("Links", Action::Links),
+        ("Configuration history", Action::Config),
+    ];
+    items.extend(lists.map(|(label, action)| item(label, action)));
     Menu::new(&view.name, items)
 }
 

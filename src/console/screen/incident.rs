@@ -84,13 +84,14 @@ impl Component for IncidentScreen {
         lines
     }
 
-    fn menu(&self, _: &Model, _: &ClusterView, _: Selection<'_>) -> Option<Menu> {
-        let items = vec![
+    fn menu(&self, model: &Model, _: &ClusterView, _: Selection<'_>) -> Option<Menu> {
+        let mut items = vec![
             item("Add a note…", Action::Note),
             item("Take command…", Action::Take),
             item("Replay", Action::Replay),
             item("War room", Action::WarRoom),
         ];
+        items.extend(model.incident().map(|(incident, _)| super::incidents::close(incident)));
         Some(Menu::new("This incident", items))
     }
 
@@ -98,8 +99,8 @@ impl Component for IncidentScreen {
         selection.1.is_none().then(|| menu::on_enter(model))
     }
 
-    fn back(&self, _: &mut Model) -> Screen {
-        Screen::Auditor
+    fn back(&self, model: &mut Model) -> Screen {
+        if model.before == Screen::Incidents { Screen::Incidents } else { Screen::Auditor }
     }
 
     fn act(&self, model: &mut Model, action: Action, argument: &str) -> Option<Done> {

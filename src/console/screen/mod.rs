@@ -7,10 +7,15 @@
 pub(super) mod approvals;
 pub(super) mod audit;
 pub(super) mod auditor;
+pub(super) mod backups;
 pub(super) mod cluster;
+pub(super) mod config;
 pub(super) mod drill;
 pub(super) mod fleet;
 pub(super) mod incident;
+pub(super) mod incidents;
+pub(super) mod links;
+mod listing;
 pub(super) mod messages;
 pub(super) mod node;
 pub(super) mod notifications;
@@ -200,11 +205,15 @@ impl Screen {
             Screen::Region => &region::RegionScreen,
             Screen::Run => &run::RunScreen,
             Screen::Runbook => &runbook::RunbookScreen,
-            Screen::Schedules => &schedules::SchedulesScreen,
+            Screen::Schedules => &schedules::Jobs,
             Screen::Settings => &settings::SettingsScreen,
             Screen::WarRoom => &war_room::WarRoomScreen,
             Screen::WhatIf => &what_if::WhatIfScreen,
             Screen::Simulation => &simulation::SimulationScreen,
+            Screen::Backups => &backups::Backups,
+            Screen::Links => &links::Links,
+            Screen::Config => &config::Config,
+            Screen::Incidents => &incidents::Incidents,
             Screen::Why => &why::WhyScreen,
             Screen::Runbooks => &runbooks::RunbooksScreen,
         }

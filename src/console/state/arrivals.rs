@@ -187,6 +187,12 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             refused(model, NotDone::new("node", why), here)
         }
         Ok(CallReply::Intervened(Intervened::Unknown(why))) => unknown(model, why, here),
+        Ok(CallReply::BackupStarted { node, .. }) => {
+            model.tell(format!("started on {node}"), false)
+        }
+        Ok(CallReply::JobStarted(run)) => {
+            model.tell(format!("{}: {}", run.job, run.state.word()), run.state.is_bad())
+        }
         Ok(CallReply::Refused(why)) => refused(model, why, here),
         Ok(CallReply::Verified { parts, confidence }) => {
             let at = model.clock(model.moment.wall);
@@ -232,8 +238,6 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             | CallReply::SettingsChecked { .. }
             | CallReply::Revision(_)
             | CallReply::Backups(_)
-            | CallReply::BackupStarted { .. }
-            | CallReply::JobStarted(_)
             | CallReply::Reloaded(_)
             | CallReply::Configuration(_)
             | CallReply::Why(_),

@@ -29,7 +29,9 @@ impl Topic {
         match self {
             Self::Fixed(Reading::Node(..)) => Some(REFRESH),
             Self::Fixed(Reading::Simulation(_)) => Some(Span(u64::MAX)),
-            Self::Fixed(Reading::Settings) => Some(Span::secs(15)),
+            Self::Fixed(Reading::Settings | Reading::Backups | Reading::Revisions(_)) => {
+                Some(Span::secs(15))
+            }
             _ => None,
         }
     }

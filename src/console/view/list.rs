@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use ratatui::text::Line;
-use unicode_width::UnicodeWidthStr as _;
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use super::page::{Panel, fit, taken};
 use super::{parts, piece};
@@ -92,4 +92,28 @@ impl List<'_> {
         };
         (panel.head(head).least(6), selected)
     }
+}
+
+/// The rows of a line of a log or a diff. Unlike a sentence, it keeps its spaces.
+pub(crate) fn wrapped(mut rest: &str, width: usize) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let row = first_row(rest, width);
+        rest = &rest[row.len()..];
+        (!row.is_empty()).then_some(row)
+    })
+}
+
+/// The start of `text` that fits, ending after a word if one ends in its second half.
+fn first_row(text: &str, width: usize) -> &str {
+    if text.len() <= width {
+        return text;
+    }
+    let mut used = 0;
+    let Some(end) = text.find(|c: char| {
+        used += c.width().unwrap_or(1);
+        used > width
+    }) else {
+        return text;
+    };
+    &text[..text[..end].rfind(' ').filter(|at| *at > end / 2).map_or(end, |at| at + 1)]
 }

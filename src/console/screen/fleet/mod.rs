@@ -217,7 +217,8 @@ impl Component for FleetScreen {
                 || matches!(
                     action,
                     Approvals | Runbook | Drill | WarRoom | Auditor | Incident | Replay
-                );
+                )
+                || matches!(action, Backups | Jobs | Links | Config | Incidents);
         let is_here = model.place() == Screen::Fleet;
         if of_one
             && is_here

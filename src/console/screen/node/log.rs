@@ -2,8 +2,6 @@
 
 use std::rc::Rc;
 
-use unicode_width::UnicodeWidthChar as _;
-
 use crate::console::model::{Model, Screen};
 use crate::console::view::page::{Page, Panel, fit};
 use crate::console::view::{list, piece};
@@ -13,31 +11,11 @@ use crate::presentation::{Ink, Said};
 
 const LINES: &str = "lines";
 
-/// The start of `text` that fits, ending after a word if one ends in its second half.
-fn first_row(text: &str, width: usize) -> &str {
-    if text.len() <= width {
-        return text;
-    }
-    let mut used = 0;
-    let Some(end) = text.find(|c: char| {
-        used += c.width().unwrap_or(1);
-        used > width
-    }) else {
-        return text;
-    };
-    &text[..text[..end].rfind(' ').filter(|at| *at > end / 2).map_or(end, |at| at + 1)]
-}
-
 fn panel<'a>(model: &'a Model, tail: &'a LogTail) -> Panel<'a> {
     // Each row's line, its number within the line, and its text.
     let (mut rows, width) = (vec![], list::width(model).max(20) - 4);
     for line in tail.lines.iter().filter(|(_, text)| has_words(text, model.filter())) {
-        let (mut rest, first) = (line.1.as_str(), rows.len());
-        while !rest.is_empty() {
-            let row = first_row(rest, width);
-            rows.push((line, rows.len() - first, row));
-            rest = &rest[row.len()..];
-        }
+        rows.extend(list::wrapped(&line.1, width).enumerate().map(|(part, row)| (line, part, row)));
     }
     let Some(last) = rows.len().checked_sub(1) else {
         return list::text(model, LINES, "LOG", &[Said::text("No recent line matches.")]);

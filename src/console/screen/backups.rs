@@ -1,0 +1,87 @@
+//! The backups in the repository.
+
+use ratatui::text::Line;
+
+use super::listing::{Noun, facts, of_plane};
+use crate::console::event::{Found, Reading};
+use crate::console::input::command::Action;
+use crate::console::input::menu::{Item, item};
+use crate::console::model::Model;
+use crate::engine::PersonOrder;
+use crate::model::backup::{Backup, BackupTask};
+use crate::model::view::ClusterView;
+use crate::presentation::{Ink, Said, applications, number};
+use crate::wire::CallRequest;
+
+pub(super) struct Backups;
+
+impl Noun for Backups {
+    type Entry = Backup;
+    const COMMAND: Action = Action::Backups;
+    const OTHERS: &[Action] = &[Action::RunBackup];
+    const COLUMNS: &[&str] = &["LABEL", "TYPE", "COMPLETED", "SIZE"];
+    const WIDTHS: &[usize] = &[34, 5, 21];
+    const NONE: &str = "The repository has no backup.";
+
+    fn reading(view: &ClusterView) -> Option<Reading> {
+        view.backup.as_ref().map(|_| Reading::Backups)
+    }
+
+    fn entries<'a>(model: &'a Model, view: &'a ClusterView) -> Result<&'a [Backup], &'a str> {
+        match model.found() {
+            Some(Ok(Found::Backups(backups))) => Ok(backups),
+            _ if view.backup.is_none() => {
+                of_plane::<()>(view, &[]).and(Err("No backups are configured (docs/backups.md)."))
+            }
+            _ => Err(model.unread()),
+        }
+    }
+
+    fn row(_: &ClusterView, one: &Backup) -> (Ink, Vec<String>) {
+        (
+            Ink::Text,
+            vec![
+                one.label.clone(),
+                one.kind.clone(),
+                one.ended.seconds(),
+                number::bytes(one.bytes),
+            ],
+        )
+    }
+
+    fn headline(view: &ClusterView) -> Said {
+        let Some(status) = &view.backup else { return Said::text("Not configured") };
+        let row = applications::backup(status, view.made);
+        Said::new().say(row.ink, row.state).and(0, ": ", Said::from_words(&row.details, Ink::Text))
+    }
+
+    fn details(model: &Model, view: &ClusterView, one: &Backup) -> Vec<Line<'static>> {
+        facts(
+            model,
+            [
+                ("age", number::lasting(one.ended.until(view.made))),
+                ("repository", Self::headline(view).to_string()),
+            ],
+        )
+    }
+
+    fn actions(view: &ClusterView, _: Option<&Backup>) -> Vec<Item> {
+        let task = |label: &str, task: BackupTask| {
+            let (effect, order) = (
+                format!("This starts {} now.", task.words()),
+                PersonOrder::Backup { task, node: None },
+            );
+            item(
+                format!("{label}…"),
+                Action::RunBackup.asking(label, effect, CallRequest::Order(order)),
+            )
+        };
+        let items = [
+            task("Take an incremental backup", BackupTask::Incr),
+            task("Take a full backup", BackupTask::Full),
+            task("Verify the newest backup", BackupTask::Verify),
+            item("Restore to an earlier time…", Action::Restore),
+        ];
+        items.map(|item| item.unless(view.backup.is_none(), "no backups are configured")).into()
+    }
+}

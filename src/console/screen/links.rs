@@ -1,0 +1,85 @@
+//! The logical replication links to and from the cluster.
+
+use ratatui::text::Line;
+
+use super::listing::{Noun, facts, of_plane};
+use crate::console::input::command::Action;
+use crate::console::input::form;
+use crate::console::input::menu::{Item, item};
+use crate::console::model::Model;
+use crate::engine::PersonOrder;
+use crate::model::link::{Divert, LinkStatus};
+use crate::model::plan::Proposal;
+use crate::model::text::counted;
+use crate::model::view::ClusterView;
+use crate::presentation::{Ink, Said, links, number};
+use crate::wire::CallRequest;
+
+pub(super) struct Links;
+
+impl Noun for Links {
+    type Entry = LinkStatus;
+    const COMMAND: Action = Action::Links;
+    const OTHERS: &[Action] = &[Action::Divert];
+    const COLUMNS: &[&str] = &["LINK", "STATE", "LAG"];
+    const WIDTHS: &[usize] = &[34, 12];
+    const NONE: &str = "The cluster has no links (docs/links.md).";
+
+    fn entries<'a>(_: &'a Model, view: &'a ClusterView) -> Result<&'a [LinkStatus], &'a str> {
+        of_plane(view, &view.links)
+    }
+
+    fn row(view: &ClusterView, one: &LinkStatus) -> (Ink, Vec<String>) {
+        let row = links::row(view, one);
+        (row.ink, vec![row.name, row.state.into(), links::lag(one)])
+    }
+
+    fn headline(view: &ClusterView) -> Said {
+        match view.links.iter().find_map(LinkStatus::problem) {
+            Some(problem) => Said::from_words(&problem, Ink::Warn),
+            None => Said::text(counted(view.links.len(), "direction")),
+        }
+    }
+
+    fn details(model: &Model, view: &ClusterView, one: &LinkStatus) -> Vec<Line<'static>> {
+        let bytes = |bytes: Option<u64>| bytes.map_or("unknown".into(), number::bytes);
+        facts(
+            model,
+            [
+                ("direction", format!("{} to {}", one.from, one.to)),
+                ("status", links::row(view, one).details),
+                (
+                    "WAL retained",
+                    format!("{} of {}", bytes(one.retained_bytes), bytes(one.limit_bytes)),
+                ),
+                (
+                    "clients",
+                    if one.diverted { format!("diverted to {}", one.to) } else { String::new() },
+                ),
+                ("residency", one.forbidden.clone().unwrap_or_default()),
+                ("to compare", format!("quorate link verify {}", one.name)),
+            ],
+        )
+    }
+
+    fn actions(view: &ClusterView, selected: Option<&LinkStatus>) -> Vec<Item> {
+        let Some(link) = selected else { return vec![] };
+        let back = view.links.iter().any(|link| link.from == view.cluster && link.diverted);
+        let title = format!(
+            "{} the clients of {}",
+            if back { "Bring back" } else { "Divert" },
+            view.cluster
+        );
+        let order = PersonOrder::Propose(Proposal {
+            divert: Some(Divert { back, skips_drain: false }),
+            ..Proposal::default()
+        });
+        vec![
+            item(
+                format!("{title}…"),
+                Action::Divert.asking(title, form::ONLY_PLANS, CallRequest::Order(order)),
+            )
+            .unless(!link.active_active, "the link is one-way"),
+        ]
+    }
+}

@@ -21,6 +21,7 @@ pub mod drill;
 /// Decision logic for one cluster: failure detection, candidates, plans and their execution. No
 /// I/O.
 pub mod engine;
+mod evidence;
 mod health;
 pub mod incident;
 /// A real cluster on this machine, for trials, tests and drills.

@@ -35,6 +35,7 @@ const LAYERS: &[&str] = &[
     "plane",
     "lab",
     "drill",
+    "evidence",
     "console",
     "cli",
 ];

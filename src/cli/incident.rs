@@ -11,6 +11,8 @@ use super::audit::export;
 use super::identity::IdentityArguments;
 use super::output::{self, Format, say};
 use super::period::Period;
+use crate::evidence::pack::document;
+use crate::evidence::{self, Progress};
 use crate::incident::postmortem;
 use crate::model::incident::{Findings, FollowUp, Incident, IncidentRequest};
 use crate::model::record::ChainedRecord;
@@ -156,19 +158,6 @@ async fn list(client: &Client, period: Period, format: Format) -> Result<Outcome
     Ok(Outcome::Done)
 }
 
-/// An incident as JSON, with its total outage and its timeline.
-pub(super) fn document(incident: &Incident, records: &[ChainedRecord]) -> serde_json::Value {
-    let event = |r: &ChainedRecord| {
-        let (at, actor, text) = (r.record.wall.rfc3339(), &r.record.actor, &r.record.text);
-        serde_json::json!({"record": r.number, "at": at, "actor": actor, "text": text})
-    };
-    let mut document = serde_json::json!(incident);
-    document["outage_ms"] = incident.outage(os::wall()).as_millis().into();
-    document["timeline"] =
-        records.iter().filter(|r| postmortem::is_notable(r)).map(event).collect();
-    document
-}
-
 async fn show(client: &Client, id: Option<&str>, format: Format) -> Result<Outcome> {
     let incident = client.incident(id).await?;
     let records = client.timeline(&incident).await?;
@@ -214,7 +203,8 @@ async fn write_files(client: &Client, incident: &Incident, dir: &Path) -> Result
         ((incident.records.first, incident.records.last), incident.records.later.clone());
     let filter = Filter { records: Some(range), also, ..Filter::default() };
     let sealed = dir.join("audit.jsonl");
-    let last = export::to_file(client, ExportFormat::Jsonl, filter, &sealed).await?;
+    let last =
+        evidence::to_file(client, ExportFormat::Jsonl, filter, &sealed, Progress::Shown).await?;
     let mut files = "postmortem.md, incident.json, audit.jsonl".to_owned();
     match client.journal(&incident.id).await {
         Ok(journal) => {

@@ -82,38 +82,6 @@ impl Kind {
     }
 }
 
-/// A file that appears under its name only once it is complete, and never replaces another.
-pub(super) struct NewFile(tempfile::NamedTempFile, PathBuf);
-
-impl NewFile {
-    pub(super) fn create(path: &Path) -> color_eyre::Result<Self> {
-        if path.symlink_metadata().is_ok() {
-            return Err(eyre!(
-                "{} exists and was not overwritten; name another file",
-                path.display()
-            ));
-        }
-        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let file = tempfile::NamedTempFile::new_in(directory.unwrap_or(Path::new(".")));
-        let file = file.map_err(|e| eyre!("cannot write {}: {}", path.display(), e.kind()))?;
-        Ok(Self(file, path.to_owned()))
-    }
-
-    pub(super) fn keep(self) -> color_eyre::Result<()> {
-        let kept = self.0.persist_noclobber(&self.1);
-        kept.map(drop).map_err(|e| eyre!("{}: {}", self.1.display(), e.error))
-    }
-}
-
-impl std::io::Write for NewFile {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.write(bytes)
-    }
-    fn flush(&mut self) -> std::io::Result<()> {
-        self.0.flush()
-    }
-}
-
 /// Prints a line. A closed pipe ends the program quietly; any other failure ends it with code 1.
 pub(super) fn line(text: &str) {
     match writeln!(std::io::stdout(), "{text}") {

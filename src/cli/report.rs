@@ -2,18 +2,15 @@
 
 use clap::Args;
 use color_eyre::Result;
-use color_eyre::eyre::eyre;
 
 use super::Outcome;
 use super::identity::IdentityArguments;
 use super::output::{self, Format, say};
 use super::period::Period;
-use crate::incident::report::{Item, Report, access_row};
+use crate::evidence::pack;
+use crate::incident::report::{Item, access_row};
 use crate::incident::{data_flows, recovery_tests};
-use crate::model::history::{Configuration, History};
 use crate::model::keys::KeyAge;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -32,8 +29,15 @@ pub(super) struct Scope {
     #[command(flatten)]
     pub(super) period: Period,
     /// The availability objective that sets the error budget, in percent.
-    #[arg(long, value_name = "PERCENT", default_value = "99.99", value_parser = percent)]
+    #[arg(long, value_name = "PERCENT", default_value_t = pack::OBJECTIVE, value_parser = percent)]
     objective: f64,
+}
+
+impl Scope {
+    pub(super) fn checked(self) -> Result<pack::Scope> {
+        let Period { from, to } = self.period.checked()?;
+        Ok(pack::Scope { from, to, objective: self.objective })
+    }
 }
 
 fn percent(text: &str) -> Result<f64, &'static str> {
@@ -41,30 +45,11 @@ fn percent(text: &str) -> Result<f64, &'static str> {
     number.filter(|n| (0.0..=100.0).contains(n)).ok_or("expected a percentage, such as 99.95")
 }
 
-/// Fetches the evidence, and builds the report from it.
-pub(super) async fn fetch(
-    client: &Client,
-    scope: Scope,
-) -> Result<(Report, History, Configuration)> {
-    let Period { from, to } = scope.period.checked()?;
-    let history = client.history(from, to).await?;
-    if history.reliability.observed_ms == 0 {
-        return Err(eyre!("the audit log does not cover any of this period"));
-    }
-    let configuration = client.call(&CallRequest::Configuration).await?;
-    match (configuration, client.call(&CallRequest::View).await?) {
-        (CallReply::Configuration(configuration), CallReply::View(view)) => {
-            let report = Report::of(&history, &configuration, &view, scope.objective);
-            Ok((report, history, *configuration))
-        }
-        _ => Err(eyre!("unexpected answer from the control plane")),
-    }
-}
-
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
-    let (report, ..) = super::runtime()?
-        .block_on(async { fetch(&IdentityArguments::client(&identity)?, arguments.scope).await })?;
+    let (report, ..) = super::runtime()?.block_on(async {
+        pack::report(&IdentityArguments::client(&identity)?, arguments.scope.checked()?).await
+    })?;
     if Format::or_default(arguments.output) == Format::Json {
         output::json(&report);
         return Ok(Outcome::Done);

@@ -16,6 +16,7 @@ use crate::model::record::ChainedRecord;
 use crate::model::reload::FileChange;
 use crate::model::revision::Revision;
 use crate::model::runbook::RunbookRequest;
+use crate::model::seal::Filter;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, Digest, NodeId, Span, Timestamp, WallTime};
 use crate::sim::recording::{Failure, Recording};
@@ -68,6 +69,8 @@ pub enum Event {
     Read(Reading, Result<Box<Found>, String>),
     /// The state of the drill that this console is playing.
     Drill(Box<DrillProgress>),
+    /// The result of a `Command::Prove`.
+    Proved(Proved),
 }
 
 /// What the console reads beyond a cluster's status. An incident's id is `None` for the newest.
@@ -103,6 +106,27 @@ pub enum Found {
     Simulation(Box<Recording>),
     Backups(Vec<Backup>),
     Revisions(Vec<(Revision, Vec<FileChange>)>),
+}
+
+/// What an auditor asks the console for.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Proof {
+    /// A sealed export, with the number of older records that the selection has not searched.
+    Export(Filter, u64),
+    /// A check of every record against the agents' heads.
+    Chain,
+    /// The evidence pack of a period.
+    Pack(Option<WallTime>, Option<WallTime>),
+}
+
+/// The result of a [`Proof`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Proved {
+    pub(crate) title: &'static str,
+    pub(crate) passed: bool,
+    pub(crate) lines: Vec<String>,
 }
 
 /// A call that got no reply.
@@ -234,7 +258,7 @@ pub enum Command {
     CopyScreen,
     /// Save the screen as SVG, ANSI and text.
     Save,
-    /// Write these records into a file.
+    /// Write these records into a sealed file.
     Export(Vec<ChainedRecord>),
     /// Use this built-in theme.
     Theme(&'static str),
@@ -244,6 +268,8 @@ pub enum Command {
     Keep(Settings),
     /// Ring the terminal's bell.
     Bell,
+    /// Write or verify evidence of the current cluster.
+    Prove(Proof),
 }
 
 /// The current time, passed in with each event.

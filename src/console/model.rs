@@ -168,6 +168,8 @@ pub enum Overlay {
     Menu(Box<super::input::menu::Menu>),
     /// The arguments of a command.
     Form(Box<super::input::form::Form>),
+    /// The result of an export, or of a check of the audit log.
+    Proved(super::event::Proved),
 }
 
 /// The result of `:verify`.

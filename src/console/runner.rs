@@ -12,10 +12,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::StreamExt as _;
 
-use super::connection::link;
 use super::connection::reader::Reader;
 use super::connection::requests::CommandExecutor;
-use super::event::{Command, Event, Moment};
+use super::connection::{link, proofs};
+use super::event::{Command, Event, Moment, Proof};
 use super::input::keymap::Keymap;
 use super::model::{Access, Door, Model, Screen};
 use super::output::paint::Paint;
@@ -28,6 +28,7 @@ use super::update::update;
 use super::{saved, view};
 use crate::config::Identity;
 use crate::model::drill::{DrillInput, DrillProgress};
+use crate::model::seal::Filter;
 use crate::model::view::{ClusterState, ClusterView, Phase};
 use crate::model::{ClusterId, Span, Timestamp};
 use crate::os;
@@ -552,7 +553,14 @@ impl Runner {
                 self.copy(&text);
             }
             Command::Save => self.save(),
-            Command::Export(records) => self.export(&records),
+            Command::Export(records) => {
+                let unsearched = self.model.view().map_or(0, |view| self.model.not_here(view).0);
+                match Filter::exactly(records.iter().map(|record| record.number).collect()) {
+                    Ok(filter) => self.prove(Proof::Export(filter, unsearched)),
+                    Err(why) => self.model.tell(why, true),
+                }
+            }
+            Command::Prove(proof) => self.prove(proof),
             Command::Theme(name) => {
                 if let Some(theme) = Theme::built_in(name, self.depth) {
                     self.model.theme = Arc::new(theme);
@@ -611,19 +619,18 @@ impl Runner {
         }
     }
 
-    fn export(&mut self, records: &[crate::model::record::ChainedRecord]) {
-        let name = format!("{}.jsonl", self.file("audit-"));
-        let text: String = records
-            .iter()
-            .filter_map(|r| serde_json::to_string(r).ok())
-            .map(|line| line + "\n")
-            .collect();
-        match std::fs::write(&name, text) {
-            Ok(()) => {
-                self.model.tell(format!("exported {} records to {name}", records.len()), false)
-            }
-            Err(e) => self.model.tell(format!("could not write {name}: {e}"), true),
-        }
+    fn prove(&mut self, proof: Proof) {
+        let Some(way) = self.way(None) else {
+            return self.model.tell("this needs a control plane", true);
+        };
+        let (identity, events, name) =
+            (way.identity.clone(), self.events.clone(), self.file("audit-"));
+        let runtime = tokio::runtime::Handle::current();
+        self.model.tell("reading the audit log", false);
+        tokio::task::spawn_blocking(move || {
+            let proved = runtime.block_on(proofs::prove(&identity, proof, &name));
+            _ = events.blocking_send(Event::Proved(proved));
+        });
     }
 
     /// Renders the current screen into a buffer and passes it to `read`.

@@ -121,6 +121,14 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
             screen::drill::on_drill(model, *progress);
             vec![]
         }
+        Event::Proved(proved) => {
+            model.tell(proved.lines.join("; "), !proved.passed);
+            // The war room hides names.
+            if model.place() != Screen::WarRoom {
+                model.overlay.get_or_insert(Overlay::Proved(proved));
+            }
+            vec![]
+        }
         Event::Progress(step) => {
             model.starting.push(step);
             vec![]
@@ -269,6 +277,10 @@ fn on_key(model: &mut Model, key: &KeyEvent) -> Vec<Command> {
         Some(Overlay::Verified(proof)) => {
             let text = proof.text();
             on_answer(model, key, Overlay::Verified(proof), text)
+        }
+        Some(Overlay::Proved(proved)) => {
+            let text = proved.lines.join("\n");
+            on_answer(model, key, Overlay::Proved(proved), text)
         }
         Some(Overlay::Filter(input)) => on_filter(model, key, input),
         Some(Overlay::Palette { input, selected }) => prompt::on_key(model, key, input, selected),

@@ -95,6 +95,23 @@ pub struct Filter {
     pub also: Vec<u64>,
 }
 
+/// The most single records that a filter may name.
+pub(crate) const ALSO_MAX: usize = 1_000;
+
+impl Filter {
+    /// Selects these records and no others. The numbers have to ascend.
+    pub(crate) fn exactly(numbers: Vec<u64>) -> Result<Self, String> {
+        let run = numbers.chunk_by(|a, b| a + 1 == *b).next().ok_or("no record is selected")?;
+        let (records, also) = (Some((run[0], run[run.len() - 1])), numbers[run.len()..].to_vec());
+        match also.len() {
+            ..=ALSO_MAX => Ok(Self { records, also, ..Self::default() }),
+            _ => Err(format!(
+                "a selection with gaps is limited to {ALSO_MAX} records; narrow it, or use `quorate audit export`"
+            )),
+        }
+    }
+}
+
 impl std::fmt::Display for Filter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let also: Vec<String> = self.also.iter().map(ToString::to_string).collect();

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use crate::audit::exporter::{Exporter, Known};
 use crate::model::ClusterId;
+use crate::model::seal::ALSO_MAX;
 use crate::model::seal::{ExportPage, ExportRequest};
 use crate::os;
 use crate::store::Sqlite;
@@ -13,8 +14,6 @@ use crate::wire::tls::Credentials;
 
 /// Beginning one more export drops the one that has been idle longest.
 const OPEN_MAX: usize = 16;
-/// The most single records in a filter.
-const ALSO_MAX: usize = 1_000;
 /// A page ends after this much text, or after this many records have been read.
 const PAGE_BYTES: usize = 1 << 20;
 const PAGE_RECORDS: u64 = 10_000;

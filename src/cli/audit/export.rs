@@ -1,20 +1,16 @@
-//! `quorate audit export`: fetches a sealed export page by page, so memory use does not grow.
+//! `quorate audit export` and `quorate audit pack`.
 
-use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use color_eyre::Result;
-use color_eyre::eyre::eyre;
-use indicatif::{ProgressBar, ProgressStyle};
 
-use super::Refusal;
-use crate::cli::Outcome;
-use crate::cli::output::{NewFile, say};
+use crate::cli::output::say;
 use crate::cli::period::Period;
-use crate::model::seal::{ExportFormat, ExportPage, ExportRequest, Filter};
+use crate::cli::{Outcome, report};
+use crate::evidence::{self, Progress};
+use crate::model::seal::{ExportFormat, ExportPage, Filter};
 use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Format {
@@ -53,7 +49,7 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcom
     let (actor, kind) = (actor.clone(), kind.clone());
     let filter = Filter { from, to, actor, kind, ..Filter::default() };
     let what = if filter == Filter::default() { "export" } else { "extract" };
-    let last = to_file(client, format, filter, file).await?;
+    let last = evidence::to_file(client, format, filter, file, Progress::Shown).await?;
     say!("wrote {}: a sealed {what} of {} records", file.display(), last.count);
     if last.count == 0 {
         eprintln!(
@@ -71,52 +67,21 @@ pub(in crate::cli) fn outcome(last: &ExportPage) -> Outcome {
     Outcome::NotDone
 }
 
-/// Writes an export to a new file, which appears only once it is complete. Returns the last page.
-pub(in crate::cli) async fn to_file(
-    client: &Client,
-    format: ExportFormat,
-    filter: Filter,
-    path: &Path,
-) -> Result<ExportPage> {
-    let mut file = NewFile::create(path)?;
-    let write = |lines: &str| {
-        file.write_all(lines.as_bytes()).map_err(|e| eyre!("{}: {e}", path.display()))
-    };
-    let last = fetch(client, format, filter, write).await?;
-    file.keep()?;
-    Ok(last)
+#[derive(Debug, Args)]
+pub(super) struct PackArguments {
+    #[command(flatten)]
+    scope: report::Scope,
+    /// The archive to write (.tar.gz); default: `evidence-CLUSTER-FROM-TO.tar.gz`.
+    #[arg(long)]
+    file: Option<PathBuf>,
 }
 
-/// Hands each page's lines to `each`, with a progress bar if standard error is a terminal. The next
-/// page is fetched meanwhile.
-pub(super) async fn fetch(
+pub(super) async fn pack(
     client: &Client,
-    format: ExportFormat,
-    filter: Filter,
-    mut each: impl FnMut(&str) -> Result<()>,
-) -> Result<ExportPage> {
-    let style = ProgressStyle::with_template("{wide_bar} {human_pos} of {human_len} records")?;
-    let progress = ProgressBar::no_length().with_style(style);
-    let ask = |request| {
-        let client = client.clone();
-        tokio::spawn(async move { client.call(&CallRequest::Export(request)).await })
-    };
-    let mut asked = ask(ExportRequest::Begin { format, filter });
-    loop {
-        let page = match (&mut asked).await?? {
-            CallReply::Export(page) => page,
-            CallReply::Refused(refused) => return Err(Refusal(refused).into()),
-            other => return Err(eyre!("unexpected answer: {other:?}")),
-        };
-        if let Some(id) = page.next {
-            asked = ask(ExportRequest::Next(id));
-        }
-        each(&page.lines)?;
-        if page.next.is_none() {
-            progress.finish_and_clear();
-            return Ok(page);
-        }
-        progress.set_length(page.total);
-        progress.set_position(page.read);
-    }
+    PackArguments { scope, file }: &PackArguments,
+) -> Result<Outcome> {
+    let (written, last) =
+        evidence::pack::write(client, scope.checked()?, file.clone(), Progress::Shown).await?;
+    say!("{written}");
+    Ok(outcome(&last))
 }

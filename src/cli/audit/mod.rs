@@ -1,8 +1,6 @@
 //! `quorate audit`: shows records, and has the subcommands that export and verify them.
 
 pub(super) mod export;
-mod pack;
-mod verify;
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -15,7 +13,7 @@ use super::Outcome;
 use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
 use crate::audit::{Verifier, fields};
-use crate::model::NotDone;
+use crate::evidence::{Progress, Refusal, verify};
 use crate::model::record::{ChainVerdict, ChainedRecord};
 use crate::wire::Refused;
 use crate::wire::message::{CallReply, CallRequest};
@@ -62,7 +60,7 @@ enum Command {
     ///
     /// It has the sealed export, the incident and drill reports, the reliability report and the
     /// configuration. It lists evidence and certifies nothing.
-    Pack(pack::Arguments),
+    Pack(export::PackArguments),
     /// Accept that audit records were lost, and clear the alarm.
     ///
     /// Use it after restoring the control plane's store from a backup, or after replacing the
@@ -77,9 +75,15 @@ enum Command {
 /// An ID of at least this many digits may be a hash prefix as well as a record number.
 const HASH_MIN: usize = 8;
 
+fn verified(passed: Result<bool>, lines: &[String]) -> Result<Outcome> {
+    lines.iter().for_each(|line| output::line(line));
+    Ok(if passed? { Outcome::Done } else { Outcome::NotDone })
+}
+
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    let mut lines = vec![];
     if let Some(Command::Verify { file: Some(file), ca }) = &arguments.command {
-        return verify::file(file, ca.as_deref());
+        return verified(verify::file(file, ca.as_deref(), &mut lines), &lines);
     }
     let identity = arguments.person.identity()?;
     let ended = super::runtime()?.block_on(async {
@@ -89,11 +93,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         };
         match &arguments.command {
             Some(Command::Export(arguments)) => return export::run(&client, arguments).await,
-            Some(Command::Pack(arguments)) => return pack::run(&client, arguments).await,
+            Some(Command::Pack(arguments)) => return export::pack(&client, arguments).await,
             Some(Command::Verify { .. }) => {
                 // The first release says "unknown variant", and later ones "version mismatch".
                 let is_older = |error: &Refused| error.unreadable;
-                return match verify::plane(&client, &identity).await {
+                return match verified(verify::plane(&client, &identity, Progress::Shown, &mut lines).await, &lines) {
                     Err(error) if error.downcast_ref().is_some_and(is_older) => {
                         verify_older_plane(page).await
                     }
@@ -123,11 +127,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     });
     ended.or_else(|error| Ok(refused(&error.downcast::<Refusal>()?.0)))
 }
-
-/// The plane declined to read a page.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Refusal(NotDone);
 
 async fn show(
     arguments: &Arguments,

@@ -5,5 +5,6 @@
 //! the event loop through a channel of `Event`s, so the screen never waits for the network.
 
 pub(super) mod link;
+pub(super) mod proofs;
 pub(super) mod reader;
 pub(super) mod requests;

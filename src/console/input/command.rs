@@ -86,8 +86,7 @@ actions! {
     Help "help" "help" "list keys and commands, and why any are unavailable";
     Palette "palette" "command" "type a command";
     Retry "retry" "reconnect" "reconnect now";
-    Export "export" "export" "export all records from the first to the last shown; check the file \
-                              with quorate audit verify";
+    Export "export" "export" "export the records or the period shown, sealed";
     Freeze "freeze" "freeze" "freeze or unfreeze the display";
     Copy "copy" "copy" "copy the selection to the terminal's clipboard (OSC 52)";
     CopyScreen "copy-screen" "copy screen" "copy the screen as text";
@@ -140,6 +139,8 @@ actions! {
     Divert "divert" "divert" "plan to move clients across a link, from their list";
     Declare "declare" "declare" "declare an incident, from their list";
     CloseIncident "close-incident" "close" "close a resolved incident, from their list";
+    VerifyAudit "check-chain" "verify chain" "verify the whole audit log against the agents' heads";
+    Pack "pack" "pack" "write the evidence pack for the auditor screen's period";
 }
 
 impl Action {
@@ -302,8 +303,10 @@ impl Action {
             return self.refused(model);
         }
         match self {
-            Action::Export if model.place() != Screen::Audit => {
-                Some("only the audit screen can be exported".into())
+            Action::Export | Action::Pack | Action::VerifyAudit
+                if !matches!(model.place(), Screen::Audit | Screen::Auditor) =>
+            {
+                Some("open the audit or the auditor screen first".into())
             }
             Action::Freeze if model.place() == Screen::Fleet => {
                 Some("only a single cluster can be frozen: open one first".into())

@@ -3,18 +3,22 @@
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
-use crate::console::event::{Command, Reading};
+use crate::console::event::{Command, Proof};
 use crate::console::input::command::Action;
+use crate::console::input::intent::Subject;
+use crate::console::input::menu::{Menu, item};
 use crate::console::input::navigation;
 use crate::console::model::{Model, Screen};
 use crate::console::state::readings::Topic;
 use crate::console::view;
 use crate::console::view::page::{Page, Panel, beginning, left};
 use crate::console::view::{parts, piece};
+use crate::engine::rules;
 use crate::model::WallTime;
 use crate::model::drill::DrillReport;
 use crate::model::history::{Newest, RoleChange};
 use crate::model::incident::Incident;
+use crate::model::seal::Filter;
 use crate::model::text::{counted, visible};
 use crate::model::view::ClusterView;
 use crate::presentation::headline::Mark;
@@ -65,14 +69,14 @@ impl Period {
         }
     }
 
-    pub(crate) fn reading(self, now: WallTime) -> Reading {
+    pub(crate) fn bounds(self, now: WallTime) -> (Option<WallTime>, Option<WallTime>) {
         match self {
             Self::Preset(at) => {
                 let from = PERIODS[at]
                     .map(|days| WallTime(now.0.saturating_sub_unsigned(days * 86_400_000)));
-                Reading::Summary(from, None)
+                (from, None)
             }
-            Self::Between(from, to) => Reading::Summary(Some(from), to),
+            Self::Between(from, to) => (Some(from), to),
         }
     }
 }
@@ -137,7 +141,7 @@ impl Component for AuditorScreen {
         }
         let mut page = Page::new(panels);
         page.foot = Said::new()
-            .say(Ink::Muted, "evidence: quorate audit export, quorate audit pack, quorate report");
+            .say(Ink::Muted, "the menu exports, verifies the chain, and writes the evidence pack");
         page.keys =
             vec![Action::Open, Action::NextPanel, Action::Period, Action::Replay, Action::Audit];
         page
@@ -200,6 +204,19 @@ impl Component for AuditorScreen {
         ]
     }
 
+    fn menu(&self, model: &Model, _: &ClusterView, _: Selection<'_>) -> Option<Menu> {
+        let mut menu = menu(model, "Export this period's records, sealed".into());
+        let changes = model.history().into_iter().flat_map(|history| &history.role_changes.items);
+        for name in
+            std::collections::BTreeSet::from_iter(changes.flat_map(|change| &change.approved_by))
+        {
+            let filter = Subject::Text(format!("user:{name} rule:{}", rules::APPROVED));
+            menu.items
+                .push(item(format!("Show the approvals of {name}"), Action::Audit.on(filter)));
+        }
+        Some(menu)
+    }
+
     fn open(&self, model: &mut Model, selection: Selection<'_>) -> Option<Vec<Command>> {
         let ("incidents", Some(id)) = selection else { return None };
         model.screens.incident = Some(id.into());
@@ -208,7 +225,14 @@ impl Component for AuditorScreen {
     }
 
     fn act(&self, model: &mut Model, action: Action, argument: &str) -> Option<Done> {
+        let (from, to) = model.screens.auditor.bounds(model.moment.wall);
+        let prove = |proof| Some(Ok(Some(Command::Prove(proof))));
         let period = match action {
+            Action::Export => {
+                return prove(Proof::Export(Filter { from, to, ..Filter::default() }, 0));
+            }
+            Action::VerifyAudit => return prove(Proof::Chain),
+            Action::Pack => return prove(Proof::Pack(from, to)),
             Action::Period => Ok(model.screens.auditor.next()),
             Action::Auditor if !argument.is_empty() => Period::parse(argument, model.moment.wall),
             _ => return None,
@@ -306,4 +330,17 @@ fn of_drill(drill: &DrillReport) -> Vec<String> {
     let result = if drill.passed { "passed" } else { "not passed" };
     let who = if drill.scripted { "a script" } else { &drill.participant };
     vec![format!("{} {result}, score {}, by {who}", drill.drill, drill.score)]
+}
+
+/// The menu of this screen and of the Audit screen. `export` is the label of its first item.
+pub(super) fn menu(model: &Model, export: String) -> Menu {
+    let pack = format!("Write the evidence pack ({})", model.screens.auditor.words());
+    Menu::new(
+        "Evidence",
+        vec![
+            item(export, Action::Export),
+            item("Verify the hash chain", Action::VerifyAudit),
+            item(pack, Action::Pack),
+        ],
+    )
 }

@@ -98,7 +98,10 @@ impl Model {
             }
         }
         let reading = match &subject.1 {
-            Topic::Period(period) => period.reading(self.moment.wall),
+            Topic::Period(period) => {
+                let (from, to) = period.bounds(self.moment.wall);
+                Reading::Summary(from, to)
+            }
             Topic::Fixed(reading) => reading.clone(),
         };
         if self.readings.unanswered.iter().any(|(other, of)| *other == reading || *of == subject) {

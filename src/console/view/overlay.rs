@@ -13,7 +13,7 @@ use super::super::theme::Role;
 use super::glyph::Border;
 use super::page::{Page, fit, left};
 use super::{confirmation, parts, piece};
-use crate::console::event::EvacuationChange;
+use crate::console::event::{EvacuationChange, Proved};
 use crate::console::input::command::Action;
 use crate::console::input::confirm_removal::Sure;
 use crate::console::input::evacuation::EvacuationDialog;
@@ -35,6 +35,7 @@ pub(crate) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: 
         Some(Overlay::Refused(why)) => refused(model, frame, area, why),
         Some(Overlay::Unknown(what)) => unknown(model, frame, area, what),
         Some(Overlay::Verified(proof)) => verified(model, frame, area, proof),
+        Some(Overlay::Proved(result)) => proved(model, frame, area, result),
         Some(Overlay::Confirm(confirm)) => {
             confirmation::draw(model, frame, super::confirmation_area(model, confirm), confirm)
         }
@@ -598,4 +599,17 @@ pub(crate) fn which_key(model: &Model, frame: &mut Frame<'_>, area: Rect) {
             Line::from(pieces).render(Rect { y, height: 1, ..inside }, frame.buffer_mut());
         }
     }
+}
+
+fn proved(model: &Model, frame: &mut Frame<'_>, area: Rect, result: &Proved) {
+    let width = usize::from(area.width.min(78)).saturating_sub(2);
+    let lines = Vec::from_iter(result.lines.iter().flat_map(|line| {
+        parts::labelled(model, model.glyphs.dot(), Ink::Muted, &Said::text(line), 3, width)
+    }));
+    let (height, role) = (
+        u16::try_from(lines.len()).unwrap_or(0),
+        if result.passed { Role::Key } else { Role::Bad },
+    );
+    let inside = window(model, frame, area, (78, height), result.title, Border::Light, role);
+    scrolled(model, lines, 0, inside, frame);
 }

@@ -5,10 +5,11 @@ pub(crate) mod older_records;
 
 use ratatui::text::Line;
 
-use super::{Component, Done};
+use super::{Component, Done, Selection};
 use crate::audit::Verifier;
 use crate::console::event::Command;
 use crate::console::input::command::Action;
+use crate::console::input::menu::Menu;
 use crate::console::input::navigation;
 use crate::console::model::{Model, Screen};
 use crate::console::view;
@@ -17,6 +18,7 @@ use crate::console::view::{parts, piece};
 use crate::engine::rules;
 use crate::model::WallTime;
 use crate::model::record::ChainedRecord;
+use crate::model::text::counted;
 use crate::model::view::ClusterView;
 use crate::presentation::headline::Mark;
 use crate::presentation::{Ink, Said, headline, number};
@@ -175,9 +177,27 @@ impl Component for AuditScreen {
         lines
     }
 
-    fn act(&self, model: &mut Model, action: Action, _: &str) -> Option<Done> {
+    fn menu(&self, model: &Model, _: &ClusterView, _: Selection<'_>) -> Option<Menu> {
+        let export =
+            format!("Export the {} shown, sealed", counted(model.records().len(), "record"));
+        Some(super::auditor::menu(model, export))
+    }
+
+    fn act(&self, model: &mut Model, action: Action, argument: &str) -> Option<Done> {
         match action {
-            Action::Export => return Some(export(model)),
+            Action::Export if model.records().is_empty() => {
+                return Some(Err("no records are shown; nothing was exported".into()));
+            }
+            Action::Export => {
+                return Some(Ok(Some(Command::Export(
+                    model.records().into_iter().rev().cloned().collect(),
+                ))));
+            }
+            Action::Audit if !argument.is_empty() => {
+                model.filters.insert(Screen::Audit, argument.into());
+                model.selected.remove(&(Screen::Audit, "records"));
+                return None;
+            }
             Action::Earlier if model.replay.is_none() => step(model, 1),
             Action::Later if model.replay.is_none() => step(model, -1),
             _ => return None,
@@ -195,7 +215,8 @@ impl Component for AuditScreen {
 }
 
 /// Whether a record matches one word of a filter: `rule:302`, `by:plane`, `kind:plan`, `epoch:3`,
-/// `since:2026-03-12T03` or `until:2026-03-12`. Any other word matches the rule, the record number,
+/// `since:2026-03-12T03` or `until:2026-03-12`. `user:` is `by:` with a whole name.
+/// Any other word matches the rule, the record number,
 /// a prefix of the time of day (UTC), or a substring of the text or actor.
 pub fn record_passes(record: &ChainedRecord, word: &str) -> bool {
     let r = &record.record;
@@ -203,6 +224,7 @@ pub fn record_passes(record: &ChainedRecord, word: &str) -> bool {
         Some(("rule", value)) => r.rule.to_string() == value,
         Some(("epoch", value)) => r.epoch.to_string() == value,
         Some(("kind", value)) => r.kind.starts_with(value),
+        Some(("user", value)) => r.actor.to_lowercase() == value,
         Some(("by", value)) => r.actor.to_lowercase().contains(value),
         // Any prefix of `2026-03-12T03:12` is accepted.
         Some(("since", value)) => r.wall.rfc3339().to_lowercase().as_str() >= value,
@@ -321,17 +343,6 @@ fn step(model: &mut Model, by: isize) {
     if let Some(key) = next {
         model.selected.insert((Screen::Audit, "records"), key);
     }
-}
-
-/// Ignores the filter within the range, because a hash chain with gaps cannot be verified.
-fn export(model: &Model) -> Done {
-    let shown = model.records();
-    let (last, first) =
-        shown.first().zip(shown.last()).ok_or("no records are shown; nothing was exported")?;
-    let between = first.number..=last.number;
-    let here = model.view().map_or(vec![], |view| model.records_here(view));
-    let records = here.into_iter().filter(|r| between.contains(&r.number)).cloned();
-    Ok(Some(Command::Export(records.collect())))
 }
 
 impl Model {

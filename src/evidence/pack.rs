@@ -1,32 +1,35 @@
-//! `quorate audit pack`: one archive with the evidence of a period.
+//! One archive with the evidence of a period.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use color_eyre::Result;
+use color_eyre::eyre::eyre;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::export;
-use crate::cli::output::{NewFile, say};
-use crate::cli::{Outcome, incident, report};
+use super::{NewFile, Progress};
 use crate::incident::postmortem::{self, escaped, table};
+use crate::incident::report::Report;
+use crate::model::WallTime;
 use crate::model::history::{Configuration, History};
 use crate::model::incident::Incident;
+use crate::model::record::ChainedRecord;
 use crate::model::seal::{ExportFormat, ExportPage, Filter};
 use crate::model::text::counted;
 use crate::os;
 use crate::presentation::drill;
-use crate::wire::Client;
+use crate::wire::{CallReply, CallRequest, Client};
 
-#[derive(Debug, Args)]
-pub(super) struct Arguments {
-    #[command(flatten)]
-    scope: report::Scope,
-    /// The archive to write (.tar.gz); default: `evidence-CLUSTER-FROM-TO.tar.gz`.
-    #[arg(long)]
-    file: Option<PathBuf>,
+/// The availability objective, in percent, unless the user names another.
+pub(crate) const OBJECTIVE: f64 = 99.99;
+
+/// The period that a report covers, and the availability that it is measured against.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope {
+    pub(crate) from: Option<WallTime>,
+    pub(crate) to: Option<WallTime>,
+    pub(crate) objective: f64,
 }
 
 /// For each kind of evidence: what it is, where it is, and the controls of ISO/IEC 27001:2022 Annex
@@ -58,19 +61,57 @@ const REGULATIONS: [[&str; 3]; CONTROLS.len()] = [
     ["Art. 32(1)(a)", "164.312(a)(2)(iv)", "3.7.4"],
 ];
 
-pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcome> {
-    let (report, history, configuration) = report::fetch(client, arguments.scope).await?;
+/// Fetches the evidence, and builds the report from it.
+pub(crate) async fn report(
+    client: &Client,
+    scope: Scope,
+) -> Result<(Report, History, Configuration)> {
+    let history = client.history(scope.from, scope.to).await?;
+    if history.reliability.observed_ms == 0 {
+        return Err(eyre!("the audit log does not cover any of this period"));
+    }
+    let configuration = client.call(&CallRequest::Configuration).await?;
+    match (configuration, client.call(&CallRequest::View).await?) {
+        (CallReply::Configuration(configuration), CallReply::View(view)) => {
+            let report = Report::of(&history, &configuration, &view, scope.objective);
+            Ok((report, history, *configuration))
+        }
+        _ => Err(eyre!("unexpected answer from the control plane")),
+    }
+}
+
+/// An incident as JSON, with its total outage and its timeline.
+pub(crate) fn document(incident: &Incident, records: &[ChainedRecord]) -> serde_json::Value {
+    let event = |r: &ChainedRecord| {
+        let (at, actor, text) = (r.record.wall.rfc3339(), &r.record.actor, &r.record.text);
+        serde_json::json!({"record": r.number, "at": at, "actor": actor, "text": text})
+    };
+    let mut document = serde_json::json!(incident);
+    document["outage_ms"] = incident.outage(os::wall()).as_millis().into();
+    document["timeline"] =
+        records.iter().filter(|r| postmortem::is_notable(r)).map(event).collect();
+    document
+}
+
+/// Writes the pack. Returns a sentence about it, and the last page of its export.
+pub(crate) async fn write(
+    client: &Client,
+    scope: Scope,
+    path: Option<PathBuf>,
+    progress: Progress,
+) -> Result<(String, ExportPage)> {
+    let (report, history, configuration) = report(client, scope).await?;
     let cluster = report.cluster.as_str().replace(|c: char| !c.is_alphanumeric(), "-");
     let name = format!("evidence-{cluster}-{:.10}-{:.10}", report.from, report.to);
-    let path = arguments.file.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
+    let path = path.unwrap_or_else(|| format!("{name}.tar.gz").into());
     let file = NewFile::create(&path)?;
 
     // A tar header needs the size, so the export goes to a file first.
     let beside = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let scratch = tempfile::tempdir_in(beside.unwrap_or(Path::new(".")))?;
-    let (sealed, period) = (scratch.path().join("audit.jsonl"), arguments.scope.period);
-    let filter = Filter { from: period.from, to: period.to, ..Filter::default() };
-    let last = export::to_file(client, ExportFormat::Jsonl, filter, &sealed).await?;
+    let sealed = scratch.path().join("audit.jsonl");
+    let filter = Filter { from: scope.from, to: scope.to, ..Filter::default() };
+    let last = super::to_file(client, ExportFormat::Jsonl, filter, &sealed, progress).await?;
 
     let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::fast()));
     archive.append_path_with_name(&sealed, format!("{name}/audit.jsonl"))?;
@@ -95,7 +136,7 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcom
         let (records, number) = (client.timeline(found).await?, Incident::number_of(&found.id));
         let stem = format!("incidents/inc-{}", number.unwrap_or_default());
         add(&format!("{stem}.md"), postmortem::markdown(found, &records, os::wall()))?;
-        add(&format!("{stem}.json"), json(&incident::document(found, &records))?)?;
+        add(&format!("{stem}.json"), json(&document(found, &records))?)?;
     }
     for (number, result) in (1..).zip(history.drills.items.iter().rev()) {
         let stem = format!("drills/{number}-{:.10}", result.started.rfc3339());
@@ -105,8 +146,10 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcom
     archive.into_inner()?.finish()?.keep()?;
     let (incidents, drills) = (history.incidents.items.len(), history.drills.items.len());
     let (incidents, drills) = (counted(incidents, "incident"), counted(drills, "drill"));
-    say!("wrote {}: {} audit records, {incidents}, {drills}", path.display(), last.count);
-    Ok(export::outcome(&last))
+    Ok((
+        format!("wrote {}: {} audit records, {incidents}, {drills}", path.display(), last.count),
+        last,
+    ))
 }
 
 fn readme(configuration: &Configuration, history: &History, export: &ExportPage) -> String {

@@ -1,4 +1,5 @@
-//! `quorate audit verify`: checks an export offline, or the plane's log against the agents' heads.
+//! Checks an export offline, or the plane's log against the agents' heads. Each check returns whether it
+//! passed, and adds what it found to `lines`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,21 +7,21 @@ use std::path::Path;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
 
+use super::Progress;
 use crate::audit::check::{CheckError, Checked, check};
 use crate::audit::export::ExportError;
 use crate::audit::stored::Stored;
 use crate::audit::{Broken, Verifier};
-use crate::cli::Outcome;
-use crate::cli::output::{self, say};
 use crate::config::Identity;
 use crate::model::NodeId;
 use crate::model::record::ChainVerdict;
 use crate::model::seal::{ExportFormat, Filter, Statement};
+use crate::model::text::visible;
 use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::signing::Authorities;
 
-pub(super) fn file(path: &Path, ca: Option<&Path>) -> Result<Outcome> {
+pub(crate) fn file(path: &Path, ca: Option<&Path>, lines: &mut Vec<String>) -> Result<bool> {
     let authorities = ca.map(Authorities::read).transpose()?;
     let opened = std::fs::File::open(path).map_err(|e| eyre!("{}: {e}", path.display()))?;
     let checked = match check(std::io::BufReader::with_capacity(1 << 20, opened)) {
@@ -28,68 +29,94 @@ pub(super) fn file(path: &Path, ca: Option<&Path>) -> Result<Outcome> {
         Err(CheckError::Record(unreadable @ ExportError::Unreadable { .. })) => {
             return Err(eyre!("{}:{unreadable}", path.display()));
         }
-        Err(failure) => return Ok(failed(&failure.to_string())),
+        Err(failure) => return Ok(failed(lines, &failure.to_string())),
     };
     let Some((seal, statement)) = &checked.seal else {
-        return unsealed(path, &checked, authorities.is_some());
+        return unsealed(path, &checked, authorities.is_some(), lines);
     };
     if let Some(Err(why)) = authorities.as_ref().map(|authorities| authorities.verify(seal)) {
-        return Ok(failed(&format!("the seal is not valid: {why}")));
+        return Ok(failed(lines, &format!("the seal is not valid: {why}")));
     }
-    let Some(export) = &statement.export else { return Ok(Outcome::NotDone) };
+    let Some(export) = &statement.export else { return Ok(false) };
     if let Some(why) = &export.broken {
-        return Ok(failed(&format!("the plane's log was broken when it was exported: {why}")));
+        return Ok(failed(
+            lines,
+            &format!("the plane's log was broken when it was exported: {why}"),
+        ));
     }
     let Statement { cluster, at, head, accepted_loss, .. } = statement;
     if export.filter == Filter::default() {
-        say!("hash chain verified up to record {}, last hash {}", head.number, head.hash);
+        lines.push(format!(
+            "hash chain verified up to record {}, last hash {}",
+            head.number, head.hash
+        ));
     } else {
-        say!("extract of {} records verified: {}", export.count, export.filter);
+        lines.push(format!("extract of {} records verified: {}", export.count, export.filter));
     }
-    let (at, by) = (at.seconds(), output::text(&export.requested_by));
+    let (at, by) = (at.seconds(), visible(&export.requested_by));
     if let Some(words) = accepted_loss {
-        say!("the log is INCOMPLETE; {}", output::text(words));
+        lines.push(format!("the log is INCOMPLETE; {}", visible(words)));
     }
     if authorities.is_none() {
-        say!("the seal's signature was NOT checked; pass --ca with the cluster's ca.pem");
-        return Ok(Outcome::Done);
+        lines.push(
+            "the seal's signature was NOT checked; pass --ca with the cluster's ca.pem".into(),
+        );
+        return Ok(true);
     }
-    say!("sealed by the control plane of {cluster} at {at}, for {by}");
+    lines.push(format!("sealed by the control plane of {cluster} at {at}, for {by}"));
     let witnessed = export.witnesses.iter().map(|(node, head)| (node, head.number));
-    print_witnesses(witnessed, head.number);
-    Ok(Outcome::Done)
+    witnesses(lines, witnessed, head.number);
+    Ok(true)
 }
 
-fn unsealed(path: &Path, checked: &Checked, seal_required: bool) -> Result<Outcome> {
+fn unsealed(
+    path: &Path,
+    checked: &Checked,
+    seal_required: bool,
+    lines: &mut Vec<String>,
+) -> Result<bool> {
     let last = checked.last.as_ref();
     let last = last.ok_or_else(|| eyre!("{} contains no records", path.display()))?;
     if seal_required {
-        return Ok(failed("the file has no seal; `quorate audit export` writes one that has"));
+        return Ok(failed(
+            lines,
+            "the file has no seal; `quorate audit export` writes one that has",
+        ));
     }
     if checked.first > 1 {
         let first = checked.first;
-        say!("this file begins at record {first}: earlier records cannot be checked from it");
+        lines.push(format!(
+            "this file begins at record {first}: earlier records cannot be checked from it"
+        ));
     }
-    say!("hash chain verified up to record {}, last hash {}", last.number, last.hash);
-    say!("unsealed: records missing from the end, or a rebuilt chain, would not be detected");
-    Ok(Outcome::Done)
+    lines
+        .push(format!("hash chain verified up to record {}, last hash {}", last.number, last.hash));
+    lines.push(
+        "unsealed: records missing from the end, or a rebuilt chain, would not be detected".into(),
+    );
+    Ok(true)
 }
 
-fn failed(why: &str) -> Outcome {
-    say!("{}", output::text(why));
-    Outcome::NotDone
+fn failed(lines: &mut Vec<String>, why: &str) -> bool {
+    lines.push(visible(why).into());
+    false
 }
 
-fn print_witnesses<'a>(heads: impl Iterator<Item = (&'a NodeId, u64)>, last: u64) {
+fn witnesses<'a>(
+    lines: &mut Vec<String>,
+    heads: impl Iterator<Item = (&'a NodeId, u64)>,
+    last: u64,
+) {
     let heads: Vec<_> = heads.map(|(node, number)| (node, number.min(last))).collect();
     let newest = heads.iter().map(|(_, number)| *number).max().unwrap_or(0);
     if newest > 0 {
         let nodes = heads.iter().filter(|(_, number)| *number == newest);
         let nodes: Vec<&str> = nodes.map(|(node, _)| node.as_str()).collect();
-        say!("signed heads up to record {newest} are stored on {}", nodes.join(", "));
+        lines
+            .push(format!("signed heads up to record {newest} are stored on {}", nodes.join(", ")));
     }
     if newest < last {
-        say!("no agent has a signed head for records {} to {last} yet", newest + 1);
+        lines.push(format!("no agent has a signed head for records {} to {last} yet", newest + 1));
     }
 }
 
@@ -103,7 +130,7 @@ struct Heads {
 }
 
 impl Heads {
-    async fn fetch(identity: &Identity) -> Result<Self> {
+    async fn fetch(identity: &Identity, lines: &mut Vec<String>) -> Result<Self> {
         let (mut heads, mut notices) = (Self::default(), std::collections::BTreeSet::new());
         // The plane may name further witnesses, but cannot leave one out.
         let mut agents = identity.agents.clone();
@@ -114,7 +141,7 @@ impl Heads {
             let mut all = match of_agent(&agent).await {
                 Ok(all) => all,
                 Err(why) => {
-                    say!("the heads of {node} were not checked: {}", output::text(&why));
+                    lines.push(format!("the heads of {node} were not checked: {}", visible(&why)));
                     continue;
                 }
             };
@@ -127,10 +154,10 @@ impl Heads {
             }
         }
         for notice in notices {
-            say!(
+            lines.push(format!(
                 "the log is INCOMPLETE, and heads are checked only since {}",
-                output::text(&notice)
-            );
+                visible(&notice)
+            ));
         }
         Ok(heads)
     }
@@ -174,11 +201,16 @@ async fn of_agent(agent: &Client) -> Result<Vec<Statement>, String> {
 }
 
 /// Fetches every record and checks it here, so that the result does not rest on the plane's own.
-pub(super) async fn plane(client: &Client, identity: &Identity) -> Result<Outcome> {
+pub(crate) async fn plane(
+    client: &Client,
+    identity: &Identity,
+    progress: Progress,
+    lines: &mut Vec<String>,
+) -> Result<bool> {
     // The heads come first: the log may grow meanwhile, but never shrink.
-    let (mut heads, mut verifier) = (Heads::fetch(identity).await?, Verifier::default());
-    let each = |lines: &str| {
-        for line in lines.lines() {
+    let (mut heads, mut verifier) = (Heads::fetch(identity, lines).await?, Verifier::default());
+    let each = |page: &str| {
+        for line in page.lines() {
             let record: Stored<'_> = serde_json::from_str(line).map_err(|error| Broken {
                 number: verifier.so_far().0 + 1,
                 how: format!("unreadable: {error}"),
@@ -188,16 +220,17 @@ pub(super) async fn plane(client: &Client, identity: &Identity) -> Result<Outcom
         }
         Ok(())
     };
-    let fetched = super::export::fetch(client, ExportFormat::Stored, Filter::default(), each).await;
+    let fetched =
+        super::fetch(client, ExportFormat::Stored, Filter::default(), progress, each).await;
     let count = verifier.so_far().0;
     let broken = match fetched {
         Ok(last) => heads.end(count).err().map(|broken| broken.to_string()).or(last.broken),
         Err(error) => Some(error.downcast::<Broken>()?.to_string()),
     };
     if let Some(how) = broken {
-        return Ok(failed(&how));
+        return Ok(failed(lines, &how));
     }
-    say!("hash chain: {}", ChainVerdict::Verified { to: count });
-    print_witnesses(heads.newest.iter().map(|(node, number)| (node, *number)), count);
-    Ok(Outcome::Done)
+    lines.push(format!("hash chain: {}", ChainVerdict::Verified { to: count }));
+    witnesses(lines, heads.newest.iter().map(|(node, number)| (node, *number)), count);
+    Ok(true)
 }

@@ -1,0 +1,77 @@
+//! Writes and verifies evidence, as `quorate audit` does. It changes nothing on the plane.
+
+use std::path::Path;
+
+use color_eyre::Result;
+
+use crate::config::Identity;
+use crate::console::event::{Proof, Proved};
+use crate::evidence;
+use crate::evidence::{Progress, pack, verify};
+use crate::model::seal::ExportFormat;
+use crate::model::text::counted;
+use crate::wire::Client;
+
+/// It hashes and waits for the disk, so it must not run on the console's thread. `name` is that of a new file,
+/// without its extension.
+pub(crate) async fn prove(identity: &Identity, proof: Proof, name: &str) -> Proved {
+    let mut lines = vec![];
+    let title = match proof {
+        Proof::Export(..) => "EXPORTED AND VERIFIED",
+        Proof::Chain => "HASH CHAIN VERIFIED",
+        Proof::Pack(..) => "EVIDENCE PACK WRITTEN",
+    };
+    match attempt(identity, proof, name, &mut lines).await {
+        Ok(passed) => {
+            Proved { title: if passed { title } else { "VERIFICATION FAILED" }, passed, lines }
+        }
+        Err(error) => Proved {
+            title: "NOT COMPLETED",
+            passed: false,
+            lines: [lines, vec![error.to_string()]].concat(),
+        },
+    }
+}
+
+async fn attempt(
+    identity: &Identity,
+    proof: Proof,
+    name: &str,
+    lines: &mut Vec<String>,
+) -> Result<bool> {
+    let client = Client::of(identity)?;
+    match proof {
+        Proof::Export(filter, unsearched) => {
+            let name = format!("{name}.jsonl");
+            let last = evidence::to_file(
+                &client,
+                ExportFormat::Jsonl,
+                filter,
+                Path::new(&name),
+                Progress::Hidden,
+            )
+            .await?;
+            lines.push(format!("wrote {} to {name}", counted(last.count as usize, "record")));
+            lines.extend((unsearched > 0).then(|| {
+                format!(
+                    "{unsearched} older records were not loaded, and are not in it; End loads more"
+                )
+            }));
+            verify::file(Path::new(&name), Some(&identity.tls.ca), lines)
+        }
+        Proof::Chain => verify::plane(&client, identity, Progress::Hidden, lines).await,
+        Proof::Pack(from, to) => {
+            let scope = pack::Scope { from, to, objective: pack::OBJECTIVE };
+            let (written, last) = pack::write(
+                &client,
+                scope,
+                Some(format!("{name}.tar.gz").into()),
+                Progress::Hidden,
+            )
+            .await?;
+            lines.push(written);
+            lines.extend(last.broken.clone());
+            Ok(last.broken.is_none())
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! What an auditor takes away, for both the command line and the console: sealed exports, their verification,
+//! and the evidence pack. An export is fetched page by page, so memory use does not grow.
+
+pub(crate) mod pack;
+pub(crate) mod verify;
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::model::NotDone;
+use crate::model::seal::{ExportFormat, ExportPage, ExportRequest, Filter};
+use crate::wire::{CallReply, CallRequest, Client};
+
+/// Whether to draw a progress bar, if standard error is a terminal.
+#[derive(Clone, Copy)]
+pub(crate) enum Progress {
+    Shown,
+    Hidden,
+}
+
+/// The plane declined to read a page.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Refusal(pub(crate) NotDone);
+
+/// Writes an export to a new file, which appears only once it is complete. Returns the last page.
+pub(crate) async fn to_file(
+    client: &Client,
+    format: ExportFormat,
+    filter: Filter,
+    path: &Path,
+    progress: Progress,
+) -> Result<ExportPage> {
+    let mut file = NewFile::create(path)?;
+    let write = |lines: &str| {
+        file.write_all(lines.as_bytes()).map_err(|e| eyre!("{}: {e}", path.display()))
+    };
+    let last = fetch(client, format, filter, progress, write).await?;
+    file.keep()?;
+    Ok(last)
+}
+
+/// Hands each page's lines to `each`. The next page is fetched meanwhile.
+async fn fetch(
+    client: &Client,
+    format: ExportFormat,
+    filter: Filter,
+    progress: Progress,
+    mut each: impl FnMut(&str) -> Result<()>,
+) -> Result<ExportPage> {
+    let style = ProgressStyle::with_template("{wide_bar} {human_pos} of {human_len} records")?;
+    let progress = match progress {
+        Progress::Shown => ProgressBar::no_length().with_style(style),
+        Progress::Hidden => ProgressBar::hidden(),
+    };
+    let ask = |request| {
+        let client = client.clone();
+        tokio::spawn(async move { client.call(&CallRequest::Export(request)).await })
+    };
+    let mut asked = ask(ExportRequest::Begin { format, filter });
+    loop {
+        let page = match (&mut asked).await?? {
+            CallReply::Export(page) => page,
+            CallReply::Refused(refused) => return Err(Refusal(refused).into()),
+            other => return Err(eyre!("unexpected answer: {other:?}")),
+        };
+        if let Some(id) = page.next {
+            asked = ask(ExportRequest::Next(id));
+        }
+        each(&page.lines)?;
+        if page.next.is_none() {
+            progress.finish_and_clear();
+            return Ok(page);
+        }
+        progress.set_length(page.total);
+        progress.set_position(page.read);
+    }
+}
+
+/// A file that appears under its name only once it is complete, and never replaces another.
+struct NewFile(tempfile::NamedTempFile, PathBuf);
+
+impl NewFile {
+    fn create(path: &Path) -> Result<Self> {
+        if path.symlink_metadata().is_ok() {
+            return Err(eyre!(
+                "{} exists and was not overwritten; name another file",
+                path.display()
+            ));
+        }
+        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let file = tempfile::NamedTempFile::new_in(directory.unwrap_or(Path::new(".")));
+        let file = file.map_err(|e| eyre!("cannot write {}: {}", path.display(), e.kind()))?;
+        Ok(Self(file, path.to_owned()))
+    }
+
+    fn keep(self) -> Result<()> {
+        let kept = self.0.persist_noclobber(&self.1);
+        kept.map(drop).map_err(|e| eyre!("{}: {}", self.1.display(), e.error))
+    }
+}
+
+impl std::io::Write for NewFile {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.write(bytes)
+    }
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.0.flush()
+    }
+}

@@ -84,6 +84,9 @@ impl RoleChanges {
             rules::APPROVAL_REQUESTED => change.approval_required = true,
             rules::APPROVED => {
                 change.approved_by.push(record.actor.to_string());
+                change
+                    .approval_reasons
+                    .extend(evidence.reason.map(|reason| (record.actor.to_string(), reason)));
                 change.approved_at = Some(record.wall);
             }
             rules::BREAK_GLASS => change.break_glass = true,
@@ -121,6 +124,8 @@ fn created(number: u64, json: &str) -> Option<RoleChange> {
         from: plan.from.map(|member| member.node),
         to: plan.to.node,
         reason: plan.reason,
+        proposed_by: Some(plan.requested_by.clone()).filter(|by| crate::model::plan::is_policy(by)),
+        approval_reasons: Default::default(),
         requested_by: plan.requested_by,
         approval_required: false,
         approved_by: vec![],

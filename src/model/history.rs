@@ -46,6 +46,12 @@ pub struct RoleChange {
     pub steps_done: usize,
     /// The verification's confidence, 0 to 100; `None` if there was no verification.
     pub confidence: Option<u64>,
+    /// The policy that made the plan, if one did. The user who takes such a plan over becomes its requester.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proposed_by: Option<String>,
+    /// Each approver's reason.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub approval_reasons: std::collections::BTreeMap<String, String>,
     /// The requester's role, region and address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<super::record::Origin>,

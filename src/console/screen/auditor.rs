@@ -308,8 +308,20 @@ fn of_incident(incident: &Incident, now: WallTime) -> Vec<String> {
 fn of_change(change: &RoleChange) -> Vec<String> {
     let from = change.from.as_ref().map(|from| format!("{from} → ")).unwrap_or_default();
     let outcome = change.outcome.map_or("running", |outcome| outcome.word());
-    let mut who = format!("requested by {}", change.requested_by);
-    who += &match (&change.approved_by[..], &change.executed_by) {
+    let mut who =
+        format!("requested by {}", change.proposed_by.as_ref().unwrap_or(&change.requested_by));
+    let with_reason =
+        |name: &String, reason: Option<&String>| match reason.filter(|reason| !reason.is_empty()) {
+            Some(reason) => format!("{name} (“{reason}”)"),
+            None => name.clone(),
+        };
+    let approvers = Vec::from_iter(
+        change.approved_by.iter().map(|name| with_reason(name, change.approval_reasons.get(name))),
+    );
+    who += &match (
+        &approvers[..],
+        change.executed_by.as_ref().map(|by| with_reason(by, Some(&change.reason))),
+    ) {
         (_, None) => ", run automatically".to_owned(),
         (_, Some(by)) if change.break_glass => format!(", BREAK-GLASS by {by}"),
         ([], Some(by)) => format!(", no approver, executed by {by}"),

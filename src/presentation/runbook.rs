@@ -4,6 +4,7 @@ use super::number;
 use super::text::{Ink, Said};
 use crate::model::WallTime;
 use crate::model::runbook::{Awaits, CheckView, CurrentStep, Progress, RunbookRun, RunbookStep};
+use crate::model::view::ClusterView;
 
 /// A step's checkbox, in ASCII.
 pub fn mark(state: Progress) -> (&'static str, Ink) {
@@ -56,6 +57,12 @@ pub fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
 
 /// Everything about the current step, as paragraphs with optional labels.
 pub fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Said)> {
+    let check = run.current.iter().flat_map(|current| &current.check);
+    instructions(run).into_iter().chain(check.flat_map(|check| condition(check, now))).collect()
+}
+
+/// The same without the step's condition.
+pub(crate) fn instructions(run: &RunbookRun) -> Vec<(String, Said)> {
     let Some((current, _)) = run.at() else { return vec![] };
     let plain = |sentence: Said| (String::new(), sentence);
     let mut rows = vec![];
@@ -73,7 +80,6 @@ pub fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Said)> {
         let ink = if stage.state == Progress::Active { Ink::Strong } else { Ink::Text };
         rows.push((format!("{mark} {}", stage.name), Said::new().say(ink, &stage.detail)));
     }
-    rows.extend(current.check.iter().flat_map(|check| condition(check, now)));
     rows
 }
 
@@ -86,6 +92,42 @@ fn setback(run: &RunbookRun) -> Option<String> {
         Progress::Active => Some(format!("Previous attempt: {}", result.text)),
         _ => None,
     }
+}
+
+/// A condition without its expression. Unless it is met, the values that it reads follow.
+pub(crate) fn check_in_words(
+    view: &ClusterView,
+    check: &CheckView,
+    now: WallTime,
+) -> Vec<(String, Said)> {
+    let (ink, state) = match (check.holds, check.completes) {
+        (Some(true), _) if view.backup.is_none() && check.condition.contains("cluster.backup_") => {
+            (Ink::Warn, "No backup is configured".into())
+        }
+        (Some(true), Some(at)) => {
+            (Ink::Good, format!("passes; done in {} if that lasts", number::left(now.until(at))))
+        }
+        (Some(true), None) => (Ink::Good, "passes".into()),
+        (Some(false), _) => (Ink::Bad, "does not pass yet".into()),
+        (None, _) => (Ink::Unknown, "unknown".into()),
+    };
+    let values = check.values.iter().filter(|_| check.holds != Some(true)).map(|(name, value)| {
+        let value = match value.as_str() {
+            "true" => "yes",
+            "false" => "no",
+            other => other,
+        };
+        (
+            " ".into(),
+            Said::new()
+                .say(
+                    Ink::Muted,
+                    format!("{}: ", name.trim_start_matches("params.").replace(['.', '_'], " ")),
+                )
+                .say(Ink::Text, value),
+        )
+    });
+    [("check".into(), Said::new().say(ink, state))].into_iter().chain(values).collect()
 }
 
 fn condition(check: &CheckView, now: WallTime) -> Vec<(String, Said)> {

@@ -19,7 +19,9 @@ use crate::model::text::visible;
 use crate::model::view::{ClusterView, Maker};
 use crate::presentation::headline::{Label, Mark};
 use crate::presentation::next_step::NextStep;
-use crate::presentation::runbook::{details, mark, outcome, waiting_for};
+use crate::presentation::runbook::{
+    check_in_words, details, instructions, mark, outcome, waiting_for,
+};
 use crate::presentation::{Ink, Said, answers, headline, next_step};
 
 pub(super) struct RunbookScreen;
@@ -177,7 +179,11 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
     let mut page = Page::new(vec![steps(model, run, width)]);
     if let Some((current, step)) = run.at() {
         let mut lines = vec![];
-        for (label, sentence) in details(run, view.made + model.since()) {
+        let check = current
+            .check
+            .iter()
+            .flat_map(|check| check_in_words(view, check, view.made + model.since()));
+        for (label, sentence) in instructions(run).into_iter().chain(check) {
             let indent = if label.is_empty() { 1 } else { 14 };
             lines.extend(parts::labelled(model, &label, Ink::Muted, &sentence, indent, width));
         }
@@ -302,9 +308,10 @@ fn actions(model: &Model) -> Vec<Item> {
         Some(Awaits::Approval | Awaits::Execution) => {
             model.view().map(super::plan::actions).unwrap_or_default()
         }
-        Some(Awaits::Cluster) => vec![item("Details", Action::ReadAll)],
+        Some(Awaits::Cluster) => vec![],
     };
     items.extend([
+        item("Details", Action::ReadAll),
         item("Skip the step…", Action::Skip)
             .unless(awaits == Some(Awaits::Answer), "a question needs an answer"),
         item("Add a note…", Action::Note),

@@ -152,7 +152,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
     // Unfreezing the display ends a replay.
     model.replay.take_if(|_| model.frozen.is_none());
     commands.extend(model.request_reading());
-    commands.extend(model.component().fetch(model));
+    commands.extend(model.component().after_event(model));
     commands
 }
 

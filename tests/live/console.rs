@@ -55,8 +55,18 @@ impl Terminal {
     /// Presses Enter. Call it once the typed text is on the screen. The console treats an Enter
     /// within 3 ms of the last key as a paste, and within 150 ms of the last Enter as a held key.
     pub(crate) fn enter(&self) {
+        self.enter_after(Duration::from_millis(300));
+    }
+
+    /// Waits for something that a single Enter sends, and presses it later than a held key would repeat.
+    fn read(&self, words: &str) {
+        self.wait(words);
+        self.enter_after(Duration::from_millis(800));
+    }
+
+    fn enter_after(&self, pause: Duration) {
         let typed = Instant::now();
-        while typed.elapsed() < Duration::from_millis(300) {
+        while typed.elapsed() < pause {
             self.screen();
         }
         self.keys(&["Enter"]);
@@ -190,12 +200,8 @@ fn two_users_fail_over_with_arrows_enter_and_their_reasons() {
     operator.keys(&["Down"]);
     operator.wait("▌Press 8 to open Primary failure");
     operator.enter();
-    operator.wait("← no →");
-    operator.keys(&["Right"]);
-    operator.wait("← yes →");
-    operator.enter();
-    operator.open("do step 1, “Read the alert”");
-    operator.fill_in("Finish step 1", "paged");
+    operator.read("Starting a runbook changes nothing");
+    operator.read("do step 1, “Read the alert” [⏎ when done]");
     operator.open("request the plan of step 3, “Fail over”");
     operator.fill_in("Request step 3", "node-1 is down");
     operator.wait(&format!("Waiting for second to approve the failover to {to}"));

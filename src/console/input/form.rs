@@ -18,6 +18,8 @@ use crate::presentation::next_step;
 
 /// An Enter this soon after the last one is a held key, and sends nothing.
 const REPEAT_GAP: Span = Span::millis(150);
+/// The first repeat of a held key comes within this time.
+pub(crate) const FIRST_REPEAT: Span = Span::millis(700);
 
 pub(crate) const ONLY_PLANS: &str = "This requests a plan. Nothing changes until it is executed.";
 
@@ -245,11 +247,10 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
             if let Some(runbook) =
                 view.runbooks.available.iter().find(|runbook| runbook.id == given) =>
         {
-            let fields = Some(parameters(model, runbook)).filter(|fields| !fields.is_empty());
             (
                 format!("Start “{}”", runbook.title),
                 "Starting a runbook changes nothing.",
-                fields.unwrap_or_else(consent),
+                parameters(model, runbook),
             )
         }
         Done => (format!("Finish {step}"), "The run goes on to the next step.", vec![note()]),
@@ -374,7 +375,8 @@ impl Form {
 
     /// Handles Enter, and returns whether to send the form. An untouched form is sent only from its button.
     fn enter(&mut self, model: &Model) -> bool {
-        let is_held = model.moment.now.since(self.last_enter) < REPEAT_GAP;
+        let gap = if self.fields.is_empty() { FIRST_REPEAT } else { REPEAT_GAP };
+        let is_held = model.moment.now.since(self.last_enter) < gap;
         self.last_enter = model.moment.now;
         let checked = self.fields.iter().take(self.at + 1).enumerate();
         if let Some((at, why)) =

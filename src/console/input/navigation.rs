@@ -16,6 +16,7 @@ use crate::presentation::recovery_options;
 pub(crate) fn to(model: &mut Model, screen: Screen) {
     if model.screen != screen {
         model.frozen.take_if(|_| !screen.component().stays_frozen());
+        model.screens.runbook.shown = None;
         model.before = model.screen;
         model.screen = screen;
         // These screens open with the focus on their next step.

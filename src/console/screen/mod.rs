@@ -137,8 +137,8 @@ pub(crate) trait Component {
         None
     }
 
-    /// A further request for data, if one is due. It is called after every event.
-    fn fetch(&self, _: &mut Model) -> Option<Command> {
+    /// Called after every event. Returns a further request, if one is due.
+    fn after_event(&self, _: &mut Model) -> Option<Command> {
         None
     }
 

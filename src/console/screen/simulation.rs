@@ -261,7 +261,7 @@ impl Component for SimulationScreen {
         Some(Topic::Fixed(Reading::Simulation(model.screens.simulation.as_ref()?.failure.clone())))
     }
 
-    fn fetch(&self, model: &mut Model) -> Option<Command> {
+    fn after_event(&self, model: &mut Model) -> Option<Command> {
         let new = troubles(model)
             .difference(&model.screens.simulation.as_ref()?.known)
             .next()

@@ -79,7 +79,7 @@ fn the_cluster_screen_offers_a_runbook_and_enter_only_opens_its_form() {
     press(&mut m, 0, KeyCode::Char('8'));
     assert_eq!(keys(&mut m, &[KeyCode::Enter; 4]), []);
     let start = RunbookRequest::Start { runbook: "patching".into(), params: Default::default() };
-    assert_eq!(sent(keys(&mut m, &[KeyCode::Right, KeyCode::Enter])), Change::Runbook(start));
+    assert_eq!(sent(press(&mut m, 1_600, KeyCode::Enter)), Change::Runbook(start));
     let mut m = model((80, 24), &[with_runbook(None)]);
     let Change::Runbook(RunbookRequest::Start { params, .. }) =
         sent(command(&mut m, 300, "start patching ticket=CHG 4471 node=a"))

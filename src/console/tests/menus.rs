@@ -131,6 +131,21 @@ fn a_held_enter_sends_nothing_from_any_screen() {
 }
 
 #[test]
+fn one_enter_finishes_a_task_that_has_been_on_the_screen() {
+    let mut view = guided::with_runbook(Some(0));
+    let current = view.runbooks.runs[0].current.as_mut().unwrap();
+    (current.awaits, current.check) = (Awaits::Done, None);
+    let mut m = model((80, 24), &[view]);
+    write(&mut m, 0, "8");
+    assert_eq!(press(&mut m, 500, Enter), []);
+    assert_eq!(press(&mut m, 900, Enter), []);
+    assert!(matches!(
+        sent(press(&mut m, 1_700, Enter)),
+        Change::Runbook(RunbookRequest::Step { input: StepInput::Done { .. }, .. })
+    ));
+}
+
+#[test]
 fn a_question_is_a_list_without_a_default() {
     let mut view = guided::with_runbook(Some(0));
     let current = view.runbooks.runs[0].current.as_mut().unwrap();

@@ -262,9 +262,12 @@ pub(crate) fn of_cluster(model: &Model, view: &ClusterView) -> Vec<headline::Lin
 /// The user's next step, with the key that opens it while it has the focus.
 pub(crate) fn next(model: &Model) -> Option<headline::Line> {
     let mut line = model.next_step()?.line();
-    if model.overlay.is_none() && model.focused_command().is_some() {
+    if model.overlay.is_none()
+        && let Some(intent) = model.focused_command()
+    {
+        let when = if intent.action == Action::Done { "\u{a0}when\u{a0}done" } else { "" };
         let key = super::keys_of(model, Action::Open).into_iter().next().unwrap_or_default();
-        line.said = line.said.then(0, " ").say(Ink::Key, format!("[{key}]"));
+        line.said = line.said.then(0, " ").say(Ink::Key, format!("[{key}{when}]"));
     }
     Some(line)
 }

@@ -205,7 +205,7 @@ impl Component for AuditScreen {
         Some(Ok(None))
     }
 
-    fn fetch(&self, model: &mut Model) -> Option<Command> {
+    fn after_event(&self, model: &mut Model) -> Option<Command> {
         model.request_older_records()
     }
 

@@ -251,7 +251,7 @@ impl Component for NodeScreen {
         Some(Topic::Fixed(Reading::Node(model.node.clone()?, inquiry)))
     }
 
-    fn fetch(&self, model: &mut Model) -> Option<Command> {
+    fn after_event(&self, model: &mut Model) -> Option<Command> {
         match tab(model) {
             Tab::Health => return model.request_daily_lag(),
             Tab::Activity => activity::offer_blocker(model),

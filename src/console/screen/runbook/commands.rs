@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use crate::access::Verdict;
 use crate::console::event::Change;
 use crate::console::input::command::Action;
-use crate::console::input::navigation;
+use crate::console::input::{form, navigation};
 use crate::console::model::{Model, Screen};
+use crate::console::screen;
+use crate::console::screen::Done;
 use crate::model::runbook::{RunbookRequest, RunbookRun, StepInput, StepRef};
-use crate::model::{Digest, WallTime};
+use crate::model::{Digest, Timestamp, WallTime};
 
 /// The console's own state for runbooks and approvals.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +22,8 @@ pub(crate) struct RunbookInput {
     pub(crate) demo: bool,
     /// The step that was shown when the prompt, menu or form opened.
     step: Option<StepRef>,
+    /// The step on the screen, and when it appeared or Enter was last pressed on it.
+    pub(crate) shown: Option<(StepRef, Timestamp)>,
     /// The plan that was shown then, with its deadline.
     plan: Option<(Digest, WallTime)>,
     /// The plan that was running or pending then.
@@ -68,6 +72,36 @@ pub(crate) fn show_runbook(model: &mut Model, name: &str) {
         model,
         if model.screens.runbook.run.is_some() { Screen::Runbook } else { Screen::Runbooks },
     );
+}
+
+pub(super) fn note_shown(model: &mut Model) {
+    let step =
+        model.runbook_run().and_then(RunbookRun::step_ref).filter(|_| model.overlay.is_none());
+    let shown = &mut model.screens.runbook.shown;
+    if shown.as_ref().map(|(step, _)| step) != step.as_ref() {
+        *shown = step.map(|step| (step, model.moment.now));
+    }
+}
+
+/// Enter on a task finishes it at once. `None` if it is no task, or if its check calls for the form and a note.
+pub(super) fn finish_task(model: &mut Model) -> Option<Done> {
+    let check = &model.runbook_run()?.current.as_ref()?.check;
+    if model.focused_command()?.action != Action::Done
+        || check.as_ref().is_some_and(|check| check.holds != Some(true))
+    {
+        return None;
+    }
+    let (at, since) = model.screens.runbook.shown.as_mut()?;
+    // A held key, or one meant for the previous step, finishes nothing.
+    if model.moment.now.since(std::mem::replace(since, model.moment.now)) < form::FIRST_REPEAT
+        || model.burst.1 > 1
+    {
+        model.tell("that was too quick; read the step, then press Enter", true);
+        return Some(Ok(None));
+    }
+    let request =
+        RunbookRequest::Step { at: at.clone(), input: StepInput::Done { note: String::new() } };
+    Some(screen::send(model, Action::Done, Change::Runbook(request)))
 }
 
 /// The request of a runbook or approval command.

@@ -65,7 +65,15 @@ impl Component for RunbookScreen {
         Screen::Runbooks
     }
 
+    fn after_event(&self, model: &mut Model) -> Option<Command> {
+        commands::note_shown(model);
+        None
+    }
+
     fn act(&self, model: &mut Model, action: Action, argument: &str) -> Option<Done> {
+        if action == Action::Open {
+            return commands::finish_task(model);
+        }
         if action == Action::Runbook {
             commands::show_runbook(model, argument);
             return Some(Ok(None));

@@ -114,8 +114,15 @@ impl Component for ClusterScreen {
         if !(yours || asked) || model.size.1 >= TALL {
             panels.extend(applications);
         }
+        let mut beside = vec![];
         if view.supervisor.is_none() && (!(yours || asked) || model.size.1 >= TALL) {
-            panels.push(detail(model, view, width));
+            // A tall side column has space for the details, which leaves more rows to the events.
+            match side {
+                Some(side @ 50..) if model.size.1 >= TALL => {
+                    beside = vec![detail(model, view, side), states::of_cluster(model, view, side)]
+                }
+                _ => panels.push(detail(model, view, width)),
+            }
             panels.extend(chart::lag(model, view, None, width));
         }
         // No options are offered during an automatic role change.
@@ -146,6 +153,7 @@ impl Component for ClusterScreen {
             .collect();
         if let Some(side) = side {
             page.side = side_panels(model, view, side);
+            page.side.extend(beside);
         }
         page
     }

@@ -1,4 +1,4 @@
-//! Menus and forms. They are drawn at the bottom, so that what they are about stays visible.
+//! Menus and forms. They are drawn below what they are about, so that it stays visible.
 
 use ratatui::Frame;
 use ratatui::layout::Rect;
@@ -18,11 +18,11 @@ use crate::presentation::{Ink, Said};
 
 const WIDTH_MAX: u16 = 76;
 
-/// Draws `lines` in a box at the bottom of `area`, scrolled to keep the line `shown` in view.
+/// Draws `lines` in a box at the row `below`, or as low as `area` allows, scrolled to keep the line `shown` in view.
 fn place(
     model: &Model,
     frame: &mut Frame<'_>,
-    area: Rect,
+    (area, below): (Rect, u16),
     title: &str,
     lines: Vec<Line<'static>>,
     shown: usize,
@@ -30,7 +30,8 @@ fn place(
     let widest = lines.iter().map(Line::width).chain([title.width() + 4]).max().unwrap_or(0);
     let width = u16::try_from(widest + 3).unwrap_or(WIDTH_MAX).min(WIDTH_MAX).min(area.width - 2);
     let rows = u16::try_from(lines.len()).unwrap_or(u16::MAX).min(area.height.saturating_sub(3));
-    let corner = Rect { x: area.x + 2, y: area.bottom() - rows - 3, width, height: rows + 2 };
+    let corner =
+        Rect { x: area.x + 2, y: below.min(area.bottom() - rows - 3), width, height: rows + 2 };
     let title = crate::model::text::visible(title);
     let inside = window(model, frame, corner, (width, rows), &title, Border::Light, Role::Key);
     let top = u16::try_from(shown + 1).unwrap_or(0).saturating_sub(rows);
@@ -45,7 +46,7 @@ fn inner_width(area: Rect) -> usize {
     usize::from(WIDTH_MAX.min(area.width - 2)) - 3
 }
 
-pub(crate) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, menu: &Menu) {
+pub(crate) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, below: u16, menu: &Menu) {
     let width = inner_width(area);
     let mut lines: Vec<_> = menu
         .question
@@ -70,10 +71,10 @@ pub(crate) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, menu: &Menu
         lines.extend(rows.into_iter().map(|row| row.style(style)));
         shown = if is_selected { lines.len() - 1 } else { shown };
     }
-    place(model, frame, area, &menu.title, lines, shown);
+    place(model, frame, (area, below), &menu.title, lines, shown);
 }
 
-pub(crate) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, form: &Form) {
+pub(crate) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, below: u16, form: &Form) {
     let width = inner_width(area);
     let column = form.fields.iter().map(|field| field.label.width()).max().unwrap_or(0).min(20) + 2;
     let mut lines = vec![];
@@ -116,5 +117,5 @@ pub(crate) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, form: &Form
         first.spans.splice(..1, [cursor(model, on_button), button, Text::raw("  ")]);
     }
     lines.extend(last);
-    place(model, frame, area, &form.title, lines, form.at + 1);
+    place(model, frame, (area, below), &form.title, lines, form.at + 1);
 }

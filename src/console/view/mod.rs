@@ -176,6 +176,22 @@ pub(super) fn pointed(model: &Model, x: u16, y: u16) -> Option<(&'static str, Op
         .find_map(|(panels, area)| page::pointed(model, panels, focus, area, cell))
 }
 
+/// The first row below what a menu or a form is about.
+fn below_subject(model: &Model, page: &Page<'_>, area: Rect) -> u16 {
+    let focus = page.focused(model).map(|panel| panel.id);
+    let places = page::insides(&page.panels, focus, columns(area, page.side.len()).0);
+    let named = |id| places.iter().find(|(panel, _)| Some(panel.id) == id);
+    let (place, is_of_selection) = match model.place() {
+        // An approver has to see the whole plan.
+        Screen::Plan | Screen::Approvals => (places.last(), false),
+        Screen::Runbook => (named(Some("step")), false),
+        _ => (named(focus), true),
+    };
+    place.map_or(area.y + 1, |(panel, inside)| {
+        page::row_below(model, panel, *inside, is_of_selection)
+    })
+}
+
 /// The height of a panel, in rows, when it has the focus.
 pub(super) fn rows_of(model: &Model, page: &Page<'_>, id: &str) -> u16 {
     let sheets = sheets(page, panel_area(model)).into_iter();

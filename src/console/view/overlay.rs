@@ -29,8 +29,12 @@ pub(crate) fn draw(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: 
         // These two are in the key bar.
         None | Some(Overlay::Palette { .. } | Overlay::Filter(_)) => {}
         Some(Overlay::Help { scroll, filter }) => help(model, frame, area, *scroll, filter),
-        Some(Overlay::Menu(menu)) => super::dialogs::menu(model, frame, area, menu),
-        Some(Overlay::Form(form)) => super::dialogs::form(model, frame, area, form),
+        Some(Overlay::Menu(menu)) => {
+            super::dialogs::menu(model, frame, area, super::below_subject(model, page, area), menu)
+        }
+        Some(Overlay::Form(form)) => {
+            super::dialogs::form(model, frame, area, super::below_subject(model, page, area), form)
+        }
         Some(Overlay::ReadAll { scroll }) => read_all(model, page, frame, area, *scroll),
         Some(Overlay::Refused(why)) => refused(model, frame, area, why),
         Some(Overlay::Unknown(what)) => unknown(model, frame, area, what),

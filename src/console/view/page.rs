@@ -413,6 +413,24 @@ pub(crate) fn pointed(
     Some((panel.id, at.and_then(|at| panel.key(at))))
 }
 
+/// The screen row below a panel's selected item, or else below its text.
+pub(crate) fn row_below(
+    model: &Model,
+    panel: &Panel<'_>,
+    inside: Rect,
+    is_of_selection: bool,
+) -> u16 {
+    let head = usize::from(panel.head.is_some());
+    let rows = match panel.at(model).filter(|_| is_of_selection).map(|at| panel.lines_of(at)) {
+        Some(lines) => {
+            head + lines.end
+                - top(model, panel, Some(lines), usize::from(inside.height).saturating_sub(head))
+        }
+        None => panel.len(),
+    };
+    inside.y + u16::try_from(rows).unwrap_or(u16::MAX).min(inside.height)
+}
+
 /// Draws panels inside one border.
 pub(crate) fn draw_panels(
     model: &Model,

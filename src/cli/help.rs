@@ -43,7 +43,12 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
 /// The command-line definition, with the grouped help. clap has no headings for subcommands.
 pub(super) fn command() -> clap::Command {
     let command = super::Arguments::command();
-    let mut list = String::new();
+    let mut list = String::from(
+        "Start here:\n  \
+         quorate           Try the console on a demo cluster\n  \
+         quorate init      Write the files for your own cluster\n  \
+         quorate status    See whether it is healthy, and what to do next\n\n",
+    );
     for (heading, names) in GROUPS {
         let _ = writeln!(list, "{heading}:");
         for sub in names.iter().filter_map(|name| command.find_subcommand(name)) {

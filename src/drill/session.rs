@@ -373,9 +373,9 @@ impl Session {
             _ if self.began.is_none() => "Read the briefing. A fault is coming".into(),
             _ if !self.ready => "A fault was injected; watch the cluster".into(),
             _ if question.is_some() => "Look at :cluster, then answer the :drill question".into(),
-            (_, None) => "Choose the :runbook that fits".into(),
+            (_, None) => "Choose the runbook that fits".into(),
             (_, Some(Awaits::Approval)) => "Wait for the approver".into(),
-            (_, Some(_)) => "Follow the :runbook".into(),
+            (_, Some(_)) => "Follow the runbook".into(),
         };
         let report = self.scored(None);
         // The screen shows whole seconds.

@@ -192,13 +192,16 @@ pub(crate) fn data(view: &ClusterView) -> Said {
             let kind = view.run.as_ref().map_or("failover", |run| run.body.kind.word());
             (
                 Ink::Good,
-                if is_urgent { "None lost".into() } else { format!("None lost in the {kind}") },
+                if is_urgent { "None was lost".into() } else { format!("None lost in the {kind}") },
             )
         }
         _ => return Said::new().say(ink, now),
     };
     let rank = if is_urgent { 0 } else { SPARE };
-    Said::new().say(past.0, past.1).then(rank, ". ").say(ink, now)
+    Said::new()
+        .say(past.0, past.1)
+        .then(rank, ". ")
+        .say(ink, now.replacen("At risk: a ", "At risk: the next ", 1))
 }
 
 /// The loss of the last failover: its estimate, until the former primary's WAL has been measured.

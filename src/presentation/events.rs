@@ -97,6 +97,11 @@ fn shortened(record: &Record) -> Option<String> {
                 false => format!("The {kind} succeeded in {took}, {loss}"),
             }
         }
+        // Without an earlier backup, pgBackRest takes a full one, and its label ends in F.
+        rules::BACKUP if text.ends_with('F') => {
+            let (node, rest) = text.split_once(" completed ")?;
+            format!("{node} completed a full backup: {}", rest.split_once(" backup: ")?.1)
+        }
         _ if record.kind == "runbook" => format!("Runbook {}", text.split_once(": ")?.1),
         _ => return None,
     })

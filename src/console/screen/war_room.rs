@@ -138,9 +138,7 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
         None => piece(model, Ink::Muted, format!(" {}", model.glyphs.rest().repeat(width - 2))),
     }));
     let events = view::events::folded(view, usize::from(area.height)).into_iter();
-    let notable =
-        events.filter(|(chained, ..)| !crate::presentation::events::is_routine(&chained.record));
-    lines.extend(notable.map(|(record, count, _)| {
+    lines.extend(events.map(|(record, count, _)| {
         let clock = model.clock_cells(record.record.wall);
         view::events::line(model, (record, count), clock, width, |text| names.hide(text))
     }));

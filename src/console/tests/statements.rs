@@ -75,14 +75,14 @@ fn a_change_of_primary_without_a_plan_is_the_last_change() {
 }
 
 #[test]
-fn the_newest_state_change_is_listed_and_marked_in_the_diagram() {
+fn the_newest_state_change_is_marked_in_the_diagram() {
     let mut view = fixtures::pay_ledger();
     let node = serde_json::json!({"node": "pg-dub-1", "from": "suspect", "to": "healthy"});
     record(&mut view, "verdict", "pg-dub-1: suspect → healthy", node);
     let cluster = serde_json::json!({"from": "DEGRADED", "to": "HEALTHY"});
     record(&mut view, "state", "cluster: DEGRADED → HEALTHY", cluster);
     let mut model = model(WIDE, &[view]);
-    assert_shows(&model, "1 routine change");
+    assert!(!text(&model).contains("routine"));
     keys(&mut model, &[KeyCode::Enter, KeyCode::Enter]);
     let node = text(&model);
     assert!(

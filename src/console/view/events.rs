@@ -1,4 +1,4 @@
-//! The panel of recent events: one line each, newest first, with routine records folded.
+//! The panel of recent events: one line each, newest first, without routine records.
 
 use ratatui::text::Line;
 
@@ -6,7 +6,6 @@ use super::super::model::Model;
 use super::page::{Panel, beginning, left};
 use super::{parts, piece};
 use crate::model::record::{ChainVerdict, ChainedRecord};
-use crate::model::text::counted;
 use crate::model::view::{ClusterView, Maker};
 use crate::presentation::events::{event, is_routine};
 use crate::presentation::{Ink, Said, number};
@@ -14,15 +13,10 @@ use crate::presentation::{Ink, Said, number};
 /// The most events in the panel. The Audit screen has all records.
 const EVENTS_MAX: usize = 60;
 
-/// The newest record of each run of routine or repeated ones, with their number and the oldest one's.
+/// The newest record of each run of repeated ones, with their number and the oldest one's.
 pub(crate) fn folded(view: &ClusterView, most: usize) -> Vec<(&ChainedRecord, usize, u64)> {
-    let alike =
-        |a: &ChainedRecord, b: &ChainedRecord| match (is_routine(&a.record), is_routine(&b.record))
-        {
-            (false, false) => parts::same(a, b),
-            (first, second) => first && second,
-        };
-    let runs = view.records.chunk_by(alike).rev().take(most);
+    let runs = view.records.chunk_by(parts::same).rev();
+    let runs = runs.filter(|run| !is_routine(&run[0].record)).take(most);
     runs.filter_map(|run| Some((run.last()?, run.len(), run.first()?.number))).collect()
 }
 
@@ -35,14 +29,9 @@ pub(crate) fn line(
     hide: impl Fn(&str) -> String,
 ) -> Line<'static> {
     let record = &chained.record;
-    let (mark, ink, text) = match is_routine(record) {
-        true => (model.glyphs.dot(), Ink::Muted, counted(count, "routine change")),
-        false => {
-            let (mark, ink, text) = event(record);
-            let times = if count > 1 { format!("{count} times: ") } else { String::new() };
-            (model.glyphs.mark(mark), ink, times + &hide(&text))
-        }
-    };
+    let (mark, ink, text) = event(record);
+    let times = if count > 1 { format!("{count} times: ") } else { String::new() };
+    let (mark, text) = (model.glyphs.mark(mark), times + &hide(&text));
     Line::from(vec![
         piece(model, Ink::Muted, format!(" {}  ", left(&model.clock(record.wall), clock))),
         piece(

@@ -78,6 +78,9 @@ pub(crate) fn lines(
                 Some((_, node)) => node_label(model, view, plan, node),
                 None => (Ink::Text, String::new()),
             };
+            // Without space, NEXT PRIMARY becomes NEXT.
+            let text =
+                if text.width() > cells - 3 { text.replace("NEXT PRIMARY", "NEXT") } else { text };
             line.extend([
                 edge(frame.down.into()),
                 piece(model, ink, format!(" {}", left(&text, cells - 3))),

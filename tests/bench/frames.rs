@@ -14,7 +14,7 @@ mod fixture;
 use std::time::{Duration, Instant};
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-use quorate::console::event::{Event, Link, Moment};
+use quorate::console::event::{Command, Event, Found, Link, Moment};
 use quorate::console::input::keymap::{BUILT_IN, Keymap};
 use quorate::console::model::{Access, Model, Screen};
 use quorate::console::theme::{Depth, Theme};
@@ -25,7 +25,7 @@ use quorate::model::{ClusterId, NodeId, Timestamp, WallTime};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
-const SIZE: (u16, u16) = (200, 50);
+const SIZE: (u16, u16) = (200, 60);
 const FRAMES: u64 = 1_000;
 
 fn moment(ms: u64) -> Moment {
@@ -125,12 +125,39 @@ fn soak() {
     }
 }
 
+/// Measures a node's Activity tab with 1,000 sessions, moving down one row before each frame.
+fn sessions() {
+    let (mut model, view) = (console(), sample_view(3));
+    let session = |pid| serde_json::json!({"pid": pid, "started_us": 1, "state": "active", "transaction_ms": pid, "query": "SELECT * FROM orders WHERE id = $1 UNION ".repeat(6)});
+    let activity =
+        serde_json::json!({"activity": {"sessions": Vec::from_iter((0..1_000).map(session))}});
+    let found = Box::new(Found::Node(serde_json::from_value(activity).unwrap()));
+    (model.screen, model.node) = (Screen::Node, Some(view.nodes[0].node.clone()));
+    let mut terminal = Terminal::new(TestBackend::new(SIZE.0, SIZE.1)).unwrap();
+    let times = (0..FRAMES).map(|i| {
+        let mut commands = update(&mut model, moment(i * 40), Event::View(0, view.clone().into()));
+        let (key, began) = (if i == 0 { KeyCode::Right } else { KeyCode::Down }, Instant::now());
+        commands.extend(update(&mut model, moment(i * 40), Event::Key(key.into())));
+        terminal.draw(|frame| view::view(&model, frame)).unwrap();
+        let took = began.elapsed();
+        for command in commands {
+            if let Command::Read(_, reading) = command {
+                update(&mut model, moment(i * 40), Event::Read(reading, Ok(found.clone())));
+            }
+        }
+        took
+    });
+    print_times("key to frame, 1,000 sessions", times.collect());
+    assert!(terminal.backend().to_string().contains("SESSION 999"));
+}
+
 fn main() {
     soak();
     println!("{} x {}, {FRAMES} frames each", SIZE.0, SIZE.1);
     for clusters in [3, 1_000, 10_000] {
         fleet(clusters);
     }
+    sessions();
     for nodes in [3, 200] {
         key(nodes);
     }

@@ -41,7 +41,7 @@ impl Terminal {
         let output = output.expect("tmux runs (Debian package: tmux)");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
-    fn screen(&self) -> String {
+    pub(crate) fn screen(&self) -> String {
         self.tmux(&["capture-pane", "-p", "-t", "t"])
     }
     pub(crate) fn keys(&self, keys: &[&str]) {
@@ -72,7 +72,7 @@ impl Terminal {
         self.keys(&["Enter"]);
     }
     /// Waits for a form, types a reason into it, and sends it.
-    fn fill_in(&self, title: &str, reason: &str) {
+    pub(crate) fn fill_in(&self, title: &str, reason: &str) {
         self.wait(title);
         self.write(reason);
         self.wait(&format!("{reason}_"));
@@ -80,8 +80,26 @@ impl Terminal {
     }
 
     /// Waits for the user's next step, and opens it.
-    fn open(&self, step: &str) {
+    pub(crate) fn open(&self, step: &str) {
         self.wait(&format!("{step} [⏎]"));
+        self.enter();
+    }
+
+    /// Moves down to the row or menu item that begins with `label`, and presses Enter.
+    pub(crate) fn choose(&self, label: &str) {
+        self.wait(label);
+        let selection =
+            || {
+                Vec::from_iter(self.screen().split('▌').skip(1).map(|row| {
+                    String::from_iter(row.trim_start().chars().take(label.len().max(20)))
+                }))
+            };
+        while let before = selection()
+            && !before.iter().any(|row| row.starts_with(label))
+        {
+            self.keys(&["Down"]);
+            crate::fencing::comes_true(label, 10, || selection() != before);
+        }
         self.enter();
     }
 

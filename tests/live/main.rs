@@ -41,6 +41,7 @@ mod links;
 mod membership;
 mod metrics;
 mod notifications;
+mod on_call;
 mod plane;
 mod power;
 mod probes;

@@ -8,17 +8,6 @@ use crate::model::Span;
 use crate::model::runbook::{Awaits, RunbookRequest, StepInput};
 use crate::wire::node_changes::NodeChange;
 
-/// Selects the item of the open menu that begins with `label`, and presses Enter.
-fn choose(model: &mut Model, label: &str) {
-    let Some(Overlay::Menu(menu)) = &model.overlay else { panic!("{}", text(model)) };
-    let at = menu.items.iter().position(|item| item.label.starts_with(label)).unwrap();
-    assert_eq!(keys(model, &[vec![Down; at], vec![Enter]].concat()), []);
-}
-
-fn submit(model: &mut Model, text: &str) -> Vec<Command> {
-    keys(model, &[letters(text), vec![Enter]].concat())
-}
-
 fn cluster_menu(view: ClusterView) -> Model {
     let mut m = model((80, 24), &[view]);
     keys(&mut m, &letters("1m"));

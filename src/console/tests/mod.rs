@@ -12,6 +12,8 @@ mod confirmation;
 mod evidence;
 mod fixtures;
 mod guided;
+mod inspection;
+mod lists;
 mod menus;
 mod places;
 mod planes;
@@ -21,12 +23,13 @@ mod statements;
 mod summary;
 mod typing;
 mod walk;
+mod what_if;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
-use super::event::{Change, Command, Event, Link, Moment};
+use super::event::{Change, Command, Event, Found, Link, Moment, Reading};
 use super::input::keymap::{BUILT_IN as KEYMAPS, Keymap};
 use super::model::{Access, Model, Overlay};
 use super::output::export;
@@ -108,4 +111,24 @@ fn draw(model: &Model) -> ratatui::buffer::Buffer {
 }
 fn text(model: &Model) -> String {
     export::text(&draw(model))
+}
+
+/// Selects the item of the open menu that begins with `label`, and presses Enter.
+fn choose(model: &mut Model, label: &str) {
+    let Some(Overlay::Menu(menu)) = &model.overlay else { panic!("{}", text(model)) };
+    let at = menu.items.iter().position(|item| item.label.starts_with(label)).unwrap();
+    assert_eq!(keys(model, &[vec![KeyCode::Down; at], vec![KeyCode::Enter]].concat()), []);
+}
+
+fn submit(model: &mut Model, text: &str) -> Vec<Command> {
+    keys(model, &[letters(text), vec![KeyCode::Enter]].concat())
+}
+
+/// Answers the only read among `commands`, and returns what was asked for.
+fn answer(model: &mut Model, commands: Vec<Command>, found: Result<Found, String>) -> Reading {
+    let [Command::Read(_, reading)] = &commands[..] else {
+        panic!("{commands:?}\n{}", text(model))
+    };
+    update(model, model.moment, Event::Read(reading.clone(), found.map(Box::new)));
+    reading.clone()
 }

@@ -119,7 +119,7 @@ fn no_short_walk_of_keys_changes_production() {
                         }
                         Command::Change(Change::Dismiss(_))
                         | Command::Change(Change::Acknowledge(_))
-                        | Command::Change(Change::Hold(..))
+                        | Command::Change(Change::Hold(..) | Change::Call(_))
                         | Command::Change(Change::Verify) => {
                             panic!("{command:?} from {}", shape(model))
                         }
@@ -150,7 +150,9 @@ fn no_short_walk_of_keys_changes_production() {
 fn esc_retreats(mut m: Model) {
     for i in 0..7 {
         let asked = press(&mut m, 1_700 + i * 20, KeyCode::Esc);
-        let reads = |c: &Command| matches!(c, Command::Records { .. } | Command::Day(..));
+        let reads = |c: &Command| {
+            matches!(c, Command::Records { .. } | Command::Day(..) | Command::Read(..))
+        };
         assert!(asked.iter().all(reads), "{asked:?}");
     }
     assert!(m.overlay.is_none() && m.screen == Screen::Fleet, "{}", shape(&m));

@@ -1,0 +1,113 @@
+//! A node's tabs: when they read, and which session a form terminates.
+
+use crossterm::event::KeyCode::{End, Enter, Esc, Right, Up};
+
+use super::*;
+use crate::model::inspection::*;
+use crate::wire::CallRequest;
+
+fn sessions(started_us: i64, protected: Option<&str>) -> Result<Found, String> {
+    let session = Backend {
+        id: SessionId { pid: 41, started_us },
+        query: "SELECT '\u{1b}[2J', secret".into(),
+        protected: protected.map(Into::into),
+        ..Backend::default()
+    };
+    Ok(Found::Node(Inspection::Activity(Activity {
+        sessions: vec![session],
+        ..Activity::default()
+    })))
+}
+
+fn on_activity(protected: Option<&str>) -> Model {
+    let mut m = model((80, 24), &[fixtures::pay_ledger()]);
+    let asked = keys(&mut m, &[Enter, Enter, Right]);
+    assert_eq!(
+        answer(&mut m, asked, sessions(7, protected)),
+        Reading::Node("pg-dub-1".into(), Inquiry::Activity)
+    );
+    m
+}
+
+#[test]
+fn a_form_terminates_the_session_that_it_was_opened_for() {
+    let mut m = on_activity(None);
+    assert_shows(&m, "SELECT '\\u{1b}[2J'");
+    keys(&mut m, &[Enter]);
+    choose(&mut m, "Terminate");
+    // Meanwhile another session gets the pid.
+    let asked = feed(&mut m, 3_000, Event::Tick);
+    answer(&mut m, asked, sessions(8, None));
+    let remedy = Remedy::Terminate(SessionId { pid: 41, started_us: 7 });
+    let expected = Intervention { node: "pg-dub-1".into(), remedy, reason: "lock".into() };
+    assert_eq!(sent(submit(&mut m, "lock")), Change::Call(CallRequest::Intervene(expected).into()));
+}
+
+#[test]
+fn a_protected_session_has_no_form() {
+    let mut m = on_activity(Some("it is replication"));
+    keys(&mut m, &[Enter, Enter]);
+    assert_shows(&m, "Terminate (it is replication)");
+}
+
+#[test]
+fn a_tab_reads_only_while_it_is_open_and_keeps_nothing_out_of_date() {
+    let mut m = on_activity(None);
+    assert_eq!(feed(&mut m, 2_000, Event::Tick), []);
+    let mut failing = m.clone();
+    let asked = feed(&mut failing, 2_700, Event::Tick);
+    assert_eq!(feed(&mut failing, 9_000, Event::Tick), []);
+    answer(&mut failing, asked, Err("no answer".into()));
+    assert!(!text(&failing).contains("secret"));
+
+    keys(&mut m, &[Esc]);
+    assert_eq!(feed(&mut m, 9_000, Event::Tick), []);
+    assert!(!format!("{m:?}").contains("secret"));
+    assert_eq!(submit(&mut m, "7:activity"), []);
+}
+
+#[test]
+fn a_log_follows_its_end_unless_a_line_is_selected() {
+    let log = |end: u64| {
+        Ok(Found::Node(Inspection::Log(LogTail {
+            lines: (0..=end).map(|at| (at, format!("line {at}."))).collect(),
+            ..LogTail::default()
+        })))
+    };
+    let mut m = on_activity(None);
+    let asked = keys(&mut m, &[Right]);
+    answer(&mut m, asked, log(100));
+    for (ms, key, end, shown) in [(3_000, Up, 200, "line 99."), (6_000, End, 300, "line 300.")] {
+        keys(&mut m, &[key]);
+        let asked = feed(&mut m, ms, Event::Tick);
+        answer(&mut m, asked, log(end));
+        assert_shows(&m, shown);
+    }
+}
+
+#[test]
+fn settings_that_differ_come_first_and_an_unread_node_is_named() {
+    use crate::model::drift::{Setting, Settings};
+    let with = |work_mem: &str| {
+        let values = [("fsync", "on"), ("work_mem", work_mem)]
+            .map(|(name, value)| (name.into(), Setting::Text(value.into())));
+        Ok(Settings {
+            sections: [("postgresql".into(), values.into())].into(),
+            ..Settings::default()
+        })
+    };
+    let mut m = on_activity(None);
+    let asked = keys(&mut m, &[Right; 4]);
+    answer(
+        &mut m,
+        asked,
+        Ok(Found::Settings(vec![
+            ("pg-dub-1".into(), with("1")),
+            ("b".into(), with("2")),
+            ("c".into(), Err("down".into())),
+        ])),
+    );
+    ["▌work_mem", "b: 2", "c: down", "1 difference with 1 other node"]
+        .into_iter()
+        .for_each(|words| assert_shows(&m, words));
+}

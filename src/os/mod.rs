@@ -17,6 +17,7 @@ pub(crate) mod managers;
 pub mod memory;
 pub mod mounts;
 pub mod processes;
+pub(crate) mod program;
 pub(crate) mod recent_log;
 pub mod secrets;
 pub mod stillness;

@@ -33,7 +33,7 @@ pub fn read_local(secret: &Secret) -> Option<Result<SecretString, String>> {
     Some(text.and_then(|text| checked(&source, &text)))
 }
 
-/// Reads any secret. Dropping the future kills the command.
+/// Reads any secret. Dropping the future kills the command and its children.
 pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
     let Secret::Command(program, arguments) = secret else {
         let secret = secret.clone();
@@ -41,9 +41,10 @@ pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
         return read.ok().flatten().unwrap_or_else(|| Err("the secret was not read".into()));
     };
     let failed = |error| format!("cannot run {program}: {error}");
-    let mut command = tokio::process::Command::new(program);
-    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.kill_on_drop(true).spawn().map_err(failed)?;
+    let words = Vec::from_iter([program].into_iter().chain(arguments));
+    let (mut child, mut group) = super::program::start(&words, |command| {
+        _ = command.stdout(Stdio::piped()).stderr(Stdio::null())
+    })?;
     let mut output = String::new();
     if let Some(stdout) = child.stdout.take() {
         use tokio::io::AsyncReadExt as _;
@@ -52,7 +53,9 @@ pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
     if output.len() as u64 > SECRET_BYTES_MAX {
         return Err(format!("{program} printed more than {} KiB", SECRET_BYTES_MAX >> 10));
     }
-    match child.wait().await.map_err(failed)? {
+    let status = child.wait().await.map_err(failed)?;
+    group.0 = None;
+    match status {
         status if status.success() => checked(&format!("the output of {program}"), &output),
         status => Err(format!("{program} failed ({status})")),
     }

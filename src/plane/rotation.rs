@@ -11,11 +11,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{recorder, storage};
-use crate::agent::routing::program;
 use crate::config::plane::{PlaneFiles, read_store};
 use crate::model::WallTime;
 use crate::model::leader::{PlaneRole, PlaneStatus};
 use crate::os;
+use crate::os::program;
 use crate::store::{Key, StateDir};
 
 /// The limit for `rotate_command`, and for each wait for the other planes.

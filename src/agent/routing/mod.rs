@@ -13,7 +13,6 @@ pub mod haproxy;
 pub mod pause_guard;
 mod peer;
 pub mod pgbouncer;
-pub(crate) mod program;
 mod test_write;
 pub mod virtual_ip;
 mod weights;
@@ -30,6 +29,7 @@ use crate::config::AgentConfig;
 use crate::model::command::Order;
 use crate::model::route::{Route, RouteReport};
 use crate::model::{Digest, Epoch, NodeId};
+use crate::os::program;
 
 /// Where a route should lead.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -51,8 +51,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
                 secrets.push(&name.key_file);
             }
             Method::Command(command) => {
-                let checked =
-                    node.user.act(|| crate::agent::routing::program::check(&command[0]))?;
+                let checked = node.user.act(|| crate::os::program::check(&command[0]))?;
                 plan.remaining
                     .extend(checked.err().map(|why| format!("route {}: {why}", route.name)));
             }

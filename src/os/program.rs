@@ -1,9 +1,10 @@
-//! Runs the programs that routes use, without a shell.
+//! Runs the programs that the configuration names, without a shell.
 
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::{Child, Command};
 
 use crate::model::text::visible;
 
@@ -11,10 +12,26 @@ use crate::model::text::visible;
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;
 const MESSAGE_CHARS_MAX: usize = 300;
 /// The end of the error of a program that failed silently.
-pub(super) const NO_OUTPUT: &str = "no output";
+pub(crate) const NO_OUTPUT: &str = "no output";
 
 /// Kills a process group unless it is emptied first.
-struct Group(Option<Pid>);
+pub(super) struct Group(pub(super) Option<Pid>);
+
+/// Starts a program in a process group of its own.
+pub(super) fn start(
+    words: &[impl AsRef<str>],
+    prepare: impl FnOnce(&mut Command),
+) -> Result<(Child, Group), String> {
+    let (program, arguments) = words.split_first().ok_or("the command is empty")?;
+    let mut command = Command::new(program.as_ref());
+    prepare(
+        command.args(arguments.iter().map(AsRef::as_ref)).stdin(Stdio::null()).process_group(0),
+    );
+    let child =
+        command.spawn().map_err(|error| format!("cannot run {}: {error}", program.as_ref()))?;
+    let group = Group(child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?)));
+    Ok((child, group))
+}
 
 impl Drop for Group {
     fn drop(&mut self) {
@@ -47,16 +64,11 @@ pub(crate) async fn run(
     variables: &[(&str, String)],
     input: &str,
 ) -> Result<String, String> {
-    let (program, arguments) = words.split_first().ok_or("the command is empty")?;
-    let program = program.as_ref();
-    let mut command = tokio::process::Command::new(program);
-    command
-        .args(arguments.iter().map(AsRef::as_ref))
-        .envs(variables.iter().cloned())
-        .process_group(0);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| format!("cannot run {program}: {error}"))?;
-    let mut group = Group(child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?)));
+    let (mut child, mut group) = start(words, |command| {
+        command.envs(variables.iter().cloned());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    })?;
+    let program = words[0].as_ref();
     if let Some(mut stdin) = child.stdin.take() {
         // A program that does not read its input is judged by its exit status.
         let _ = stdin.write_all(input.as_bytes()).await;

@@ -131,10 +131,26 @@ impl Stanza {
         self.backup.is_empty() || self.repo.iter().any(|repo| repo.status.code == 1)
     }
 
-    /// Forgets the other repositories.
-    pub(super) fn keep_only(&mut self, repo: u32) {
-        self.archive.retain(|archive| archive.database.repo == repo);
-        self.backup.retain(|entry| entry.database.repo == repo);
+    /// Joins the descriptions of single repositories.
+    ///
+    /// # Errors
+    /// If none could be read.
+    pub(super) fn joined(parts: Vec<(u32, Result<Self, String>)>) -> Result<Self, String> {
+        let (mut all, has_any) = (Self::default(), parts.iter().any(|(_, part)| part.is_ok()));
+        for (key, part) in parts {
+            match part {
+                Ok(part) => {
+                    all.archive.extend(part.archive);
+                    all.backup.extend(part.backup);
+                    all.repo.extend(part.repo);
+                }
+                Err(message) => {
+                    all.repo.push(Repo { key, status: Status { code: 99, message }, cipher: None })
+                }
+            }
+        }
+        all.backup.sort_by_key(|entry| entry.timestamp.stop);
+        if has_any { Ok(all) } else { Err(all.unreadable().unwrap_or_default()) }
     }
 
     /// Compares one repository's backups with the segments that it holds.
@@ -223,6 +239,12 @@ impl Catalog {
 
     pub(super) fn timeline(&self) -> u32 {
         self.history.timeline
+    }
+
+    /// The only repository that a recovery from `backup` may read, if another cannot be. pgBackRest would
+    /// wait for that one at every segment.
+    pub(super) fn only_source(&self, backup: &Entry) -> Option<u32> {
+        self.stanza.unreadable().map(|_| backup.database.repo)
     }
 
     fn number(&self, name: &str) -> Option<u64> {

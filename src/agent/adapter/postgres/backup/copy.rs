@@ -80,7 +80,7 @@ async fn archive_now(config: &AgentConfig, tool: &PgBackRest<'_>) -> Result<(), 
             psql.args(["-c", COMMIT, "-c", SWITCH]);
         });
         if let Ok(Ok(output)) = tokio::time::timeout(Duration::from_secs(10), asked).await {
-            return tool.catalog_with(output.lines().last().unwrap_or_default()).await.map(drop);
+            return tool.await_archived(output.lines().last().unwrap_or_default()).await;
         }
     }
     Err("no primary is reachable".into())
@@ -97,7 +97,13 @@ async fn start(
     let places @ (directory, _) = (&*scratch.join("data"), &*scratch.join("tablespaces"));
     let catalog = tool.catalog(None).await?;
     let backup = catalog.backup_for(to_time).ok_or("no backup ended before that time")?;
-    recovery::restore(tool, places, backup, recovery::until(to_time, catalog.timeline())).await?;
+    recovery::restore(
+        tool,
+        places,
+        (&catalog, backup),
+        recovery::until(to_time, catalog.timeline()),
+    )
+    .await?;
     let mut server = Server::recover(tool, places, "").await.map_err(|why| {
         let cause = catalog.gap(backup).or(archived.err()).filter(|_| why.contains(ENDED_EARLY));
         cause.map_or(why, |cause| format!("the archive ends before that time: {cause}"))

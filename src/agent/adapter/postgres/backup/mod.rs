@@ -193,9 +193,12 @@ async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
     let role =
         || (is_in_production(&postgres.data_dir), files::newest_timeline(&postgres.data_dir));
     let (mut written, mut switched): (Option<Instant>, _) = (None, None);
+    let mut last_took = Duration::ZERO;
     loop {
         let (began, was) = (Instant::now(), role());
         read_repository(config, state).await;
+        // The shorter of two, because one slow reading may only have met an outage.
+        let read_for = std::mem::replace(&mut last_took, began.elapsed()).min(last_took);
         // A primary's archiver shows whether it can write.
         if was.0 || written.is_none_or(|at| at.elapsed() >= WRITE_INTERVAL) {
             let tried = async { PgBackRest::of(config)?.try_writing(&config.node.node_id).await };
@@ -217,7 +220,11 @@ async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
             let _ = session.execute("SELECT pg_switch_wal()").await;
         }
         let is_changing = has_gap || lacks_time;
-        let interval = if is_changing { INTERVAL / 6 } else { INTERVAL }.max(began.elapsed() * 10);
+        // Waiting for a repository that is down costs nothing, and its return should be noticed.
+        let were_all_read = matches!(&state.borrow().report.repository,
+            Some(Ok(read)) if read.repos.iter().all(|repo| repo.cipher.is_some()));
+        let rest = if were_all_read { read_for * 10 } else { std::mem::take(&mut last_took) };
+        let interval = if is_changing { INTERVAL / 6 } else { INTERVAL }.max(rest);
         while began.elapsed() < interval && role() == was {
             tokio::time::sleep(Duration::from_secs(2)).await;
         }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::future::{join_all, select_ok};
+
 use super::catalog::{self, Catalog, Stanza};
 
 use crate::agent::adapter::postgres::session::Session;
@@ -18,8 +20,17 @@ use crate::model::{TimelineHistory, WallTime};
 use crate::os;
 
 /// The commands that touch no data directory, each with its time limit in seconds.
-const READS: [(&str, u64); 5] =
-    [("info", 45), ("repo-get", 45), ("repo-ls", 300), ("repo-put", 45), ("repo-rm", 45)];
+const READS: [(&str, u64); 5] = [
+    ("info", INFO_MAX.as_secs()),
+    ("repo-get", 45),
+    ("repo-ls", 300),
+    ("repo-put", 45),
+    ("repo-rm", 45),
+];
+
+const INFO_MAX: Duration = Duration::from_secs(45);
+/// The same for a user's request, which has five seconds.
+const LIST_MAX: Duration = Duration::from_secs(4);
 
 /// Commits a WAL record.
 pub(super) const COMMIT: &str = "SET synchronous_commit = local; \
@@ -43,7 +54,7 @@ pub(super) enum Purpose {
 }
 
 /// pgBackRest with this node's settings.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PgBackRest<'a> {
     pub(super) settings: &'a BackupSettings,
     pub(super) postgres: &'a PostgresConfig,
@@ -108,6 +119,56 @@ impl<'a> PgBackRest<'a> {
         Ok((program.to_string_lossy().into(), arguments))
     }
 
+    /// One for each declared repository, so that a repository that is down delays no other.
+    pub(super) fn each_repository(&self) -> Vec<Self> {
+        match &self.settings.regions[..] {
+            [] | [_] => vec![self.clone()],
+            several => several
+                .iter()
+                .map(|(number, _)| Self { repo: Some(*number), ..self.clone() })
+                .collect(),
+        }
+    }
+
+    pub(super) fn repo_option(&self) -> Vec<String> {
+        Vec::from_iter(self.repo.map(|repo| format!("--repo={repo}")))
+    }
+
+    /// Puts the repository's name before a result.
+    pub(super) fn named(&self, result: Result<String, String>) -> Result<String, String> {
+        let name = self.repo.map(|repo| format!("repo{repo}: ")).unwrap_or_default();
+        result.map(|text| format!("{name}{text}")).map_err(|why| format!("{name}{why}"))
+    }
+
+    /// Works on one repository at a time, in the order in which they answer. A failure also names the successes.
+    pub(super) async fn in_turn(
+        &self,
+        work: impl AsyncFn(&Self, Stanza) -> Result<String, String>,
+    ) -> Result<String, String> {
+        let turn = tokio::sync::Mutex::new(());
+        let one = async |tool: Self| {
+            tool.named(
+                async {
+                    let stanza = tool.info().await?;
+                    let _turn = turn.lock().await;
+                    work(&tool, stanza).await
+                }
+                .await,
+            )
+        };
+        let mut results = join_all(self.each_repository().into_iter().map(one)).await;
+        results.sort_by_key(Result::is_ok);
+        let text =
+            crate::model::words::joined(results.iter().map(|(Ok(text) | Err(text))| text), "; ");
+        if results.iter().all(Result::is_ok) { Ok(text) } else { Err(text) }
+    }
+
+    /// Waits until any repository has the segment.
+    pub(super) async fn await_archived(&self, segment: &str) -> Result<(), String> {
+        let tools = self.each_repository();
+        select_ok(tools.iter().map(|tool| Box::pin(tool.catalog_with(segment)))).await.map(drop)
+    }
+
     /// Waits until the archive has a segment that the primary has just completed.
     pub(super) async fn catalog_with(&self, segment: &str) -> Result<Catalog, String> {
         let until = os::now() + ARCHIVING_MAX;
@@ -157,13 +218,42 @@ impl<'a> PgBackRest<'a> {
     }
 
     async fn info(&self) -> Result<Stanza, String> {
-        Stanza::parse(&self.run("info", &["--output=json".into()]).await?)
+        self.info_within(INFO_MAX).await
+    }
+
+    /// Only a question to all repositories finds the undeclared ones, but it waits for the slowest. If it is late, each is also
+    /// asked alone, and has `limit` to answer.
+    async fn info_within(&self, limit: Duration) -> Result<Stanza, String> {
+        let ask = async |tool: &Self| {
+            Stanza::parse(
+                &tool
+                    .run("info", &[tool.repo_option(), vec!["--output=json".into()]].concat())
+                    .await?,
+            )
+        };
+        if self.repo.is_some() || self.settings.regions.len() < 2 {
+            return ask(self).await;
+        }
+        let ask = async |tool: &Self| {
+            let answer = tokio::time::timeout(limit, ask(tool)).await;
+            answer
+                .unwrap_or_else(|_| Err(format!("it did not answer within {} s", limit.as_secs())))
+        };
+        let apart = async {
+            tokio::time::sleep(limit / 15).await;
+            let one = async |tool: Self| (tool.repo.unwrap_or_default(), ask(&tool).await);
+            Stanza::joined(join_all(self.each_repository().into_iter().map(one)).await)
+        };
+        let (mut together, mut apart) = (Box::pin(ask(self)), Box::pin(apart));
+        tokio::select! {
+            all = &mut together => if all.is_ok() { all } else { apart.await },
+            joined = &mut apart => together.await.or(joined),
+        }
     }
 
     /// Reads the repository along `timeline`; by default the local primary's, or else the newest.
     pub(super) async fn catalog(&self, timeline: Option<u32>) -> Result<Catalog, String> {
         let (mut stanza, data_dir) = (self.info().await?, &self.postgres.data_dir);
-        self.repo.into_iter().for_each(|repo| stanza.keep_only(repo));
         let directory = |id: &str| format!("archive/{}/{id}", self.settings.stanza);
         let mut segments = BTreeSet::new();
         for (repo, path) in
@@ -217,7 +307,7 @@ impl<'a> PgBackRest<'a> {
     /// # Errors
     /// If the repository cannot be read.
     pub async fn list(&self) -> Result<Vec<Backup>, String> {
-        Ok(self.info().await?.backups())
+        Ok(self.info_within(LIST_MAX).await?.backups())
     }
 
     pub(super) async fn repository(&self) -> Result<Repository, String> {
@@ -252,13 +342,6 @@ impl<'a> PgBackRest<'a> {
     }
 
     pub(super) async fn back_up(&self, task: BackupTask) -> Result<String, String> {
-        let mut result = Ok(String::new());
-        if self.info().await?.is_new() {
-            result = self.run("stanza-create", &self.server()).await;
-        }
-        if self.settings.regions.len() < 2 {
-            result.clone()?;
-        }
         // After a promotion, pgBackRest refuses to start until a checkpoint has recorded the new timeline.
         let data_dir = &self.postgres.data_dir;
         if files::last_checkpoint(data_dir).map(|at| at.timeline)
@@ -271,28 +354,35 @@ impl<'a> PgBackRest<'a> {
         }
         let kind = serde_json::json!(task);
         let kind = vec![format!("--type={}", kind.as_str().unwrap_or_default())];
-        let mut repos = Vec::from_iter(
-            self.settings.regions.iter().map(|(number, _)| vec![format!("--repo={number}")]),
-        );
-        repos.resize(repos.len().max(1), vec![]);
-        // With asynchronous archiving, the others can succeed while one is down.
-        for repo in repos {
-            result =
-                result.and(self.run("backup", &[self.server(), kind.clone(), repo].concat()).await);
-        }
-        result?;
-        self.list()
-            .await?
-            .pop()
-            .map(|backup| backup.label)
-            .ok_or_else(|| "the repository has no backup".into())
+        let (newest, has_created) =
+            (std::cell::Cell::new(String::new()), tokio::sync::OnceCell::new());
+        let one = async |tool: &Self, stanza: Stanza| {
+            if stanza.is_new() {
+                has_created
+                    .get_or_init(async || self.run("stanza-create", &self.server()).await)
+                    .await
+                    .clone()?;
+            }
+            let only = self.settings.regions.first().map(|(number, _)| *number);
+            let tool = Self { repo: tool.repo.or(only), ..self.clone() };
+            tool.run("backup", &[self.server(), kind.clone(), tool.repo_option()].concat()).await?;
+            let label = tool.list().await?.pop().ok_or("the repository has no backup")?.label;
+            newest.set(label.clone());
+            Ok(format!("made backup {label}"))
+        };
+        self.in_turn(one).await?;
+        Ok(newest.take())
     }
 
     /// Commits a WAL record and has it archived. Recovery recognises its target only by a later commit.
     pub(super) async fn archive_now(&self) -> Result<(), String> {
-        let committed = async { Session::connect(self.postgres).await?.execute(COMMIT).await };
-        committed.await.map_err(|error| error.to_string())?;
-        self.run("check", &self.server()).await.map(drop)
+        let switched = async {
+            let session = Session::connect(self.postgres).await?;
+            session.execute(COMMIT).await?;
+            session.query_one(SWITCH, &[]).await
+        };
+        let segment: String = switched.await.map_err(|error| error.to_string())?.get(0);
+        self.await_archived(&segment).await
     }
 }
 

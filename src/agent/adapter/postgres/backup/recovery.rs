@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::catalog::Entry;
+use super::catalog::{Catalog, Entry};
 use super::marker::{Marker, aside, sibling};
 use super::pgbackrest::PgBackRest;
 use super::server::{Server, private_directory};
@@ -91,12 +91,12 @@ pub(super) async fn clean_up(config: &AgentConfig, marker: Option<&Marker>) {
 pub(super) async fn restore(
     tool: &PgBackRest<'_>,
     (directory, tablespaces): (&Path, &Path),
-    backup: &Entry,
+    (catalog, backup): (&Catalog, &Entry),
     mut target: Vec<String>,
 ) -> Result<(), String> {
     private_directory(directory)?;
     target.push(format!("--set={}", backup.label));
-    target.extend(tool.repo.map(|repo| format!("--repo={repo}")));
+    target.extend(tool.repo.or(catalog.only_source(backup)).map(|repo| format!("--repo={repo}")));
     let needed = backup.summary().bytes;
     let (free, total) = os::disk(directory);
     // The volume may be the one that the live server writes to.
@@ -118,22 +118,17 @@ pub(super) async fn restore(
 /// Verifies each declared repository on its own, because each must work without the others. Also returns
 /// the longest recovery, and the most that one lacked.
 pub(super) async fn verify_all(config: &AgentConfig) -> Result<(String, (Span, Span)), String> {
-    let (mut tool, mut results, mut worst) =
-        (PgBackRest::of(config)?, vec![], (Span::ZERO, Span::ZERO));
-    let repos = match &tool.settings.regions[..] {
-        [] | [_] => vec![None],
-        several => several.iter().map(|(number, _)| Some(*number)).collect(),
+    let worst = std::cell::Cell::new((Span::ZERO, Span::ZERO));
+    let one = async |tool: &PgBackRest<'_>, _| {
+        remove_scratch(tool, VERIFYING).await;
+        let began = os::wall();
+        let (result, reached) = verify(tool).await?;
+        worst.update(|(took, lacked)| {
+            (took.max(began.until(os::wall())), lacked.max(reached.until(began)))
+        });
+        Ok(result)
     };
-    for repo in repos {
-        tool.repo = repo;
-        remove_scratch(&tool, VERIFYING).await;
-        let (name, began) =
-            (repo.map(|repo| format!("repo{repo}: ")).unwrap_or_default(), os::wall());
-        let (result, reached) = verify(&tool).await.map_err(|why| format!("{name}{why}"))?;
-        worst = (worst.0.max(began.until(os::wall())), worst.1.max(reached.until(began)));
-        results.push(name + &result);
-    }
-    Ok((results.join("; "), worst))
+    Ok((PgBackRest::of(config)?.in_turn(one).await?, worst.get()))
 }
 
 /// Restores the last backup with all archived WAL, and runs the configured query on it.
@@ -147,7 +142,7 @@ async fn verify(tool: &PgBackRest<'_>) -> Result<(String, WallTime), String> {
     if let Some(fault) = catalog.gap(backup).or(backup.damage()) {
         return Err(fault);
     }
-    restore(tool, places, backup, vec!["--type=default".into()]).await?;
+    restore(tool, places, (&catalog, backup), vec!["--type=default".into()]).await?;
     let mut server = Server::recover(tool, places, "").await?;
     if let Some(why) = Server::ended_before(&server.log, catalog.last()) {
         server.stop().await?;
@@ -198,7 +193,7 @@ pub(super) async fn recover(tool: &PgBackRest<'_>, marker: &Marker) -> Result<Ma
     let backup = catalog.backup_for(wanted.to_time).ok_or_else(|| {
         format!("no backup before that time belongs to the history of timeline {}", wanted.timeline)
     })?;
-    restore(tool, places, backup, target).await?;
+    restore(tool, places, (&catalog, backup), target).await?;
     let failed = |error: std::io::Error| format!("{}: {error}", directory.display());
     files::place_timelines(&directory, wanted.timeline, wanted.new_timeline.into())
         .map_err(failed)?;

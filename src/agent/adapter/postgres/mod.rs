@@ -90,6 +90,8 @@ const PROMOTE_MAX: Span = Span::secs(30);
 pub struct Setup {
     /// The id of the node that this agent runs on.
     pub me: NodeId,
+    /// Its region.
+    pub region: String,
     /// The local PostgreSQL instance.
     pub config: PostgresConfig,
     /// The PostgreSQL binaries.

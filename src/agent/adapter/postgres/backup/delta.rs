@@ -91,13 +91,9 @@ impl Driver {
         self.facts.trouble = "checking the backup repository".into();
         self.tell().await;
         self.set_backlog_aside(history).await?;
-        let catalog = tool.catalog_with(&self.mark_wal(upstream).await?.1).await.map_err(Failed)?;
-        let Some(backup) = catalog.backups().next_back() else {
-            return failed("there is no backup");
-        };
-        if let Some(fault) = catalog.gap(backup).or(backup.damage()) {
-            return failed(fault);
-        }
+        let (tool, label) = nearest_backup(&tool, &setup.region, &self.mark_wal(upstream).await?.1)
+            .await
+            .map_err(Failed)?;
         if control_file(data_dir) != found {
             return failed("the local data was replaced meanwhile");
         }
@@ -119,10 +115,13 @@ impl Driver {
             format!("--pg1-path={}", next.display()),
             // For those that have been dropped since the backup.
             format!("--tablespace-map-all={}", data_dir.join(OLD).display()),
-            format!("--set={}", backup.label),
+            format!("--set={label}"),
             format!("--target-timeline={}", history.timeline),
         ]);
-        let doing = format!("restoring backup {}", backup.label);
+        arguments.extend(tool.repo_option());
+        let from = tool.repo.map(|repo| format!(" from repo{repo}")).unwrap_or_default();
+        let doing = format!("restoring backup {label}{from}");
+        tracing::info!("{doing}");
         self.run_shown(&program, &doing, |command| {
             _ = command.args(arguments).args(["--delta", "--type=standby", "restore"])
         })
@@ -185,6 +184,29 @@ impl Driver {
             self.tell().await;
         }
     }
+}
+
+/// A repository that can restore up to `segment`, in `region` if there is one, and its last backup.
+async fn nearest_backup<'a>(
+    all: &PgBackRest<'a>,
+    region: &str,
+    segment: &str,
+) -> Result<(PgBackRest<'a>, String), String> {
+    let (mut tools, mut faults) = (all.each_repository(), vec![]);
+    tools.sort_by_key(|tool| {
+        !all.settings.regions.iter().any(|(repo, own)| tool.repo == Some(*repo) && own == region)
+    });
+    for tool in tools {
+        let label = tool.catalog_with(segment).await.and_then(|catalog| {
+            let backup = catalog.backups().next_back().ok_or("there is no backup")?;
+            catalog.gap(backup).or(backup.damage()).map_or(Ok(backup.label.clone()), Err)
+        });
+        match label {
+            Ok(label) => return Ok((tool, label)),
+            fault => faults.extend(tool.named(fault).err()),
+        }
+    }
+    Err(faults.join("; "))
 }
 
 /// Moves the large directories to where the restore compares them. The control file goes first, so

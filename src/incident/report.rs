@@ -300,6 +300,16 @@ fn checklist(
         }
         None => (Some(true), "writes return automatically after the loss of any region".into()),
     };
+    let elsewhere = crate::model::flows::second_region(&config.cluster, view);
+    let has_regions =
+        config.cluster.backup.as_ref().is_some_and(|backup| !backup.regions.is_empty());
+    let (outlasts, copy) = match elsewhere.region {
+        Some(region) => (Some(true), format!("a recent backup is in {region}")),
+        None if has_regions && !elsewhere.violations.is_empty() => {
+            (Some(false), "no recent backup is outside the primary's region".into())
+        }
+        None => (None, "no backup is known to be in a second region".into()),
+    };
     let budgets = view.probes.iter().filter_map(|probe| {
         let budget = probe.budget.as_ref()?;
         Some((budget.met, format!("now {} has its {budget}", probe.name)))
@@ -337,7 +347,11 @@ fn checklist(
             all(fenced, promoted),
             format!("{fenced} of {promoted} failovers in incidents proved the fence"),
         ),
-        item("disaster recovery", worst([recovers, survives]), format!("{backups}; {regions}")),
+        item(
+            "disaster recovery",
+            worst([recovers, survives, outlasts]),
+            format!("{backups}; {regions}; {copy}"),
+        ),
         item(
             "chaos tests",
             all(passed, drills.len()),

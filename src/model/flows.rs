@@ -85,7 +85,14 @@ impl Survey<'_> {
         for class in &self.cluster.data_classes {
             all.iter_mut().for_each(|flow| self.judge(flow, class));
         }
-        all.extend(self.key().into_iter().chain(self.second_region()));
+        all.extend(
+            self.key().into_iter().chain(
+                self.policy
+                    .constraints
+                    .backup_in_second_region
+                    .then(|| second_region(self.cluster, self.view)),
+            ),
+        );
         all
     }
 
@@ -268,39 +275,32 @@ impl Survey<'_> {
         }
         (region.is_some() || !flow.not_measured.is_empty()).then_some(flow)
     }
+}
 
-    fn second_region(&self) -> Option<Flow> {
-        let Self { cluster, view, policy, .. } = self;
-        policy.constraints.backup_in_second_region.then_some(())?;
-        let mut flow = Flow::new("policy", "backup in a second region", None, None);
-        let home =
-            view.last_primary.as_ref().and_then(|node| cluster.node(node)).map(|node| &node.region);
-        let status = view.backup.as_ref();
-        let repos = status
-            .and_then(|status| status.repository.as_ref())
-            .map_or(&[][..], |read| &read.repos);
-        let recent = cluster.backup.as_ref().and_then(|settings| {
-            let has_recent = |number| {
-                let last = repos
-                    .iter()
-                    .find(|repo| repo.number == number)
-                    .and_then(|repo| repo.last_backup);
-                last.is_some_and(|ended| ended.until(view.made) <= settings.max_age)
-            };
-            settings
-                .regions
-                .iter()
-                .find(|(number, region)| Some(region) != home && has_recent(*number))
-        });
-        match (home.filter(|_| status.is_none_or(|status| status.node.is_some())), recent) {
-            (None, _) => _ = flow.not_measured.insert("backups".into()),
-            (_, Some((_, region))) => flow.region = Some(region.clone()),
-            (Some(home), None) => flow.violates(
-                "",
-                vec![],
-                Some(format!("no recent backup is known outside {home}, as the policy demands")),
-            ),
-        }
-        Some(flow)
+/// Whether a recent backup would outlast the region of the primary.
+pub(crate) fn second_region(cluster: &Cluster, view: &ClusterView) -> Flow {
+    let mut flow = Flow::new("policy", "backup in a second region", None, None);
+    let home =
+        view.last_primary.as_ref().and_then(|node| cluster.node(node)).map(|node| &node.region);
+    let status = view.backup.as_ref();
+    let repos =
+        status.and_then(|status| status.repository.as_ref()).map_or(&[][..], |read| &read.repos);
+    let recent = cluster.backup.as_ref().and_then(|settings| {
+        let has_recent = |number| {
+            let last =
+                repos.iter().find(|repo| repo.number == number).and_then(|repo| repo.last_backup);
+            last.is_some_and(|ended| ended.until(view.made) <= settings.max_age)
+        };
+        settings.regions.iter().find(|(number, region)| Some(region) != home && has_recent(*number))
+    });
+    match (home.filter(|_| status.is_none_or(|status| status.node.is_some())), recent) {
+        (None, _) => _ = flow.not_measured.insert("backups".into()),
+        (_, Some((_, region))) => flow.region = Some(region.clone()),
+        (Some(home), None) => flow.violates(
+            "",
+            vec![],
+            Some(format!("no recent backup is known outside {home}, as the policy demands")),
+        ),
     }
+    flow
 }

@@ -283,3 +283,20 @@ fn files_that_were_only_copied_and_new_opt_ins_are_no_pending_changes() {
     assert_eq!(pending("agent.yaml", &opted_in.replace("db1", "db2")), (0, 1));
     assert_eq!(pending("allowlist.yaml", &users(&["ann"])), (1, 1));
 }
+
+#[test]
+fn a_revision_cannot_send_the_hosts_password_to_another_server() {
+    let route = |address| {
+        format!(
+            "{CLUSTER}routes: [{{name: a, client: {{address: '{address}'}}, command: [/bin/move]}}]"
+        )
+    };
+    let mut own = base();
+    own.files.insert("cluster.yaml".into(), route("h:1").into());
+    let (host, moved) =
+        (Host::with(&own), next(&own, ("cluster.yaml", &route("other:1")), &["ann"]));
+    host.offer(&[&moved], EXPIRY, Source::User).unwrap();
+    let agent = AGENT.replacen('{', "{passwords: {routes: {a: {client_from: {env: SECRET}}}}, ", 1);
+    std::fs::write(host.0.path().join("agent.yaml"), agent).unwrap();
+    host.refuses(&[&moved], "passwords/routes.a.client");
+}

@@ -108,6 +108,9 @@ pub(super) struct File {
     /// Makes the agent answer [Sentinel clients](redis.md#connecting-clients). Default: disabled.
     #[serde(default)]
     sentinel: Option<SentinelConfig>,
+    /// Passwords from [a file, a variable or a command](keys.md#secrets). Default: each `password_file`.
+    #[serde(default)]
+    passwords: super::passwords::PasswordsEntry,
     /// Addresses at which this node reaches other nodes, by `node_id`, for example through NAT or a
     /// proxy. Default: the addresses in `cluster.yaml`.
     #[serde(default)]
@@ -255,6 +258,8 @@ pub struct AgentConfig {
     pub redis: Option<RedisConfig>,
     /// `None` if the agent does not answer Sentinel clients.
     pub sentinel: Option<SentinelConfig>,
+    /// The passwords that come from a variable or a command.
+    pub passwords: Vec<super::passwords::Password>,
     /// The addresses of each peer.
     pub routes: BTreeMap<NodeId, Route>,
     /// The interval between reports; `None` derives it from the lease.
@@ -464,7 +469,8 @@ impl AgentConfig {
         });
         let declared_planes =
             Some(cluster.plane_addresses().join(",")).filter(|all| !all.is_empty());
-        Ok(Self {
+        let config = Self {
+            passwords: vec![],
             node,
             policy,
             allowlist,
@@ -481,6 +487,7 @@ impl AgentConfig {
             heartbeat: file.heartbeat_ms.map(|ms| Span::millis(ms.0.clamp(10, 60_000))),
             cluster,
             sources,
-        })
+        };
+        file.passwords.apply(path, config)
     }
 }

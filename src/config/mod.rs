@@ -24,6 +24,7 @@ pub(crate) mod member;
 mod names;
 pub mod notifications;
 mod number;
+pub mod passwords;
 pub mod pins;
 pub mod plane;
 mod planes;

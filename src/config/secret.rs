@@ -14,7 +14,7 @@ use super::{Problem, relative_to};
 pub(super) struct SecretEntry {
     /// A file that contains the secret. Give exactly one of `file`, `env` and `command`.
     file: Option<PathBuf>,
-    /// An environment variable of the plane.
+    /// An environment variable of the process.
     env: Option<String>,
     /// A program and its arguments, which prints the secret. No shell is involved.
     command: Option<Vec<String>>,

@@ -252,6 +252,7 @@ pub(crate) fn report(node: &str) -> NodeReport {
         beside: String::new(),
         other_manager: None,
         hba_problem: None,
+        secret_problems: vec![],
         maintenance: None,
         revision: None,
         has_active_manager: false,

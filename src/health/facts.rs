@@ -28,6 +28,7 @@ pub(crate) struct Facts {
     /// Why the last decision could not be stored.
     pub(crate) store_failure: Option<String>,
     pub(crate) etcd_unwritable: Option<String>,
+    pub(crate) secret_problem: Option<String>,
     pub(crate) etcd_space: Option<String>,
     pub(crate) etcd_uncompacted: Option<String>,
     /// The agents whose messages cannot be read, and why.

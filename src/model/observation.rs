@@ -56,6 +56,9 @@ pub struct NodeReport {
     /// Why `pg_hba.conf` lacks lines that `cluster.yaml` asks for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hba_problem: Option<String>,
+    /// Why passwords from a variable or a command may be out of date.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secret_problems: Vec<String>,
     /// The revision that the agent runs; `None` if it has not opted in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<super::revision::RevisionState>,

@@ -1,13 +1,20 @@
 //! Reads secrets. An error names the source, and never contains what was read.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use secrecy::SecretString;
+use tokio::sync::watch;
 
 use crate::config::secret::Secret;
 
 /// The largest secret, in bytes.
 const SECRET_BYTES_MAX: u64 = 16 << 10;
+/// How long a process that cannot go on without a secret waits for it.
+pub(crate) const NEEDED_MAX: Duration = Duration::from_secs(30);
+/// A source that takes longer than this is reported.
+pub(crate) const CHECK_MAX: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 fn checked(source: &str, text: &str) -> Result<SecretString, String> {
     match text.trim_start_matches('\u{feff}').trim() {
@@ -59,4 +66,29 @@ pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
         status if status.success() => checked(&format!("the output of {program}"), &output),
         status => Err(format!("{program} failed ({status})")),
     }
+}
+
+/// Like [`read`], with a time limit.
+pub(crate) async fn read_within(secret: &Secret, limit: Duration) -> Result<SecretString, String> {
+    let read = tokio::time::timeout(limit, read(secret)).await;
+    read.unwrap_or_else(|_| Err(format!("it was not read within {} s", limit.as_secs())))
+}
+
+/// Repeats `check` on a thread of its own, and publishes the problems that it returns.
+pub(crate) fn watch(
+    check: impl AsyncFn() -> Vec<String> + Send + 'static,
+) -> watch::Receiver<Vec<String>> {
+    let (sender, problems) = watch::channel(vec![]);
+    let own = sender.clone();
+    let started = super::on_own_thread("secrets", || async move {
+        while own.send(check().await).is_ok() {
+            let interval =
+                if own.borrow().is_empty() { CHECK_INTERVAL } else { CHECK_INTERVAL / 6 };
+            tokio::time::sleep(interval).await;
+        }
+    });
+    if let Err(error) = started {
+        sender.send_replace(vec![format!("cannot check the secrets: {error}")]);
+    }
+    problems
 }

@@ -14,18 +14,39 @@ use crate::os::secrets;
 use crate::store::etcd::{self, Etcd, Term};
 use crate::store::{self, Batch, Key, Keys, Sqlite, StateDir, Store, StoreError};
 
-/// How long a command may take to print a secret.
-const SECRET_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(30);
-
 async fn read(setting: &str, secret: &Secret) -> Result<secrecy::SecretString, StartError> {
-    let read = tokio::time::timeout(SECRET_TIME_MAX, secrets::read(secret)).await;
-    let read = read.unwrap_or_else(|_| Err("it was not read within 30 s".into()));
+    let read = secrets::read_within(secret, secrets::NEEDED_MAX).await;
     read.map_err(|why| StartError::Other(format!("store.{setting}: {why}")))
 }
 
 pub(super) async fn read_key(setting: &str, secret: &Secret) -> Result<Key, StartError> {
     let key = Key::parse(read(setting, secret).await?.expose_secret());
     key.map_err(|why| StartError::Other(format!("store.{setting}: {why}")))
+}
+
+/// Checks the commands that a restart would need. The running plane has their secrets in memory.
+pub(super) fn watch_secrets(files: &PlaneFiles) -> watch::Receiver<Vec<String>> {
+    let (file, at_start) = (files.file.clone(), files.store.clone());
+    secrets::watch(async move || {
+        let (store, mut problems) =
+            (crate::config::plane::read_store(&file).unwrap_or_else(|_| at_start.clone()), vec![]);
+        let key = store.key.iter().map(|key| ("encryption.key", key));
+        let previous = store.previous_keys.iter().map(|key| ("encryption.previous_keys", key));
+        let login = store
+            .etcd
+            .iter()
+            .flat_map(|etcd| &etcd.login)
+            .map(|(_, secret)| ("etcd.password", secret));
+        for (setting, secret) in key
+            .chain(previous)
+            .chain(login)
+            .filter(|(_, secret)| matches!(secret, Secret::Command(..)))
+        {
+            let read = secrets::read_within(secret, secrets::CHECK_MAX).await;
+            problems.extend(read.err().map(|why| format!("cannot read store.{setting}: {why}")));
+        }
+        problems
+    })
 }
 
 /// The plane's state directory, with its keys.
@@ -97,6 +118,7 @@ pub(super) struct Storage {
     pub(super) planes: watch::Receiver<Vec<PlaneStatus>>,
     /// The warning that etcd is nearly full.
     pub(super) space: watch::Receiver<Option<String>>,
+    pub(super) secret_problems: watch::Receiver<Vec<String>>,
     pub(super) rotations: tokio::sync::mpsc::UnboundedSender<super::rotation::Request>,
     /// It outlasts the terms.
     pub(super) handover: Arc<std::sync::Mutex<super::handover::Handover>>,

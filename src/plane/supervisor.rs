@@ -170,6 +170,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let rotations = super::rotation::start(&files, state.clone(), planes.subscribe());
     let storage = Storage {
         rotations,
+        secret_problems: super::storage::watch_secrets(&files),
         state: state.clone(),
         term: None,
         planes: planes.subscribe(),

@@ -160,7 +160,9 @@ fn check_logins(path: &Path, agent: &AgentConfig) -> Result<(), Problem> {
     let passfile = agent.postgres.as_ref().and_then(|own| own.replication_passfile.as_ref());
     let redis = agent.redis.as_ref().and_then(|own| own.password_file.as_ref());
     let sentinel = agent.sentinel.as_ref().and_then(|own| own.password_file.as_ref());
-    for file in [passfile, redis, sentinel].into_iter().flatten() {
+    // The agent makes these when it starts.
+    let is_copy = |file: &Path| agent.passwords.iter().any(|password| password.copy == file);
+    for file in [passfile, redis, sentinel].into_iter().flatten().filter(|file| !is_copy(file)) {
         let found = std::fs::File::open(file).and_then(|open| open.metadata());
         let found =
             found.map_err(|error| Problem::file(file, format!("cannot be read: {error}")))?;
@@ -179,8 +181,12 @@ fn check_logins(path: &Path, agent: &AgentConfig) -> Result<(), Problem> {
         let admin =
             if let Method::Pgbouncer(pooler) = &route.method { Some(&pooler.admin) } else { None };
         for login in admin.into_iter().chain([&route.client]) {
-            let read =
-                outbound::password(login).and_then(|_| outbound::tls(login.ca.as_deref(), false));
+            let password = if login.password_file.as_deref().is_some_and(is_copy) {
+                Ok(None)
+            } else {
+                outbound::password(login)
+            };
+            let read = password.and_then(|_| outbound::tls(login.ca.as_deref(), false));
             read.map_err(|why| Problem::file(path, format!("route {}: {why}", route.name)))?;
         }
     }

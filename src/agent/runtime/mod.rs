@@ -20,6 +20,7 @@ mod inspection;
 mod logical;
 mod maintenance;
 mod node_list;
+mod passwords;
 pub mod peers;
 pub(super) mod reload;
 mod restore;
@@ -126,6 +127,7 @@ struct Agent {
     routers: watch::Sender<RouterFacts>,
     routing: Routing,
     has_new_nodes: watch::Receiver<bool>,
+    secret_problems: watch::Receiver<Vec<String>>,
     hba_problem: watch::Receiver<Option<String>>,
     maintainer: maintenance::Maintainer,
     logical: logical::Logical,
@@ -167,8 +169,11 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     };
     let begun = config.state_dir.join(BEGUN).exists();
     if !found.running_guarded {
+        // Without its password, a Redis is killed instead of demoted.
+        let _ = passwords::prepare(&config, config.cluster.lease.std() / 4).await;
         database.fence_unguarded().await;
     }
+    passwords::prepare(&config, os::secrets::NEEDED_MAX).await.map_err(StartError::Other)?;
     database.prepare(&config)?;
     resolver::system().persist(config.state_dir.join("addresses.json"));
     let listener = bind(&config.listen).await?;
@@ -274,6 +279,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         config,
         reloaded: reloader.running(),
         has_new_nodes: node_list::watch(reloader.running()),
+        secret_problems: passwords::watch(&reloader.config()),
         hba_problem: hba::start(reloader.running())
             .map_err(|e| other("cannot start the agent's threads", e))?,
         reloader,

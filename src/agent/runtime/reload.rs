@@ -141,6 +141,11 @@ impl Reloader {
         let revision = request.revisions.last().or(running.sources.revision());
         let new = AgentConfig::read_with(running.sources.path("agent.yaml"), revision)
             .map_err(invalid)?;
+        if new.passwords != running.passwords {
+            return Err(invalid(
+                "the passwords in agent.yaml have changed. Hint: restart the agent first",
+            ));
+        }
         let mut change =
             review_revisions(files(&running), files(&new), &request.revisions, source)?;
         if let Some(why) = self.0.credentials.refused_by(new.allowlist.pins()) {

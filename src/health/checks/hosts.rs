@@ -134,7 +134,10 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
             let rules = report.hba_problem.as_ref().map(|why| {
                 Code::AccessRulesStale.about(id).because(why).detailed(format!("{id}: {why}"))
             });
-            [files.and_then(|files| of_chore(id, &files)), invalid, lacking, rules]
+            let password = report.secret_problems.first().map(|why| {
+                Code::PasswordStale.about(id).because(why).detailed(format!("{id}: {why}"))
+            });
+            [files.and_then(|files| of_chore(id, &files)), invalid, lacking, rules, password]
                 .into_iter()
                 .flatten()
         });

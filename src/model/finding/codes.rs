@@ -200,6 +200,10 @@ codes! {
         warning("{} could not serve as primary", "remove the obstacle on {}").weakens().engine(),
     AccessRulesStale "access_rules_stale" Configuration =>
         warning("pg_hba.conf on {} does not follow cluster.yaml", "remove the cause on {}; its agent tries again").weakens(),
+    PasswordStale "password_stale" Configuration =>
+        warning("a password on {} may be out of date", "check its source; {} uses the last value meanwhile"),
+    SecretUnreadable "secret_unreadable" Store =>
+        warning("the plane cannot read a secret that it needs to start", "check its source before the plane restarts"),
     EstimateExceeded "estimate_exceeded" Successors =>
         warning("the lag is not known to be within accept_estimated_loss", "check the standbys' lag, and see quorate why").data(AtRisk).blocks().after(5),
     SuccessorDiffers "successor_differs" Successors =>

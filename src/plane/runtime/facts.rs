@@ -63,6 +63,7 @@ impl Plane {
             revision: running.sources.revision_state(),
             store_failure: Some(self.trouble.clone()).filter(|trouble| !trouble.is_empty()),
             etcd_unwritable: self.storage.unwritable(),
+            secret_problem: self.storage.secret_problems.borrow().first().cloned(),
             etcd_space: self.storage.space.borrow().clone(),
             etcd_uncompacted: self
                 .storage

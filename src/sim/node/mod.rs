@@ -760,6 +760,7 @@ impl World {
             beside: String::new(),
             other_manager: None,
             hba_problem: None,
+            secret_problems: vec![],
             maintenance: None,
             revision: None,
             has_active_manager: false,

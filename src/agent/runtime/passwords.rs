@@ -1,0 +1,79 @@
+//! Keeps the copies of the passwords that come from a variable or a command up to date.
+
+use std::io::Write as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use secrecy::ExposeSecret as _;
+use tokio::sync::watch;
+
+use crate::config::AgentConfig;
+use crate::config::passwords::Password;
+use crate::config::secret::Secret;
+use crate::os::secrets::{self, CHECK_MAX};
+
+fn save(copy: &Path, value: &str) -> std::io::Result<()> {
+    let directory = copy.parent().unwrap_or(copy);
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let mut next = tempfile::NamedTempFile::new_in(directory)?;
+    next.write_all(value.as_bytes())?;
+    next.as_file().sync_all()?;
+    next.persist(copy)?;
+    std::fs::File::open(directory)?.sync_all()
+}
+
+fn saved(password: &Password) -> Option<String> {
+    std::fs::read_to_string(&password.copy).ok()
+}
+
+async fn refresh(password: &Password, limit: Duration) -> Result<(), String> {
+    let Password { name, source, copy, .. } = password;
+    let value = secrets::read_within(source, limit).await;
+    let value = value.map_err(|why| format!("cannot read the password {name}: {why}"))?;
+    if saved(password).as_deref() == Some(value.expose_secret()) {
+        return Ok(());
+    }
+    save(copy, value.expose_secret())
+        .map_err(|error| format!("cannot write {}: {error}", copy.display()))
+}
+
+/// Waits for a command only if the agent cannot start without its password, and has no copy yet.
+pub(super) async fn prepare(config: &AgentConfig, limit: Duration) -> Result<(), String> {
+    for file in
+        std::fs::read_dir(config.state_dir.join("passwords")).into_iter().flatten().flatten()
+    {
+        if config.passwords.iter().all(|password| password.copy != file.path()) {
+            let _ = std::fs::remove_file(file.path());
+        }
+    }
+    for password in &config.passwords {
+        if password.is_read_at_start && !password.copy.exists() {
+            refresh(password, limit).await?;
+        } else if let Secret::Env(_) = password.source {
+            // The first check reports a failure.
+            let _ = refresh(password, CHECK_MAX).await;
+        }
+    }
+    Ok(())
+}
+
+/// Call it once the copies have been read for the start.
+pub(super) fn watch(config: &AgentConfig) -> watch::Receiver<Vec<String>> {
+    let all =
+        Vec::from_iter(config.passwords.iter().map(|password| (password.clone(), saved(password))));
+    if all.is_empty() {
+        return watch::channel(vec![]).1;
+    }
+    secrets::watch(async move || {
+        let check = async |(password, in_use): &(Password, Option<String>)| {
+            let failure = refresh(password, CHECK_MAX).await.err();
+            let is_stale = password.is_read_at_start && saved(password) != *in_use;
+            failure.or(is_stale.then(|| {
+                format!("the password {} has changed. Hint: restart the agent", password.name)
+            }))
+        };
+        join_all(all.iter().map(check)).await.into_iter().flatten().collect()
+    })
+}

@@ -1,4 +1,4 @@
-//! Notifications: webhooks, Slack, PagerDuty, mail and syslog.
+//! Notifications: webhooks, Slack, PagerDuty, mail, syslog and traces.
 //!
 //! Every notification is an audit record. Each channel has a task (`worker`) that reads the log from
 //! its own cursor, turns records into events (`event`), formats those that its route wants

@@ -33,6 +33,8 @@ use crate::wire::outbound::{cause, tls, tls_as};
 
 /// Secrets and CA certificates are read again after this time, and after every failure.
 const CACHE_TIME: Duration = Duration::from_secs(60);
+/// How long a delivery waits for a newer value of a secret.
+const REFRESH_MAX: Duration = Duration::from_secs(3);
 /// How long a syslog collector has to object before a message counts as received.
 const SYSLOG_CLOSE_MAX: Duration = Duration::from_millis(200);
 
@@ -41,6 +43,8 @@ pub(super) struct Sender<'a> {
     channel: &'a Channel,
     since: Instant,
     secrets: Vec<(Secret, SecretString)>,
+    /// Failed attempts in a row. Every other retry waits for a slow command, whose value may have changed.
+    failures: u64,
     client: Option<reqwest::Client>,
     /// The id of the event being mailed, and the recipients who have it.
     mailed: (String, Vec<Address>),
@@ -56,6 +60,7 @@ impl<'a> Sender<'a> {
             channel,
             since: Instant::now(),
             secrets: vec![],
+            failures: 0,
             client: None,
             mailed: Default::default(),
         }
@@ -72,6 +77,7 @@ impl<'a> Sender<'a> {
         let result = tokio::time::timeout(limit, self.attempt(event)).await;
         let result = result
             .unwrap_or_else(|_| Err(format!("no answer within {}", Span::from(limit)).into()));
+        self.failures = if result.is_err() { self.failures + 1 } else { 0 };
         if result.is_err() {
             self.forget_secrets();
         }
@@ -120,7 +126,8 @@ impl<'a> Sender<'a> {
         if let Some((_, known)) = self.secrets.iter().find(|(known, _)| known == source) {
             return Ok(known.clone());
         }
-        let secret = secrets::read(source).await?;
+        let patience = if self.failures % 2 == 1 { secrets::CHECK_MAX } else { REFRESH_MAX };
+        let secret = secrets::read_or_last(source, patience).await?;
         self.secrets.push((source.clone(), secret.clone()));
         Ok(secret)
     }

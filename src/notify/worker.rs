@@ -58,6 +58,7 @@ impl Worker {
 
     async fn follow(&self, mut head: watch::Receiver<u64>) {
         let (mut sender, mut store) = (Sender::new(&self.channel), None);
+        crate::os::secrets::remember(self.channel.target.secrets());
         loop {
             let cursor = self.progress().cursor;
             if head.wait_for(|head| *head > cursor).await.is_err() {

@@ -1,6 +1,7 @@
 //! Reads secrets. An error names the source, and never contains what was read.
 
 use std::process::Stdio;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use secrecy::SecretString;
@@ -72,6 +73,51 @@ pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
 pub(crate) async fn read_within(secret: &Secret, limit: Duration) -> Result<SecretString, String> {
     let read = tokio::time::timeout(limit, read(secret)).await;
     read.unwrap_or_else(|_| Err(format!("it was not read within {} s", limit.as_secs())))
+}
+
+/// What each command of `read_or_last` last printed. It outlasts reloads and elections.
+static LAST: Mutex<Vec<(Secret, Option<SecretString>)>> = Mutex::new(vec![]);
+
+fn last() -> MutexGuard<'static, Vec<(Secret, Option<SecretString>)>> {
+    LAST.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Like [`read`], but a command that fails, or takes longer than `patience`, gives its last value.
+pub(crate) async fn read_or_last(
+    secret: &Secret,
+    patience: Duration,
+) -> Result<SecretString, String> {
+    let known = last().iter().find(|(own, _)| own == secret).and_then(|(_, value)| value.clone());
+    let value = match read_within(secret, if known.is_some() { patience } else { NEEDED_MAX }).await
+    {
+        Ok(value) => value,
+        Err(why) => {
+            return known
+                .inspect(|_| tracing::warn!("using the last value of a secret: {why}"))
+                .ok_or(why);
+        }
+    };
+    last()
+        .iter_mut()
+        .filter(|(own, _)| own == secret)
+        .for_each(|(_, known)| *known = Some(value.clone()));
+    Ok(value)
+}
+
+/// Runs new commands in the background, so that they have a last value before it is needed.
+pub(crate) fn remember<'a>(secrets: impl IntoIterator<Item = &'a Secret>) {
+    let mut last = last();
+    for secret in
+        secrets.into_iter().filter(|secret| matches!(secret, Secret::Command(..))).cloned()
+    {
+        if last.iter().all(|(own, _)| *own != secret) {
+            last.push((secret.clone(), None));
+            // A delivery reports any failure.
+            let _ = super::on_own_thread("secrets", || async move {
+                _ = read_or_last(&secret, NEEDED_MAX).await
+            });
+        }
+    }
 }
 
 /// Repeats `check` on a thread of its own, and publishes the problems that it returns.

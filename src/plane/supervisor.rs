@@ -166,6 +166,10 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         (watch::channel(Role::starting()), watch::Sender::default());
     let (etcd, clusters) =
         (storage::etcd_client(&files).await?, files.clusters.keys().cloned().collect());
+    // A standby plane has to page too, once it leads.
+    let channels =
+        files.clusters.values().flatten().flat_map(|config| &config.notifications.channels);
+    os::secrets::remember(channels.flat_map(|channel| channel.target.secrets()));
     let space = super::etcd_space::watch(etcd.clone(), &files);
     let rotations = super::rotation::start(&files, state.clone(), planes.subscribe());
     let storage = Storage {

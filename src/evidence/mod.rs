@@ -1,5 +1,5 @@
 //! What an auditor takes away, for both the command line and the console: sealed exports, their verification,
-//! and the evidence pack. An export is fetched page by page, so memory use does not grow.
+//! and the evidence pack. An export is fetched page by page.
 
 pub(crate) mod pack;
 pub(crate) mod verify;
@@ -27,7 +27,7 @@ pub(crate) enum Progress {
 #[error("{0}")]
 pub(crate) struct Refusal(pub(crate) NotDone);
 
-/// Writes an export to a new file, which appears only once it is complete. Returns the last page.
+/// Writes an export to a new file or to standard output. Returns the last page.
 pub(crate) async fn to_file(
     client: &Client,
     format: ExportFormat,
@@ -35,7 +35,7 @@ pub(crate) async fn to_file(
     path: &Path,
     progress: Progress,
 ) -> Result<ExportPage> {
-    let mut file = NewFile::create(path)?;
+    let mut file = Output::create(path)?;
     let write = |lines: &str| {
         file.write_all(lines.as_bytes()).map_err(|e| eyre!("{}: {e}", path.display()))
     };
@@ -81,11 +81,22 @@ async fn fetch(
     }
 }
 
-/// A file that appears under its name only once it is complete, and never replaces another.
-struct NewFile(tempfile::NamedTempFile, PathBuf);
+/// Whether a path stands for standard input or output.
+pub(crate) fn is_stream(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
 
-impl NewFile {
+enum Output {
+    /// A file that appears under its name only once it is complete, and never replaces another.
+    File(tempfile::NamedTempFile, PathBuf),
+    Standard,
+}
+
+impl Output {
     fn create(path: &Path) -> Result<Self> {
+        if is_stream(path) {
+            return Ok(Self::Standard);
+        }
         if path.symlink_metadata().is_ok() {
             return Err(eyre!(
                 "{} exists and was not overwritten; name another file",
@@ -95,20 +106,29 @@ impl NewFile {
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let file = tempfile::NamedTempFile::new_in(directory.unwrap_or(Path::new(".")));
         let file = file.map_err(|e| eyre!("cannot write {}: {}", path.display(), e.kind()))?;
-        Ok(Self(file, path.to_owned()))
+        Ok(Self::File(file, path.to_owned()))
     }
 
-    fn keep(self) -> Result<()> {
-        let kept = self.0.persist_noclobber(&self.1);
-        kept.map(drop).map_err(|e| eyre!("{}: {}", self.1.display(), e.error))
+    fn keep(mut self) -> Result<()> {
+        self.flush()?;
+        let Self::File(file, path) = self else { return Ok(()) };
+        file.persist_noclobber(&path)
+            .map(drop)
+            .map_err(|e| eyre!("{}: {}", path.display(), e.error))
     }
 }
 
-impl std::io::Write for NewFile {
+impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.write(bytes)
+        match self {
+            Self::File(file, _) => file.write(bytes),
+            Self::Standard => std::io::stdout().write(bytes),
+        }
     }
     fn flush(&mut self) -> std::io::Result<()> {
-        self.0.flush()
+        match self {
+            Self::File(file, _) => file.flush(),
+            Self::Standard => std::io::stdout().flush(),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! One archive with the evidence of a period.
 
 use std::fmt::Write as _;
+use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use color_eyre::Result;
@@ -8,7 +9,7 @@ use color_eyre::eyre::eyre;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::{NewFile, Progress};
+use super::{Output, Progress};
 use crate::incident::postmortem::{self, escaped, table};
 use crate::incident::report::Report;
 use crate::model::WallTime;
@@ -104,23 +105,39 @@ pub(crate) async fn write(
     let cluster = report.cluster.as_str().replace(|c: char| !c.is_alphanumeric(), "-");
     let name = format!("evidence-{cluster}-{:.10}-{:.10}", report.from, report.to);
     let path = path.unwrap_or_else(|| format!("{name}.tar.gz").into());
-    let file = NewFile::create(&path)?;
+    let file = Output::create(&path)?;
 
-    // A tar header needs the size, so the export goes to a file first.
+    // A tar header needs the size first. The export waits compressed, and in memory if no plain copy may be on disk.
     let beside = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let scratch = tempfile::tempdir_in(beside.unwrap_or(Path::new(".")))?;
-    let sealed = scratch.path().join("audit.jsonl");
+    let in_memory = if super::is_stream(&path) { usize::MAX } else { 0 };
+    let spool = tempfile::spooled_tempfile_in(in_memory, beside.unwrap_or(Path::new(".")));
+    let (mut sealed, mut size) = (GzEncoder::new(spool, Compression::fast()), 0);
     let filter = Filter { from: scope.from, to: scope.to, ..Filter::default() };
-    let last = super::to_file(client, ExportFormat::Jsonl, filter, &sealed, progress).await?;
+    let last = super::fetch(client, ExportFormat::Jsonl, filter, progress, |lines| {
+        size += lines.len();
+        Ok(sealed.write_all(lines.as_bytes())?)
+    })
+    .await?;
+    let mut sealed = sealed.finish()?;
+    sealed.rewind()?;
 
     let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::fast()));
-    archive.append_path_with_name(&sealed, format!("{name}/audit.jsonl"))?;
-    let mut add = |path: &str, text: String| {
+    let header = |size: usize| {
         let mut header = tar::Header::new_gnu();
-        header.set_size(text.len() as u64);
+        header.set_size(size as u64);
         header.set_mode(0o644);
         header.set_mtime(os::wall().0.unsigned_abs() / 1_000);
-        archive.append_data(&mut header, format!("{name}/{path}"), text.as_bytes())
+        header
+    };
+    let mut private = header(size);
+    private.set_mode(0o600);
+    archive.append_data(
+        &mut private,
+        format!("{name}/audit.jsonl"),
+        flate2::read::GzDecoder::new(sealed),
+    )?;
+    let mut add = |path: &str, text: String| {
+        archive.append_data(&mut header(text.len()), format!("{name}/{path}"), text.as_bytes())
     };
     fn json(document: &impl serde::Serialize) -> Result<String> {
         Ok(serde_json::to_string_pretty(document)? + "\n")
@@ -144,6 +161,7 @@ pub(crate) async fn write(
         add(&format!("{stem}.json"), json(result)?)?;
     }
     archive.into_inner()?.finish()?.keep()?;
+    let path = if super::is_stream(&path) { "to standard output".into() } else { path };
     let (incidents, drills) = (history.incidents.items.len(), history.drills.items.len());
     let (incidents, drills) = (counted(incidents, "incident"), counted(drills, "drill"));
     Ok((

@@ -23,7 +23,13 @@ use crate::wire::signing::Authorities;
 
 pub(crate) fn file(path: &Path, ca: Option<&Path>, lines: &mut Vec<String>) -> Result<bool> {
     let authorities = ca.map(Authorities::read).transpose()?;
-    let opened = std::fs::File::open(path).map_err(|e| eyre!("{}: {e}", path.display()))?;
+    let (opened, path): (Box<dyn std::io::Read>, _) = match super::is_stream(path) {
+        true => (Box::new(std::io::stdin()), Path::new("standard input")),
+        false => (
+            Box::new(std::fs::File::open(path).map_err(|e| eyre!("{}: {e}", path.display()))?),
+            path,
+        ),
+    };
     let checked = match check(std::io::BufReader::with_capacity(1 << 20, opened)) {
         Ok(checked) => checked,
         Err(CheckError::Record(unreadable @ ExportError::Unreadable { .. })) => {

@@ -22,7 +22,7 @@ enum Format {
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// The file to write. It must not exist.
+    /// The file to write, which must not exist, or `-` for standard output.
     #[arg(long)]
     file: PathBuf,
     /// File format; default: `csv` if the file's name ends in .csv, otherwise `jsonl`.
@@ -50,12 +50,16 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcom
     let filter = Filter { from, to, actor, kind, ..Filter::default() };
     let what = if filter == Filter::default() { "export" } else { "extract" };
     let last = evidence::to_file(client, format, filter, file, Progress::Shown).await?;
-    say!("wrote {}: a sealed {what} of {} records", file.display(), last.count);
     if last.count == 0 {
         eprintln!(
             "quorate: no record matches; check the period, and the spelling of --actor and --kind"
         );
     }
+    if evidence::is_stream(file) {
+        eprintln!("wrote a sealed {what} of {} records", last.count);
+        return Ok(outcome(&last));
+    }
+    say!("wrote {}: a sealed {what} of {} records", file.display(), last.count);
     say!("verify it with: quorate audit verify --file {} --ca ca.pem", file.display());
     Ok(outcome(&last))
 }
@@ -71,7 +75,7 @@ pub(in crate::cli) fn outcome(last: &ExportPage) -> Outcome {
 pub(super) struct PackArguments {
     #[command(flatten)]
     scope: report::Scope,
-    /// The archive to write (.tar.gz); default: `evidence-CLUSTER-FROM-TO.tar.gz`.
+    /// The archive to write (.tar.gz), or `-` for standard output; default: `evidence-CLUSTER-FROM-TO.tar.gz`.
     #[arg(long)]
     file: Option<PathBuf>,
 }
@@ -80,8 +84,18 @@ pub(super) async fn pack(
     client: &Client,
     PackArguments { scope, file }: &PackArguments,
 ) -> Result<Outcome> {
+    let is_piped = file.as_deref().is_some_and(evidence::is_stream);
+    if is_piped && std::io::IsTerminal::is_terminal(&std::io::stdout()) {
+        color_eyre::eyre::bail!(
+            "the pack is compressed, and standard output is a terminal; redirect it"
+        );
+    }
     let (written, last) =
         evidence::pack::write(client, scope.checked()?, file.clone(), Progress::Shown).await?;
-    say!("{written}");
+    if is_piped {
+        eprintln!("{written}")
+    } else {
+        say!("{written}")
+    }
     Ok(outcome(&last))
 }

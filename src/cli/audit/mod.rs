@@ -49,7 +49,7 @@ enum Command {
     ///
     /// Exits 5 and names the first bad record if the verification fails.
     Verify {
-        /// Verify this export; needs no control plane.
+        /// Verify this export, or standard input for `-`; needs no control plane.
         #[arg(long)]
         file: Option<PathBuf>,
         /// Require a seal by a control plane that this certificate authority certified.

@@ -24,8 +24,8 @@ pub const HEARTBEAT: &str = "heartbeat";
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
-    /// At most 32 channels, each with exactly one of `webhook`, `slack`, `pagerduty`, `mail` and
-    /// `syslog`. Default: none.
+    /// At most 32 channels, each with exactly one of `webhook`, `slack`, `pagerduty`, `mail`,
+    /// `syslog` and `otlp`. Default: none.
     #[serde(default)]
     channels: Vec<ChannelEntry>,
     /// A URL that the plane requests regularly, so that an outside monitor notices when it stops.
@@ -61,6 +61,18 @@ struct ChannelEntry {
     mail: Option<MailEntry>,
     /// Sends RFC 5424 messages.
     syslog: Option<SyslogEntry>,
+    /// Sends each role change as a [trace](monitoring.md#traces).
+    otlp: Option<OtlpEntry>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct OtlpEntry {
+    /// An OTLP/HTTP receiver's URL for traces. Without a path, it gets `/v1/traces`. Required.
+    url: Spanned<String>,
+    /// The secret value of the `Authorization` header. Default: none.
+    authorization_from: Option<Spanned<SecretEntry>>,
 }
 
 #[derive(Deserialize)]
@@ -232,6 +244,8 @@ pub enum Target {
     Syslog(Server, SyslogTransport, u64),
     /// An outside monitor, with the time between requests.
     Heartbeat(Endpoint, Span),
+    /// A receiver of traces, with the `Authorization` header.
+    Otlp(Endpoint, Option<Secret>),
 }
 
 impl Target {
@@ -242,6 +256,7 @@ impl Target {
             Self::Slack(_) => "slack",
             Self::PagerDuty(..) => "pagerduty",
             Self::Mail(_) => "mail",
+            Self::Otlp(..) => "otlp",
             Self::Syslog(..) => "syslog",
             Self::Heartbeat(..) => HEARTBEAT,
         }
@@ -256,6 +271,7 @@ impl Target {
             Self::Slack(url) | Self::Heartbeat(url, _) => (Some(url), vec![]),
             Self::PagerDuty(url, key) => (Some(url), vec![key]),
             Self::Mail(mail) => (None, mail.login.iter().map(|(_, password)| password).collect()),
+            Self::Otlp(url, authorization) => (Some(url), authorization.iter().collect()),
             Self::Syslog(..) => (None, vec![]),
         };
         match url {
@@ -291,6 +307,7 @@ impl Channel {
     pub fn wants(&self, cluster: &str, kind: EventKind, severity: Severity) -> bool {
         use EventKind::*;
         let listed = match (&self.events, &self.target, kind) {
+            (_, Target::Otlp(..), kind) => kind == FailoverFinished,
             (Some(events), ..) => events.contains(&kind) || self.forwards_audit(),
             (None, _, NodeChanged | RequestRefused | Audit) => false,
             (
@@ -401,6 +418,7 @@ fn channel(path: &Path, entry: &ChannelEntry) -> Result<Channel, Problem> {
     if let Some(events) = &entry.events {
         let what = match events.value.contains(&EventKind::Audit) {
             _ if events.value.is_empty() => "events is empty; remove it, or remove the channel",
+            _ if entry.otlp.is_some() => "an otlp channel sends only role changes; remove events",
             true if pages => "PagerDuty cannot receive the audit log",
             true if entry.min_severity.is_some() => "audit sends every record; remove min_severity",
             _ if pages
@@ -445,16 +463,17 @@ fn certificate(path: &Path, syslog: &SyslogEntry) -> Result<Option<(PathBuf, Pat
 
 fn target(path: &Path, entry: &ChannelEntry) -> Result<Target, Problem> {
     let secret = |entry| Secret::check(path, entry);
-    match (&entry.webhook, &entry.slack, &entry.pagerduty, &entry.mail, &entry.syslog) {
-        (Some(webhook), None, None, None, None) => Ok(Target::Webhook {
+    match (&entry.webhook, &entry.slack, &entry.pagerduty, &entry.mail, &entry.syslog, &entry.otlp)
+    {
+        (Some(webhook), None, None, None, None, None) => Ok(Target::Webhook {
             url: endpoint(path, webhook, &webhook.value.url, &webhook.value.url_from)?,
             signing_key: webhook.value.signing_key_from.as_ref().map(secret).transpose()?,
             authorization: webhook.value.authorization_from.as_ref().map(secret).transpose()?,
         }),
-        (None, Some(slack), None, None, None) => {
+        (None, Some(slack), None, None, None, None) => {
             Ok(Target::Slack(Endpoint::Secret(secret(&slack.url_from)?)))
         }
-        (None, None, Some(pagerduty), None, None) => {
+        (None, None, Some(pagerduty), None, None, None) => {
             let (key, at) = (&pagerduty.routing_key_from, &entry.name);
             let usual = Spanned::new(PAGERDUTY.to_owned(), at.referenced, at.defined);
             Ok(Target::PagerDuty(
@@ -462,14 +481,24 @@ fn target(path: &Path, entry: &ChannelEntry) -> Result<Target, Problem> {
                 secret(key)?,
             ))
         }
-        (None, None, None, Some(entry), None) => mail(path, entry).map(Target::Mail),
-        (None, None, None, None, Some(syslog)) => Ok(Target::Syslog(
+        (None, None, None, Some(entry), None, None) => mail(path, entry).map(Target::Mail),
+        (None, None, None, None, Some(syslog), None) => Ok(Target::Syslog(
             server(path, &syslog.server)?,
             syslog.transport.unwrap_or(SyslogTransport::Tcp),
             syslog.facility.map_or(16, |facility| facility.0),
         )),
+        (None, None, None, None, None, Some(otlp)) => {
+            let mut url = plain(path, &otlp.url)?;
+            if let Endpoint::Plain(url) = &mut url
+                && url.path() == "/"
+            {
+                url.set_path("/v1/traces");
+            }
+            Ok(Target::Otlp(url, otlp.authorization_from.as_ref().map(secret).transpose()?))
+        }
         _ => {
-            let what = "a channel needs exactly one of webhook, slack, pagerduty, mail and syslog";
+            let what =
+                "a channel needs exactly one of webhook, slack, pagerduty, mail, syslog and otlp";
             Err(Problem::at(path, &entry.name, what))
         }
     }

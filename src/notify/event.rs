@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::trace::Trace;
 use crate::audit::fields::audit_id;
 use crate::config::notifications::{Channel, Target};
 use crate::engine::rules;
 use crate::model::notification::{EventKind, Severity};
 use crate::model::plan::Plan;
+use crate::model::plan::PlanKind;
 use crate::model::record::{ChainedRecord, Record};
 use crate::model::text::visible;
 use crate::model::view::ClusterState;
@@ -38,6 +40,9 @@ pub(super) struct Event {
     /// Only for a channel that forwards the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) record: Option<ChainedRecord>,
+    /// Only for an `otlp` channel.
+    #[serde(skip)]
+    pub(super) trace: Option<Trace>,
 }
 
 impl Event {
@@ -58,6 +63,7 @@ impl Event {
             simulated: false,
             record_number: 0,
             record: None,
+            trace: None,
         }
     }
 }
@@ -72,6 +78,10 @@ pub(crate) struct Context {
     plan: Option<(String, bool)>,
     /// Whether that plan is being executed.
     executing: bool,
+    /// The newest plan's kind.
+    kind: Option<PlanKind>,
+    /// The kind of the last plan that was executed, and when it began.
+    began: Option<(PlanKind, WallTime)>,
     drill: bool,
     /// The keys that this channel was sent and that are not resolved yet.
     open: BTreeSet<String>,
@@ -97,6 +107,14 @@ impl Context {
             _ => routed,
         };
         event.record = channel.forwards_audit().then(|| chained.clone());
+        if wanted && let Target::Otlp(..) = channel.target {
+            let (kind, began) = self.began.take_if(|_| chained.record.kind == "outcome").unzip();
+            event.trace = Some(Trace {
+                name: kind.map_or("role change", PlanKind::word),
+                began,
+                outcome: chained.record.clone(),
+            });
+        }
         wanted.then_some(event)
     }
 
@@ -109,9 +127,13 @@ impl Context {
             } else {
                 format!("{} {}", plan.kind.word(), plan.nodes("→"))
             };
+            self.kind = Some(plan.kind);
             self.plan = Some((summary, plan.kind.is_planned()));
         }
         let starts = matches!(record.rule, rules::PLAN_RUNS | rules::EXECUTED);
+        if starts {
+            self.began = self.kind.zip(Some(record.wall));
+        }
         self.executing = starts || self.executing && record.kind != "outcome";
     }
 

@@ -13,6 +13,7 @@ pub mod alerts;
 pub(crate) mod event;
 mod payload;
 mod progress;
+mod trace;
 mod transport;
 mod worker;
 

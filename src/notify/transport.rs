@@ -97,11 +97,14 @@ impl<'a> Sender<'a> {
                     let signature = payload::signature(key.expose_secret(), &id, timestamp, &body)?;
                     request = request.header("webhook-signature", signature);
                 }
-                if let Some(secret) = authorization {
-                    let value = HeaderValue::from_str(self.secret(secret).await?.expose_secret());
-                    request = request.header(AUTHORIZATION, value.map_err(failed)?);
-                }
-                post(request, body).await
+                post(self.authorized(request, authorization.as_ref()).await?, body).await
+            }
+            Target::Otlp(url, authorization) => {
+                let request = self.request(Method::POST, url).await?;
+                let request = request
+                    .header(CONTENT_TYPE, "application/x-protobuf")
+                    .body(super::trace::encode(event, os::wall()));
+                exchange(self.authorized(request, authorization.as_ref()).await?).await
             }
             Target::Slack(url) => {
                 post(self.request(Method::POST, url).await?, payload::slack(event).to_string())
@@ -120,6 +123,16 @@ impl<'a> Sender<'a> {
                     .await
             }
         }
+    }
+
+    async fn authorized(
+        &mut self,
+        request: RequestBuilder,
+        secret: Option<&Secret>,
+    ) -> Result<RequestBuilder, Failure> {
+        let Some(secret) = secret else { return Ok(request) };
+        let value = HeaderValue::from_str(self.secret(secret).await?.expose_secret());
+        Ok(request.header(AUTHORIZATION, value.map_err(failed)?))
     }
 
     async fn secret(&mut self, source: &Secret) -> Result<SecretString, String> {

@@ -1,5 +1,6 @@
 //! Measures the console against a live plane in a pseudo-terminal: startup time, key latency, exit
-//! time, and resource use when idle and busy. `cargo bench --bench console`.
+//! time, and resource use when idle and busy. `cargo bench --bench console`. With `-- on-call`, only the
+//! cost of an open Activity tab, and how soon a simulation plays.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark that fails has no result")]
 
@@ -73,6 +74,56 @@ fn keys(what: &str, terminal: &mut Pty) {
     }
 }
 
+/// The share of a core that a node's server and agent take in a minute. The server's is that of the
+/// backends that have ended, because each reading has a connection of its own.
+fn node_load(dir: &Path) -> [f64; 2] {
+    let read = |path| std::fs::read_to_string(dir.join(path)).unwrap();
+    let stat = |pid: u64| -> Vec<u64> {
+        read(format!("/proc/{pid}/stat"))
+            .split(' ')
+            .map(|field| field.parse().unwrap_or(0))
+            .collect()
+    };
+    let server = read("node-1/data/postmaster.pid".into()).lines().next().unwrap().parse().unwrap();
+    let ticks = || {
+        [&stat(server)[13..17], &stat(stat(server)[3])[13..15]].map(|own| own.iter().sum::<u64>())
+    };
+    let before = ticks();
+    std::thread::sleep(Duration::from_secs(60));
+    [0, 1].map(|i| (ticks()[i] - before[i]) as f64 / 60.0)
+}
+
+fn on_call(lab: &Lab, mut terminal: Pty) {
+    terminal.wait("● HEALTHY");
+    terminal.write("x");
+    let starts = (0..10).map(|_| {
+        terminal.wait("WHAT IF");
+        terminal.enter();
+        let pressed = Instant::now();
+        terminal.wait("playing");
+        let took = pressed.elapsed();
+        terminal.write("\x1b");
+        terminal.until("the list", |screen| !screen.contains("playing"));
+        took
+    });
+    print_times("Enter to a playing simulation", starts.collect());
+    let server = format!("host=127.0.0.1 port={} user=postgres", lab.postgres_ports()["node-1"]);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let connect =
+        |()| runtime.block_on(tokio_postgres::connect(&server, tokio_postgres::NoTls)).unwrap();
+    let _sessions = [(); 50].map(connect);
+    terminal.write("2");
+    let closed = node_load(lab.dir());
+    terminal.write(":activity node-1");
+    terminal.wait(":activity node-1");
+    terminal.enter();
+    terminal.wait("idle");
+    let open = node_load(lab.dir());
+    println!(
+        "% of a core for [server, agent] with 50 sessions: {closed:.2?}; with Activity open: {open:.2?}"
+    );
+}
+
 fn main() {
     if std::env::args().any(|a| a == "--list") {
         return;
@@ -83,6 +134,10 @@ fn main() {
     let lab = Lab::create(&dir, Options::default(), Path::new(PROGRAM), |_| {}).unwrap();
     let identity = lab.identity("operator").display().to_string();
     let console = ["console", "--identity", &identity];
+    if std::env::args().any(|a| a == "on-call") {
+        on_call(&lab, Pty::start((200, 60), home.path(), PROGRAM, &console));
+        return lab.down(false).unwrap();
+    }
     let sizes = [("80x24", (80, 24)), ("200x60", (200, 60))];
     let echo = ["-c", "stty raw -echo; exec cat"];
     keys("this machine: cat", &mut Pty::start((80, 24), home.path(), "sh", &echo));

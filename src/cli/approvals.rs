@@ -31,7 +31,7 @@ pub(super) struct ListArguments {
 pub(super) struct DecideArguments {
     #[command(flatten)]
     list: ListArguments,
-    /// Digest of the plan, or at least its first 8 characters.
+    /// Digest of the plan or of a runbook's command, or at least its first 8 characters.
     #[arg(value_parser = digest_prefix)]
     digest: String,
     /// Reason to record in the audit log.
@@ -65,6 +65,20 @@ impl Listing {
     }
 
     fn print_request(&self) {
+        for command in self.approvals.commands.iter().filter(|command| command.request.is_some()) {
+            let (at, digest) = (&command.invocation.at, command.invocation.digest());
+            say!("{:<12}{}", "command", output::text(&command.invocation.line()));
+            say!("{:<12}{} of run {}", "step", output::text(&at.step), at.run);
+            say!("{:<12}{}", "approvals", output::text(&command.progress()));
+            match command.missing() {
+                0 => say!(
+                    "\nTo run it: quorate runbook run {} {} --yes\n",
+                    at.run,
+                    output::text(&at.step)
+                ),
+                _ => say!("\nTo decide: quorate approve|reject {} --reason TEXT\n", digest.short()),
+            }
+        }
         let Some((request, plan)) = self.approvals.request.as_ref().zip(self.plan.as_ref()) else {
             return say!("No plan is pending.");
         };
@@ -124,8 +138,11 @@ pub(super) fn decide(arguments: &DecideArguments, verdict: Verdict) -> Result<Ou
     send(arguments, |listing| {
         // The digest is computed here, from the plan that is shown.
         let digest = listing.plan.as_ref().map(|plan| plan.digest());
-        let named = digest.filter(|digest| digest.as_str().starts_with(&arguments.digest));
-        let Some((plan, request)) = named.zip(listing.approvals.request.as_ref()) else {
+        let plan = digest.zip(listing.approvals.request.as_ref().map(|request| request.expires));
+        let commands = listing.approvals.commands.iter().filter_map(|command| command.to_sign());
+        let Some((plan, expires)) =
+            commands.chain(plan).find(|(digest, _)| digest.as_str().starts_with(&arguments.digest))
+        else {
             let mut history = listing.approvals.history.iter();
             let past = history.find(|past| past.plan.as_str().starts_with(&arguments.digest));
             let unknown =
@@ -133,7 +150,7 @@ pub(super) fn decide(arguments: &DecideArguments, verdict: Verdict) -> Result<Ou
             return Ok(Err(NotDone::new("plan", past.map_or(unknown, ToString::to_string))));
         };
         let (key, reason) = (approval_key(&identity)?, &arguments.reason);
-        let signed = key.decide(verdict, plan, &identity.name, reason, request.expires);
+        let signed = key.decide(verdict, plan, &identity.name, reason, expires);
         Ok(Ok(signed.map_err(|e| eyre!("signing: {e}"))?))
     })
 }
@@ -162,7 +179,8 @@ fn send(
     let identity = arguments.list.person.identity()?;
     super::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
-        let request = match make(&Listing::fetch(&client).await?)? {
+        let before = Listing::fetch(&client).await?;
+        let request = match make(&before)? {
             Ok(request) => request,
             Err(refusal) => return Ok(refused(&refusal)),
         };
@@ -174,16 +192,17 @@ fn send(
             Err(outcome) => return Ok(outcome),
         };
         let listing = Listing::fetch(&client).await?;
+        let what = before.approvals.noun_for(&plan);
         match (Format::or_default(arguments.list.output), request) {
             (Format::Json, _) => output::json(&listing),
             (_, ApprovalRequest::Approve(_)) => {
                 say!(
-                    "Approved plan {}. Nothing runs until an operator executes it.\n",
+                    "Approved {what} {}. Nothing runs until an operator executes it.\n",
                     plan.short()
                 );
                 listing.print_request();
             }
-            (_, ApprovalRequest::Reject { .. }) => say!("Rejected plan {}.", plan.short()),
+            (_, ApprovalRequest::Reject { .. }) => say!("Rejected {what} {}.", plan.short()),
             (_, ApprovalRequest::CloseReview { .. }) => {
                 say!("Closed the break-glass review of plan {}.", plan.short());
             }

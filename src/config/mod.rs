@@ -13,6 +13,7 @@ pub mod agent;
 pub mod allowlist;
 mod backup;
 pub mod cluster;
+pub mod commands;
 mod constraints;
 pub mod drift;
 pub(crate) mod hba;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
+use super::commands::{CommandEntry, Commands};
 use super::notifications::{Notifications, is_loopback};
 use super::number::Whole;
 use super::probes::Probe;
@@ -41,6 +42,9 @@ pub(super) struct File {
     /// The directory of your own runbooks, which are loaded in addition to the built-in ones.
     /// Default: `runbooks` in this file's directory, if it exists.
     runbooks: Option<PathBuf>,
+    /// The programs that runbooks may [run](runbooks.md#running-commands) on this host. Default: none.
+    #[serde(default)]
+    commands: Vec<CommandEntry>,
     /// Path of `notifications.yaml`. Default: `notifications.yaml` in this file's directory, if it
     /// exists.
     notifications: Option<PathBuf>,
@@ -102,6 +106,8 @@ pub struct PlaneConfig {
     pub allowlist: Allowlist,
     /// The directory of the user's own runbooks, if there is one.
     pub runbooks: Option<PathBuf>,
+    /// What those runbooks may run.
+    pub commands: Commands,
     /// Its channels.
     pub notifications: Notifications,
     /// Its probes.
@@ -342,6 +348,7 @@ impl File {
             probes: in_regions(&cluster, probes.transpose()?.unwrap_or_default()),
             policy: super::policy::read(&policy, &cluster)?,
             allowlist: Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?,
+            commands: Commands::check(path, &self.commands, &cluster.cluster_id)?,
             runbooks: optional("runbooks", &self.runbooks),
             notifications: channels
                 .as_deref()

@@ -68,6 +68,13 @@ impl Controller {
                 admit_texts(request)?;
                 if let RunbookRequest::Start { runbook, .. } = request {
                     self.admit_start(runbook)?;
+                } else if let RunbookRequest::Step {
+                    at,
+                    input: StepInput::Request { .. } | StepInput::Run { .. },
+                } = request
+                    && let Some(permission) = self.runs.command_permission(at.run, self.rights())
+                {
+                    require(&self.allowlist, who, &[permission]).map_err(Rejection::Denied)?;
                 }
             }
             CallRequest::RunJob { job } if self.schedule.job(job)?.work == Work::KeyRotation => {
@@ -285,6 +292,9 @@ impl Controller {
         };
         required("a reason", &signature.reason)?;
         self.check_own_signature(who, signature, &signed, wall)?;
+        if let Some(admitted) = self.admit_command_approver(who, digest, signed != *digest, wall) {
+            return admitted;
+        }
         let plan = self.pending(digest, wall)?;
         let short = digest.short();
         let Some(workflow) = self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) else {

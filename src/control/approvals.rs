@@ -251,6 +251,9 @@ impl Controller {
         who: &str,
         request: &ApprovalRequest,
     ) -> CallReply {
+        if let Some(plan) = self.decide_command(transaction, request) {
+            return CallReply::Accepted { plan };
+        }
         let plan = match request {
             ApprovalRequest::Approve(approval) => {
                 if let Some(open) = &mut self.approvals.open {

@@ -15,6 +15,11 @@ impl Controller {
         ApprovalsView {
             configured: rbac.workflows().next().is_some(),
             request: self.request_view(),
+            commands: if self.runs.any_open() {
+                self.runs.pending_commands(self.rights(), self.engine.view().made)
+            } else {
+                vec![]
+            },
             reviews: self.approvals.reviews.clone(),
             history: self.approvals.history.clone(),
             break_glass: self.allowlist.signers(&rbac.break_glass).map(str::to_owned).collect(),

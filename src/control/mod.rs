@@ -13,6 +13,7 @@
 mod admit;
 mod approvals;
 mod approvals_view;
+mod commands;
 mod configuration;
 mod evacuation;
 mod health;
@@ -162,6 +163,8 @@ pub struct Controller {
     probes: Vec<ProbeStatus>,
     allowlist: Arc<Allowlist>,
     library: Arc<Library>,
+    /// From `plane.yaml`, which no reload or revision replaces.
+    pub(crate) commands: crate::config::commands::Commands,
     sends_messages: bool,
     /// `None` unless the caller stores a journal.
     journal: Option<Writer>,
@@ -221,6 +224,7 @@ impl Controller {
             allowlist,
             library,
             sends_messages,
+            commands: Default::default(),
             journal: None,
             runbooks_at: now,
             links: vec![],
@@ -375,7 +379,10 @@ impl Controller {
 
     /// Whether a decision changed a runbook run.
     pub fn advances_runs(decision: &Decision) -> bool {
-        decision.records().iter().any(|record| record.kind == runbooks::KIND)
+        decision
+            .records()
+            .iter()
+            .any(|record| record.kind == runbooks::KIND || record.rule == rules::COMMAND_DECIDED)
     }
 
     /// The same state as [`Controller::documents`], without serialising it.

@@ -59,6 +59,8 @@ impl Controller {
         if self.runs.any_open() {
             let surroundings = self.surroundings();
             self.runs.advance(surroundings.facts(transaction.wall));
+            let (runs, rights) = self.runs_with_rights();
+            runs.tend_commands(rights, surroundings.facts(transaction.wall));
             self.runbooks_at = transaction.decision.at() + super::RUNBOOK_INTERVAL;
         }
         for event in self.runs.take_events() {
@@ -89,6 +91,12 @@ impl Controller {
                 let surroundings = self.surroundings();
                 self.runs.abort(who, *run, reason, surroundings.facts(wall))?;
                 *run
+            }
+            RunbookRequest::Step { at, input }
+                if let (runs, rights) = self.runs_with_rights()
+                    && runs.command_input(who, (at, input), rights, facts)? =>
+            {
+                at.run
             }
             RunbookRequest::Step { at, input } => {
                 let plan = self.runs.requested_plan(at.run).cloned();

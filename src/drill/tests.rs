@@ -102,6 +102,7 @@ impl Game {
             state: steps.iter().find(|(id, _)| *id == step.id).map_or(Progress::Pending, |s| s.1),
             attempt: 1,
             result: None,
+            output: vec![],
         };
         self.1.runbooks.runs = vec![RunbookRun {
             run: 1,

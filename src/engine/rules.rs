@@ -100,6 +100,8 @@ rules! {
     RUNBOOK_NOTICE = 709, "A runbook step has a message, or reminds operators that it is waiting.";
     RUNBOOK_NOTE = 710, "An operator joined a run or added a note.";
     RUNBOOK_ENDED = 711, "A run was completed or aborted.";
+    RUNBOOK_COMMAND = 712, "A step's command was prepared, requested or started, or has ended. The last has its exit status and output.";
+    COMMAND_DECIDED = 713, "An approver approved or rejected a step's command.";
     INCIDENT_OPENED = 801, "An incident was opened: writes stopped, an unplanned role change began, \
                             the cluster stayed degraded, or an operator declared it.";
     INCIDENT_RESOLVED = 802, "The cluster has been healthy for the stabilisation period, which \

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::invocation::PendingCommand;
 use super::plan::Approval;
 use super::{Digest, NodeId, WallTime};
 
@@ -100,6 +101,23 @@ pub struct ApprovalsView {
     pub break_glass: Vec<String>,
     /// Nodes whose agents enforce other workflows or approver keys than the control plane.
     pub mismatched: Vec<NodeId>,
+    /// The runbooks' commands that wait for approvers or for an operator.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub commands: Vec<PendingCommand>,
+}
+
+impl ApprovalsView {
+    pub(crate) fn noun_for(&self, digest: &Digest) -> &'static str {
+        if self.commands.iter().any(|command| command.digest == *digest) {
+            "command"
+        } else {
+            "plan"
+        }
+    }
+
+    pub(crate) fn command_of(&self, run: u64) -> Option<&PendingCommand> {
+        self.commands.iter().find(|command| command.invocation.at.run == run)
+    }
 }
 
 /// The request for the pending plan.

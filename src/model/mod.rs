@@ -30,6 +30,7 @@ pub mod id;
 pub mod incident;
 pub mod injected_bugs;
 pub mod inspection;
+pub mod invocation;
 pub mod keys;
 pub mod latency;
 pub mod leader;

@@ -83,7 +83,7 @@ pub enum StepInput {
         /// An optional note; empty for none.
         note: String,
     },
-    /// Send the command of an `action` step, or request the plan of a `move` step.
+    /// Send the command of an `action` step, or request the plan of a `move` step or the approvals of a `run` step.
     Request {
         /// The operator's reason; if empty, the run and step are given as the reason.
         reason: String,
@@ -100,6 +100,11 @@ pub enum StepInput {
         /// The operator's reason.
         reason: String,
     },
+    /// Start the command of a `run` step.
+    Run {
+        /// The operator's reason; empty for none.
+        reason: String,
+    },
 }
 
 impl StepInput {
@@ -111,6 +116,7 @@ impl StepInput {
             Self::Request { .. } => "request",
             Self::Waive { .. } => "waive",
             Self::Retry => "retry",
+            Self::Run { .. } => "run",
             Self::Skip { .. } => "skip",
         }
     }
@@ -119,7 +125,10 @@ impl StepInput {
     pub fn text(&self) -> &str {
         match self {
             Self::Done { note } | Self::Answer { note, .. } => note,
-            Self::Request { reason } | Self::Waive { reason } | Self::Skip { reason } => reason,
+            Self::Request { reason }
+            | Self::Waive { reason }
+            | Self::Skip { reason }
+            | Self::Run { reason } => reason,
             Self::Retry => "",
         }
     }
@@ -282,7 +291,7 @@ worded! {
 }
 
 worded! {
-    /// The six kinds of steps.
+    /// The kinds of steps.
     StepType {
         /// An operator does something and marks it done.
         Task "task",
@@ -296,6 +305,8 @@ worded! {
         Action "action",
         /// A role change: plan, simulate, approve, execute.
         Move "move",
+        /// A command that `plane.yaml` declares.
+        Run "run",
     }
 }
 
@@ -316,6 +327,8 @@ worded! {
         Superseded "superseded",
         /// It is on a branch that the run did not take.
         NotTaken "not taken",
+        /// Its command was started, and how it ended is not known.
+        Unknown "unknown",
     }
 }
 
@@ -356,6 +369,9 @@ pub struct RunbookStep {
     pub attempt: u32,
     /// Who last ended it, when, and with what result.
     pub result: Option<Remark>,
+    /// The end of its command's output.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub output: Vec<String>,
 }
 
 /// The step that a run is at.
@@ -378,7 +394,7 @@ pub struct CurrentStep {
     pub option_ids: Vec<Option<String>>,
     /// The condition of a `check` step, or the `simulate` condition of a `move` step.
     pub check: Option<CheckView>,
-    /// The command that an `action` step sends.
+    /// The command of an `action` or `run` step.
     pub command: Option<String>,
     /// The plan that a `move` step follows.
     pub plan: Option<Digest>,

@@ -235,7 +235,9 @@ impl Context {
                 (Incident, if outage { Critical } else { Warning })
             }
             rules::INCIDENT_RESOLVED => (Incident, Info),
-            rules::APPROVAL_REQUESTED if data.get("notify").is_some() => (ApprovalWanted, Warning),
+            rules::APPROVAL_REQUESTED | rules::RUNBOOK_COMMAND if data.get("notify").is_some() => {
+                (ApprovalWanted, Warning)
+            }
             rules::APPROVAL_REMINDER => (ApprovalExpiring, Warning),
             rules::RUNBOOK_NOTICE if data.get("message").is_some() => (RunbookMessage, Info),
             rules::RUNBOOK_NOTICE | rules::RUNBOOK_PAUSED => (RunbookWaiting, Warning),

@@ -6,11 +6,14 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 
-use crate::model::text::visible;
+use crate::model::Span;
+use crate::model::invocation::Exit;
+use crate::model::text::{shortened, visible};
 
 /// How much of each output is kept.
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;
 const MESSAGE_CHARS_MAX: usize = 300;
+const LINES_MAX: usize = 10;
 /// The end of the error of a program that failed silently.
 pub(crate) const NO_OUTPUT: &str = "no output";
 
@@ -86,6 +89,49 @@ pub(crate) async fn run(
     Err(format!("{program} failed ({status}): {}", visible(&last)))
 }
 
+/// Runs a program for at most `limit`. Returns how it ended, and the last lines of both its outputs.
+pub(crate) async fn observe(words: &[String], limit: Span) -> (Exit, Vec<String>) {
+    let pipe = std::io::pipe().and_then(|(reader, writer)| {
+        Ok((
+            tokio::net::unix::pipe::Receiver::from_owned_fd(reader.into())?,
+            writer.try_clone()?,
+            writer,
+        ))
+    });
+    let started = pipe.map_err(|error| format!("cannot create a pipe: {error}")).and_then(
+        |(reader, output, errors)| {
+            Ok((reader, start(words, |command| _ = command.stdout(output).stderr(errors))?))
+        },
+    );
+    let (mut reader, (mut child, group)) = match started {
+        Ok(started) => started,
+        Err(why) => return (Exit::NotStarted(why), vec![]),
+    };
+    let (mut end, mut exit) =
+        (vec![], Exit::Unknown(format!("the command was killed after {limit}")));
+    let mut read = Box::pin(futures_util::future::maybe_done(async {
+        while reader.read_buf(&mut end).await.is_ok_and(|count| count > 0) {
+            end.drain(..end.len().saturating_sub(OUTPUT_BYTES_MAX as usize));
+        }
+    }));
+    tokio::select! {
+        Ok(status) = child.wait() => {
+            exit = status.code().map_or(Exit::Unknown(format!("the command ended with {status}")), Exit::Status);
+        }
+        _ = futures_util::future::join(&mut read, std::future::pending::<()>()) => {}
+        () = tokio::time::sleep(limit.std()) => {}
+    }
+    drop(group);
+    // A child that has left the group may keep the pipe open.
+    let _ =
+        tokio::time::timeout(Span::secs(1).std(), futures_util::future::join(read, child.wait()))
+            .await;
+    let text = String::from_utf8_lossy(&end).replace('\t', " ");
+    let lines = Vec::from_iter(text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()));
+    let last = &lines[lines.len().saturating_sub(LINES_MAX)..];
+    (exit, last.iter().map(|line| shortened(&visible(line), MESSAGE_CHARS_MAX)).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,6 +142,22 @@ mod tests {
         assert_eq!(run(&["printenv", "VALUE"], &value, "").await.unwrap(), "$(exit 1); x\n");
         let failed = run(&["sh", "-c", "echo a >&2; cat >&2; exit 3"], &[], "no zone\n\n").await;
         assert_eq!(failed.unwrap_err(), "sh failed (exit status: 3): no zone");
+    }
+
+    #[tokio::test]
+    async fn the_end_of_the_output_is_kept_however_a_program_ends() {
+        let run = async |script: &str, seconds| {
+            observe(&["sh", "-c", script].map(String::from), Span::secs(seconds)).await
+        };
+        let (exit, lines) = run("seq 100000; printf '\\033[2J' >&2; sleep 600 & exit 3", 300).await;
+        assert_eq!(
+            (exit, lines.len(), &*lines[8], &*lines[9]),
+            (Exit::Status(3), 10, "100000", r"\u{1b}[2J")
+        );
+        for script in ["sleep 600", "kill -9 $$"] {
+            assert!(matches!(run(script, 1).await.0, Exit::Unknown(_)), "{script}");
+        }
+        assert!(matches!(observe(&["/absent".into()], Span::secs(1)).await.0, Exit::NotStarted(_)));
     }
 
     #[test]

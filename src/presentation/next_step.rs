@@ -47,6 +47,8 @@ pub(crate) enum Target {
     Done,
     Answer,
     Request,
+    RunCommand,
+    ApproveCommand,
     Menu,
     Pick,
 }
@@ -328,6 +330,21 @@ pub(crate) fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> Ne
         let task = format!("{verb}step {}, “{}”", current.number, step.title);
         NextStep::task(may && user.may.runs_runbooks(), &task, Some(command))
     };
+    if let Some(command) = view.approvals.command_of(run.run) {
+        let [may, approves] = [&command.permitted, &command.eligible]
+            .map(|names| names.iter().any(|name| name == user.name));
+        return match current.awaits {
+            Awaits::Request => task(may, "request the approval of ", Target::Request),
+            Awaits::Approval if approves => NextStep::yours(
+                &format!("approve the command of step {}", current.number),
+                Some(Target::ApproveCommand),
+            ),
+            Awaits::Approval => {
+                NextStep::note(format!("Waiting for {} to approve", any_of(&command.eligible)))
+            }
+            _ => task(may, "run ", Target::RunCommand),
+        };
+    }
     match (current.awaits, &view.plan) {
         (Awaits::Approval | Awaits::Execution, Some(plan)) => of_plan(view, plan, user),
         (Awaits::Done, _) => task(true, "do ", Target::Done),

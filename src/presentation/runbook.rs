@@ -12,6 +12,7 @@ pub fn mark(state: Progress) -> (&'static str, Ink) {
         Progress::Pending => ("[ ]", Ink::Muted),
         Progress::Active => ("[>]", Ink::Warn),
         Progress::Done => ("[x]", Ink::Good),
+        Progress::Unknown => ("[?]", Ink::Unknown),
         Progress::Failed => ("[!]", Ink::Bad),
         Progress::Skipped | Progress::Superseded | Progress::NotTaken => ("[-]", Ink::Muted),
     }
@@ -31,7 +32,12 @@ pub fn outcome(step: &RunbookStep) -> String {
 
 /// What the current step waits for.
 pub fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
+    // Only a `run` step has both.
+    let is_run = current.command.is_some() && !current.stages.is_empty();
     let text = match current.awaits {
+        Awaits::Request if is_run => "an operator to request the approval",
+        Awaits::Execution if is_run => "an operator to confirm the command",
+        Awaits::Cluster if is_run => "the command",
         Awaits::Done if current.check.as_ref().is_some_and(|check| check.holds != Some(true)) => {
             "an operator to make the condition true, and mark it done"
         }

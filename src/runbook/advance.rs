@@ -24,8 +24,11 @@ impl Run {
     }
 
     fn transition(&mut self, facts: Facts<'_>) {
-        // A step that would change the primary again has to be read again, so it still pauses.
-        if self.awaits_primary && self.role_change().is_none() {
+        if self.running_command().is_some() {
+            return;
+        }
+        // A step that would change the primary again, or run a command, has to be read again, so it still pauses.
+        if self.awaits_primary && self.role_change().is_none() && self.attempt.command.is_none() {
             self.epoch = facts.view.epoch;
         }
         self.awaits_primary &= !facts.view.database_writes().is_possible();
@@ -51,7 +54,7 @@ impl Run {
             }
             StepBody::Action(Action::Verify) => self.verify(facts),
             StepBody::Move(change) => self.follow_pending(change, facts),
-            StepBody::Action(_) => {}
+            StepBody::Action(_) | StepBody::Run(_) => {}
             StepBody::Notify(_) if facts.sends_messages => {
                 self.succeed(PLANE, "handed to the notification channels", facts);
             }
@@ -97,7 +100,10 @@ impl Run {
         let (Some(when), Some(resolved)) = (&self.runbook.when, &self.runbook.resolved) else {
             return false;
         };
-        if self.at < resolved.goto || facts.executing().is_some() {
+        if self.at < resolved.goto
+            || facts.executing().is_some()
+            || self.running_command().is_some()
+        {
             return false;
         }
         let now = self.evaluator(facts);

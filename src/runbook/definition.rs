@@ -106,6 +106,16 @@ pub enum StepBody {
     Action(Action),
     /// A role change.
     Move(Move),
+    /// A command that `plane.yaml` declares.
+    Run(Call),
+}
+
+/// A declared command's name, and the values of its parameters.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Call {
+    pub(crate) command: String,
+    pub(crate) with: std::collections::BTreeMap<String, Template>,
 }
 
 /// An option of a question.
@@ -168,6 +178,7 @@ impl Step {
             StepBody::Notify(_) => StepType::Notify,
             StepBody::Action(_) => StepType::Action,
             StepBody::Move(_) => StepType::Move,
+            StepBody::Run(_) => StepType::Run,
         }
     }
 

@@ -13,6 +13,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod advance;
+mod command;
 mod definition;
 mod expression;
 mod library;
@@ -27,7 +28,8 @@ mod view;
 #[cfg(test)]
 mod tests;
 
-pub use definition::{Action, Choice, Move, Param, Resolved, Runbook, Step, StepBody};
+pub(crate) use command::Rights;
+pub use definition::{Action, Call, Choice, Move, Param, Resolved, Runbook, Step, StepBody};
 pub use expression::{DEPTH_MAX, Evaluator, Expression, LENGTH_MAX, Template};
 pub use library::Library;
 pub(crate) use parse::{Checker, is_name};

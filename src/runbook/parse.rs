@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
-use super::definition::{Action, Choice, Move, Param, Resolved, Runbook, Step, StepBody};
+use super::definition::{Action, Call, Choice, Move, Param, Resolved, Runbook, Step, StepBody};
 use super::expression::{Expression, Template};
 use super::lint::{Fault, Scope};
 use crate::config::problem::Spanned;
@@ -82,9 +82,18 @@ struct StepEntry {
     action: Option<ActionEntry>,
     #[serde(rename = "move")]
     role_change: Option<MoveEntry>,
+    run: Option<RunEntry>,
     next: Option<Text>,
     on_failure: Option<Text>,
     remind: Option<Text>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RunEntry {
+    command: Text,
+    #[serde(default)]
+    with: BTreeMap<String, Text>,
 }
 
 #[derive(Deserialize)]
@@ -292,7 +301,7 @@ impl<'a> Checker<'a> {
             ),
             (
                 entry.on_failure.as_ref().filter(|_| manual),
-                "on_failure applies only to check, action and move steps",
+                "on_failure applies only to check, action, move and run steps",
             ),
             (
                 entry.expect.as_ref().filter(|_| entry.task.is_none()),
@@ -333,6 +342,7 @@ impl<'a> Checker<'a> {
             entry.notify.as_ref().map(|text| self.template(text).map(StepBody::Notify)),
             entry.action.as_ref().map(|action| self.action(action).map(StepBody::Action)),
             entry.role_change.as_ref().map(|change| self.role_change(change).map(StepBody::Move)),
+            entry.run.as_ref().map(|run| self.call(run).map(StepBody::Run)),
         ]
         .into_iter()
         .flatten()
@@ -341,10 +351,21 @@ impl<'a> Checker<'a> {
             return bodies.remove(0);
         }
         let what = format!(
-            "step {:?} needs exactly one of task, ask, check, notify, action and move",
+            "step {:?} needs exactly one of task, ask, check, notify, action, move and run",
             entry.id.value
         );
         Err(self.at(&entry.id, what))
+    }
+
+    fn call(&self, RunEntry { command, with }: &RunEntry) -> Result<Call, Problem> {
+        if !is_name(&command.value, "-_.") {
+            return Err(self.at(
+                command,
+                "expected the name of a command in plane.yaml; a runbook cannot define one",
+            ));
+        }
+        let with = with.iter().map(|(name, value)| Ok((name.clone(), self.template(value)?)));
+        Ok(Call { command: command.value.clone(), with: with.collect::<Result<_, Problem>>()? })
     }
 
     fn ask(&self, ask: &AskEntry) -> Result<StepBody, Problem> {

@@ -88,6 +88,8 @@ pub(super) struct StepRecord {
     pub(super) result: Option<Remark>,
     /// Its title when it ended, since the values in it may have changed since.
     pub(super) title: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) output: Vec<String>,
 }
 
 /// The state of the current attempt. Deadlines are wall-clock times, so they survive a restart.
@@ -101,6 +103,8 @@ pub(super) struct Attempt {
     /// Who sent the step's command or requested its plan.
     pub(super) requested_by: Option<String>,
     pub(super) plan: Option<BoundPlan>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) command: Option<super::command::Prepared>,
     pub(super) paused: Option<String>,
 }
 
@@ -134,8 +138,13 @@ impl Run {
         who: &str,
         facts: Facts<'_>,
     ) -> Self {
-        let pending =
-            StepRecord { state: Progress::Pending, attempt: 0, result: None, title: None };
+        let pending = StepRecord {
+            state: Progress::Pending,
+            attempt: 0,
+            result: None,
+            title: None,
+            output: vec![],
+        };
         let mut run = Self {
             number,
             steps: vec![pending; runbook.steps.len()],
@@ -241,8 +250,10 @@ impl Run {
         record.result =
             Some(Remark { by: who.to_owned(), at: facts.wall, text: result.to_owned() });
         let rule = match state {
-            Progress::Failed => rules::RUNBOOK_STEP_FAILED,
-            Progress::Skipped | Progress::Superseded => rules::RUNBOOK_STEP_SKIPPED,
+            Progress::Failed | Progress::Unknown => rules::RUNBOOK_STEP_FAILED,
+            Progress::Skipped | Progress::Superseded | Progress::NotTaken => {
+                rules::RUNBOOK_STEP_SKIPPED
+            }
             _ => rules::RUNBOOK_STEP_DONE,
         };
         let by = if who == PLANE { String::new() } else { format!(" by {who}") };

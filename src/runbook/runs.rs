@@ -44,7 +44,7 @@ pub enum Submitted {
 pub struct Runs {
     /// The number of the newest run.
     count: u64,
-    open: Vec<Run>,
+    pub(super) open: Vec<Run>,
     finished: Vec<RunbookRun>,
     /// Until then, a cluster state of `unknown` only means that the plane has just started.
     #[serde(skip)]
@@ -56,7 +56,7 @@ pub struct Runs {
 /// Part of the refusal of a task whose `expect` condition is not true.
 pub(crate) const NOT_DONE_YET: &str = "is not done yet";
 
-fn refused<T>(why: impl Into<String>) -> Result<T, NotDone> {
+pub(super) fn refused<T>(why: impl Into<String>) -> Result<T, NotDone> {
     Err(NotDone::new("runbook", why))
 }
 
@@ -66,6 +66,7 @@ impl Runs {
         self.grace_until = wall + RESTART_GRACE;
         for run in &mut self.open {
             run.attempt.true_since = None;
+            run.lose_command();
             let Some(deadline) = &mut run.attempt.deadline else { continue };
             // The `for` period starts again, so it gets its time again too.
             let lasting = match run.runbook.steps.get(run.at).map(|step| &step.body) {
@@ -97,7 +98,7 @@ impl Runs {
         runs
     }
 
-    fn lacks_data(&self, facts: Facts<'_>) -> bool {
+    pub(super) fn lacks_data(&self, facts: Facts<'_>) -> bool {
         facts.view.engine_state() == ClusterState::Unknown && facts.wall < self.grace_until
     }
 
@@ -180,7 +181,7 @@ impl Runs {
     }
 
     /// The run whose current attempt is `at`. Otherwise the refusal names who acted first.
-    fn current(&mut self, at: &StepRef) -> Result<&mut Run, NotDone> {
+    pub(super) fn current(&mut self, at: &StepRef) -> Result<&mut Run, NotDone> {
         let ended = self.finished.iter().filter(|run| run.run == at.run).flat_map(|run| &run.steps);
         if let Some(first) = ended.filter(|s| s.id == at.step).find_map(|s| s.result.as_ref()) {
             return refused(format!("{}, and run {} has ended", too_late(at, first), at.run));
@@ -290,6 +291,11 @@ impl Runs {
             (StepInput::Skip { .. }, _) if run.is_executing(facts) => {
                 return refused("the step's plan is being executed; wait for its result");
             }
+            (StepInput::Skip { .. }, _) if run.running_command().is_some() => {
+                return refused(
+                    "the step's command is running; wait for its result, or abort the run",
+                );
+            }
             (StepInput::Skip { .. }, _) => {
                 run.join(who);
                 run.end_step(Progress::Skipped, who, text, facts);
@@ -302,6 +308,7 @@ impl Runs {
                     StepBody::Ask { .. } => "use `answer`",
                     StepBody::Check { .. } => "it completes automatically; `skip` bypasses it",
                     StepBody::Action(_) | StepBody::Move(_) => "use `request`",
+                    StepBody::Run(_) => "use `run`",
                 };
                 let (verb, kind) = (input.verb(), step.kind().word());
                 return refused(format!("`{verb}` does not apply to {kind} step {id}: {fits}"));
@@ -368,6 +375,14 @@ impl Runs {
         let at = self.position(run)?;
         let run = &mut self.open[at];
         run.join(who);
+        if run.running_command().is_some() {
+            run.end_step(
+                Progress::Unknown,
+                who,
+                "the run was aborted, which kills the command",
+                facts,
+            );
+        }
         if let Some(record) = run.steps.get_mut(run.at).filter(|r| r.state == Progress::Active) {
             record.state = Progress::Failed;
             let text = format!("the run was aborted: {why}");
@@ -421,7 +436,7 @@ impl Runs {
 }
 
 impl Run {
-    fn join(&mut self, who: &str) {
+    pub(super) fn join(&mut self, who: &str) {
         if !self.participants.iter().any(|known| known == who) {
             self.participants.push(who.to_owned());
             self.record(rules::RUNBOOK_NOTE, who, &format!("joined by {who}"), json!({}));

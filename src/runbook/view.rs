@@ -23,6 +23,7 @@ impl Run {
             state: record.state,
             attempt: record.attempt,
             result: record.result.clone(),
+            output: record.output.clone(),
         });
         RunbookRun {
             run: self.number,
@@ -83,6 +84,7 @@ impl Run {
                     current.awaits = Awaits::Request;
                 }
             }
+            StepBody::Run(_) => self.show_command(&mut current, facts),
             StepBody::Move(change) => {
                 (current.awaits, current.stages) = self.stages(change, now, facts);
                 current.accepts_unknown_loss = change.accept_unknown_loss;

@@ -145,6 +145,19 @@ fn check_plane(path: &Path, plane: &PlaneConfig) -> Result<(), Problem> {
     }
     check_members(path, &plane.cluster, &plane.allowlist)?;
     let library = Library::load(plane.runbooks.as_deref())?;
+    for runbook in library.own() {
+        for step in &runbook.steps {
+            if let crate::runbook::StepBody::Run(call) = &step.body {
+                let problem = |why| {
+                    Problem::file(
+                        path,
+                        format!("step {} of runbook {}: {why}", step.id, runbook.id),
+                    )
+                };
+                plane.commands.find(&call.command, &call.with).map_err(problem)?;
+            }
+        }
+    }
     // A revision may have added the backup section that a job needs.
     let revision =
         config::revisions::Archive::in_directory(&plane.state_dir).newest().ok().flatten();

@@ -95,6 +95,10 @@ fn outline<'a>(runbook: &'a Runbook, step: &'a Step) -> Outline<'a> {
             format!("Wait up to {timeout} for this to hold for {lasting}: {}", that.source())
         }
         StepBody::Action(action) => action.command(Template::source),
+        StepBody::Run(call) => {
+            let with = call.with.iter().map(|(name, value)| format!(" {name}={}", value.source()));
+            format!("Run the plane's command {}{}", call.command, String::from_iter(with))
+        }
         StepBody::Move(change) => {
             let simulate =
                 change.simulate.iter().map(|that| format!("\nSimulation: {}", that.source()));

@@ -19,7 +19,9 @@ use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format};
 use crate::config::problem::nearest;
 use crate::model::NotDone;
-use crate::model::runbook::{RunbookRequest, RunbookRun, RunbooksView, StepInput, StepRef};
+use crate::model::runbook::{
+    Progress, RunbookRequest, RunbookRun, RunbooksView, StepInput, StepRef,
+};
 use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -128,11 +130,24 @@ enum Command {
         #[arg(long)]
         note: Option<String>,
     },
-    /// Send an action step's command, or request a move step's plan.
+    /// Send an action step's command, or request a move step's plan or a run step's approvals.
     Request {
         #[command(flatten)]
         on: OnStep,
         /// Reason to show to approvers and record in the audit log.
+        #[arg(long)]
+        reason: Option<String>,
+    },
+    /// Start a run step's command on the control plane's host, and wait for it.
+    ///
+    /// Exits 5 if the command fails, and 4 if its result is unknown.
+    Run {
+        #[command(flatten)]
+        on: OnStep,
+        /// Confirm the command. Without this, it is only shown.
+        #[arg(long)]
+        yes: bool,
+        /// Reason to record in the audit log.
         #[arg(long)]
         reason: Option<String>,
     },
@@ -199,6 +214,15 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             Ok(StepInput::Answer { option: number_of(&option, run, &on.step)?, note: text(note) })
         }),
         Command::Request { on, reason } => on.send(StepInput::Request { reason: text(reason) }),
+        Command::Run { on, yes, reason } => on.send_for(|run| {
+            let command = run.current.as_ref().and_then(|current| current.command.as_deref());
+            let why = format!(
+                "nothing was run; add --yes to run {}",
+                command.unwrap_or("the step's command")
+            );
+            yes.then(|| StepInput::Run { reason: text(reason) })
+                .ok_or(NotDone::new("confirmation", why))
+        }),
         Command::Waive { on, reason } => on.send(StepInput::Waive { reason }),
         Command::Retry { on } => on.send(StepInput::Retry),
         Command::Skip { on, reason } => on.send(StepInput::Skip { reason }),
@@ -277,12 +301,21 @@ fn send(
             Ok(request) => request,
             Err(refusal) => return Ok(refused(&refusal)),
         };
-        let run = match IdentityArguments::change(&client, CallRequest::Runbook(request.clone()))
-            .await?
+        let mut run = match IdentityArguments::change(
+            &client,
+            CallRequest::Runbook(request.clone()),
+        )
+        .await?
         {
             Ok(CallReply::Runbook(run)) => run,
             Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),
             Err(outcome) => return Ok(outcome),
+        };
+        let outcome = match &request {
+            RunbookRequest::Step { at, input: StepInput::Run { .. } } => {
+                await_command(&client, at, &mut run).await
+            }
+            _ => Outcome::Done,
         };
         match Format::or_default(common.output) {
             Format::Json => output::json(&run),
@@ -294,6 +327,32 @@ fn send(
         {
             return Ok(refused(&NotDone::new("step", why)));
         }
-        Ok(Outcome::Done)
+        Ok(outcome)
     })
+}
+
+/// Follows `run` until the attempt has ended.
+async fn await_command(client: &Client, at: &StepRef, run: &mut RunbookRun) -> Outcome {
+    loop {
+        match run
+            .steps
+            .iter()
+            .find(|step| step.id == at.step && step.attempt == at.attempt)
+            .map(|step| step.state)
+        {
+            Some(Progress::Active) => {
+                tokio::time::sleep(std::time::Duration::from_millis(300)).await
+            }
+            Some(Progress::Done) => return Outcome::Done,
+            Some(Progress::Failed) => return Outcome::NotDone,
+            _ => return Outcome::Unknown,
+        }
+        let Some(now) =
+            fetch(client).await.ok().and_then(|all| all.find(&at.run.to_string()).cloned())
+        else {
+            eprintln!("quorate: the command's result is unknown; see `quorate runbook status`");
+            return Outcome::Unknown;
+        };
+        *run = now;
+    }
 }

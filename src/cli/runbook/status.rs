@@ -52,6 +52,7 @@ pub(super) fn print(run: &RunbookRun) {
         if let Some(result) = result.filter(|result| !result.text.is_empty()) {
             say!("    {:<width$}    {}", "", text(&result.text));
         }
+        step.output.iter().for_each(|line| say!("    {:<width$}    | {}", "", text(line)));
     }
     for note in &run.notes {
         say!("Note {} {}: {}", note.at.clock(), note.by, text(&note.text));
@@ -68,7 +69,10 @@ pub(super) fn print(run: &RunbookRun) {
     say!("\nWaiting for {}.", waiting_for(current, os::wall()));
     let on = |verb: &str| format!("quorate runbook {verb} {} {}", run.runbook, step.id);
     let plan = current.plan.as_ref().map_or("", |plan| plan.short());
+    let is_run = step.kind == crate::model::runbook::StepType::Run;
     match current.awaits {
+        Awaits::Approval if is_run => say!("Next, an approver: quorate approvals"),
+        Awaits::Execution if is_run => say!("Next: {} --yes [--reason TEXT]", on("run")),
         Awaits::Done => say!("Next: {} [--note TEXT]", on("done")),
         Awaits::Answer => {
             let ids = (1..=current.options.len()).map(|number| {

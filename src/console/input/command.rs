@@ -141,6 +141,9 @@ actions! {
     CloseIncident "close-incident" "close" "close a resolved incident, from their list";
     VerifyAudit "check-chain" "verify chain" "verify the whole audit log against the agents' heads";
     Pack "pack" "pack" "write the evidence pack for the auditor screen's period";
+    RunCommand "run-command" "run" "start the step's command on the plane's host: run-command REASON";
+    ApproveCommand "approve-command" "approve" "approve the step's command: approve-command REASON";
+    RejectCommand "reject-command" "reject" "reject the step's command: reject-command REASON";
 }
 
 impl Action {
@@ -185,6 +188,7 @@ impl Action {
         use Action::*;
         matches!(self, Start | Done | Answer | Request | Waive | RetryStep | Skip | Note | Abort)
             || matches!(self, Approve | Reject | CloseReview)
+            || matches!(self, RunCommand | ApproveCommand | RejectCommand)
     }
 
     /// The node change that the command requests. It takes effect without a plan.
@@ -259,8 +263,9 @@ impl Action {
             Action::Approvals => "quorate approvals",
             Action::Notifications => "quorate notify status",
             Action::Schedules => "quorate schedule list",
-            Action::Approve => "quorate approve DIGEST --reason TEXT",
-            Action::Reject => "quorate reject DIGEST --reason TEXT",
+            Action::RunCommand => "quorate runbook run RUN STEP --yes",
+            Action::Approve | Action::ApproveCommand => "quorate approve DIGEST --reason TEXT",
+            Action::Reject | Action::RejectCommand => "quorate reject DIGEST --reason TEXT",
             Action::BreakGlass => "quorate execute DIGEST --break-glass --reason TEXT",
             Action::CloseReview => "quorate close-review DIGEST --reason TEXT",
             Action::Restore => "quorate restore --to-time TIME",
@@ -286,6 +291,7 @@ impl Action {
     pub(super) fn is_signed(self) -> bool {
         matches!(self, Action::Execute | Action::Add | Action::Remove | Action::Readmit)
             || matches!(self, Action::Approve | Action::Reject | Action::BreakGlass)
+            || matches!(self, Action::ApproveCommand | Action::RejectCommand)
             || matches!(self, Action::Evacuate | Action::ApproveEvacuation)
     }
 

@@ -262,6 +262,22 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
                 vec![note()],
             )
         }
+        RunCommand => (
+            format!("Run {step}"),
+            "This runs the command above on the plane's host now.",
+            vec![reason()],
+        ),
+        ApproveCommand => (
+            format!("Approve {step}"),
+            "This signs the command above. Another user runs it.",
+            vec![reason()],
+        ),
+        RejectCommand => (format!("Reject {step}"), "The step fails.", vec![reason()]),
+        Request if model.pending_command().is_some() => (
+            format!("Request {step}"),
+            "This asks the approvers. Nothing runs yet.",
+            vec![reason()],
+        ),
         Request => {
             let current = at.map(|(current, _)| current);
             let restores = current

@@ -127,6 +127,8 @@ impl From<Target> for Intent {
             Target::Done => Action::Done.into(),
             Target::Answer => Action::Answer.into(),
             Target::Request => Action::Request.into(),
+            Target::RunCommand => Action::RunCommand.into(),
+            Target::ApproveCommand => Action::ApproveCommand.into(),
             Target::Menu => Action::Menu.into(),
             Target::Pick => Action::Pick.into(),
         }

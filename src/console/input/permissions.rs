@@ -65,7 +65,9 @@ impl Action {
             Acknowledge | Hold | Verify | Drain | Undrain | Restart => may.has(Permission::Operate),
             Terminate | ResumeReplay | RunBackup | RunJob => may.has(Permission::Operate),
             Add | Remove | Readmit => may.has(Permission::Manage),
-            Approve | Reject | ApproveEvacuation | CloseReview => may.has(Permission::Approve),
+            Approve | Reject | ApproveCommand | RejectCommand | ApproveEvacuation | CloseReview => {
+                may.has(Permission::Approve)
+            }
             Execute => request.is_none() || may.executes(request),
             BreakGlass => true,
             _ => may.runs_runbooks(),

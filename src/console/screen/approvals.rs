@@ -39,6 +39,19 @@ impl Component for ApprovalsScreen {
             page.panels.push(panel.fact(Ink::Muted, "the menu closes the first").least(3));
         }
         page.panels.extend(mismatch(model, view, width));
+        let commands = approvals.commands.iter().filter(|command| command.request.is_some());
+        let lines = paragraphs(
+            model,
+            commands.map(|one| Said::text(format!("{}: {}", one.invocation.name, one.progress()))),
+            width,
+        );
+        if !lines.is_empty() {
+            page.panels.push(
+                Panel::lines("commands", "COMMANDS", lines)
+                    .fact(Ink::Muted, "decide on the Runbook screen")
+                    .least(2),
+            );
+        }
         match approvals.request.as_ref().zip(view.plan.as_ref()) {
             Some((request, plan)) => {
                 let rows =

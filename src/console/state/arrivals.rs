@@ -166,6 +166,8 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
                     (_, "") => "done: the plane accepted the request".to_owned(),
                     (Some(Action::Approve), plan) => format!("you approved plan {plan}"),
                     (Some(Action::Reject), plan) => format!("you rejected plan {plan}"),
+                    (Some(Action::ApproveCommand), _) => "you approved the command".to_owned(),
+                    (Some(Action::RejectCommand), _) => "you rejected the command".to_owned(),
                     (Some(Action::CloseReview), plan) => {
                         format!("you closed the review of plan {plan}")
                     }

@@ -287,10 +287,9 @@ impl Controller {
         let Some(ended) = self.runs.finished(number) else {
             return Some((JobState::Interrupted, format!("the result of run {number} is unknown")));
         };
-        let undone = ended
-            .steps
-            .iter()
-            .filter(|step| matches!(step.state, Progress::Skipped | Progress::Failed));
+        let undone = ended.steps.iter().filter(|step| {
+            matches!(step.state, Progress::Skipped | Progress::Failed | Progress::Unknown)
+        });
         let has_gap =
             undone.clone().any(|step| step.kind == StepType::Move) && run.recoveries.is_empty();
         let state = if ended.state == RunState::Completed && !has_gap {

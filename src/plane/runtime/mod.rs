@@ -2,6 +2,7 @@
 //! out its effects.
 
 mod calls;
+mod commands;
 mod credentials;
 mod exposure;
 mod facts;
@@ -180,6 +181,7 @@ struct Plane {
     trouble: String,
     /// A failure of the store, after which the loop ends.
     broken: Option<StoreError>,
+    commands: commands::Started,
     rotations: jobs::Rotations,
     logged: crate::notify::event::Context,
     watch: credentials::CredentialWatch,
@@ -259,6 +261,7 @@ pub(super) async fn serve(
         observed: Default::default(),
         transfers: Default::default(),
         watch: Default::default(),
+        commands: Default::default(),
         rotations: Default::default(),
         logged: Default::default(),
         trouble: String::new(),
@@ -355,6 +358,7 @@ fn begin(
     };
     let saved = Saved::load(|name| Ok(store.document(name)?), unreadable)?;
     let (mut controller, decision) = Controller::start(setup.clone(), saved, now, os::wall());
+    controller.commands = config.commands.clone();
     controller.restart_journal();
     Ok((controller, decision))
 }
@@ -427,6 +431,7 @@ impl Plane {
     fn tick(&mut self, clusters: &Clusters) {
         self.coordinate();
         self.expire_interventions();
+        self.finish_command();
         let is_steady = matches!(self.told, (ClusterState::Healthy, Phase::Steady, ..));
         self.idle.tick(is_steady && !self.feed.is_watched(), self.audit_log.count());
         if self.idle.skips_tick(self.controller.engine().cluster().links.is_empty()) {
@@ -533,6 +538,7 @@ impl Plane {
                 for effect in decision.release(&receipt) {
                     self.act(effect);
                 }
+                self.start_commands();
                 let engine = self.controller.engine();
                 self.monitoring.decided(engine.snapshot().run.is_some(), || engine.view());
                 self.trouble.clear();

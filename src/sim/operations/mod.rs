@@ -5,6 +5,7 @@
 
 mod approvals;
 mod built_in;
+mod commands;
 mod compliance;
 mod fleet;
 mod incidents;

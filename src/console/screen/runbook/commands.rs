@@ -26,11 +26,20 @@ pub(crate) struct RunbookInput {
     pub(crate) shown: Option<(StepRef, Timestamp)>,
     /// The plan that was shown then, with its deadline.
     plan: Option<(Digest, WallTime)>,
+    /// The same for that step's command.
+    command: Option<(Digest, WallTime)>,
     /// The plan that was running or pending then.
     pub(crate) dismissible: Option<Digest>,
 }
 
 impl Model {
+    /// The command at which the run on the screen waits.
+    pub(crate) fn pending_command(&self) -> Option<&crate::model::invocation::PendingCommand> {
+        self.view()?
+            .approvals
+            .command_of(self.screens.runbook.run.filter(|_| self.place() == Screen::Runbook)?)
+    }
+
     /// The run on the Runbook screen.
     pub(crate) fn runbook_run(&self) -> Option<&RunbookRun> {
         self.view()?.runbooks.runs.iter().find(|run| Some(run.run) == self.screens.runbook.run)
@@ -41,6 +50,11 @@ impl Model {
 pub(crate) fn pin(model: &mut Model) {
     let run = model.runbook_run().filter(|_| model.place() == Screen::Runbook);
     let step = run.and_then(RunbookRun::step_ref);
+    let shown = run.and_then(|run| run.current.as_ref()?.command.clone());
+    model.screens.runbook.command = model
+        .pending_command()
+        .filter(|one| Some(one.invocation.line()) == shown)
+        .and_then(|one| one.to_sign());
     let view = model.view().filter(|_| matches!(model.place(), Screen::Approvals | Screen::Plan));
     // The digest is computed here, from the plan that is shown.
     let plan =
@@ -121,6 +135,19 @@ pub(super) fn change(model: &mut Model, action: Action, argument: &str) -> Resul
                 if action == Action::Approve { Verdict::Approve } else { Verdict::Reject };
             return Ok(Change::Decide { verdict, plan, deadline, reason: required("a reason")? });
         }
+        Action::ApproveCommand | Action::RejectCommand => {
+            pinned_step(model)?;
+            let (plan, deadline) = model
+                .screens
+                .runbook
+                .command
+                .clone()
+                .ok_or("this step has no command that waits for approval")?;
+            let verdict =
+                if action == Action::ApproveCommand { Verdict::Approve } else { Verdict::Reject };
+            return Ok(Change::Decide { verdict, plan, deadline, reason: required("a reason")? });
+        }
+        Action::RunCommand => StepInput::Run { reason: required("a reason")? },
         Action::CloseReview => {
             let review = model.view().and_then(|view| view.approvals.reviews.first());
             let plan = review.ok_or("no break-glass review is open")?.plan.clone();

@@ -199,6 +199,20 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
         let fact = format!("{} {}", step.kind.word(), step.id);
         page.panels.push(Panel::lines("step", title, lines).fact(Ink::Muted, fact).least(least));
     }
+    let commands = run.steps.iter().filter(|step| {
+        step.kind == crate::model::runbook::StepType::Run && step.state != Progress::Active
+    });
+    if let Some((step, result)) = commands
+        .filter_map(|step| Some((step, step.result.as_ref()?)))
+        .max_by_key(|(_, result)| result.at)
+    {
+        let status = Said::new().say(mark(step.state).1, &result.text);
+        let lines = [status].into_iter().chain(step.output.iter().map(Said::text));
+        let lines = lines.flat_map(|line| parts::said(model, &line, 1, width)).collect();
+        page.panels.push(
+            Panel::lines("output", "LAST COMMAND", lines).fact(Ink::Muted, &step.id).least(3),
+        );
+    }
     if !run.left_behind.is_empty() {
         let lines = parts::said(model, &Said::text(run.left_behind.join("; ")), 1, width);
         page.panels.push(
@@ -237,6 +251,9 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
             Said::text(format!("{} ({}): {}", step.title, result.by, result.text))
         })
         .collect();
+    page.detail.extend(run.steps.iter().flat_map(|step| {
+        step.output.iter().map(|line| Said::text(format!("{}: {line}", step.id)))
+    }));
     page.detail.extend(details(run, view.made).into_iter().map(|(_, sentence)| sentence));
 
     page.keys = vec![Action::Open, Action::ReadAll, Action::Approvals, Action::Back];
@@ -312,6 +329,13 @@ fn actions(model: &Model) -> Vec<Item> {
                 item("Review the plan", Action::Plan),
                 item("Waive the simulation…", Action::Waive),
             ]
+        }
+        Some(Awaits::Approval) if model.pending_command().is_some() => vec![
+            item("Approve the command…", Action::ApproveCommand),
+            item("Reject the command…", Action::RejectCommand),
+        ],
+        Some(Awaits::Execution) if model.pending_command().is_some() => {
+            vec![item("Run the command…", Action::RunCommand)]
         }
         Some(Awaits::Approval | Awaits::Execution) => {
             model.view().map(super::plan::actions).unwrap_or_default()

@@ -1,6 +1,8 @@
 """What is done to the hosts, and what has to hold. Each public function is a walk."""
 import json
+import os
 import re
+import signal
 import subprocess
 import time
 
@@ -9,6 +11,7 @@ from redis import Redis
 
 from machines import until
 from manual import ANSWERS, CLIENT
+from systems import ROOT, run
 from writer import SCHEMA, Writer, connect
 
 EVERY_HOST = "10.0.0.1,10.0.0.2,10.0.0.3"
@@ -474,3 +477,79 @@ def redis(site):
         client(host).rpush("orders", host.name)
         host.reboot()
     assert client(site.healthy()).lrange("orders", 0, -1) == ["before", "r1", "r2", "r3"]
+
+
+def _object_store(site):
+    (home := site.work / "minio").mkdir(exist_ok=True)
+    if not (home / "data").exists():
+        (home / "data/orders").mkdir(parents=True)
+        run(*f"""openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=s3.example.com -addext subjectAltName=DNS:s3.example.com
+            -keyout private.key -out public.crt""".split(), cwd=home)
+    return subprocess.Popen([os.environ["MINIO"], "server", "--quiet", "--certs-dir", home, "--address", f"{CLIENT}:443", home / "data"],
+                            env={"HOME": home, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_ROOT_USER": "ACCESS_KEY",
+                                 "MINIO_ROOT_PASSWORD": "SECRET_KEY"})
+
+
+def _rebuild(site, host, repository):
+    since = int(time.time())
+    host.run(f"systemctl stop quorate-agent; pg_ctlcluster --skip-systemctl-redirect {site.version} main stop; rm -r {site.data}/*")
+    host.run("systemctl start quorate-agent")
+    until(f"{host.name} to be rebuilt", lambda: host.attempt("pg_isready")[0] == 0, 300)
+    log = host.run(f"journalctl -u quorate-agent --since @{since}")
+    assert f"from {repository}" in log and "cloning" not in log, log
+
+
+def repositories(site):
+    """An encrypted repository in an object store, beside a local one."""
+    store, (db1, db2, db3) = _object_store(site), site.boot(db1=1, db2=2, db3=3)
+    writer = _existing_server(site, db1, at_once=True)
+    db1.run("""apt-get install -y ./quorate_*.deb
+        quorate init --cluster orders --user oncall --out o --planes 3 --node db1=10.0.0.1 --node db2=10.0.0.2 --node db3=10.0.0.3 \\
+            --region east=db1 --region west=db2 --region north=db3
+        echo 'backup: {stanza: orders, rebuild_standbys: true, repositories: {repo1: east, repo2: west},
+            verify_database: shop, verify_query: "SELECT count(*) > 0 FROM public.orders"}' | tee -a o/shared/cluster.yaml o/nodes/*/cluster.yaml
+        for host in 2 3; do scp -qr o quorate_*.deb 10.0.0.$host:; done""")
+    for host in (db3, db2, db1):
+        host.run(f"apt-get install -y ./quorate_*.deb etcd-server pgbackrest && echo '{CLIENT} s3.example.com' >>/etc/hosts")
+        host.file("/etc/ssl/s3.crt").write_text((site.work / "minio/public.crt").read_text())
+        host.file("/etc/pgbackrest.conf").write_text(re.search(r"```ini\n(.*?)```", (ROOT / "docs/backups.md").read_text(), re.S)[1])
+        host.run(f"quorate install o/nodes/{host.name} --yes --move-data")
+        host.exports = ["export QUORATE_IDENTITY=o/users/oncall"]
+    print(f"  {db1.run('pgbackrest version').strip()}", flush=True)
+    db1.run("quorate backup run --type full")
+    site.healthy()
+    assert b"backrest-format" not in next(site.work.glob("minio/data/**/backup.info/xl.meta")).read_bytes()
+
+    print("  A failover, a rebuild in each region, and a verification", flush=True)
+    db1.cut()
+    _gap("the failover", writer, 20)
+    db1.boot()
+    _make_primary(site, db3)
+    for host, repository in ((db1, "repo1"), (db2, "repo2")):
+        _rebuild(site, host, repository)
+        site.healthy()
+    assert db1.run("quorate backup verify").count("the query returned t") == 2
+    assert "a recent backup is in" in db1.run("quorate report --output json")
+
+    for fault in (signal.SIGSTOP, signal.SIGKILL):
+        print(f"  The object store gets {fault.name}", flush=True)
+        store.send_signal(fault)
+        began, result = time.time(), " ".join(db1.run("quorate backup run", expected=5).split())
+        label = re.search(r"repo1: made backup ([\w-]+)", result)[1]
+        print(f"    repo1 had its backup after {(site.work / 'repository/backup/orders' / label).stat().st_mtime - began:.0f} s", flush=True)
+        assert label in db1.attempt("quorate backup list")[1]
+        until("the finding", lambda: "repo2 cannot be used" in json.dumps(db1.status()))
+    _rebuild(site, db2, "repo1")
+    assert "the query returned t" in " ".join(db1.run("quorate backup verify", expected=5).split())
+    _object_store(site)
+    until("the backlog to be archived", lambda: db3.sql("SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'") == "0")
+
+    print("  A restore from the object store alone, across both role changes", flush=True)
+    acknowledged, target = writer.acknowledged[:], int(time.time()) + 2
+    until("the target time", lambda: time.time() > target + 1)
+    db3.sql("DROP TABLE history", "shop")
+    writer.addresses = ""
+    db3.run("mv /var/lib/pgbackrest/{backup,archive} /root")
+    db1.run(f"quorate restore --to-time {time.strftime('%FT%TZ', time.gmtime(target))} --reason test --confirm db3")
+    writer.acknowledged = acknowledged
+    writer.check(site.hosts[until("the restored primary", lambda: db1.status().get("primary"))])

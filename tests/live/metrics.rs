@@ -4,7 +4,6 @@ use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
 use quorate::lab::What;
-use quorate::lab::ports::Block;
 use serde_json::Value;
 
 use crate::fencing::comes_true;
@@ -49,11 +48,31 @@ const OPTIONAL: [&str; 9] = [
     "quorate_backup_failures",
 ];
 
-struct Prometheus(Child, String);
+pub(crate) struct Prometheus(Child, String);
+
+const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/assets/monitoring/alerts.yml");
 
 impl Prometheus {
+    /// With the shipped rules, and `more` configuration.
+    pub(crate) fn start(directory: &std::path::Path, targets: &[String], more: &str) -> Self {
+        let config = format!(
+            "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [{RULES:?}]\n\
+             scrape_configs: [{{job_name: quorate, static_configs: [{{targets: {targets:?}}}]}}]\n{more}"
+        );
+        std::fs::write(directory.join("prometheus.yml"), config).unwrap();
+        let (address, mut server) =
+            (format!("127.0.0.1:{}", free_port()), Command::new("prometheus"));
+        server.args([
+            "--config.file=prometheus.yml",
+            "--storage.tsdb.path=tsdb",
+            "--log.level=error",
+        ]);
+        server.arg(format!("--web.listen-address={address}")).current_dir(directory);
+        Self(server.spawn().unwrap(), address)
+    }
+
     /// The values of an instant query, without those that are not numbers.
-    fn query(&self, query: &str) -> Vec<f64> {
+    pub(crate) fn query(&self, query: &str) -> Vec<f64> {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let reply = get(&self.1, &format!("/api/v1/query?query={encoded}")).unwrap_or_default();
         let reply: Value = serde_json::from_str(&reply.1).unwrap_or_default();
@@ -92,20 +111,8 @@ fn prometheus_scrapes_a_lab_and_a_failover_fires_its_alert() {
     let plane = cluster.lab().plane_http_address().unwrap();
     let agents = NODES.map(|node| cluster.lab().http_address(node).unwrap());
     let targets: Vec<String> = agents.into_iter().chain([plane.clone()]).collect();
-    let directory = cluster.directory.path().to_owned();
-    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/assets/monitoring/alerts.yml");
-    let config = format!(
-        "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [{rules:?}]\n\
-         scrape_configs: [{{job_name: quorate, static_configs: [{{targets: {targets:?}}}]}}]\n"
-    );
-    std::fs::write(directory.join("prometheus.yml"), config).unwrap();
-    assert!(Command::new("promtool").args(["check", "rules", rules]).status().unwrap().success());
-    let mut ports = Block::reserve().unwrap();
-    let address = format!("127.0.0.1:{}", ports.take().unwrap());
-    let mut server = Command::new("prometheus");
-    server.args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=error"]);
-    server.arg(format!("--web.listen-address={address}")).current_dir(&directory);
-    let prometheus = Prometheus(server.spawn().unwrap(), address);
+    assert!(Command::new("promtool").args(["check", "rules", RULES]).status().unwrap().success());
+    let prometheus = Prometheus::start(cluster.directory.path(), &targets, "");
 
     comes_true("all targets are scraped", 90, || prometheus.query("sum(up)") == [4.0]);
     comes_true("the deep check passes", 60, || get(&plane, "/health/deep").unwrap().0 == 200);
@@ -124,7 +131,7 @@ fn prometheus_scrapes_a_lab_and_a_failover_fires_its_alert() {
         comes_true(query, 60, || !prometheus.query(query).is_empty());
     }
     // A rule with a misspelt metric would never fire.
-    let rules = std::fs::read_to_string(rules).unwrap();
+    let rules = std::fs::read_to_string(RULES).unwrap();
     let expressions = rules.lines().filter_map(|line| line.trim().strip_prefix("expr:"));
     let words = expressions.flat_map(|e| e.split(|c: char| c != '_' && !c.is_alphabetic()));
     for metric in words.filter(|word| word.contains('_') && !OPTIONAL.contains(word)) {

@@ -48,7 +48,7 @@ impl Drop for Server {
 pub(crate) struct Requests(Arc<Mutex<Vec<(String, Value)>>>);
 
 impl Requests {
-    fn listen(port: u16) -> Self {
+    pub(crate) fn listen(port: u16) -> Self {
         let (listener, requests) =
             (TcpListener::bind(("127.0.0.1", port)).unwrap(), Self::default());
         let shared = requests.clone();
@@ -56,8 +56,9 @@ impl Requests {
             for mut stream in listener.incoming().flatten().map(BufReader::new) {
                 let lines = stream.by_ref().lines().map_while(Result::ok);
                 let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                let length =
-                    head.iter().find_map(|l| l.strip_prefix("content-length: ")?.parse().ok());
+                let length = head
+                    .iter()
+                    .find_map(|l| l.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
                 let mut body = vec![0; length.unwrap_or(0)];
                 let _ = stream.read_exact(&mut body);
                 let body = serde_json::from_slice(&body).unwrap_or_default();
@@ -78,7 +79,7 @@ impl Requests {
         find().unwrap()
     }
 
-    fn to(&self, path: &str) -> Vec<(String, Value)> {
+    pub(crate) fn to(&self, path: &str) -> Vec<(String, Value)> {
         let all = self.0.lock().unwrap();
         all.iter().filter(|(head, _)| head.contains(&format!(" {path} "))).cloned().collect()
     }

@@ -11,7 +11,7 @@ use crate::fencing::comes_true;
 use crate::{Cluster, nothing_lost, quick};
 
 impl Cluster {
-    fn console_of(&mut self, user: &str) -> Terminal {
+    pub(crate) fn console_of(&mut self, user: &str) -> Terminal {
         let (identity, program) = (self.lab().identity(user), env!("CARGO_BIN_EXE_quorate"));
         let command = format!(
             "cd {}; exec {program} console --identity {}",

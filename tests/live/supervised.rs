@@ -169,9 +169,9 @@ fn etcd_is_shown_and_its_leader_is_moved() {
     );
 }
 
-#[test]
-fn the_console_shows_a_redis_cluster_losing_a_shard() {
-    let (directory, ports) = (tempfile::tempdir().unwrap(), [(); 6].map(|()| free_port()));
+/// Three masters and then their replicas, each with its address.
+pub(crate) fn redis_cluster(directory: &std::path::Path) -> (Vec<(String, Killed)>, ClusterView) {
+    let ports = [(); 6].map(|()| free_port());
     let start = |port: u16| {
         let settings = format!(
             "--bind 127.0.0.1 --port {port} --cluster-port {} --cluster-enabled yes \
@@ -180,10 +180,10 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
             free_port()
         );
         let mut server = Command::new("redis-server");
-        server.args(settings.split(' ')).current_dir(directory.path()).stdout(Stdio::null());
+        server.args(settings.split(' ')).current_dir(directory).stdout(Stdio::null());
         (format!("127.0.0.1:{port}"), Killed(server.spawn().unwrap()))
     };
-    let mut servers = Vec::from(ports.map(start));
+    let servers = Vec::from(ports.map(start));
     let first = servers[0].0.clone();
     for (address, _) in &servers {
         attached(&["redis-cluster", address], |view| view.why.contains("belong to no node"));
@@ -199,6 +199,14 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
             .success()
     );
     let view = attached(&["redis-cluster", &first], |view| view.state == ClusterState::Healthy);
+    (servers, view)
+}
+
+#[test]
+fn the_console_shows_a_redis_cluster_losing_a_shard() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut servers, view) = redis_cluster(directory.path());
+    let first = servers[0].0.clone();
     assert_eq!(view.nodes.iter().filter(|node| node.lag_bytes.is_some()).count(), 3);
     let console = Terminal::start(80, 24, &format!("{PROGRAM} attach redis-cluster {first}"));
     console.wait("Applications can write");

@@ -4,6 +4,7 @@ use super::scenario::{self, requirements};
 use super::world::World;
 use super::{Fault, Outcome, Scenario, Whom, run, whatif};
 use crate::health;
+use crate::model::constraints::{Promotion, PromotionRule};
 use crate::model::protection::Domain;
 use crate::model::record::Record;
 use crate::model::resilience::{DomainLoss, Hint};
@@ -134,10 +135,23 @@ pub(crate) fn record(
                     | Hint::VotersDown
             )
         );
-    let policy = Policy {
+    let mut policy = Policy {
         strategy: if is_blocked { Strategy::Manual } else { policy.strategy },
         ..policy.clone()
     };
+    // Nor does it have drains or paused replay, so it follows the real plane's ranking.
+    for candidate in live.outlook.candidates.iter().filter(|candidate| candidate.rank <= 1) {
+        let rule = if candidate.eligible { Promotion::Prefer } else { Promotion::MustNot };
+        let rule = PromotionRule {
+            rule,
+            until: None,
+            reason: "as in the real cluster".into(),
+            then: None,
+        };
+        policy.constraints.promotion.insert(candidate.node.clone(), rule);
+    }
+    // Its agents read no repository, which would be a finding.
+    let cluster = &Cluster { backup: None, ..cluster.clone() };
     let (world, mut steps) = (whatif::stand(cluster, &policy, live).world(), vec![]);
     let length = scenario.run_for.unwrap_or(cluster.lease + Span::secs(20));
     let outcome = run::play_with(world, &scenario, 1, |world| steps = watch(world, live, length));
@@ -146,11 +160,21 @@ pub(crate) fn record(
         .rev()
         .filter(|step| !step.writes)
         .chain(steps.iter().rev().filter(|step| step.writes));
-    let runbook = stopped_first.filter(|step| step.has_plane).find_map(|step| {
-        runbooks.summaries(Some(&step.view)).into_iter().find(|one| one.suggested)
-    });
+    let is_planned = |step: &Step| {
+        step.view
+            .run
+            .as_ref()
+            .is_some_and(|run| run.outcome.is_none() && run.body.kind.is_planned())
+    };
+    // Planned work has a runbook of the scenario's name, which is never suggested.
+    let own =
+        runbooks.get(&failure.title().replace(' ', "-")).ok().filter(|own| own.when.is_none());
+    let runbook =
+        stopped_first.filter(|step| step.has_plane && !is_planned(step)).find_map(|step| {
+            runbooks.summaries(Some(&step.view)).into_iter().find(|one| one.suggested)
+        });
     Ok(Recording {
-        runbook: runbook.map(|one| one.title),
+        runbook: own.map(|own| own.title.clone()).or(runbook.map(|one| one.title)),
         has_operator: scenario.person_confirms_after.is_some(),
         steps,
         outcome,
@@ -161,9 +185,11 @@ pub(crate) fn record(
 fn watch(world: &mut World, live: &ClusterView, length: Span) -> Vec<Step> {
     let (begin, mut seen, mut steps) = (world.now, world.records.len(), Vec::<Step>::new());
     loop {
-        let (at, writes) =
-            (world.now.since(begin), world.now.since(world.oracle.last_ack()) < STALL);
         let engine = world.planes.iter().find_map(|plane| plane.engine());
+        let stall =
+            if engine.is_some_and(|engine| engine.view().primary.is_none()) { TICK } else { STALL };
+        let (at, writes) =
+            (world.now.since(begin), world.now.since(world.oracle.last_ack()) < stall);
         let events = world.records[seen..]
             .iter()
             .map(|(_, record)| record)
@@ -210,15 +236,28 @@ pub(crate) mod tests {
 
     /// The example cluster's view, and the loss of its primary's host after `change` to the plane's assessment.
     pub(crate) fn primary_lost(change: impl Fn(&mut DomainLoss)) -> (ClusterView, Recording) {
-        let cluster = crate::config::cluster::parse("c".as_ref(), scenario::CLUSTER).unwrap();
+        recorded("", None, |view| change(&mut view.losses[0]))
+    }
+
+    fn recorded(
+        more: &str,
+        scenario: Option<&str>,
+        change: impl Fn(&mut ClusterView),
+    ) -> (ClusterView, Recording) {
+        let cluster =
+            crate::config::cluster::parse("c".as_ref(), &format!("{}\n{more}", scenario::CLUSTER))
+                .unwrap();
         let policy =
             crate::config::policy::parse("p".as_ref(), scenario::POLICY, &cluster).unwrap();
         let warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
         let mut view =
             ClusterView { losses: warm.domain_losses(&Places::default()), ..warm.view() };
         view.losses.retain(|loss| loss.kind == Domain::Node && loss.fails_over);
-        change(&mut view.losses[0]);
-        let failure = Failure::Loss(Domain::Node, view.losses[0].name.clone());
+        change(&mut view);
+        let failure = scenario
+            .map_or(Failure::Loss(Domain::Node, view.losses[0].name.clone()), |name| {
+                Failure::Scenario(name.into())
+            });
         let recording = record((&cluster, &policy), &view, &Library::load(None).unwrap(), &failure);
         (view, recording.unwrap())
     }
@@ -231,6 +270,23 @@ pub(crate) mod tests {
         assert_eq!(writes, [true, false, true]);
         assert!(outcome.primary_after.is_some() && outcome.primary_after != view.primary);
         assert!(runbook.is_some());
+    }
+
+    #[test]
+    fn a_standby_that_the_real_plane_rejects_is_not_promoted() {
+        let usual = primary_lost(|_| ()).1.outcome.primary_after.unwrap();
+        let (_, Recording { outcome, .. }) = recorded("", None, |view| {
+            let drained = view.outlook.candidates.iter_mut().find(|one| one.node == usual).unwrap();
+            (drained.eligible, drained.rank) = (false, 0);
+        });
+        assert!(outcome.writable && outcome.primary_after != Some(usual));
+    }
+
+    #[test]
+    fn planned_work_has_its_own_runbook_and_no_finding_about_backups() {
+        let (_, recording) = recorded("backup: {stanza: s}", Some("failback"), |_| ());
+        assert_eq!(recording.runbook.unwrap(), "Failback");
+        assert!(recording.steps[0].view.findings.iter().all(|one| one.part != "backups"));
     }
 
     #[test]

@@ -79,6 +79,13 @@ fn outcome(
 ) -> Vec<(&'static str, Said)> {
     let say = |ink, text: String| Said::new().say(ink, text);
     let (real, gap) = (assessed.as_ref(), number::span(outcome.outage));
+    let changes = steps
+        .iter()
+        .flat_map(|step| &step.events)
+        .filter(|record| record.rule == crate::engine::rules::VERIFIED)
+        .count();
+    let gap =
+        if changes > 1 { format!("{gap} in the longest of {changes} role changes") } else { gap };
     let advice = real.and_then(|real| real.advice());
     let mut outage = match (real.map(|real| real.writes), &outcome.primary_after) {
         (Some(Returns::Never), _) => say(Ink::Bad, "Writes do not return".into()),

@@ -153,6 +153,11 @@ pub(crate) fn lock_tree(sessions: Vec<Backend>) -> Vec<Backend> {
 }
 
 impl Activity {
+    /// Whether there were too many waiting sessions to look up every blocker.
+    pub(crate) fn lacks_blockers(&self) -> bool {
+        self.sessions.iter().any(|one| one.wait_event_type == "Lock" && one.blocked_by.is_empty())
+    }
+
     pub(crate) fn measure_rate(&mut self, earlier: &Self) {
         let count = self.transactions.checked_sub(earlier.transactions);
         self.transactions_per_second = count.and_then(|count| {

@@ -83,10 +83,19 @@ fn unlisted(count: u64) -> String {
 pub(crate) fn transactions(activity: &Activity) -> String {
     let blocker = activity.sessions.first().filter(|first| first.blocks > 0);
     let blocker = blocker
-        .map(|one| format!("{} blocks {}; ", one.id.pid, counted(one.blocks, "session")))
+        .map(|one| format!("{} blocks {}; ", one.id.pid, blocked(activity, one)))
         .unwrap_or_default();
     match activity.oldest_transaction() {
         Some((pid, ms)) => format!("{blocker}oldest transaction {} (pid {pid})", age(ms)),
         None => format!("{blocker}no open transaction"),
+    }
+}
+
+/// How many sessions wait for this one.
+pub(crate) fn blocked(activity: &Activity, session: &Backend) -> String {
+    match (activity.lacks_blockers(), session.blocks) {
+        (false, count) => counted(count, "session"),
+        (true, 0) => "an unknown number of sessions".into(),
+        (true, count) => format!("at least {}", counted(count, "session")),
     }
 }

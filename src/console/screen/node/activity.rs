@@ -9,7 +9,6 @@ use crate::console::view::list;
 use crate::console::view::list::List;
 use crate::console::view::page::{Page, Panel};
 use crate::model::inspection::{Activity, Backend, Clients, Inspection, Remedy};
-use crate::model::text::counted;
 use crate::presentation::{Ink, Said, activity, headline};
 
 const SESSIONS: &str = "sessions";
@@ -46,7 +45,8 @@ fn table<'a>(model: &'a Model, found: &'a Activity) -> (Panel<'a>, Option<&'a Ba
 
 fn origin(session: &Backend) -> String {
     let client = if session.client.is_empty() { "the local socket" } else { &session.client };
-    format!("{} in {}, from {client}", session.user, session.database)
+    let within = if session.database.is_empty() { "" } else { " in " };
+    format!("{}{within}{}, from {client}", session.user, session.database)
 }
 
 pub(super) fn page<'a>(model: &'a Model, found: &'a Activity) -> Page<'a> {
@@ -129,7 +129,7 @@ fn selected(model: &Model) -> Option<(&Backend, Intent)> {
     let effect = format!(
         "This disconnects {}, and rolls back its transaction. It blocks {}.",
         origin(session),
-        counted(session.blocks, "session")
+        activity::blocked(found, session)
     );
     let call = super::intervention(node, Remedy::Terminate(session.id));
     Some((
@@ -164,7 +164,11 @@ pub(super) fn offer_blocker(model: &mut Model) {
     else {
         return;
     };
-    let row = found.sessions.iter().find(|one| one.id.pid == pid && one.blocks > 0).map(key);
+    let row = found
+        .sessions
+        .iter()
+        .find(|one| one.id.pid == pid && (one.blocks > 0 || found.lacks_blockers()))
+        .map(key);
     model.screens.node.blocker = None;
     let Some(row) = row else {
         return model.tell(format!("session {pid} blocks no other now"), false);

@@ -79,7 +79,13 @@ async fn connect(config: &PostgresConfig) -> Result<Session, LookError> {
 }
 
 pub(in crate::agent) fn failure(error: LookError) -> String {
-    super::without_secrets(&format!("cannot query PostgreSQL: {error}"))
+    let hint = match &error {
+        LookError::Answered { code, .. } if code == "53300" => {
+            ". Hint: superusers have taken the reserved connections too; disconnect one of their clients"
+        }
+        _ => "",
+    };
+    super::without_secrets(&format!("cannot query PostgreSQL: {error}{hint}"))
 }
 
 fn text(row: &Row, column: &str) -> String {

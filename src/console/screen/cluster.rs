@@ -301,6 +301,7 @@ fn detail<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Panel<'a
         .and_then(|key| view.nodes.iter().find(|n| n.node.as_str() == key))
         .or_else(|| view.nodes.get(node_table::default_node(view)?));
     let Some(node) = chosen else { return Panel::lines("detail", "NODE", vec![]) };
+    let node = &*super::node::with_problem(view, node);
     let (mark, _) = model.glyphs.verdict(node.verdict);
     let title = format!("{}: {mark} {}", node.node, node.verdict.word());
     // On a short terminal, the events have priority.

@@ -9,7 +9,7 @@ use crate::wire::CallRequest;
 fn sessions(started_us: i64, protected: Option<&str>) -> Result<Found, String> {
     let session = Backend {
         id: SessionId { pid: 41, started_us },
-        query: "SELECT '\u{1b}[2J', secret".into(),
+        query: "SELECT '\u{1b}[2J', hunter2".into(),
         protected: protected.map(Into::into),
         ..Backend::default()
     };
@@ -58,11 +58,11 @@ fn a_tab_reads_only_while_it_is_open_and_keeps_nothing_out_of_date() {
     let asked = feed(&mut failing, 2_700, Event::Tick);
     assert_eq!(feed(&mut failing, 9_000, Event::Tick), []);
     answer(&mut failing, asked, Err("no answer".into()));
-    assert!(!text(&failing).contains("secret"));
+    assert!(!text(&failing).contains("hunter2"));
 
     keys(&mut m, &[Esc]);
     assert_eq!(feed(&mut m, 9_000, Event::Tick), []);
-    assert!(!format!("{m:?}").contains("secret"));
+    assert!(!format!("{m:?}").contains("hunter2"));
     assert_eq!(submit(&mut m, "7:activity"), []);
 }
 
@@ -110,4 +110,13 @@ fn settings_that_differ_come_first_and_an_unread_node_is_named() {
     ["▌work_mem", "b: 2", "c: down", "1 difference with 1 other node"]
         .into_iter()
         .for_each(|words| assert_shows(&m, words));
+}
+
+#[test]
+fn a_node_with_a_problem_is_not_called_healthy() {
+    let mut view = fixtures::pay_ledger().assessed().into_owned();
+    view.findings = vec![crate::model::finding::Code::ArchiveFailing.about("pg-dub-1")];
+    let mut m = model((80, 24), &[view]);
+    keys(&mut m, &[Enter, Enter]);
+    assert!(text(&m).lines().nth(1).unwrap().contains("DEGRADED"), "{}", text(&m));
 }

@@ -1,5 +1,7 @@
 //! A node's Health tab: health checks, eligibility for promotion, reachability and WAL positions.
 
+use std::borrow::Cow;
+
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
@@ -22,7 +24,7 @@ pub(crate) fn location_and_version(node: &NodeView) -> String {
 
 /// Sentences about a node: the reason for its health state, its activity and who can reach it.
 pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
-    let mut sentence = vec![];
+    let (node, mut sentence) = (&*with_problem(view, node), vec![]);
     let first = if node.why.is_empty() {
         let ink = if node.verdict == Verdict::Healthy { Ink::Text } else { Ink::Warn };
         Said::new().say(
@@ -121,7 +123,19 @@ pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
     sentence
 }
 
+/// A node as its headings describe it. Its verdict covers neither its archive nor a Redis beside PostgreSQL.
+pub(crate) fn with_problem<'a>(view: &ClusterView, node: &'a NodeView) -> Cow<'a, NodeView> {
+    match view.problems().find(|one| one.subject == node.node.as_str() && one.degrades()) {
+        Some(problem) if node.verdict == Verdict::Healthy => {
+            let why = if node.why.is_empty() { &problem.summary } else { &node.why }.clone();
+            Cow::Owned(NodeView { verdict: Verdict::Degraded, why, ..node.clone() })
+        }
+        _ => Cow::Borrowed(node),
+    }
+}
+
 pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline::Line> {
+    let node = &*with_problem(view, node);
     let (mark, ink) = match node.verdict {
         Verdict::Healthy => (Mark::Holds, Ink::Good),
         Verdict::Degraded | Verdict::Suspect => (Mark::Degraded, Ink::Warn),

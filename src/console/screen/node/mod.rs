@@ -26,7 +26,7 @@ use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{DatabaseKind, NodeId, finding};
 use crate::presentation::{Ink, Said, headline, next_step};
 use crate::wire::CallRequest;
-pub(crate) use health::{in_words, location_and_version};
+pub(crate) use health::{in_words, location_and_version, with_problem};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {

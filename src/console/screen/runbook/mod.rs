@@ -241,7 +241,7 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
             page.panels.extend(view::chart::lag(model, view, None, width));
             page.panels.push(view::events::panel(model, view, &page.panels, width).before(0));
         }
-        None => page.panels.extend([nodes.before(0).least(0), about.before(0).least(0)]),
+        None => page.panels.extend([nodes.before(0).least(4), about.before(0).least(0)]),
     }
     page.detail = run
         .steps

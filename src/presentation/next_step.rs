@@ -233,7 +233,18 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         Action::RunBackup => Target::Backups,
         Action::RunJob { .. } => Target::Jobs,
         Action::TerminateSession { node, pid } => Target::Blocker(node, pid),
-        _ if is(&[Code::ArchiveFailing, Code::ArchiveBacklog]) => Target::Log(node?),
+        _ if is(&[
+            Code::ArchiveFailing,
+            Code::ArchiveBacklog,
+            Code::Flapping,
+            Code::ServerUnhealthy,
+            Code::LagUnknown,
+            Code::RecoveryStalled,
+            Code::ReplayStalled,
+        ]) =>
+        {
+            Target::Log(node?)
+        }
         _ if is(&[Code::ConnectionsFull, Code::LockWaits, Code::ReplayBlocked]) => {
             Target::Activity(node?)
         }

@@ -108,12 +108,20 @@ pub(super) async fn log(
         (_, true) => LogSource::Redis,
         _ => LogSource::Server,
     };
+    let mut is_silent = false;
     let mut printed: Option<(String, u64)> = None;
     loop {
-        let tail = match agents
-            .inspect(&node, Inquiry::Log(source, filter.clone().unwrap_or_default()))
-            .await?
-        {
+        let answer =
+            agents.inspect(&node, Inquiry::Log(source, filter.clone().unwrap_or_default())).await;
+        let was_silent = std::mem::replace(&mut is_silent, answer.is_err());
+        if let (Err(error), Some(_)) = (&answer, &printed) {
+            if !was_silent {
+                eprintln!("quorate: {error}; trying again");
+            }
+            tokio::time::sleep(INTERVAL).await;
+            continue;
+        }
+        let tail = match answer? {
             Ok(Inspection::Log(tail)) => tail,
             Ok(_) => bail!("unexpected answer from the agent"),
             Err(why) => return Ok(refused(&why)),

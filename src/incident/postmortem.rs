@@ -80,7 +80,14 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
     facts.extend(incident.plans.iter().map(|plan| ("Role change", role_change(plan))));
     let runs: Vec<String> = incident.runs.iter().map(ToString::to_string).collect();
     facts.extend((!runs.is_empty()).then(|| ("Runbook runs", runs.join(", "))));
-    facts.push(("Records", format!("{} to {}", incident.records.first, incident.records.last)));
+    facts.push((
+        "Records",
+        format!(
+            "{} to {}",
+            incident.records.first,
+            incident.records.last.max(incident.records.first)
+        ),
+    ));
     if let Some(review) = &incident.review {
         facts.push(("Reviewed", format!("{} by {}", review.at.seconds(), review.by)));
         facts.push(("Cause", review.findings.cause.clone()));

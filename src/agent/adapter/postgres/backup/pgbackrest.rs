@@ -341,6 +341,20 @@ impl<'a> PgBackRest<'a> {
         Ok(())
     }
 
+    /// An asynchronous archiver takes the same lock for each of its attempts, which fail until the stanza exists.
+    async fn create_stanza(&self) -> Result<String, String> {
+        const LOCK_HELD: &str = "[050]";
+        let until = os::now() + ARCHIVING_MAX;
+        loop {
+            match self.run("stanza-create", &self.server()).await {
+                Err(why) if why.contains(LOCK_HELD) && os::now() < until => {
+                    tokio::time::sleep(Duration::from_millis(300)).await
+                }
+                result => return result,
+            }
+        }
+    }
+
     pub(super) async fn back_up(&self, task: BackupTask) -> Result<String, String> {
         // After a promotion, pgBackRest refuses to start until a checkpoint has recorded the new timeline.
         let data_dir = &self.postgres.data_dir;
@@ -358,10 +372,7 @@ impl<'a> PgBackRest<'a> {
             (std::cell::Cell::new(String::new()), tokio::sync::OnceCell::new());
         let one = async |tool: &Self, stanza: Stanza| {
             if stanza.is_new() {
-                has_created
-                    .get_or_init(async || self.run("stanza-create", &self.server()).await)
-                    .await
-                    .clone()?;
+                has_created.get_or_init(|| self.create_stanza()).await.clone()?;
             }
             let only = self.settings.regions.first().map(|(number, _)| *number);
             let tool = Self { repo: tool.repo.or(only), ..self.clone() };

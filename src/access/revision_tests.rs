@@ -295,7 +295,7 @@ fn a_revision_cannot_send_the_hosts_password_to_another_server() {
     own.files.insert("cluster.yaml".into(), route("h:1").into());
     let (host, moved) =
         (Host::with(&own), next(&own, ("cluster.yaml", &route("other:1")), &["ann"]));
-    host.offer(&[&moved], EXPIRY, Source::User).unwrap();
+    Host::with(&own).offer(&[&moved], EXPIRY, Source::User).unwrap();
     let agent = AGENT.replacen('{', "{passwords: {routes: {a: {client_from: {env: SECRET}}}}, ", 1);
     std::fs::write(host.0.path().join("agent.yaml"), agent).unwrap();
     host.refuses(&[&moved], "passwords/routes.a.client");

@@ -22,8 +22,12 @@ const NAME_MAX: usize = 24;
 pub(super) struct LinkEntry {
     /// The link's name in both clusters: a lower-case letter, then up to 23 more, digits or `_`. Required.
     name: Spanned<String>,
-    /// The id of the other cluster, which declares the link too. Required.
-    peer: Spanned<String>,
+    /// The id of the other cluster, which declares the link too. Required without `peers`.
+    peer: Option<Spanned<String>>,
+    /// For [three writing clusters](active-active.md#three-clusters), the two others. It
+    /// replaces `peer` and `hosts`. Default: none.
+    #[serde(default)]
+    peers: Vec<PeerEntry>,
     /// Whether this cluster is to `publish`, `subscribe`, or do `both`
     /// ([active-active](active-active.md)). Required.
     direction: Direction,
@@ -55,6 +59,16 @@ pub(super) struct LinkEntry {
     max_lag_s: Option<Spanned<Seconds>>,
 }
 
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct PeerEntry {
+    /// The id of a cluster that declares the link too. Required.
+    peer: Spanned<String>,
+    /// The `host:port` of each server that can be its primary. Required.
+    hosts: Vec<Spanned<String>>,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -78,24 +92,51 @@ pub(super) fn check(
     cluster: &Cluster,
 ) -> Result<Vec<Link>, Problem> {
     let mut links = vec![];
-    for entry in entries {
-        let link = entry.resolve(path, cluster)?;
-        let fault = entry
-            .fault(&link, cluster)
-            .or_else(|| links.iter().find_map(|other| clash(&link, other)));
-        if let Some(what) =
-            fault.or((links.len() == LINKS_MAX).then_some("a cluster has at most 8 links"))
-        {
-            return Err(Problem::at(path, &entry.name, format!("link {:.64}: {what}", link.name)));
+    for (count, entry) in entries.iter().enumerate() {
+        let refuse = |what: &str| {
+            Err(Problem::at(path, &entry.name, format!("link {:.64}: {what}", entry.name.value)))
+        };
+        let peers = match (&entry.peer, &entry.peers[..]) {
+            _ if count == LINKS_MAX => return refuse("a cluster has at most 8 links"),
+            (Some(peer), []) => vec![(peer, &entry.hosts, None)],
+            (None, [a, b]) if entry.hosts.is_empty() => {
+                vec![(&a.peer, &a.hosts, Some(&b.peer)), (&b.peer, &b.hosts, Some(&a.peer))]
+            }
+            (_, [_, _, _, ..]) => return refuse("a link joins at most three clusters"),
+            _ => return refuse("expected either peer and hosts, or two peers"),
+        };
+        let earlier = links.len();
+        for (peer, hosts, third) in peers {
+            let third = third.map(|id| ClusterId::new(&id.value));
+            let link = Link { third, ..entry.resolve(path, cluster, peer, hosts)? };
+            let clashes = || links[..earlier].iter().find_map(|other| clash(&link, other));
+            if let Some(what) = entry.fault(&link, cluster).or_else(clashes) {
+                return refuse(what);
+            }
+            links.push(link);
         }
-        links.push(link);
     }
     Ok(links)
 }
 
+/// Whether the objects of this cluster's directions have different names, although those are shortened.
+fn has_distinct_names(link: &Link) -> bool {
+    let other = link.third.clone().map(|peer| Link { peer, ..link.clone() });
+    let mut seen = std::collections::BTreeSet::new();
+    other.iter().chain([link]).all(|pair| {
+        seen.insert(pair.object_name(&pair.own)) && seen.insert(pair.object_name(&pair.peer))
+    })
+}
+
 impl LinkEntry {
-    fn resolve(&self, path: &Path, cluster: &Cluster) -> Result<Link, Problem> {
-        names::id(path, &self.peer, "peer")?;
+    fn resolve(
+        &self,
+        path: &Path,
+        cluster: &Cluster,
+        peer: &Spanned<String>,
+        hosts: &[Spanned<String>],
+    ) -> Result<Link, Problem> {
+        names::id(path, peer, "peer")?;
         let name = |text: &Spanned<String>| match text.value.is_empty()
             || text.value.len() > 127
             || text.value.contains(char::is_control)
@@ -118,13 +159,13 @@ impl LinkEntry {
         Ok(Link {
             name: self.name.value.clone(),
             own: cluster.cluster_id.clone(),
-            peer: ClusterId::new(&self.peer.value),
+            peer: ClusterId::new(&peer.value),
+            third: None,
             publishes: self.direction != Direction::Subscribe,
             subscribes: self.direction != Direction::Publish,
             database: name(&self.database)?,
             tables: tables.into_iter().collect(),
-            hosts: self
-                .hosts
+            hosts: hosts
                 .iter()
                 .map(|host| names::host_and_port(path, host, "hosts"))
                 .collect::<Result<_, _>>()?,
@@ -153,10 +194,7 @@ impl LinkEntry {
                 cluster.synchronous_standbys > 0,
                 "it needs a synchronous standby, or a failover could lose changes",
             ),
-            (
-                link.object_name(&link.own) != link.object_name(&link.peer),
-                "peer must be another cluster, with a clearly different id",
-            ),
+            (has_distinct_names(link), "peer must be another cluster, with a clearly different id"),
             ((1..=TABLES_MAX).contains(&link.tables.len()), "expected 1 to 500 tables"),
             (!link.subscribes || !link.hosts.is_empty(), "a subscriber needs the peer's hosts"),
             (
@@ -166,6 +204,10 @@ impl LinkEntry {
             (
                 link.versioning.is_none() || link.is_active_active(),
                 "last_write_wins needs direction: both",
+            ),
+            (
+                link.versioning.is_some() || link.third.is_none(),
+                "three clusters need conflicts: last_write_wins",
             ),
             (
                 link.versioning.is_some() || !has_columns,
@@ -180,8 +222,11 @@ fn clash(link: &Link, other: &Link) -> Option<&'static str> {
     let overlaps = link.overlaps(other);
     if link.name == other.name {
         Some("another link has this name")
-    } else if link.is_active_active() && other.is_active_active() && link.peer != other.peer {
-        Some("a cluster can be active-active with only one other")
+    } else if link.is_active_active()
+        && other.is_active_active()
+        && link.members() != other.members()
+    {
+        Some("all active-active links must join the same clusters (hint: peers joins three)")
     } else if overlaps && (link.peer == other.peer || link.subscribes && other.subscribes) {
         Some("another link already replicates one of its tables")
     } else {
@@ -191,6 +236,34 @@ fn clash(link: &Link, other: &Link) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn three_clusters_need_versioned_rows_and_a_fourth_is_refused() {
+        let file = "cluster_id: a\nname: A\nregions: [r]\nnodes:
+- {node_id: n1, hostname: h1, role: primary, region: r}
+- {node_id: n2, hostname: h2, role: secondary, region: r}\nlinks:
+- {name: x, direction: both, conflicts: last_write_wins, database: d, tables: [t],
+   peers: [{peer: b, hosts: ['h:1']}, {peer: c, hosts: ['h:2']}]}";
+        let parse = |text: &str| crate::config::cluster::parse("f".as_ref(), text);
+        let links = parse(file).unwrap().links;
+        let names = Vec::from_iter(links.iter().map(|link| link.object_name(&link.peer)));
+        assert_eq!(names, ["quorate_x_b_to_a", "quorate_x_c_to_a"]);
+        for (from, to, expected) in [
+            (
+                "peers: [",
+                "peers: [{peer: d, hosts: []}, ",
+                "f:8:10: link x: a link joins at most three",
+            ),
+            ("last_write_wins", "none", "three clusters need"),
+            ("peer: c", "peer: B", "another cluster"),
+            ("peer: c", "peer: a", "another cluster"),
+            ("peers:", "peer: d, peers:", "either peer"),
+            ("'h:2'", "", "the peer's hosts"),
+        ] {
+            let problem = parse(&file.replace(from, to)).unwrap_err().to_string();
+            assert!(problem.contains(expected), "{problem}");
+        }
+    }
+
     #[test]
     fn a_link_that_could_diverge_is_refused_with_its_line() {
         let file = "cluster_id: a\nname: A\nregions: [r]\nnodes:
@@ -202,7 +275,7 @@ mod tests {
         assert_eq!(parse(file).unwrap().links[1].tables, ["public.u"]);
         for (from, to, expected) in [
             ("[u]", "[public.t]", "f:9:10: link z: another link already replicates"),
-            ("subscribe", "both, conflicts: none", "only one other"),
+            ("subscribe", "both, conflicts: none", "the same clusters"),
             (" conflicts: none,", "", "f:8:10: link x: direction: both needs conflicts"),
             ("peer: b", "peer: A", "another cluster"),
             ("name: x", "name: x;", "a lower-case letter"),

@@ -112,7 +112,7 @@ impl Controller {
             PersonOrder::Propose(proposal) => {
                 self.approvals.protect()?;
                 engine.would_propose(who, proposal)?;
-                self.admit_diversion(proposal.divert)?;
+                self.admit_diversion(proposal.divert, proposal.divert_to.as_ref())?;
                 self.admit_despite_drift(|| {
                     engine.would_plan(who, proposal).filter(|_| proposal.maintenance.is_none())
                 })?;
@@ -189,7 +189,7 @@ impl Controller {
         self.check_own_signature(who, signature, signed, wall)?;
         self.engine.would_execute(digest, demoted)?;
         let plan = self.pending(digest, wall)?;
-        self.admit_diversion(plan.divert())?;
+        self.admit_diversion(plan.divert(), plan.diversion.as_ref().and_then(|to| to.to.as_ref()))?;
         if breaks_glass {
             required("a reason", &signature.reason)?;
         } else {

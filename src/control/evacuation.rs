@@ -12,7 +12,7 @@ use crate::model::link::Divert;
 use crate::model::plan::Approval;
 use crate::model::text::{counted, visible};
 use crate::model::view::ClusterView;
-use crate::model::{Digest, NodeId, NotDone, Timestamp, WallTime};
+use crate::model::{ClusterId, Digest, NodeId, NotDone, Timestamp, WallTime};
 use crate::wire::message::{CallReply, CallRequest};
 
 /// The largest part, as JSON.
@@ -27,9 +27,16 @@ pub(super) struct Evacuation {
 
 impl Controller {
     /// Checks what the engine cannot see: the links, and the other cluster.
-    pub(super) fn admit_diversion(&self, divert: Option<Divert>) -> Result<(), NotDone> {
+    pub(super) fn admit_diversion(
+        &self,
+        divert: Option<Divert>,
+        to: Option<&ClusterId>,
+    ) -> Result<(), NotDone> {
         let own = &self.engine.cluster().cluster_id;
-        let obstacle = divert.and_then(|divert| diversion_obstacle(own, &self.links, divert));
+        let obstacle = divert.and_then(|divert| {
+            let peer = if divert.back { self.engine.view().diverted_to.as_ref() } else { to };
+            diversion_obstacle((own, peer), &self.links, divert)
+        });
         obstacle.map_or(Ok(()), |why| Err(NotDone::new("link", why)))
     }
 

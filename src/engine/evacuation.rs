@@ -27,6 +27,7 @@ impl Move {
             away,
             to: self.to.clone(),
             divert: self.peer.as_ref().map(|_| Default::default()),
+            divert_to: self.peer.clone(),
             reason: reason.to_owned(),
             ..Proposal::default()
         })
@@ -150,17 +151,21 @@ fn region(place: &str) -> &str {
     place.split('/').next().unwrap_or_default()
 }
 
-/// An active-active cluster leaves a region by sending its clients to its peer.
+/// An active-active cluster leaves a region by sending its clients to a peer.
 fn divert(view: &ClusterView, primary: &NodeId, terms: &Terms) -> Option<Considered> {
-    let back = view.links.iter().find(|link| link.active_active && link.to == view.cluster)?;
     let fits = |region: &&String| {
         **region != terms.leave && terms.to.as_ref().is_none_or(|to| to == *region)
     };
-    let (peer, region) = (&back.from, back.region.as_ref().filter(fits)?);
-    if view.diverted_to.is_some() {
+    let (own, links) = (&view.cluster, &view.links);
+    let peers = super::links::peers(own, links).into_iter().filter_map(|back| {
+        let obstacle =
+            super::links::diversion_obstacle((own, Some(&back.from)), links, Default::default());
+        Some((&back.from, back.region.as_ref().filter(fits)?, obstacle))
+    });
+    let (peer, region, obstacle) = peers.min_by_key(|(.., obstacle)| obstacle.is_some())?;
+    if let Some(peer) = &view.diverted_to {
         return Some(Considered::Stays(format!("its clients are diverted to {peer}")));
     }
-    let obstacle = super::links::diversion_obstacle(&view.cluster, &view.links, Default::default());
     Some(match obstacle.or(view.routes.is_empty().then(|| "it has no PgBouncer route".into())) {
         Some(why) => Considered::Cannot(why),
         None => Considered::Moves(Move {

@@ -20,7 +20,8 @@ pub(crate) fn assess(
 ) -> Vec<LinkStatus> {
     let view = |id: &ClusterId| views.iter().copied().find(|view| view.cluster == *id);
     let mut all = vec![];
-    for link in &cluster.links {
+    let between_peers = Vec::from_iter(cluster.links.iter().filter_map(Link::between_peers));
+    for link in cluster.links.iter().chain(&between_peers) {
         for (from, to) in link.directions() {
             let (sender, receiver) =
                 (end(link, from, view(from), true), end(link, to, view(to), false));
@@ -30,7 +31,7 @@ pub(crate) fn assess(
                 .and_then(|end| end.outgoing.as_ref())
                 .filter(|slot| !slot.is_lost);
             let incoming = receiver.as_ref().ok().and_then(|end| end.incoming.as_ref());
-            let subscriber = view(to).filter(|_| *from == link.own);
+            let subscriber = view(to).filter(|_| *from == cluster.cluster_id);
             let forbidden = subscriber.and_then(|peer| residency(cluster, policy, peer));
             let diverted = view(from).is_some_and(|view| view.diverted_to.as_ref() == Some(to));
             let lost = [from, to].into_iter().filter_map(|id| last_loss(view(id)?, |_| true)).max();
@@ -61,6 +62,7 @@ pub(crate) fn assess(
                 .filter(|node| node.declared != Role::Witness);
             let regions =
                 std::collections::BTreeSet::from_iter(copies.map(|node| node.region().to_owned()));
+            let region = view(from).and_then(primary_region);
             all.push(LinkStatus {
                 to_regions: regions.into_iter().collect(),
                 name: link.name.clone(),
@@ -68,7 +70,12 @@ pub(crate) fn assess(
                 to: to.clone(),
                 active_active: link.is_active_active(),
                 writer: view(from).filter(writes).and_then(|view| view.primary.clone()),
-                region: view(from).and_then(primary_region).map(Into::into),
+                region: region.map(Into::into),
+                region_rank: policy
+                    .region_priority
+                    .iter()
+                    .position(|listed| Some(&**listed) == region),
+                third: link.third.clone(),
                 state,
                 why: reasons.join("; "),
                 needs_verify,
@@ -89,17 +96,40 @@ pub(crate) fn assess(
     all
 }
 
-/// Why the clients of `own` cannot be diverted now.
+/// One incoming direction from each active-active peer, in the order of `region_priority`.
+pub(crate) fn peers<'a>(own: &ClusterId, links: &'a [LinkStatus]) -> Vec<&'a LinkStatus> {
+    let mut found =
+        Vec::from_iter(links.iter().filter(|link| link.active_active && link.to == *own));
+    found.sort_by_key(|link| (link.region_rank.unwrap_or(usize::MAX), &link.from));
+    found.dedup_by_key(|link| &link.from);
+    found
+}
+
+/// Why the clients of `own` cannot be diverted to `peer` now, or back from it. A pair need not name it.
 pub(crate) fn diversion_obstacle(
-    own: &ClusterId,
+    (own, peer): (&ClusterId, Option<&ClusterId>),
     links: &[LinkStatus],
     divert: Divert,
 ) -> Option<String> {
+    let all = links.iter().filter(|link| link.active_active);
+    // The peer may be about to be switched off, and so may this cluster.
+    let is_in_the_way = |link: &&LinkStatus| {
+        let is_peers = link.from != *own && peer.is_none_or(|peer| *peer == link.from);
+        link.diverted && !divert.back && (is_peers || link.to == *own && !divert.skips_drain)
+    };
+    if let Some(LinkStatus { from, to, .. }) = all.clone().find(is_in_the_way) {
+        return Some(format!("the clients of {from} are diverted to {to}; return them first"));
+    }
     let has_clients = |link: &LinkStatus| (link.from == *own) != divert.back;
-    let mut links = Vec::from_iter(links.iter().filter(|link| link.active_active));
+    let mut links = Vec::from_iter(all.filter(|link| peer.is_none() || link.peer_of(own) == peer));
     links.sort_by_key(|link| has_clients(link));
     links.into_iter().find_map(|link| {
-        let (from, back) = (&link.from, if divert.back { " --back" } else { "" });
+        let from = &link.from;
+        let flag = match link.third {
+            _ if divert.back => " --back".into(),
+            Some(_) => format!(" --to {}", link.to),
+            None => String::new(),
+        };
         match has_clients(link) {
             true if !divert.back && link.forbids_diversion.is_some() => {
                 link.forbids_diversion.clone()
@@ -107,13 +137,10 @@ pub(crate) fn diversion_obstacle(
             true if divert.skips_drain => None,
             true if link.writer.is_some() => link.problem(),
             true => Some(format!(
-                "{}. To go on without it: quorate link divert{back} --no-drain",
+                "{}. To go on without it: quorate link divert{flag} --no-drain",
                 link.problem()?
             )),
             false if divert.back => None,
-            false if link.diverted => {
-                Some(format!("the clients of {from} are diverted here; return them first"))
-            }
             false => link.writer.is_none().then(|| format!("{from} is not known to accept writes")),
         }
     })
@@ -139,10 +166,10 @@ fn end<'a>(
     let unsent =
         if sends { "; what it had not sent is unknown, and lost unless it returns" } else { "" };
     let report = report.ok_or_else(|| format!("{id} has no reachable primary{unsent}"))?;
-    let own = report.logical.as_ref().and_then(|logical| logical.links.get(&link.name));
+    let own = report.logical.as_ref().and_then(|logical| logical.links.get(&link.key()));
     match own.filter(|own| own.at.until(report.sent) < freshness::LOGICAL) {
         None => Err(format!(
-            "the primary of {id} does not report it (hint: both clusters must declare it)"
+            "the primary of {id} does not report it (hint: each cluster must declare it)"
         )),
         Some(own) if own.terms != Some(link.terms()) => {
             Err(format!("{id} declares another peer, direction, database, tables or conflicts"))
@@ -375,7 +402,11 @@ mod tests {
         for skips_drain in [false, true] {
             let sent =
                 Vec::from_iter(links.iter().filter(|link| link.from == own.cluster).cloned());
-            let why = diversion_obstacle(&own.cluster, &sent, Divert { back: false, skips_drain });
+            let why = diversion_obstacle(
+                (&own.cluster, None),
+                &sent,
+                Divert { back: false, skips_drain },
+            );
             assert!(why.unwrap().contains("personal may not be written in abroad"));
         }
         own.diverted_to = Some("far".into());

@@ -100,7 +100,7 @@ impl Survey<'_> {
     pub(crate) fn outside_copies(&self) -> Vec<Flow> {
         let links = &self.cluster.links;
         let forwards = |link: &&Link| {
-            links.iter().any(|own| own.subscribes && own.peer != link.peer && own.overlaps(link))
+            links.iter().any(|own| own.subscribes && own.name != link.name && own.overlaps(link))
         };
         let forwarding = Vec::from_iter(links.iter().filter(forwards).map(flow_name));
         let receivers = self

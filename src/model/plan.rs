@@ -96,6 +96,9 @@ pub struct Proposal {
     /// Divert the clients instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divert: Option<Divert>,
+    /// The peer to divert them to. Required if the cluster has two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub divert_to: Option<ClusterId>,
 }
 
 impl Proposal {

@@ -216,7 +216,7 @@ pub(crate) fn are_node_keys(keys: &[String]) -> bool {
 }
 
 impl Cluster {
-    /// The links with both directions, which all have the same peer.
+    /// The links with both directions, which all join the same clusters.
     pub(crate) fn active_active(&self) -> impl Iterator<Item = &super::link::Link> {
         self.links.iter().filter(|link| link.is_active_active())
     }

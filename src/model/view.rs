@@ -735,6 +735,11 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Its links, without the directions between its two peers.
+    pub(crate) fn own_links(&self) -> impl Iterator<Item = &super::link::LinkStatus> {
+        self.links.iter().filter(|link| link.third.as_ref() != Some(&self.cluster))
+    }
+
     /// Whether a point-in-time recovery is running.
     pub fn is_restoring(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.outcome.is_none() && run.body.restore.is_some())

@@ -159,7 +159,7 @@ pub fn rows(view: &ClusterView) -> Vec<Row> {
         .iter()
         .map(rollout)
         .chain(routes.filter_map(route))
-        .chain(view.links.iter().map(|link| super::links::row(view, link)))
+        .chain(view.own_links().map(|link| super::links::row(view, link)))
         .chain(view.probes.iter().map(probe))
         .collect();
     all.extend(view.backup.iter().map(|status| backup(status, view.made)));

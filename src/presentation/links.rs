@@ -3,10 +3,10 @@
 use super::applications::{Row, details};
 use super::number;
 use super::text::{Ink, Said};
-use crate::model::Span;
 use crate::model::link::{LinkState, LinkStatus};
 use crate::model::text::counted;
 use crate::model::view::ClusterView;
+use crate::model::{ClusterId, Span};
 
 fn ink(link: &LinkStatus) -> Ink {
     match link.state {
@@ -34,6 +34,8 @@ pub(crate) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
     let counts = crate::model::words::joined(counts.into_iter().flatten(), ", ");
     let name = if link.from == view.cluster {
         format!("{} to {}", link.name, link.to)
+    } else if link.to == view.cluster {
+        format!("{} from {}", link.name, link.from)
     } else {
         link.label()
     };
@@ -46,20 +48,36 @@ pub(crate) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
     }
 }
 
-/// One line for each writer of an active-active pair, with the worst link that it sends on.
+/// One line for each active-active writer, with the worst link on which it sends to another writer.
 pub(crate) fn writers(view: &ClusterView) -> Vec<Said> {
     let mut links = Vec::from_iter(view.links.iter().filter(|link| link.active_active));
+    let sent_by = |id| view.links.iter().filter(move |link| link.from == id);
+    let is_lost = |id: &ClusterId| sent_by(id.clone()).all(|link| link.writer.is_none());
     links.sort_by_key(|link| {
-        (&link.from, link.state == LinkState::Streaming, std::cmp::Reverse(link.lag_ms))
+        (
+            &link.from,
+            is_lost(&link.to),
+            link.state == LinkState::Streaming,
+            std::cmp::Reverse(link.lag_ms),
+        )
     });
     links.dedup_by_key(|link| &link.from);
     let line = |link: &LinkStatus| {
         let place = link.region.as_ref().map(|region| format!(" in {region}")).unwrap_or_default();
+        let mut to = vec![&link.to];
+        to.extend(
+            link.third.iter().filter(|id| link.state == LinkState::Streaming && !is_lost(id)),
+        );
+        to.sort();
+        let to = crate::model::words::joined(to, ", ");
+        let diverted = sent_by(link.from.clone()).find(|link| link.diverted);
+        let diverted =
+            diverted.map(|link| format!(", diverted to {}", link.to)).unwrap_or_default();
         match &link.writer {
-            Some(node) => Said::text(format!("{}/{node}{place} → {}: ", link.from, link.to))
+            Some(node) => Said::text(format!("{}/{node}{place} → {to}: ", link.from))
                 .say(ink(link), link.state.word())
                 .say(Ink::Text, format!(", lag {}", lag(link)))
-                .say(Ink::Warn, if link.diverted { ", diverted" } else { "" }),
+                .say(Ink::Warn, diverted),
             None => Said::text(format!("{}{place}: ", link.from))
                 .say(Ink::Bad, "no writer is seen; what it has not sent is unknown"),
         }

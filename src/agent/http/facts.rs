@@ -59,6 +59,8 @@ pub struct RouterFacts {
     pub diversion_problem: Option<String>,
     /// An active-active link, which has the servers that a diversion leads to.
     pub peer: Option<Arc<crate::model::link::Link>>,
+    /// The same for the other peer, in a link of three clusters.
+    pub second_peer: Option<Arc<crate::model::link::Link>>,
 }
 
 /// A server that is not adopted yet. Load balancers need answers between Patroni's stop and the adoption.

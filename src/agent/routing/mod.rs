@@ -28,7 +28,7 @@ use super::http::RouterFacts;
 use crate::config::AgentConfig;
 use crate::model::command::Order;
 use crate::model::route::{Route, RouteReport};
-use crate::model::{Digest, Epoch, NodeId};
+use crate::model::{ClusterId, Digest, Epoch, NodeId};
 use crate::os::program;
 
 /// Where a route should lead.
@@ -56,9 +56,16 @@ fn must_not_be_older(epoch: Epoch, stored: Option<u64>, hint: &str) -> Result<()
     }
 }
 
-/// The plan for which the poolers are to be paused, and the epoch that it was made in.
-/// The flag is set if the clients are to go to the peer.
-type PauseRequest = Option<(Digest, Epoch, bool)>;
+/// The plan for which the poolers are to be paused.
+type PauseRequest = Option<(Digest, Awaited)>;
+
+/// What a paused pooler waits for.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Awaited {
+    /// A primary of a later epoch, or a new diversion, which leads to this peer.
+    Target(Epoch, Option<ClusterId>),
+}
+
 type Reports = BTreeMap<String, RouteReport>;
 
 /// The main loop's handle on the workers.
@@ -88,7 +95,9 @@ impl Routing {
         facts: &watch::Sender<RouterFacts>,
     ) -> std::io::Result<()> {
         facts.send_modify(|facts| {
-            facts.peer = config.cluster.active_active().next().cloned().map(Arc::new)
+            let mut links = config.cluster.active_active().cloned().map(Arc::new);
+            facts.peer = links.next();
+            facts.second_peer = links.find(|link| link.third.is_some());
         });
         let Self { pause, reported, running, .. } = self;
         for (route, worker) in
@@ -138,8 +147,7 @@ impl Routing {
         match order {
             Order::Pause { plan, .. } => Some(Some((
                 plan.digest(),
-                plan.epoch,
-                plan.divert().is_some_and(|divert| !divert.back),
+                Awaited::Target(plan.epoch, plan.diversion.clone().and_then(|to| to.to)),
             ))),
             Order::Unpause { plan } => self
                 .pause

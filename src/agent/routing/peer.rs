@@ -28,7 +28,7 @@ impl PeerPrimary {
         last: Option<Self>,
         must_publish: bool,
     ) -> Result<Self, String> {
-        if let Some(last) = last
+        if let Some(last) = last.filter(|last| link.hosts.contains(&last.address))
             && let Ok(found) = Self::ask(link, client, last.address, must_publish).await
         {
             return Ok(found);

@@ -8,12 +8,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::peer::{self, PeerPrimary};
 use super::{
-    PauseRequest, Reports, Target, dns, haproxy, pgbouncer, program, test_write, virtual_ip,
+    Awaited, PauseRequest, Reports, Target, dns, haproxy, pgbouncer, program, test_write,
+    virtual_ip,
 };
 use crate::agent::http::RouterFacts;
 use crate::model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
 use crate::model::topology::{Cluster, Role};
-use crate::model::{DatabaseKind, Digest, Epoch, NodeId, Span, WallTime};
+use crate::model::{ClusterId, DatabaseKind, Digest, NodeId, Span, WallTime};
 use crate::os;
 
 /// The delay after a failed attempt doubles from the first of these to the second.
@@ -76,7 +77,7 @@ impl Worker {
             .map(|(plan, ..)| (plan, Pause::Ended("the route was changed".into())));
         loop {
             let (target, requested) = (self.target(), self.pause.borrow_and_update().clone());
-            let is_new = |(plan, ..): &(Digest, Epoch, bool)| {
+            let is_new = |(plan, ..): &(Digest, Awaited)| {
                 self.report.pause.as_ref().is_none_or(|(last, _)| last != plan)
             };
             if let Some((request, pooler)) =
@@ -236,8 +237,8 @@ impl Worker {
 
     /// `None` if nothing had to change, and no test was due.
     async fn update_and_test(&mut self, target: &Target) -> Result<Option<Written>, String> {
-        let peer = match target.diversion.to {
-            Some(_) => Some(self.find_peer(false).await?),
+        let peer = match &target.diversion.to {
+            Some(peer) => Some(self.find_peer(peer, false).await?),
             None => None,
         };
         let target = &peer.as_ref().map_or_else(|| target.clone(), |peer| peer.target(target));
@@ -289,8 +290,17 @@ impl Worker {
         Ok(Some(written))
     }
 
-    async fn find_peer(&mut self, must_publish: bool) -> Result<PeerPrimary, String> {
-        let link = self.facts.borrow().peer.clone().filter(|_| self.route.pooler().is_some());
+    async fn find_peer(
+        &mut self,
+        peer: &ClusterId,
+        must_publish: bool,
+    ) -> Result<PeerPrimary, String> {
+        let links = {
+            let facts = self.facts.borrow();
+            [facts.peer.clone(), facts.second_peer.clone()]
+        };
+        let link = links.into_iter().flatten().find(|link| link.peer == *peer);
+        let link = link.filter(|_| self.route.pooler().is_some());
         let link = link
             .ok_or("only a PgBouncer with an active-active link in cluster.yaml can be diverted")?;
         let found =
@@ -311,14 +321,20 @@ impl Worker {
     }
 
     /// Pauses the pooler until the next epoch has a primary, the plan ends, or the limit is reached.
-    async fn hold(&mut self, pooler: &Pooler, (plan, epoch, leaves): (Digest, Epoch, bool)) {
+    async fn hold(
+        &mut self,
+        pooler: &Pooler,
+        (plan, Awaited::Target(epoch, peer)): (Digest, Awaited),
+    ) {
         let show = |worker: &mut Self, state| {
             worker.report.pause = Some((plan.clone(), state));
             worker.publish();
         };
         show(self, Pause::Draining);
         let before = self.facts.borrow().diversion.clone();
-        if leaves && let Err(why) = self.find_peer(true).await {
+        if let Some(peer) = &peer
+            && let Err(why) = self.find_peer(peer, true).await
+        {
             return show(self, Pause::Ended(why));
         }
         let has_moved = |to: &Target| to.epoch > epoch || to.diversion != before;

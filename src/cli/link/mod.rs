@@ -3,6 +3,8 @@
 mod setup;
 mod verify;
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
@@ -12,11 +14,11 @@ use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
 use super::submission::{Submission, submit};
 use crate::config::Identity;
-use crate::model::NotDone;
 use crate::model::link::schema::End;
-use crate::model::link::{Action, Divert, LinkReply, LinkRequest, LinkState, LinkStatus};
+use crate::model::link::{Action, Divert, LinkReply, LinkRequest, LinkState, LinkStatus, key};
 use crate::model::plan::Proposal;
 use crate::model::view::ClusterView;
+use crate::model::{ClusterId, NotDone};
 use crate::presentation::{links, number};
 use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
@@ -29,7 +31,7 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Check both clusters, and create a link that their cluster.yaml files declare, or update it.
+    /// Check the clusters, and create a link that their cluster.yaml files declare, or update it.
     Create {
         #[command(flatten)]
         link: Named,
@@ -70,12 +72,18 @@ enum Command {
         /// Compare the tables as they are, for a link that is stopped or removed.
         #[arg(long)]
         no_drain: bool,
+        /// Compare only with this cluster, because the third is down.
+        #[arg(long, value_name = "CLUSTER")]
+        peer: Option<String>,
         /// Output format; default: a table on a terminal, otherwise JSON.
         #[arg(long, value_enum)]
         output: Option<Format>,
     },
-    /// Send an active-active cluster's clients to its peer: pause PgBouncer, drain the links and resume.
+    /// Send an active-active cluster's clients to a peer: pause PgBouncer, drain the links and resume.
     Divert {
+        /// The peer that takes the clients; required if there are two.
+        #[arg(long, value_name = "CLUSTER", conflicts_with = "back")]
+        to: Option<String>,
         /// Return the clients to their own cluster.
         #[arg(long)]
         back: bool,
@@ -111,37 +119,52 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         Command::Remove { link, confirm, local } => {
             runtime.block_on(setup::remove(link, confirm, *local))
         }
-        Command::Divert { back, no_drain, submission } => {
+        Command::Divert { to, back, no_drain, submission } => {
             let divert = Some(Divert { back: *back, skips_drain: *no_drain });
-            submit(submission, Proposal { divert, ..Proposal::default() })
+            submit(
+                submission,
+                Proposal {
+                    divert,
+                    divert_to: to.as_deref().map(Into::into),
+                    ..Proposal::default()
+                },
+            )
         }
         Command::Sql(link) => runtime.block_on(setup::print_sql(link)),
-        Command::Verify { link, no_drain, output } => {
-            runtime.block_on(verify::run(link, !no_drain, *output))
+        Command::Verify { link, no_drain, peer, output } => {
+            runtime.block_on(verify::run(link, peer.as_deref(), !no_drain, *output))
         }
     };
     result.or_else(|error| Ok(refused(&NotDone::new("link", error.downcast::<Refusal>()?.0))))
 }
 
+/// Prints each line once, although a cluster can be in two pairs.
+fn print_distinct(prefix: &str, lines: &[String]) {
+    let mut seen = BTreeSet::new();
+    let new = lines.iter().filter(|line| seen.insert(*line));
+    new.for_each(|line| eprintln!("{prefix}{}", output::text(line)));
+}
+
 /// Prints the problems, and fails if there is one.
 fn refuse_any(problems: Vec<String>) -> Result<()> {
-    problems.iter().for_each(|problem| eprintln!("{}", output::text(problem)));
+    print_distinct("", &problems);
     if problems.is_empty() { Ok(()) } else { Err(Refusal("nothing was changed".into()).into()) }
 }
 
-fn warn(ends: &[End]) {
-    ends.iter()
-        .flat_map(End::notices)
-        .for_each(|notice| eprintln!("warning: {}", output::text(&notice)));
+fn warn(ends: &[[End; 2]]) {
+    print_distinct("warning: ", &Vec::from_iter(ends.iter().flatten().flat_map(End::notices)));
 }
 
-/// One cluster of a link.
+/// One cluster of a pair.
+#[derive(Clone)]
 struct Side {
     plane: Client,
     /// The agent of its primary.
     agent: Client,
     view: ClusterView,
     name: String,
+    /// In a link of three, the cluster that is not in this pair.
+    third: Option<ClusterId>,
 }
 
 impl Side {
@@ -155,13 +178,25 @@ impl Side {
         });
         let (_, agent) =
             agent.ok_or_else(|| Refusal(format!("{} has no primary", view.cluster)))?;
-        Ok(Self { plane, agent, view, name: name.into() })
+        Ok(Self { plane, agent, view, name: name.into(), third: None })
+    }
+
+    fn peers(&self) -> BTreeSet<&ClusterId> {
+        let named = self.view.links.iter().filter(|link| link.name == self.name);
+        named.filter_map(|link| link.peer_of(&self.view.cluster)).collect()
+    }
+
+    fn toward(&self, peer: &ClusterId) -> Self {
+        Self { third: self.peers().into_iter().find(|id| *id != peer).cloned(), ..self.clone() }
     }
 
     async fn ask(&self, action: Action) -> Result<LinkReply> {
         match self
             .agent
-            .call(&CallRequest::Link(LinkRequest { link: self.name.clone(), action }))
+            .call(&CallRequest::Link(LinkRequest {
+                link: key(&self.name, self.third.as_ref()),
+                action,
+            }))
             .await?
         {
             CallReply::Link(reply) => Ok(*reply),
@@ -173,7 +208,7 @@ impl Side {
     }
 
     fn links(&self) -> impl Iterator<Item = &LinkStatus> {
-        self.view.links.iter().filter(|link| link.name == self.name)
+        self.view.links.iter().filter(|link| link.name == self.name && link.third == self.third)
     }
 
     /// The direction in which it publishes.
@@ -187,26 +222,37 @@ impl Side {
 }
 
 impl Named {
-    /// The cluster that was named, and its peer.
-    async fn sides(&self) -> Result<[Side; 2]> {
+    /// Every pair of the link, or only the one with `peer`. The cluster that was named comes first.
+    async fn pairs(&self, peer: Option<&str>) -> Result<Vec<[Side; 2]>> {
         let identity = self.person.identity()?;
         let own = Side::open(&identity, &self.name).await?;
-        let peer = own
-            .links()
-            .flat_map(|link| [&link.from, &link.to])
-            .find(|id| **id != own.view.cluster)
-            .cloned();
-        let peer = peer.ok_or_else(|| eyre!("the link has no peer"))?;
-        Ok([own, Side::open(&identity.for_cluster(peer), &self.name).await?])
+        let (mut sides, mut pairs) = (vec![own.clone()], vec![]);
+        for id in own.peers().into_iter().filter(|id| peer.is_none_or(|peer| peer == id.as_str())) {
+            let new = Side::open(&identity.clone().for_cluster(id.clone()), &self.name).await?;
+            pairs
+                .extend(sides.iter().map(|side| [side.toward(id), new.toward(&side.view.cluster)]));
+            sides.push(new);
+        }
+        pairs.first().ok_or_else(|| Refusal("the link has no such peer".into()))?;
+        Ok(pairs)
     }
 }
 
-/// Both ends, if they are declared alike.
-async fn describe([own, peer]: &[Side; 2]) -> Result<[End; 2]> {
-    let (own, peer) = tokio::try_join!(own.ask(Action::Describe), peer.ask(Action::Describe))?;
-    let ends = own.end.zip(peer.end).filter(|(own, peer)| own.link.terms() == peer.link.terms());
-    let why = "the two cluster.yaml files differ in the link's peer, direction, database, tables or conflicts";
-    Ok(ends.ok_or_else(|| Refusal(why.into()))?.into())
+/// The ends of each pair, if they are declared alike.
+async fn describe(pairs: &[[Side; 2]]) -> Result<Vec<[End; 2]>> {
+    let why = "the cluster.yaml files differ in the link's peers, direction, database, tables or conflicts";
+    let mut all = vec![];
+    for [own, peer] in pairs {
+        let (own, peer) = tokio::try_join!(own.ask(Action::Describe), peer.ask(Action::Describe))?;
+        let ends =
+            own.end.zip(peer.end).filter(|(own, peer)| own.link.terms() == peer.link.terms());
+        all.push(ends.ok_or_else(|| Refusal(why.into()))?.into());
+    }
+    Ok(all)
+}
+
+fn differences(ends: &[[End; 2]]) -> impl Iterator<Item = String> {
+    ends.iter().flat_map(|[own, peer]| own.differences(peer))
 }
 
 fn directions<'a>(

@@ -4,61 +4,77 @@ use std::time::{Duration, Instant};
 
 use color_eyre::Result;
 
-use super::{Named, Refusal, Side, describe, directions, print_table, refuse_any, warn};
+use super::{
+    Named, Refusal, Side, describe, differences, directions, print_table, refuse_any, warn,
+};
 use crate::cli::Outcome;
 use crate::cli::identity::IdentityArguments;
 use crate::cli::output::say;
+use crate::model::ClusterId;
 use crate::model::link::schema::End;
 use crate::model::link::{Action, LinkState, sql};
 
 /// How long `create` waits for the link to stream.
 const START_MAX: Duration = Duration::from_secs(30);
 
-/// Each subscriber's index, and whether it copies. One that does comes last: its rows are then no
-/// obstacle to running the command again.
-fn subscriptions(ends: &[End; 2], no_copy: bool) -> Result<Vec<(bool, usize)>, Refusal> {
-    let subscribers = (0..2).filter(|at| ends[*at].link.subscribes);
-    let found = subscribers
-        .map(|at| Ok((ends[at].copies_from(&ends[1 - at], no_copy).map_err(Refusal)?, at)));
-    let mut found = found.collect::<Result<Vec<_>, _>>()?;
-    found.sort_unstable();
+/// What `create` does for one direction.
+struct Subscription<'a> {
+    side: &'a Side,
+    publisher: &'a ClusterId,
+    exists: bool,
+    copies: bool,
+    is_exact: bool,
+}
+
+/// One that copies comes last: its rows are then no obstacle to running the command again.
+fn subscriptions<'a>(
+    pairs: &'a [[Side; 2]],
+    ends: &'a [[End; 2]],
+    no_copy: bool,
+) -> Result<Vec<Subscription<'a>>, Refusal> {
+    let ends = ends.iter().flat_map(|[a, b]| [(a, b), (b, a)]);
+    let mut found = vec![];
+    for (side, (own, peer)) in
+        pairs.iter().flatten().zip(ends).filter(|(_, (own, _))| own.link.subscribes)
+    {
+        let copies = own.copies_from(peer, no_copy).map_err(Refusal)?;
+        let (exists, is_exact) = (own.objects.subscription.is_some(), own.is_exact(peer, copies));
+        found.push(Subscription { side, publisher: &own.link.peer, exists, copies, is_exact });
+    }
+    found.sort_by_key(|one| one.copies);
     Ok(found)
 }
 
 pub(super) async fn create(link: &Named, is_dry_run: bool, no_copy: bool) -> Result<Outcome> {
-    let sides = link.sides().await?;
-    let ends = describe(&sides).await?;
+    let pairs = link.pairs(None).await?;
+    let (sides, ends) = (pairs.as_flattened(), describe(&pairs).await?);
     let forbidden = sides.iter().filter_map(|side| side.outgoing()?.forbidden.clone());
-    refuse_any(
-        forbidden
-            .chain(ends.iter().flat_map(End::problems))
-            .chain(ends[0].differences(&ends[1]))
-            .collect(),
-    )?;
+    let problems = ends.iter().flatten().flat_map(End::problems);
+    refuse_any(forbidden.chain(problems).chain(differences(&ends)).collect())?;
     warn(&ends);
-    for (_, at) in subscriptions(&ends, no_copy)? {
-        sides[at].ask(Action::Connect).await?;
+    let planned = subscriptions(&pairs, &ends, no_copy)?;
+    for one in &planned {
+        one.side.ask(Action::Connect).await?;
     }
     if is_dry_run {
         say!("Link {} can be created.", link.name);
         return Ok(Outcome::Done);
     }
     // Repairing a publication removes the only sign of its gap.
-    for (copies, at) in subscriptions(&ends, no_copy)? {
-        if ends[at].objects.subscription.is_some() && !ends[at].is_exact(&ends[1 - at], copies) {
-            sides[at].ask(Action::MarkVerified(false)).await?;
-        }
+    for one in planned.iter().filter(|one| one.exists && !one.is_exact) {
+        one.side.ask(Action::MarkVerified(false)).await?;
     }
-    for side in sides.iter().filter(|side| side.outgoing().is_some()) {
+    for (side, sent) in sides.iter().filter_map(|side| Some((side, side.outgoing()?))) {
         side.ask(Action::Publish).await?;
-        say!("{} publishes the tables.", side.view.cluster);
+        say!("{} publishes the tables to {}.", sent.from, sent.to);
     }
     // A table counts as empty only if it still is now that the slots exist.
-    let ends = describe(&sides).await?;
-    for (copies, at) in subscriptions(&ends, no_copy)? {
-        let is_exact = ends[at].is_exact(&ends[1 - at], copies);
-        sides[at].ask(Action::Subscribe { copies, is_exact }).await?;
-        say!("{} subscribes to them.", sides[at].view.cluster);
+    let ends = describe(&pairs).await?;
+    for Subscription { side, publisher, copies, is_exact, .. } in
+        subscriptions(&pairs, &ends, no_copy)?
+    {
+        side.ask(Action::Subscribe { copies, is_exact }).await?;
+        say!("{} subscribes to {publisher}.", side.view.cluster);
     }
     let began = Instant::now();
     loop {
@@ -82,11 +98,16 @@ pub(super) async fn remove(link: &Named, confirmed: &str, is_local: bool) -> Res
     if confirmed != link.name {
         return Err(Refusal("--confirm does not match the link's name".into()).into());
     }
-    let sides = match is_local {
-        true => vec![Side::open(&link.person.identity()?, &link.name).await?],
-        false => link.sides().await?.into(),
+    let sides: Vec<Side> = match is_local {
+        true => {
+            let own = Side::open(&link.person.identity()?, &link.name).await?;
+            own.peers().into_iter().map(|peer| own.toward(peer)).collect()
+        }
+        false => link.pairs(None).await?.into_flattened(),
     };
-    if let Some(sent) = sides[0].links().find(|link| link.diverted && link.active_active) {
+    if let Some(sent) =
+        sides.iter().flat_map(Side::links).find(|link| link.diverted && link.active_active)
+    {
         eprintln!(
             "warning: the clients of {} are diverted, and need the link in cluster.yaml to reach {}",
             sent.from, sent.to
@@ -109,11 +130,14 @@ pub(super) async fn remove(link: &Named, confirmed: &str, is_local: bool) -> Res
 }
 
 pub(super) async fn print_sql(link: &Named) -> Result<Outcome> {
-    let [own, peer] = describe(&link.sides().await?).await?;
+    let ends = describe(&link.pairs(None).await?).await?;
+    let (own, peers) = (&ends[0][0], Vec::from_iter(ends.iter().map(|[_, peer]| peer)));
     if !own.link.is_active_active() {
         return Err(Refusal("a link with one direction needs no SQL".into()).into());
     }
-    refuse_any(own.unfit_tables())?;
-    sql::script(&own, &peer).lines().for_each(|line| say!("{line}"));
+    refuse_any(
+        ends.iter().flatten().filter_map(End::leftover).chain(own.unfit_tables()).collect(),
+    )?;
+    sql::script(own, &peers).lines().for_each(|line| say!("{line}"));
     Ok(Outcome::Done)
 }

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use color_eyre::Result;
 use serde::Serialize;
 
-use super::{Named, Refusal, Side, describe, refuse_any, warn};
+use super::{Named, Refusal, Side, describe, differences, refuse_any, warn};
 use crate::cli::Outcome;
 use crate::cli::output::{self, Format, say};
+use crate::model::ClusterId;
 use crate::model::link::schema::End;
 use crate::model::link::{Action, GROUPS_MAX, Group, HASH_DIGITS, LinkState};
 
@@ -23,6 +24,9 @@ type Mismatches = BTreeMap<String, [Option<Group>; 2]>;
 #[derive(Default, Serialize)]
 struct Comparison {
     table: String,
+    /// The two that were compared, in a link of three.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clusters: Option<[ClusterId; 2]>,
     rows: u64,
     /// Each key, with how it differs.
     differing: Vec<(String, String)>,
@@ -37,13 +41,18 @@ struct Pair {
     drains: bool,
 }
 
-pub(super) async fn run(link: &Named, drains: bool, format: Option<Format>) -> Result<Outcome> {
-    let pair = Pair { sides: link.sides().await?, drains };
-    let ends = describe(&pair.sides).await?;
+pub(super) async fn run(
+    link: &Named,
+    peer: Option<&str>,
+    drains: bool,
+    format: Option<Format>,
+) -> Result<Outcome> {
+    let pairs = link.pairs(peer).await?;
+    let ends = describe(&pairs).await?;
     refuse_any(
-        ends.iter().flat_map(End::unfit_tables).chain(ends[0].differences(&ends[1])).collect(),
+        ends.iter().flatten().flat_map(End::unfit_tables).chain(differences(&ends)).collect(),
     )?;
-    let cannot_drain = pair.sides[0].links().find(|link| {
+    let cannot_drain = pairs.iter().flat_map(|[own, _]| own.links()).find(|link| {
         drains && matches!(link.state, LinkState::Missing | LinkState::Broken | LinkState::Copying)
     });
     if let Some(problem) = cannot_drain.and_then(|link| link.problem()) {
@@ -51,27 +60,28 @@ pub(super) async fn run(link: &Named, drains: bool, format: Option<Format>) -> R
     }
     warn(&ends);
     let mut tables = vec![];
-    for table in &ends[0].link.tables {
-        tables.push(pair.compare(table).await?);
+    for (sides, ends) in pairs.into_iter().zip(&ends) {
+        tables.extend(Pair { sides, drains }.verify(ends).await?);
     }
     match Format::or_default(format) {
         Format::Json => output::json(&tables),
         Format::Table => tables.iter().for_each(print),
     }
-    let are_equal = tables.iter().all(|table| table.differing.is_empty());
-    if are_equal && tables.iter().any(|table| !table.changing.is_empty()) {
-        return Ok(Outcome::Unknown);
-    }
-    // Without a drain, equal tables prove nothing about the changes that are on their way.
-    for (side, end) in pair.sides.iter().zip(&ends) {
-        if end.objects.subscription.is_some() && (drains || !are_equal) {
-            side.ask(Action::MarkVerified(are_equal)).await?;
-        }
-    }
-    Ok(if are_equal { Outcome::Done } else { Outcome::NotDone })
+    Ok(match are_equal(&tables) {
+        Some(true) => Outcome::Done,
+        Some(false) => Outcome::NotDone,
+        None => Outcome::Unknown,
+    })
 }
 
-fn print(Comparison { table, rows, differing, changing, truncated }: &Comparison) {
+/// `None` if that is unknown.
+fn are_equal(tables: &[Comparison]) -> Option<bool> {
+    let differ = tables.iter().any(|table| !table.differing.is_empty());
+    (differ || tables.iter().all(|table| table.changing.is_empty())).then_some(!differ)
+}
+
+fn print(Comparison { table, clusters, rows, differing, changing, truncated }: &Comparison) {
+    let table = clusters.as_ref().map_or(table.clone(), |[a, b]| format!("{table} in {a} and {b}"));
     let verdict = match (differing.len(), changing.len()) {
         (0, 0) => "identical".into(),
         (0, count) => format!("unknown, because {count} keep changing"),
@@ -79,7 +89,7 @@ fn print(Comparison { table, rows, differing, changing, truncated }: &Comparison
     };
     say!(
         "{}: {}, {verdict}",
-        output::text(table),
+        output::text(&table),
         crate::model::text::counted(*rows as usize, "row")
     );
     differing.iter().for_each(|(key, how)| say!("  {}  {how}", output::text(key)));
@@ -95,6 +105,23 @@ fn key(both: &[Option<Group>; 2]) -> String {
 }
 
 impl Pair {
+    /// Compares every table, and records the result in the subscriptions.
+    async fn verify(&self, ends: &[End; 2]) -> Result<Vec<Comparison>> {
+        let (link, mut tables) = (&ends[0].link, vec![]);
+        for table in &link.tables {
+            let clusters = link.third.as_ref().map(|_| [link.own.clone(), link.peer.clone()]);
+            tables.push(Comparison { clusters, ..self.compare(table).await? });
+        }
+        // Without a drain, equal tables prove nothing about the changes that are on their way.
+        let proved = are_equal(&tables).filter(|are_equal| self.drains || !are_equal);
+        for (side, end) in self.sides.iter().zip(ends) {
+            if let Some(are_equal) = end.objects.subscription.and(proved) {
+                side.ask(Action::MarkVerified(are_equal)).await?;
+            }
+        }
+        Ok(tables)
+    }
+
     /// Drains the link and reads the groups. Also returns how many rows the first cluster has in them.
     async fn mismatches(
         &self,

@@ -65,13 +65,14 @@ impl Noun for Links {
     fn actions(view: &ClusterView, selected: Option<&LinkStatus>) -> Vec<Item> {
         let Some(link) = selected else { return vec![] };
         let back = view.links.iter().any(|link| link.from == view.cluster && link.diverted);
-        let title = format!(
-            "{} the clients of {}",
-            if back { "Bring back" } else { "Divert" },
-            view.cluster
-        );
+        let (own, peer) = (&view.cluster, link.peer_of(&view.cluster).unwrap_or(&link.to));
+        let title = match back {
+            true => format!("Bring back the clients of {own}"),
+            false => format!("Divert the clients of {own} to {peer}"),
+        };
         let order = PersonOrder::Propose(Proposal {
             divert: Some(Divert { back, skips_drain: false }),
+            divert_to: (!back).then(|| peer.clone()),
             ..Proposal::default()
         });
         vec![

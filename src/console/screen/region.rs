@@ -57,10 +57,14 @@ impl Component for RegionScreen {
             .flat_map(|health| problems(&views, health));
         let planes = view.planes.iter().map(ToString::to_string);
         let here = views.iter().filter(|view| view.nodes.iter().any(|node| node.region() == name));
-        let writers = here
-            .clone()
-            .filter(|_| !model.is_old())
-            .flat_map(|view| crate::presentation::links::writers(view));
+        // Clusters of one link show the same writers.
+        let mut shown = std::collections::BTreeSet::new();
+        let writers = here.clone().filter(|view| {
+            let members =
+                view.links.iter().filter(|link| link.active_active).map(|link| &link.from);
+            !model.is_old() && shown.insert(members.min().cloned())
+        });
+        let writers = writers.flat_map(|view| crate::presentation::links::writers(view));
         let writers = Vec::from_iter(writers.flat_map(|line| parts::said(model, &line, 1, width)));
         page.panels.extend(
             (!writers.is_empty())
@@ -74,7 +78,9 @@ impl Component for RegionScreen {
                 view.links.iter().find(|link| link.active_active && link.from == view.cluster);
             let unsent = link
                 .map(|link| {
-                    format!("; but {} keeps the linked tables, without unsent changes", link.to)
+                    let keeps =
+                        link.third.as_ref().map_or("keeps".into(), |id| format!("and {id} keep"));
+                    format!("; but {} {keeps} the linked tables, without unsent changes", link.to)
                 })
                 .unwrap_or_default();
             format!(

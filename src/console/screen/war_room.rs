@@ -234,7 +234,7 @@ fn facts(
         ("DATA", answers::data(view)),
         ("NEXT", Said::new().say(Ink::Strong, next.text)),
     ];
-    facts.extend(["WRITERS", ""].into_iter().zip(crate::presentation::links::writers(view)));
+    facts.extend(["WRITERS", "", ""].into_iter().zip(crate::presentation::links::writers(view)));
     let commander = shown
         .and_then(|incident| incident.commander.as_ref())
         .filter(|_| model.screens.war_room.names_shown);

@@ -187,7 +187,7 @@ pub(super) fn jobs(case: &Case<'_>, answers: &mut Answers) {
 }
 
 pub(super) fn links(case: &Case<'_>, answers: &mut Answers) {
-    for link in &case.view.links {
+    for link in case.view.own_links() {
         let label = link.label();
         let evidence = match link.problem().filter(|_| link.state == LinkState::Unknown) {
             Some(problem) => Err(Code::LinkUnknown.about(&label).detailed(problem).into()),

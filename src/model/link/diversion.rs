@@ -1,4 +1,4 @@
-//! A diversion sends the clients of one active-active cluster to the other, or back. No primary changes.
+//! A diversion sends the clients of one active-active cluster to a peer, or back. No primary changes.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,9 @@ pub struct Diversion {
     pub(crate) version: u64,
     /// `None` for the cluster's own primary.
     pub(crate) to: Option<ClusterId>,
+    /// The peer that had the clients before, if the cluster has two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) from: Option<ClusterId>,
 }
 
 impl Diversion {

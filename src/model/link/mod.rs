@@ -1,14 +1,18 @@
-//! Links: logical replication between two clusters of one plane.
+//! Links: logical replication between two or three clusters of one plane.
 //!
 //! Both clusters declare a `Link`. Each direction is a publication, a failover slot and a subscription, all
 //! with one name. The agents of the two primaries report their ends, and the plane joins the reports in a
 //! `LinkStatus`. `schema` judges the tables, and `sql` writes what an active-active link needs on them.
+//!
+//! A link of three clusters is three pairs, so each cluster has two `Link`s of one name. Each forwards what
+//! it applies, or an update could arrive before its insert. The triggers skip what a cluster already has.
 
 mod diversion;
 pub(crate) mod schema;
 pub(crate) mod sql;
 mod status;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -27,6 +31,9 @@ pub struct Link {
     pub(crate) name: String,
     pub(crate) own: ClusterId,
     pub(crate) peer: ClusterId,
+    /// The remaining cluster of a link of three.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) third: Option<ClusterId>,
     pub(crate) publishes: bool,
     pub(crate) subscribes: bool,
     pub(crate) database: String,
@@ -55,6 +62,21 @@ impl Link {
         self.publishes && self.subscribes
     }
 
+    /// Tells it from the cluster's other links, in reports and requests.
+    pub(crate) fn key(&self) -> String {
+        key(&self.name, self.third.as_ref())
+    }
+
+    pub(crate) fn members(&self) -> BTreeSet<&ClusterId> {
+        [&self.own, &self.peer].into_iter().chain(&self.third).collect()
+    }
+
+    /// The pair that the two peers form. Only one of a cluster's two `Link`s returns it.
+    pub(crate) fn between_peers(&self) -> Option<Self> {
+        let peer = self.third.clone().filter(|third| self.peer < *third)?;
+        Some(Self { own: self.peer.clone(), peer, third: Some(self.own.clone()), ..self.clone() })
+    }
+
     /// Whether both have a table in common.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         self.database == other.database
@@ -74,14 +96,37 @@ impl Link {
     /// The name of a direction's objects, which needs no quoting. It has the publisher in it, so that a
     /// wrong address cannot consume another slot.
     pub(crate) fn object_name(&self, publisher: &ClusterId) -> String {
-        let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
-        format!("quorate_{}_from_{publisher}", self.name).chars().map(plain).take(63).collect()
+        self.object_name_among(publisher, self.third.is_some())
     }
 
-    /// What both declarations must agree on.
-    pub(crate) fn terms(&self) -> Digest {
-        digest_of(&(self.directions(), &self.database, &self.tables, &self.versioning))
+    /// The subscription's name if the link had two clusters instead of three, or the reverse.
+    pub(crate) fn former_subscription(&self) -> String {
+        self.object_name_among(&self.peer, self.third.is_none())
     }
+
+    fn object_name_among(&self, publisher: &ClusterId, has_third: bool) -> String {
+        let subscriber = if *publisher == self.own { &self.peer } else { &self.own };
+        let name = match has_third {
+            true => format!("quorate_{}_{publisher}_to_{subscriber}", self.name),
+            false => format!("quorate_{}_from_{publisher}", self.name),
+        };
+        let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
+        name.chars().map(plain).take(63).collect()
+    }
+
+    /// What all declarations must agree on.
+    pub(crate) fn terms(&self) -> Digest {
+        let Self { database, tables, versioning, .. } = self;
+        match self.third {
+            Some(_) => digest_of(&(self.members(), database, tables, versioning)),
+            None => digest_of(&(self.directions(), database, tables, versioning)),
+        }
+    }
+}
+
+/// Both clusters of a pair have the same key for it.
+pub(crate) fn key(name: &str, third: Option<&ClusterId>) -> String {
+    third.map_or(name.into(), |third| format!("{name} without {third}"))
 }
 
 /// A user's request to the agent of a primary.

@@ -35,7 +35,10 @@ pub(crate) struct Objects {
     pub(crate) is_logical: bool,
     pub(crate) has_slot: bool,
     pub(crate) has_counter: bool,
-    /// Whether the publication has every kind of change.
+    /// Whether `Link::former_subscription` exists.
+    #[serde(default)]
+    pub(crate) has_former_subscription: bool,
+    /// Whether the publication has the kinds of change that it should.
     pub(crate) publishes_all: bool,
     /// Whether each has the options and only the tables that it should; `None` if it does not exist.
     pub(crate) publication: Option<bool>,
@@ -83,7 +86,8 @@ pub(crate) struct Sequence {
 
 impl Sequence {
     pub(super) fn is_interleaved(&self, link: &Link) -> bool {
-        self.increment == 2 && self.last.rem_euclid(2) == sql::parity(link)
+        let (step, remainder) = sql::interleaving(link);
+        self.increment == step && self.last.rem_euclid(step) == remainder
     }
 }
 
@@ -109,6 +113,12 @@ impl End {
 
     /// The tables that this link cannot have.
     pub(crate) fn unfit_tables(&self) -> Vec<String> {
+        // A table with the triggers may have been in a link of three.
+        let step_max = |table: &Table| {
+            2 + i64::from(
+                self.link.third.is_some() || table.triggers.contains_key(sql::LAST_TRIGGER),
+            )
+        };
         let fault = |name: &String| match self.table(name) {
             None => Some("does not exist".into()),
             Some(table) if !table.is_ordinary => Some(
@@ -122,7 +132,10 @@ impl End {
             // Applications may treat each of its values as a block of that size.
             Some(table)
                 if self.link.is_active_active()
-                    && table.sequences.iter().any(|own| !matches!(own.increment, 1 | 2)) =>
+                    && table
+                        .sequences
+                        .iter()
+                        .any(|own| !(1..=step_max(table)).contains(&own.increment)) =>
             {
                 Some("has a sequence whose increment is not 1, so it cannot be interleaved".into())
             }
@@ -133,10 +146,23 @@ impl End {
             .collect()
     }
 
+    /// The triggers of a pair are unsafe with the subscriptions of three clusters, and the reverse.
+    pub(crate) fn leftover(&self) -> Option<String> {
+        let link @ Link { name, own, .. } = &self.link;
+        self.objects.has_former_subscription.then(|| {
+            format!(
+                "{own} still has the subscription {} (hint: declare the link as it was, and run \
+                 quorate link remove {name} first)",
+                link.former_subscription()
+            )
+        })
+    }
+
     /// What has to be fixed before the link is created.
     pub(crate) fn problems(&self) -> Vec<String> {
         let (link, mut found) = (&self.link, self.unfit_tables());
         let Link { name, own, .. } = link;
+        found.extend(self.leftover());
         if link.publishes && !self.objects.is_logical {
             found.push(format!(
                 "wal_level in {own} is not logical (hint: quorate settings set wal_level=logical)"
@@ -192,7 +218,7 @@ impl End {
         found.extend(left_out.map(|tables| format!("the link leaves out {tables} in {own}")));
         found.extend(some_of(self.loose_sequences.iter()).map(|sequences| {
             format!(
-                "both clusters may draw the same numbers from {sequences} in {own} (hint: if a linked \
+                "the clusters may draw the same numbers from {sequences} in {own} (hint: if a linked \
                  table gets them, run ALTER SEQUENCE … OWNED BY its column, and quorate link sql)"
             )
         }));
@@ -214,8 +240,8 @@ impl End {
             let new = self.left_out.iter().filter(|table| has_slot && !table.is_known);
             return some_of(new.map(|table| &table.name)).map(|tables| {
                 format!(
-                    "the link lacks the partition {tables} in {own} (hint: add it to both \
-                     cluster.yaml files, unless it is to stay out; then quorate link create {name})"
+                    "the link lacks the partition {tables} in {own} (hint: add it to each \
+                     cluster.yaml, unless it is to stay out; then quorate link create {name})"
                 )
             });
         };
@@ -357,11 +383,23 @@ mod tests {
     }
 
     #[test]
+    fn three_clusters_need_the_triggers_that_were_shown_to_converge() {
+        let sample =
+            std::fs::read_to_string("tests/formats/0.12.0/three-last-write-wins.sql").unwrap();
+        let mut own = end(&sample, ['R', 'O', 'O']);
+        assert!(own.is_unguarded());
+        let mut of_pair = end(&sql::script(&own, &[]), ['R', 'O', 'O']);
+        own.link.third = Some("lab-3".into());
+        of_pair.link = own.link.clone();
+        assert!(!own.is_unguarded() && of_pair.is_unguarded());
+    }
+
+    #[test]
     fn the_triggers_of_earlier_releases_are_accepted_with_a_notice() {
         let installed = std::fs::read_to_string("tests/formats/0.5.0/link.sql").unwrap();
         let old = end(&installed, ['R', 'O', 'O']);
         assert!(!old.is_unguarded() && old.notices()[0].contains("older triggers"));
-        let script = sql::script(&old, &old);
+        let script = sql::script(&old, &[]);
         let new = end(&script, ['R', 'O', 'O']);
         assert!(!new.is_unguarded() && new.notices().is_empty());
         assert!(end(&script, ['O'; 3]).is_unguarded(), "after ENABLE TRIGGER ALL");

@@ -44,10 +44,23 @@ pub(crate) fn counter(link: &Link) -> String {
     format!("{SCHEMA}.{}_conflicts", link.name)
 }
 
-/// The cluster with the lesser id draws the odd numbers.
-pub(crate) fn parity(link: &Link) -> i64 {
-    i64::from(link.own < link.peer)
+/// The increment of the sequences, and the remainder of this cluster's numbers. The least id has 1.
+pub(crate) fn interleaving(link: &Link) -> (i64, i64) {
+    let members = link.members();
+    let (count, place) = (members.len(), members.iter().filter(|id| ***id <= link.own).count());
+    (count as i64, (place % count) as i64)
 }
+
+/// Inserts `NEW` unless it is there by now. A duplicate key would restart the worker.
+const INSERT_ONCE: &str = "IF pg_trigger_depth() > 1 THEN
+        RETURN NEW;
+      END IF;
+      -- The other subscription may be inserting the same row.
+      EXECUTE (
+        SELECT format('INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s) ON CONFLICT DO NOTHING',
+          TG_RELID::regclass, string_agg(quote_ident(attname), ', '), string_agg(format('($1).%I', attname), ', '))
+        FROM pg_attribute WHERE attrelid = TG_RELID AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
+      ) USING NEW;";
 
 /// The versions of the function behind the triggers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,23 +97,42 @@ fn function(
             format!("\n    OR TG_OP = 'UPDATE' AND (NEW.{at}, NEW.{by}) = (OLD.{at}, OLD.{by})"),
         ),
     };
+    let columns = |row| format!("{row}.{at}, {row}.{by}");
+    let find = format!(
+        "SELECT {} INTO {} FROM ONLY {name} t WHERE ({stored}) = ({new});",
+        columns("t"),
+        columns("OLD")
+    );
+    // Among three, every change comes back. Applying an equal version would send it round for ever, and
+    // an older one is not always a conflict.
+    let (count, insert, is_unstamped, count_conflict) = match link.third {
+        Some(_) => ("three", format!("{INSERT_ONCE}\n      {find}"), String::new(), String::new()),
+        None => (
+            "two",
+            "RETURN NEW;".into(),
+            is_unstamped,
+            format!(
+                "\n  ELSIF (NEW.{at}, NEW.{by}) <> (OLD.{at}, OLD.{by}) THEN\n    PERFORM nextval('{counter}');"
+            ),
+        ),
+    };
     format!(
         r#"BEGIN
   IF TG_OP IN ('DELETE', 'TRUNCATE') THEN
-    RAISE 'rows of % cannot be deleted, because two clusters write to it', TG_TABLE_NAME
+    RAISE 'rows of % cannot be deleted, because {count} clusters write to it', TG_TABLE_NAME
       USING HINT = 'Mark the row as deleted instead.';
   ELSIF TG_NAME = 'zz_quorate_stamp'{is_local} THEN
     IF TG_OP = 'UPDATE' AND ({new}) <> ({old}) THEN
-      RAISE 'the key of % cannot change, because two clusters write to it', TG_TABLE_NAME;
+      RAISE 'the key of % cannot change, because {count} clusters write to it', TG_TABLE_NAME;
     END IF;
     NEW.{at} := greatest(clock_timestamp(), OLD.{at} + interval '1 microsecond');
     NEW.{by} := {own};
     -- The array fetches TOASTed values, which an update would otherwise not send.
     RETURN (ARRAY[NEW])[1];
   ELSIF TG_OP = 'INSERT' THEN
-    SELECT t.{at}, t.{by} INTO OLD.{at}, OLD.{by} FROM ONLY {name} t WHERE ({stored}) = ({new});
+    {find}
     IF NOT FOUND THEN
-      RETURN NEW;
+      {insert}
     END IF;
   END IF;
   IF (NEW.{at}, NEW.{by} COLLATE "C") > (OLD.{at}, OLD.{by}){is_unstamped} THEN
@@ -112,9 +144,7 @@ fn function(
       SELECT string_agg(format('%1$I = ($1).%1$I', attname), ', ') FROM pg_attribute
       WHERE attrelid = TG_RELID AND attnum > 0 AND NOT attisdropped
         AND attgenerated = '' AND attidentity <> 'a'
-    ) || {condition} USING NEW;
-  ELSIF (NEW.{at}, NEW.{by}) <> (OLD.{at}, OLD.{by}) THEN
-    PERFORM nextval('{counter}');
+    ) || {condition} USING NEW;{count_conflict}
   END IF;
   RETURN NULL;
 END"#
@@ -136,7 +166,7 @@ pub(super) fn installed(link: &Link, table: &Table) -> Option<Version> {
 }
 
 /// What to run at the end `own`. It can be run again.
-pub(crate) fn script(own: &End, peer: &End) -> String {
+pub(crate) fn script(own: &End, peers: &[&End]) -> String {
     let (link, counter) = (&own.link, counter(&own.link));
     let mut text = format!(
         "-- For link {}: run this on the primary of {}, in the database {}.\nBEGIN;\n",
@@ -152,23 +182,26 @@ pub(crate) fn script(own: &End, peer: &End) -> String {
         text.extend(link.versioning.iter().map(|columns| triggers(link, columns, table)));
     }
     for sequence in own.sequences() {
-        let (name, parity) = (&sequence.name, parity(link));
-        let used = peer.sequence(name).map_or(0, |theirs| theirs.last);
-        // START WITH records where the interleaving began.
+        let (name, (step, remainder)) = (&sequence.name, interleaving(link));
+        let used =
+            peers.iter().filter_map(|peer| Some(peer.sequence(name)?.last)).max().unwrap_or(0);
+        // START WITH records how far it had counted before the interleaving.
         let start = match sequence.is_interleaved(link) {
             true => String::new(),
             false => format!(
-                "\n  EXECUTE {} || n;",
+                "\n  EXECUTE {} || own + 1;",
                 literal(&format!("ALTER SEQUENCE {name} START WITH "))
             ),
         };
         let block = format!(
-            "DECLARE n bigint := (SELECT greatest(last_value, {used}) + 1 FROM {name});\nBEGIN\n  \
-             n := setval({}, n + (n + {parity}) % 2);{start}\nEND",
+            "DECLARE own bigint := (SELECT last_value FROM {name}); n bigint := greatest(own, {used}) + 1;\n\
+             BEGIN\n  PERFORM setval({}, n + ({step} + {remainder} - n % {step}) % {step});{start}\nEND",
             literal(name)
         );
-        text +=
-            &format!("\nALTER SEQUENCE {name} INCREMENT BY 2;\nDO {};\n", dollar_quoted(&block));
+        text += &format!(
+            "\nALTER SEQUENCE {name} INCREMENT BY {step};\nDO {};\n",
+            dollar_quoted(&block)
+        );
     }
     text + "COMMIT;"
 }

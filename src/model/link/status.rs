@@ -88,6 +88,12 @@ pub struct LinkStatus {
     pub(crate) name: String,
     pub(crate) from: ClusterId,
     pub(crate) to: ClusterId,
+    /// The remaining cluster of a link of three.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) third: Option<ClusterId>,
+    /// The place of `region` in `region_priority`, from 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) region_rank: Option<usize>,
     pub(crate) active_active: bool,
     /// The publisher's primary, while it accepts writes.
     pub(crate) writer: Option<NodeId>,
@@ -134,7 +140,15 @@ pub struct PeerFacts {
 
 impl LinkStatus {
     pub(crate) fn label(&self) -> String {
-        format!("{} from {}", self.name, self.from)
+        match self.third {
+            Some(_) => format!("{} from {} to {}", self.name, self.from, self.to),
+            None => format!("{} from {}", self.name, self.from),
+        }
+    }
+
+    /// The cluster at its other end; `None` if it joins the two peers of `own`.
+    pub(crate) fn peer_of(&self, own: &ClusterId) -> Option<&ClusterId> {
+        (self.from == *own).then_some(&self.to).or((self.to == *own).then_some(&self.from))
     }
 
     pub(crate) fn problem(&self) -> Option<String> {

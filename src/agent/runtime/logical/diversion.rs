@@ -42,12 +42,12 @@ async fn drain(config: &AgentConfig, plan: &Plan) -> Result {
         .find(|step| step.kind == StepKind::Drain)
         .ok_or("the plan has no drain")?
         .budget;
-    config
-        .cluster
-        .active_active()
-        .next()
-        .ok_or("this node's cluster.yaml has no active-active link")?;
-    for link in config.cluster.active_active() {
+    let peer = plan.diversion.as_ref().and_then(|to| to.to.as_ref().or(to.from.as_ref()));
+    let shared =
+        config.cluster.active_active().filter(|link| peer.is_none_or(|id| *id == link.peer));
+    let shared = Vec::from_iter(shared);
+    shared.first().ok_or("this node's cluster.yaml has no active-active link with that cluster")?;
+    for link in shared {
         let session = links::open(config, link).await?;
         // The plan rests on a poll, and a partition may have been created since.
         let end = session.inspect().await?;

@@ -32,7 +32,7 @@ pub(super) async fn run(mut context: Context) {
         let mut reports = BTreeMap::new();
         for link in config.cluster.links.iter().filter(|_| is_primary) {
             let poll = async {
-                let (session, mut monitor) = match known.remove(&link.name) {
+                let (session, mut monitor) = match known.remove(&link.key()) {
                     Some(found) => found,
                     None => (open(&config, link).await?, Monitor::default()),
                 };
@@ -42,9 +42,7 @@ pub(super) async fn run(mut context: Context) {
                         format!("dropped the slot; {} must be reseeded", link.peer),
                     );
                 }
-                Result::Ok(
-                    known.entry(link.name.clone()).or_insert((session, monitor)).1.report.clone(),
-                )
+                Result::Ok(known.entry(link.key()).or_insert((session, monitor)).1.report.clone())
             };
             let polled = tokio::time::timeout(POLL_MAX, poll)
                 .await
@@ -54,7 +52,7 @@ pub(super) async fn run(mut context: Context) {
                 ..LinkReport::default()
             });
             reports.insert(
-                link.name.clone(),
+                link.key(),
                 LinkReport { at: os::wall(), terms: Some(link.terms()), ..report },
             );
         }
@@ -74,7 +72,7 @@ impl Logical {
         self.spawn(async move {
             let config = Arc::clone(&context.config.borrow());
             let work = async {
-                let link = config.cluster.links.iter().find(|link| link.name == request.link);
+                let link = config.cluster.links.iter().find(|link| link.key() == request.link);
                 let link = link.ok_or_else(|| {
                     format!("the cluster.yaml of {} has no such link", config.node.node_id)
                 })?;

@@ -1,12 +1,14 @@
 //! The plan of a diversion.
 
+use std::collections::BTreeSet;
+
 use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
 use crate::model::link::Diversion;
 use crate::model::loss::LossAccount;
 use crate::model::plan::{Plan, PlanKind, Step, StepKind};
 use crate::model::topology::Cluster;
-use crate::model::words::Refusal;
+use crate::model::words::{Refusal, joined};
 use crate::model::{NodeId, Span};
 
 /// Clients wait while the links drain.
@@ -16,11 +18,18 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     let (cluster, divert) = (planner.cluster, request.what.divert.unwrap_or_default());
     let refused = |why: &str| NoPlan::new(Refusal::Diversion { why: why.into() });
     let (now, own) = (planner.routing().diversion(), &cluster.cluster_id);
-    let (from, to) = match (&now.to, divert.back, cluster.active_active().next()) {
+    let peers = Vec::from_iter(BTreeSet::from_iter(cluster.active_active().map(|link| &link.peer)));
+    let peer = match (&request.what.divert_to, &peers[..]) {
+        (_, []) => Err("the cluster has no link with direction: both".into()),
+        (None, [only]) => Ok(*only),
+        (Some(to), _) if peers.contains(&to) => Ok(to),
+        _ => Err(format!("name a peer with --to: {}", joined(&peers, " or "))),
+    };
+    let (from, to) = match (&now.to, divert.back, peer) {
         (Some(peer), true, _) => (peer, own),
-        (None, false, Some(link)) => (own, &link.peer),
-        (None, false, None) => return Err(refused("the cluster has no link with direction: both")),
         (None, true, _) => return Err(refused("the clients are not diverted")),
+        (None, false, peer) => (own, peer.map_err(|why| refused(&why))?),
+        (Some(lost), false, Ok(peer)) if divert.skips_drain && lost != peer => (lost, peer),
         (Some(_), false, _) => return Err(refused("the clients are already diverted")),
     };
     if let Some(why) = unfit_route(cluster).filter(|_| !divert.back) {
@@ -33,8 +42,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     {
         return Err(refused(&format!("{own} has no reachable primary")));
     }
-    let hosts =
-        std::collections::BTreeSet::from_iter(cluster.routes.iter().flat_map(|route| &route.nodes));
+    let hosts = BTreeSet::from_iter(cluster.routes.iter().flat_map(|route| &route.nodes));
     let (reached, silent): (Vec<&NodeId>, Vec<_>) =
         hosts.into_iter().partition(|node| planner.evidence().has_fresh_report(node));
     if reached.is_empty() {
@@ -58,7 +66,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     );
     let reports = planner.evidence().fresh_reports().filter_map(|report| report.logical.as_ref());
     let is_partial = reports.flat_map(|own| &own.links).any(|(name, link)| {
-        link.is_partial && cluster.active_active().any(|declared| declared.name == *name)
+        link.is_partial && cluster.active_active().any(|declared| declared.key() == *name)
     });
     Ok(Plan {
         steps: steps(planner, &primary.node, to.as_str(), is_forced),
@@ -76,10 +84,15 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
             },
         },
         blast_radius,
-        way_back: format!("quorate link divert{}", if divert.back { "" } else { " --back" }),
+        way_back: match (divert.back, peers.len()) {
+            (false, _) => "quorate link divert --back".into(),
+            (true, ..=1) => "quorate link divert".into(),
+            (true, _) => format!("quorate link divert --to {from}"),
+        },
         diversion: Some(Diversion {
             version: planner.wall.0.unsigned_abs().max(now.version + 1),
             to: (!divert.back).then(|| to.clone()),
+            from: now.to.clone().filter(|_| peers.len() > 1),
         }),
         ..in_place(planner, request, primary, PlanKind::Diversion, constraints)
     })

@@ -3,7 +3,7 @@
 use super::{LinkSession, Result, literals, rows};
 use crate::model::link::Link;
 use crate::model::link::schema::End;
-use crate::model::link::sql::{counter, parity};
+use crate::model::link::sql::{counter, interleaving};
 
 /// The columns of `schema::Table`, for the table `c` in the schema `n` with the identity index `i`. A row can
 /// get its numbers from the sequences of a parent table, or of a domain.
@@ -43,6 +43,7 @@ const TABLE: &str = "
 
 /// Lists the sequences that no column owns and no default names, unless they are already interleaved.
 fn loose_sequences(link: &Link) -> String {
+    let (step, remainder) = interleaving(link);
     format!(
         "WITH loose AS MATERIALIZED (SELECT s.* FROM pg_sequence s JOIN pg_class c ON c.oid = seqrelid
             WHERE relpersistence <> 't' AND relnamespace::regnamespace::text NOT IN ('quorate', 'quorate_link')
@@ -50,9 +51,8 @@ fn loose_sequences(link: &Link) -> String {
                     AND objid = seqrelid AND deptype <> 'n')
                 AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_class'::regclass
                     AND refobjid = seqrelid AND classid IN ('pg_attrdef'::regclass, 'pg_type'::regclass)))
-        SELECT seqrelid::regclass::text FROM loose WHERE CASE WHEN seqincrement <> 2 THEN true
-            ELSE abs(coalesce(pg_sequence_last_value(seqrelid), seqstart) % 2) <> {} END ORDER BY 1",
-        parity(link)
+        SELECT seqrelid::regclass::text FROM loose WHERE CASE WHEN seqincrement <> {step} THEN true
+            ELSE abs(coalesce(pg_sequence_last_value(seqrelid), seqstart) % {step}) <> {remainder} END ORDER BY 1"
     )
 }
 
@@ -86,13 +86,15 @@ impl LinkSession {
                 WHEN 'i' THEN i.indisreplident WHEN 'n' THEN false ELSE i.indisprimary END
             WHERE n.nspname || '.' || c.relname IN ({names}) AND strpos(n.nspname, '.') = 0 ORDER BY 1"
         );
+        let (deletes, former) = (self.publishes_deletes(), link.former_subscription());
         let objects = format!(
             "SELECT current_setting('wal_level') = 'logical' AS is_logical,
                 to_regclass('{counter}') IS NOT NULL AS has_counter,
                 EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{published}'
                     AND invalidation_reason IS NULL) AS has_slot,
                 EXISTS (SELECT FROM pg_publication WHERE pubname = '{published}'
-                    AND pubinsert AND pubupdate AND pubdelete AND pubtruncate) AS publishes_all,
+                    AND pubinsert AND pubupdate AND pubdelete = {deletes} AND pubtruncate = {deletes}) AS publishes_all,
+                EXISTS (SELECT FROM pg_subscription WHERE subname = '{former}') AS has_former_subscription,
                 (SELECT (SELECT count(*) FROM pg_publication_rel WHERE prpubid = p.oid) = {count}
                     FROM pg_publication p WHERE pubname = '{published}') AS publication,
                 (SELECT subsynccommit = 'on' AND suborigin = '{origin}' AND subslotname IS NOT NULL

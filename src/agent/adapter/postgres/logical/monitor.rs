@@ -138,6 +138,7 @@ impl Monitor {
         now: Timestamp,
     ) -> Result<Option<Incoming>> {
         let conflicts = match server.link.versioning {
+            _ if server.link.third.is_some() => "NULL".into(),
             Some(_) => format!(
                 "SELECT coalesce(pg_sequence_last_value(seqrelid), 0) FROM pg_sequence \
                  WHERE seqrelid = to_regclass('{}')",

@@ -106,9 +106,14 @@ impl LinkSession {
         Ok((reply, change))
     }
 
-    /// A change from the peer must not be sent back to it.
+    /// In a pair, a change from the peer must not be sent back to it.
     pub(super) fn origin(&self) -> &'static str {
-        if self.link.is_active_active() { "none" } else { "any" }
+        if self.link.is_active_active() && self.link.third.is_none() { "none" } else { "any" }
+    }
+
+    /// A delete has no version. Among three clusters, it can follow the row's insert round for ever.
+    pub(super) fn publishes_deletes(&self) -> bool {
+        self.link.third.is_none()
     }
 
     /// It finds the peer's primary, and never offers the server's own passwords. A sender with a short
@@ -187,11 +192,13 @@ impl LinkSession {
             (self.checked(self.link.publishes).await?, &self.published);
         let tables =
             joined(self.link.tables.iter().map(|table| format!("ONLY {}", qualified(table))), ", ");
+        let deletes = if self.publishes_deletes() { ", delete, truncate" } else { "" };
+        let options = format!("(publish = 'insert, update{deletes}')");
         self.run(&match objects.publication {
-            None => format!("CREATE PUBLICATION {name} FOR TABLE {tables}"),
+            None => format!("CREATE PUBLICATION {name} FOR TABLE {tables} WITH {options}"),
             Some(_) => format!(
                 "ALTER PUBLICATION {name} SET TABLE {tables}; \
-                 ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate')"
+                 ALTER PUBLICATION {name} SET {options}"
             ),
         })
         .await?;

@@ -52,8 +52,8 @@ enum Command {
         /// `2+w --regions 1` is two databases and a witness in one place.
         #[arg(long, conflicts_with = "nodes")]
         layout: Option<Layout>,
-        /// Two clusters in two regions that both accept writes; needs PostgreSQL 17 and PgBouncer.
-        #[arg(long, value_name = "2", value_parser = ["2"], hide_possible_values = true)]
+        /// Two or three regions, each with a cluster that accepts writes; needs PostgreSQL 17 and PgBouncer.
+        #[arg(long, value_name = "N", value_parser = ["2", "3"], hide_possible_values = true)]
         #[arg(conflicts_with_all = ["engine", "clusters", "regions", "layout"])]
         #[arg(conflicts_with_all = ["asynchronous", "no_plane", "simulated"])]
         active_active: Option<String>,
@@ -239,7 +239,11 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             };
             let mut options = layout.into_iter().fold(options, Options::with_layout);
             options.regions = regions.unwrap_or(options.regions);
-            let options = if active_active.is_some() { options.active_active() } else { options };
+            let options = match active_active.as_deref() {
+                Some("3") => options.three_writers(),
+                Some(_) => options.active_active(),
+                None => options,
+            };
             let lab = Lab::create(&dir, options, &std::env::current_exe()?, |step| {
                 eprintln!("  {step}")
             })?;
@@ -267,11 +271,14 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             if let Some(port) = lab.pgbouncer_port() {
                 say!("Through PgBouncer: psql -h 127.0.0.1 -p {port} -U postgres");
             }
-            if let Some(port) = active_active.and_then(|_| others.first()?.pgbouncer_port()) {
-                say!(
-                    "That is lab in region-1. lab-2 in region-2: psql -h 127.0.0.1 -p {port} -U postgres"
-                );
-                say!("Write in either: INSERT INTO notes (body) VALUES ('hello')");
+            if active_active.is_some() {
+                say!("That is lab in region-1.");
+                for (number, port) in (2..).zip(others.iter().filter_map(Lab::pgbouncer_port)) {
+                    say!(
+                        "lab-{number} in region-{number}: psql -h 127.0.0.1 -p {port} -U postgres"
+                    );
+                }
+                say!("Write in any: INSERT INTO notes (body) VALUES ('hello')");
                 say!("See the link with: quorate link status --cluster lab");
             } else if !others.is_empty() {
                 say!(

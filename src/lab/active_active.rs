@@ -1,4 +1,4 @@
-//! A lab of two clusters in two regions, linked in both directions. The plane is in a third region.
+//! A lab of two or three writing clusters, each in its own region. The plane is in a further region.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -15,8 +15,6 @@ use crate::model::words::joined;
 use crate::wire::Client;
 use crate::wire::outbound::Postgres;
 
-/// The source of the proxies that the other cluster connects to.
-const PEER: &str = "peer";
 const TABLE: &str = "CREATE TABLE notes (id bigserial PRIMARY KEY, body text, \
     deleted boolean NOT NULL DEFAULT false, updated_at timestamptz NOT NULL, updated_in text NOT NULL)";
 
@@ -27,6 +25,22 @@ impl Options {
         Self { clusters: 2, pgbouncer: true, home_region: Some(0), ..self }
     }
 
+    /// The same with three clusters. Each gets one more node, in the plane's region, for its PgBouncer.
+    #[must_use]
+    pub fn three_writers(self) -> Self {
+        Self { clusters: 3, nodes: self.nodes + 1, ..self.active_active() }
+    }
+
+    /// The node that has neither a database nor a vote.
+    pub(super) fn proxy_host(&self) -> Option<String> {
+        self.home_region.filter(|_| self.clusters == 3).map(|_| format!("node-{}", self.nodes))
+    }
+
+    /// The indexes of the cluster's peers.
+    fn peers(&self) -> impl Iterator<Item = usize> {
+        (0..self.clusters).filter(|index| self.home_region.is_some_and(|own| own != *index))
+    }
+
     pub(super) fn of_cluster(&self, index: usize) -> Self {
         Self { home_region: self.home_region.map(|_| index), ..self.clone() }
     }
@@ -34,9 +48,12 @@ impl Options {
     pub(super) fn check_active_active(&self) -> Result<(), LabError> {
         let found = match self.home_region.map(|_| Programs::find(self.postgres.as_deref())) {
             None => return Ok(()),
-            Some(_) if self.nodes < 2 || self.clusters != 2 => {
+            Some(_)
+                if self.nodes < 2 + self.proxy_host().iter().len()
+                    || !matches!(self.clusters, 2 | 3) =>
+            {
                 return Err(LabError(
-                    "active-active needs two clusters with a standby each".into(),
+                    "active-active needs two or three clusters with a standby each".into(),
                 ));
             }
             Some(Ok(programs)) if programs.major >= 17 => return Ok(()),
@@ -56,46 +73,57 @@ impl Ports {
         block: &mut Block,
         options: &Options,
     ) -> std::io::Result<()> {
-        for (node, target) in self.postgres.iter().filter(|_| options.home_region.is_some()) {
-            self.links.push(Link {
-                from: PEER.into(),
-                to: node.clone(),
-                what: "postgres".into(),
-                listen: block.take()?,
-                target: *target,
-                crosses: Some(("region-1".into(), "region-2".into())),
-                delay_ms: options.region_delay_ms,
-            });
+        for peer in options.peers() {
+            for (node, target) in self.postgres.iter().filter(|(node, _)| !options.is_witness(node))
+            {
+                self.links.push(Link {
+                    from: layout::cluster_id(peer),
+                    to: node.clone(),
+                    what: "postgres".into(),
+                    listen: block.take()?,
+                    target: *target,
+                    crosses: Some((
+                        options.of_cluster(peer).region_of(node),
+                        options.region_of(node),
+                    )),
+                    delay_ms: options.region_delay_ms,
+                });
+            }
         }
         Ok(())
     }
 }
 
-/// The `links` of `cluster.yaml`, given the peer's index and ports.
-pub(super) fn section(peer: usize, ports: &Ports) -> String {
-    let hosts = ports
-        .postgres
-        .keys()
-        .map(|node| format!("\"127.0.0.1:{}\"", ports.link(PEER, node, "postgres")));
-    format!(
-        "links:\n  - name: notes\n    peer: {}\n    direction: both\n    conflicts: last_write_wins\n    \
-         database: postgres\n    tables: [notes]\n    hosts: [{}]\n",
-        layout::cluster_id(peer),
-        joined(hosts, ", ")
-    )
+/// The `links` of one cluster's `cluster.yaml`, given the ports of all.
+pub(super) fn section(options: &Options, all: &[Ports]) -> Option<String> {
+    let own = layout::cluster_id(options.home_region?);
+    let keys = |peer: usize, indent| {
+        let proxies = all[peer].links.iter().filter(|link| link.from == own);
+        let hosts = joined(proxies.map(|link| format!("\"127.0.0.1:{}\"", link.listen)), ", ");
+        format!("peer: {}\n{:indent$}hosts: [{hosts}]\n", layout::cluster_id(peer), "")
+    };
+    let peers = match Vec::from_iter(options.peers())[..] {
+        [a, b] => format!("peers:\n      - {}      - {}", keys(a, 8), keys(b, 8)),
+        _ => keys(options.peers().next()?, 4),
+    };
+    Some(format!(
+        "links:\n  - name: notes\n    direction: both\n    conflicts: last_write_wins\n    \
+         database: postgres\n    tables: [notes]\n    {peers}"
+    ))
 }
 
 impl Lab {
-    fn peer(&self) -> Option<Self> {
-        Self::open(&self.identity("").join(layout::home(1 - self.state.options.home_region?))).ok()
+    fn peers(&self) -> Vec<Self> {
+        let open = |index| Self::open(&self.identity("").join(layout::home(index))).ok();
+        self.state.options.peers().filter_map(open).collect()
     }
 
     pub(super) fn peer_in(&self, region: &str) -> Option<Self> {
-        self.peer().filter(|peer| peer.state.options.region_of("") == region)
+        self.peers().into_iter().find(|peer| peer.state.options.region_of("") == region)
     }
 
-    pub(super) fn tell_both_nets(&self, line: &str) -> Result<(), LabError> {
-        self.peer().iter().chain([self]).try_for_each(|lab| lab.tell_net(line))
+    pub(super) fn tell_every_net(&self, line: &str) -> Result<(), LabError> {
+        self.peers().iter().chain([self]).try_for_each(|lab| lab.tell_net(line))
     }
 
     /// In an active-active lab, creates the table `notes` and its link, as a user would.
@@ -103,9 +131,11 @@ impl Lab {
     /// # Errors
     /// If a cluster does not become ready, or a step fails.
     pub async fn create_link(&self) -> Result<(), LabError> {
-        let Some(peer) = self.peer() else { return Ok(()) };
-        let mut servers = vec![];
-        for lab in [self, &peer] {
+        let (peers, mut servers) = (self.peers(), vec![]);
+        if peers.is_empty() {
+            return Ok(());
+        }
+        for lab in [self].into_iter().chain(&peers) {
             let server = lab.connect().await.map_err(|error| LabError(error.to_string()))?;
             server.rows(TABLE).await.map_err(LabError)?;
             servers.push((lab, server));

@@ -71,7 +71,7 @@ pub struct Options {
     /// The round trip that the proxy adds between regions, in milliseconds.
     #[serde(default)]
     pub region_delay_ms: u64,
-    /// In one cluster of an active-active pair, the index of its region.
+    /// In one cluster of an active-active lab, the index of its region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home_region: Option<usize>,
     /// Whether the nodes archive to a pgBackRest repository, with scheduled backups.
@@ -235,8 +235,7 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
     let signers: Vec<&str> = std::iter::once("operator").chain(options.approvers()).collect();
     add_access(&mut files, options, nodes, &signers)?;
     for (index, ports) in all.iter().enumerate() {
-        let link =
-            options.home_region.map(|_| super::active_active::section(1 - index, &all[1 - index]));
+        let link = super::active_active::section(&options.of_cluster(index), all);
         add_topology(&mut files, (dir, &options.of_cluster(index)), nodes, (index, ports), link)?;
         match options.engine.supervisor() {
             Some(tool) => supervisors::add_files(&mut files, (dir, tool), options, ports)?,
@@ -326,6 +325,7 @@ fn add_topology(
             ports.agent[node],
             ports.postgres[node]
         )?;
+        cluster.extend(options.is_proxy_host(node).then_some("    voting: false\n"));
         if let Some(port) = ports.redis.get(node) {
             writeln!(cluster, "    redis_port: {port}")?;
         }
@@ -339,7 +339,8 @@ fn add_topology(
         None => {}
     }
     if let Some(port) = ports.pgbouncer {
-        cluster += &super::pgbouncer::section(&dir.join(home(index)), nodes, port);
+        let hosts = options.proxy_host().map_or(nodes.to_vec(), |host| vec![host]);
+        cluster += &super::pgbouncer::section(&dir.join(home(index)), &hosts, port);
         super::pgbouncer::add_files(files, (dir, &home(index)), port);
     }
     if options.backups {

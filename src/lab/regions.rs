@@ -64,11 +64,16 @@ impl Options {
 
     /// Whether the node has no database.
     pub fn is_witness(&self, node: &str) -> bool {
-        self.place_of(node).1
+        self.place_of(node).1 || self.is_proxy_host(node)
+    }
+
+    pub(super) fn is_proxy_host(&self, node: &str) -> bool {
+        self.proxy_host().as_deref() == Some(node)
     }
 
     pub(super) fn region_of(&self, node: &str) -> String {
         match self.regions {
+            _ if self.is_proxy_host(node) => self.plane_region(),
             _ if let Some(index) = self.home_region => format!("region-{}", index + 1),
             0 | 1 => "local".into(),
             regions => format!("region-{}", self.place_of(node).0 % regions + 1),
@@ -82,7 +87,7 @@ impl Options {
     /// The planes are beside the first witness, or else beside the first primary.
     pub(super) fn plane_region(&self) -> String {
         if self.home_region.is_some() {
-            return "region-3".into();
+            return format!("region-{}", self.clusters + 1);
         }
         self.region_of(&self.names().find(|node| self.is_witness(node)).unwrap_or_default())
     }
@@ -156,7 +161,7 @@ impl Lab {
         for region in [region].into_iter().chain(from) {
             self.peer_in(region).as_ref().unwrap_or(self).nodes_in(region)?;
         }
-        self.tell_both_nets(&format!(
+        self.tell_every_net(&format!(
             "cut {region}{}",
             from.map(|from| format!("/{from}")).unwrap_or_default()
         ))
@@ -171,7 +176,7 @@ impl Lab {
             return peer.heal_region(region);
         }
         let nodes = self.nodes_in(region)?;
-        self.tell_both_nets(&format!("heal {region}"))?;
+        self.tell_every_net(&format!("heal {region}"))?;
         nodes.iter().try_for_each(|node| self.heal(node))?;
         if self.has_planes_in(region) {
             self.start_etcd()?;

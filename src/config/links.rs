@@ -45,13 +45,17 @@ pub(super) struct LinkEntry {
     passfile: Option<PathBuf>,
     /// The CA certificates (PEM) that the peer's servers are verified with. Default: not verified.
     ca: Option<PathBuf>,
-    /// `none` if each row is written in one cluster only, or `last_write_wins`. Required with
-    /// `direction: both`.
+    /// `none` if each row is written in one cluster only, `last_write_wins` or `first_write_wins`.
+    /// Required with `direction: both`.
     conflicts: Option<Conflicts>,
-    /// For `last_write_wins`, the column with the time of a row's last change. Default: `updated_at`.
+    /// With versioned rows, the column with the time of a row's last change. Default: `updated_at`.
     timestamp_column: Option<Spanned<String>>,
-    /// For `last_write_wins`, the column with the cluster that made it. Default: `updated_in`.
+    /// With versioned rows, the column with the cluster that made it. Default: `updated_in`.
     tie_breaker_column: Option<Spanned<String>>,
+    /// For `first_write_wins`, the column with the time of a row's creation. Default: `created_at`.
+    created_at_column: Option<Spanned<String>>,
+    /// For `first_write_wins`, the column with the cluster that created it. Default: `created_in`.
+    created_in_column: Option<Spanned<String>>,
     /// The MiB of WAL that this cluster retains for a stopped subscription before it drops the slot. Half
     /// as much raises a warning. Default: 10240.
     max_retained_mb: Option<Spanned<Mebibytes>>,
@@ -84,6 +88,7 @@ enum Direction {
 enum Conflicts {
     None,
     LastWriteWins,
+    FirstWriteWins,
 }
 
 pub(super) fn check(
@@ -155,6 +160,10 @@ impl LinkEntry {
         let versioning = Versioning {
             timestamp: or(&self.timestamp_column, "updated_at")?,
             tie_breaker: or(&self.tie_breaker_column, "updated_in")?,
+            creation: (self.conflicts == Some(Conflicts::FirstWriteWins)).then_some((
+                or(&self.created_at_column, "created_at")?,
+                or(&self.created_in_column, "created_in")?,
+            )),
         };
         Ok(Link {
             name: self.name.value.clone(),
@@ -172,7 +181,10 @@ impl LinkEntry {
             user: or(&self.user, "postgres")?,
             passfile: self.passfile.as_ref().map(|file| relative_to(path, file)),
             ca: self.ca.as_ref().map(|file| relative_to(path, file)),
-            versioning: (self.conflicts == Some(Conflicts::LastWriteWins)).then_some(versioning),
+            versioning: self
+                .conflicts
+                .is_some_and(|rule| rule != Conflicts::None)
+                .then_some(versioning),
             max_retained_bytes: within(
                 path,
                 ("max_retained_mb", &self.max_retained_mb),
@@ -187,6 +199,13 @@ impl LinkEntry {
             && link.name.starts_with(|c: char| c.is_ascii_lowercase())
             && link.name.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'));
         let has_columns = self.timestamp_column.is_some() || self.tie_breaker_column.is_some();
+        let has_creation = self.created_at_column.is_some() || self.created_in_column.is_some();
+        let mut seen = std::collections::BTreeSet::new();
+        let mut columns = link
+            .versioning
+            .iter()
+            .filter(|own| own.creation.is_some())
+            .flat_map(Versioning::columns);
         let rules = [
             (is_named, "expected a lower-case letter, then up to 23 more, digits or _"),
             (cluster.has_managed_postgres(), "links need PostgreSQL nodes with agents"),
@@ -199,20 +218,25 @@ impl LinkEntry {
             (!link.subscribes || !link.hosts.is_empty(), "a subscriber needs the peer's hosts"),
             (
                 self.conflicts.is_some() || !link.is_active_active(),
-                "direction: both needs conflicts: none or last_write_wins",
+                "direction: both needs conflicts: none, last_write_wins or first_write_wins",
             ),
             (
                 link.versioning.is_none() || link.is_active_active(),
-                "last_write_wins needs direction: both",
+                "resolving conflicts needs direction: both",
             ),
             (
                 link.versioning.is_some() || link.third.is_none(),
-                "three clusters need conflicts: last_write_wins",
+                "three clusters need conflicts: last_write_wins or first_write_wins",
             ),
             (
                 link.versioning.is_some() || !has_columns,
-                "the columns need conflicts: last_write_wins",
+                "the columns need conflicts: last_write_wins or first_write_wins",
             ),
+            (
+                self.conflicts == Some(Conflicts::FirstWriteWins) || !has_creation,
+                "the creation columns need conflicts: first_write_wins",
+            ),
+            (columns.all(|(name, _)| seen.insert(name)), "the four columns must differ"),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map(|(_, what)| what)
     }
@@ -254,6 +278,8 @@ mod tests {
                 "f:8:10: link x: a link joins at most three",
             ),
             ("last_write_wins", "none", "three clusters need"),
+            ("last_write_wins", "first_write_wins, created_at_column: updated_at", "must differ"),
+            ("peers:", "created_in_column: c, peers:", "need conflicts: first_write_wins"),
             ("peer: c", "peer: B", "another cluster"),
             ("peer: c", "peer: a", "another cluster"),
             ("peers:", "peer: d, peers:", "either peer"),

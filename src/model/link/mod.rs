@@ -44,7 +44,7 @@ pub struct Link {
     pub(crate) user: String,
     pub(crate) passfile: Option<PathBuf>,
     pub(crate) ca: Option<PathBuf>,
-    /// Set for `last_write_wins`.
+    /// Set for `last_write_wins` and `first_write_wins`.
     pub(crate) versioning: Option<Versioning>,
     pub(crate) max_retained_bytes: u64,
     pub(crate) max_lag: Span,
@@ -55,6 +55,18 @@ pub struct Link {
 pub(crate) struct Versioning {
     pub(crate) timestamp: String,
     pub(crate) tie_breaker: String,
+    /// For `first_write_wins`, the same two for the row's creation. They are compared first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) creation: Option<(String, String)>,
+}
+
+impl Versioning {
+    /// Each column with its type.
+    pub(crate) fn columns(&self) -> impl Iterator<Item = (&String, &'static str)> {
+        let creation = self.creation.iter().flat_map(|(at, by)| [at, by]);
+        let types = ["timestamp with time zone NOT NULL", "text NOT NULL"].into_iter().cycle();
+        [&self.timestamp, &self.tie_breaker].into_iter().chain(creation).zip(types)
+    }
 }
 
 impl Link {

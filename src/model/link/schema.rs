@@ -329,17 +329,14 @@ fn some_of<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
     (!first.is_empty()).then(|| joined(first, ", ") + &more)
 }
 
-/// Why `last_write_wins` cannot work on this table.
-fn unversioned(
-    table: &Table,
-    Versioning { timestamp, tie_breaker }: &Versioning,
-) -> Option<String> {
+/// Why the rows of this table cannot be versioned.
+fn unversioned(table: &Table, versioning: &Versioning) -> Option<String> {
     if !table.has_sole_key {
-        return Some("needs exactly one unique key, of built-in types, for last_write_wins".into());
+        return Some(
+            "needs exactly one unique key, of built-in types, to resolve conflicts".into(),
+        );
     }
-    for (column, kind) in
-        [(timestamp, "timestamp with time zone NOT NULL"), (tie_breaker, "text NOT NULL")]
-    {
+    for (column, kind) in versioning.columns() {
         if table.columns.get(column).is_none_or(|found| found != kind) || table.key.contains(column)
         {
             return Some(format!("needs the column {column} {kind}, outside its key"));
@@ -392,6 +389,12 @@ mod tests {
         own.link.third = Some("lab-3".into());
         of_pair.link = own.link.clone();
         assert!(!own.is_unguarded() && of_pair.is_unguarded());
+        let sample =
+            std::fs::read_to_string("tests/formats/0.12.0/three-first-write-wins.sql").unwrap();
+        own.link.versioning.as_mut().unwrap().creation =
+            Some(("created_at".into(), "created_in".into()));
+        assert!(own.is_unguarded());
+        assert!(!End { link: own.link, ..end(&sample, ['R', 'O', 'O']) }.is_unguarded());
     }
 
     #[test]

@@ -76,7 +76,7 @@ pub(super) enum Version {
 /// stored format. It names no other columns, and stays right when one is added.
 fn function(
     link: &Link,
-    Versioning { timestamp, tie_breaker }: &Versioning,
+    versioning @ Versioning { timestamp, tie_breaker, creation }: &Versioning,
     (table, version): (&Table, Version),
 ) -> String {
     let (name, counter, own) = (qualified(&table.name), counter(link), literal(link.own.as_str()));
@@ -97,7 +97,24 @@ fn function(
             format!("\n    OR TG_OP = 'UPDATE' AND (NEW.{at}, NEW.{by}) = (OLD.{at}, OLD.{by})"),
         ),
     };
-    let columns = |row| format!("{row}.{at}, {row}.{by}");
+    let columns = |row| {
+        joined(versioning.columns().map(|(name, _)| format!("{row}.{}", identifier(name))), ", ")
+    };
+    // The rows change sides, so that the earlier creation is the greater.
+    let (stamp_creation, old_creation, new_creation) = match creation {
+        None => Default::default(),
+        Some((time, origin)) => {
+            let (time, origin) = (identifier(time), identifier(origin));
+            (
+                format!(
+                    "\n    NEW.{time} := coalesce(OLD.{time}, NEW.{at});\
+                     \n    NEW.{origin} := coalesce(OLD.{origin}, NEW.{by});"
+                ),
+                format!(r#"OLD.{time}, OLD.{origin} COLLATE "C", "#),
+                format!("NEW.{time}, NEW.{origin}, "),
+            )
+        }
+    };
     let find = format!(
         "SELECT {} INTO {} FROM ONLY {name} t WHERE ({stored}) = ({new});",
         columns("t"),
@@ -126,7 +143,7 @@ fn function(
       RAISE 'the key of % cannot change, because {count} clusters write to it', TG_TABLE_NAME;
     END IF;
     NEW.{at} := greatest(clock_timestamp(), OLD.{at} + interval '1 microsecond');
-    NEW.{by} := {own};
+    NEW.{by} := {own};{stamp_creation}
     -- The array fetches TOASTed values, which an update would otherwise not send.
     RETURN (ARRAY[NEW])[1];
   ELSIF TG_OP = 'INSERT' THEN
@@ -135,7 +152,7 @@ fn function(
       {insert}
     END IF;
   END IF;
-  IF (NEW.{at}, NEW.{by} COLLATE "C") > (OLD.{at}, OLD.{by}){is_unstamped} THEN
+  IF ({old_creation}NEW.{at}, NEW.{by} COLLATE "C") > ({new_creation}OLD.{at}, OLD.{by}){is_unstamped} THEN
     IF TG_OP = 'UPDATE' THEN
       RETURN NEW;
     END IF;

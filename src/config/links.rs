@@ -61,6 +61,9 @@ pub(super) struct LinkEntry {
     max_retained_mb: Option<Spanned<Mebibytes>>,
     /// The lag, in seconds, above which the link is degraded. Default: 10.
     max_lag_s: Option<Spanned<Seconds>>,
+    /// With versioned rows, the seconds without a primary after which this cluster's clients are
+    /// [diverted automatically](active-active.md#automatic-diversion). At least two leases. Default: never.
+    divert_after_s: Option<Spanned<Seconds>>,
 }
 
 #[derive(Deserialize)]
@@ -191,6 +194,13 @@ impl LinkEntry {
                 (10_240, 1 << 30),
             )? << 20,
             max_lag: Span::secs(within(path, ("max_lag_s", &self.max_lag_s), (10, 86_400))?),
+            divert_after: Some(within(
+                path,
+                ("divert_after_s", &self.divert_after_s),
+                (0, 86_400),
+            )?)
+            .filter(|seconds| *seconds > 0)
+            .map(Span::secs),
         })
     }
 
@@ -237,20 +247,28 @@ impl LinkEntry {
                 "the creation columns need conflicts: first_write_wins",
             ),
             (columns.all(|(name, _)| seen.insert(name)), "the four columns must differ"),
+            (
+                link.versioning.is_some() || link.divert_after.is_none(),
+                "divert_after_s needs conflicts: last_write_wins or first_write_wins",
+            ),
+            (
+                link.divert_after.is_none_or(|after| after >= cluster.lease + cluster.lease),
+                "divert_after_s must be at least twice lease_ms, to leave time for a failover",
+            ),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map(|(_, what)| what)
     }
 }
 
 fn clash(link: &Link, other: &Link) -> Option<&'static str> {
-    let overlaps = link.overlaps(other);
+    let (overlaps, both_write) =
+        (link.overlaps(other), link.is_active_active() && other.is_active_active());
     if link.name == other.name {
         Some("another link has this name")
-    } else if link.is_active_active()
-        && other.is_active_active()
-        && link.members() != other.members()
-    {
+    } else if both_write && link.members() != other.members() {
         Some("all active-active links must join the same clusters (hint: peers joins three)")
+    } else if both_write && link.divert_after != other.divert_after {
+        Some("all active-active links need the same divert_after_s")
     } else if overlaps && (link.peer == other.peer || link.subscribes && other.subscribes) {
         Some("another link already replicates one of its tables")
     } else {
@@ -280,6 +298,7 @@ mod tests {
             ("last_write_wins", "none", "three clusters need"),
             ("last_write_wins", "first_write_wins, created_at_column: updated_at", "must differ"),
             ("peers:", "created_in_column: c, peers:", "need conflicts: first_write_wins"),
+            ("peers:", "divert_after_s: 1, peers:", "twice lease_ms"),
             ("peer: c", "peer: B", "another cluster"),
             ("peer: c", "peer: a", "another cluster"),
             ("peers:", "peer: d, peers:", "either peer"),
@@ -303,6 +322,7 @@ mod tests {
             ("[u]", "[public.t]", "f:9:10: link z: another link already replicates"),
             ("subscribe", "both, conflicts: none", "the same clusters"),
             (" conflicts: none,", "", "f:8:10: link x: direction: both needs conflicts"),
+            ("peer: b", "peer: b, divert_after_s: 30", "divert_after_s needs conflicts"),
             ("peer: b", "peer: A", "another cluster"),
             ("name: x", "name: x;", "a lower-case letter"),
             ("links:", "synchronous_standbys: 0\nlinks:", "a synchronous standby"),

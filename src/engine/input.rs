@@ -70,6 +70,8 @@ pub enum Input {
         /// Whether no other plane exists.
         is_only: bool,
     },
+    /// News of the other active-active clusters.
+    Peers(crate::model::link::Peers),
 }
 
 impl Input {
@@ -88,6 +90,7 @@ impl Input {
             Input::Supervisor(_) => "supervisor",
             Input::Gates(_) => "probes",
             Input::PlaneHost { .. } => "planes",
+            Input::Peers(_) => "links",
             Input::Wakeup => "time",
         }
     }

@@ -462,6 +462,10 @@ impl Engine {
                 judge = true;
                 self.rollouts().receive_gates(gates);
             }
+            Input::Peers(peers) => {
+                judge = true;
+                self.plane.peers = Some(peers);
+            }
             Input::Wakeup => judge = true,
         }
         if judge {
@@ -486,6 +490,10 @@ impl Engine {
         }
         let due = self.nodes.values().map(|m| m.detector.due()).min().unwrap_or(soon);
         due.clamp(soon, self.now + JUDGE_INTERVAL_CALM)
+    }
+
+    pub(crate) fn peers(&self) -> Option<&crate::model::link::Peers> {
+        self.plane.peers.as_ref()
     }
 
     /// Replaces the policy.

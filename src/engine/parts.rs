@@ -38,6 +38,8 @@ pub(super) struct PlaneState {
     /// The host that it shares with a node, and whether it is the only plane.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) plane_host: Option<(String, bool)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) peers: Option<crate::model::link::Peers>,
 }
 
 /// What was last seen of the primary, which is all that remains once it has failed.
@@ -84,6 +86,9 @@ pub(super) struct Triggers {
     pub(super) apart_since: Option<Timestamp>,
     /// Why no plan could be made or started; empty if nothing was refused.
     pub(super) refusal: String,
+    /// The same for an automatic diversion.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) diversion_refusal: String,
 }
 
 /// The results of recent attempts to change the primary.

@@ -43,6 +43,8 @@ rules! {
                          are reassigned.";
     FLEET_PAUSED = 104, "Automatic action was paused or resumed. Many simultaneous suspected \
                          failures suggest that the plane itself is at fault.";
+    DIVERTS = 319, "The cluster has had no primary for divert_after_s, and cannot elect one. Its clients \
+                    are diverted to a peer.";
     WORLD_MOVED = 313, "The epoch changed after a plan was created, so the plan is invalid.";
     PROPOSED = 320, "An operator requested a plan, which now awaits confirmation.";
     EXECUTED = 401, "An operator confirmed a plan, which started.";

@@ -102,8 +102,13 @@ pub(super) fn section(options: &Options, all: &[Ports]) -> Option<String> {
         let hosts = joined(proxies.map(|link| format!("\"127.0.0.1:{}\"", link.listen)), ", ");
         format!("peer: {}\n{:indent$}hosts: [{hosts}]\n", layout::cluster_id(peer), "")
     };
+    let after = options.lease_ms.div_ceil(500).max(15);
     let peers = match Vec::from_iter(options.peers())[..] {
-        [a, b] => format!("peers:\n      - {}      - {}", keys(a, 8), keys(b, 8)),
+        [a, b] => format!(
+            "divert_after_s: {after}\n    peers:\n      - {}      - {}",
+            keys(a, 8),
+            keys(b, 8)
+        ),
         _ => keys(options.peers().next()?, 4),
     };
     Some(format!(

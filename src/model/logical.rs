@@ -36,6 +36,9 @@ pub struct LogicalReport {
     /// Why `diversion` is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) diversion_problem: Option<String>,
+    /// Whether this agent would accept an automatic diversion now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_stranded: bool,
     /// The last plan for which it waited for the links, and the result once there is one.
     pub(crate) drain: Option<(Digest, Option<Result<(), String>>)>,
 }

@@ -309,6 +309,10 @@ impl Plan {
         Some(Divert { back: self.diversion.as_ref()?.to.is_none(), skips_drain })
     }
 
+    pub(crate) fn is_automatic_diversion(&self) -> bool {
+        self.diversion.as_ref().is_some_and(|diversion| diversion.is_automatic)
+    }
+
     /// The fencing that it requires, for display.
     pub fn fencing(&self) -> String {
         match self.supervised {

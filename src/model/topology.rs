@@ -221,6 +221,11 @@ impl Cluster {
         self.links.iter().filter(|link| link.is_active_active())
     }
 
+    /// How long it may have no primary before its clients are diverted; `None` leaves that to an operator.
+    pub(crate) fn divert_after(&self) -> Option<Span> {
+        self.active_active().next()?.divert_after
+    }
+
     pub(crate) fn slot_policy(&self) -> Option<SlotPolicy> {
         self.logical_slots.or(self
             .links

@@ -155,10 +155,10 @@ pub(crate) fn data(view: &ClusterView) -> Said {
         return Said::new()
             .say(Ink::Warn, format!("The {} lost no commit; {problem}", run.body.kind.word()));
     }
-    let last = view
-        .run
-        .as_ref()
-        .filter(|run| !run.body.kind.is_planned() && run.ended.is_some_and(is_recent));
+    let last = view.run.as_ref().filter(|run| {
+        (!run.body.kind.is_planned() || run.body.is_automatic_diversion())
+            && run.ended.is_some_and(is_recent)
+    });
     let past = view.incidents.open().and_then(|open| open.loss.as_ref());
     let (ink, now) = match (risk(view), &view.diverted_to) {
         ((Ink::Good, _), Some(peer)) => {

@@ -51,6 +51,7 @@ impl Engine {
             self.runner().advance(decision);
         } else {
             self.automation().consider(decision);
+            self.automation().consider_diversion(decision);
         }
         self.runner().disarm(decision);
         self.routing().unpause(decision);

@@ -30,6 +30,18 @@ impl<'a> Routing<'a> {
         reported.map(|logical| &logical.diversion).max().cloned().unwrap_or_default()
     }
 
+    /// The diversion that a node's poolers should follow. An agent that reaches a primary ignores an
+    /// automatic one.
+    fn followed_by(&self, node: &NodeId) -> Diversion {
+        let own = self.evidence().report(node).and_then(|report| report.logical.as_ref());
+        let is_diverting =
+            self.durable.run.as_ref().is_some_and(|run| run.plan.diversion.is_some());
+        match self.diversion() {
+            newest if !newest.is_automatic || is_diverting => newest,
+            _ => own.map(|own| own.diversion.clone()).unwrap_or_default(),
+        }
+    }
+
     /// Whether a pooler is no longer known to be paused for this run.
     pub(crate) fn has_resumed(&self, run: &Run) -> bool {
         !self.unpaused(run).is_empty()
@@ -92,8 +104,11 @@ impl<'a> Routing<'a> {
     /// A node that has failed is not waited for, unless it is the route's only one.
     fn awaited(&self, route: &'a Route, primary: &'a NodeId) -> Vec<&'a NodeId> {
         let all = route.updaters(primary);
+        // Without a quorum of observers, no node is declared failed.
+        let is_lost =
+            self.durable.run.as_ref().is_some_and(|run| run.plan.is_automatic_diversion());
         let is_gone = |node: &NodeId| {
-            self.nodes.get(node).is_none_or(|n| n.verdict == Verdict::Failed)
+            (is_lost || self.nodes.get(node).is_none_or(|n| n.verdict == Verdict::Failed))
                 && !self.evidence().has_fresh_report(node)
         };
         let live: Vec<_> = all.iter().filter(|node| !is_gone(node)).collect();
@@ -125,7 +140,7 @@ impl<'a> Routing<'a> {
         ) {
             return (RouteState::Paused, String::new());
         }
-        let diversion = self.diversion();
+        let diversion = self.followed_by(node);
         let report = report.filter(|report| report.diversion == diversion);
         if report.is_some_and(|report| report.is_overdue && matches!(report.result, Some(Ok(_)))) {
             return (RouteState::Updating, "its check does not return".into());
@@ -172,7 +187,9 @@ impl<'a> Routing<'a> {
         primary: Option<&NodeId>,
     ) -> RouteStatus {
         let (state, why) = match (node, primary) {
-            (Some(node), _) if self.evidence().is_service() || self.diversion().to.is_some() => {
+            (Some(node), _)
+                if self.evidence().is_service() || self.followed_by(node).to.is_some() =>
+            {
                 self.route_state(route, node, None)
             }
             (Some(node), Some(_)) => self.route_state(route, node, primary),

@@ -77,7 +77,7 @@ impl Runner<'_> {
             })
             .collect();
         let procedure = self.evidence().procedure(&plan);
-        let outage_from = if plan.kind.is_planned() {
+        let outage_from = if plan.kind.is_planned() && !plan.is_automatic_diversion() {
             self.now
         } else {
             procedure.failed_since(&self.planner(), &plan)

@@ -45,6 +45,16 @@ impl Limits<'_> {
         checks
     }
 
+    /// The constraints on an automatic diversion, which needs no quorum.
+    pub(crate) fn holds_and_rates(&self, from: &NodeId) -> Vec<Check> {
+        vec![
+            self.automation_check(),
+            self.fleet_check(),
+            self.cooldown_check(from),
+            self.rate_check(),
+        ]
+    }
+
     fn quorum_check(&self) -> Check {
         let reachable = self.evidence().reachable_voters();
         let age = self

@@ -607,7 +607,7 @@ fn changed(old: &Plan, new: &Plan) -> String {
 
 /// Whether the refusal differs from the previous one, ignoring measured values and the order of
 /// nodes.
-fn is_new_refusal(why: &str, before: &str) -> bool {
+pub(crate) fn is_new_refusal(why: &str, before: &str) -> bool {
     let words = |text| {
         let mut words = shape(text);
         words.sort_unstable();

@@ -24,6 +24,17 @@ pub struct Diversion {
     /// The peer that had the clients before, if the cluster has two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) from: Option<ClusterId>,
+    /// No user has signed it, so a pooler follows it only if its own agent finds no primary either.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_automatic: bool,
+}
+
+/// What the plane tells a cluster's engine about the other active-active clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Peers {
+    /// With `divert_after_s`, the peer that would get the clients, or why none would.
+    pub(crate) target: Option<Result<ClusterId, String>>,
 }
 
 impl Diversion {

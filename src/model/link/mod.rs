@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::digest_of;
 use super::{ClusterId, Digest, Span};
 
-pub use diversion::{Diversion, Divert};
+pub use diversion::{Diversion, Divert, Peers};
 pub(crate) use status::{Incoming, LinkReport, LinkState, Outgoing};
 pub use status::{LinkStatus, PeerFacts};
 
@@ -48,6 +48,8 @@ pub struct Link {
     pub(crate) versioning: Option<Versioning>,
     pub(crate) max_retained_bytes: u64,
     pub(crate) max_lag: Span,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) divert_after: Option<Span>,
 }
 
 /// The columns that order the versions of a row.

@@ -1,8 +1,9 @@
-//! The main loop's part in links: it joins the views of both clusters.
+//! The main loop's part in links: it joins the views of their clusters.
 
 use super::Plane;
 use super::reload::document;
-use crate::engine::links::{assess, lasting_loss};
+use crate::engine::Input;
+use crate::engine::links::{assess, lasting_loss, news};
 use crate::model::link::PeerFacts;
 use crate::os;
 use crate::plane::clusters::Clusters;
@@ -18,7 +19,14 @@ impl Plane {
         let views = Vec::from_iter(views.iter().map(|view| &**view));
         let own = views.iter().find(|view| view.cluster == engine.cluster().cluster_id);
         let loss = own.and_then(|own| lasting_loss(own));
-        self.controller.links = assess(engine.cluster(), engine.policy(), &views);
+        let links = assess(engine.cluster(), engine.policy(), &views);
+        let peers = news(engine.cluster(), &links, &views);
+        let is_new = peers != engine.peers().cloned().unwrap_or_default();
+        self.controller.links = links;
+        if is_new {
+            let decision = self.controller.input(self.now(), os::wall(), Input::Peers(peers));
+            self.settle(decision);
+        }
         if loss > self.observed.last_loss {
             self.observed.last_loss = loss;
             self.keep(document(LAST_LOSS, &loss));

@@ -1,4 +1,4 @@
-//! The agent's part in a diversion. It stores the newest one, from a signed plan or from a peer, and the
+//! The agent's part in a diversion. It stores the newest one, from a plan or from a peer, and the
 //! routes follow that.
 
 use std::path::Path;
@@ -76,6 +76,11 @@ impl Logical {
         let Order::Divert { plan, drains, .. } = order else { return None };
         let is_own = plan.cluster == self.context.config.borrow().cluster.cluster_id;
         match plan.diversion.as_ref().filter(|_| is_own) {
+            Some(diversion) if diversion.is_automatic && !drains => {
+                return Some(
+                    self.outage.admit(diversion, os::wall()).map(|()| self.offer(diversion)),
+                );
+            }
             _ if authority.is_err() => {}
             None => return Some(Err("the plan is not a diversion of this cluster".into())),
             Some(_) if *drains => self.start_drain(plan.clone()),
@@ -103,7 +108,12 @@ impl Logical {
         if self.context.report.borrow().diversion.version >= diversion.version {
             return;
         }
-        let context = self.context.clone();
+        let (context, config) = (self.context.clone(), Arc::clone(&self.context.config.borrow()));
+        let has_pooler =
+            config.cluster.routes.iter().any(|route| route.nodes.contains(&config.node.node_id));
+        if diversion.is_automatic && has_pooler && !self.outage.follows() {
+            return;
+        }
         context.report.send_modify(|report| {
             (report.diversion, report.diversion_problem) = (diversion.clone(), None)
         });
@@ -116,6 +126,15 @@ impl Logical {
                 tracing::error!("cannot write {}: {error}", path.display());
             }
         });
+    }
+
+    pub(in crate::agent::runtime) fn observe(&mut self, facts: &RouterFacts, config: &AgentConfig) {
+        let was = self.outage.is_stranded;
+        self.outage.observe(facts, &config.cluster, config.policy.strategy);
+        if self.outage.is_stranded != was {
+            self.context.report.send_modify(|report| report.is_stranded = !was);
+            self.context.news.notify_one();
+        }
     }
 
     /// Waits for something that a plan or the routes must hear of at once.

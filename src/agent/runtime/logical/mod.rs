@@ -3,6 +3,7 @@
 
 mod diversion;
 mod links;
+mod outage;
 mod slots;
 
 use std::sync::Arc;
@@ -59,6 +60,7 @@ impl Context {
 pub(crate) struct Logical {
     context: Context,
     tasks: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
+    outage: outage::Outage,
 }
 
 impl Logical {
@@ -75,7 +77,7 @@ impl Logical {
         })?;
         let report = watch::Sender::new(diversion::load(&config.borrow().state_dir));
         let context = Context { config, requests, shown, report, news: Arc::default() };
-        let logical = Self { context: context.clone(), tasks };
+        let logical = Self { context: context.clone(), tasks, outage: Default::default() };
         logical.spawn(slots::run(context.clone()));
         logical.spawn(links::run(context));
         Ok(logical)

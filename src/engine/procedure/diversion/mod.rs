@@ -1,7 +1,10 @@
 //! A diversion: the poolers pause, the links drain, and the poolers resume at the other cluster. The
 //! controller checks that cluster beforehand, because an engine sees only its own.
 
+mod automatic;
 mod plan;
+#[cfg(test)]
+mod tests;
 
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change};
 use crate::engine::Run;
@@ -52,8 +55,8 @@ impl Procedure for ClientDiversion {
         epoch_change(planner, plan).into_iter().chain(failure).collect()
     }
 
-    fn failed_since(&self, planner: &Planner<'_>, _: &Plan) -> Timestamp {
-        planner.now
+    fn failed_since(&self, planner: &Planner<'_>, plan: &Plan) -> Timestamp {
+        if plan.is_automatic_diversion() { planner.last_primary.last_writable } else { planner.now }
     }
 
     fn start(&self, _: &mut Runner<'_>, _: &mut DecisionBuilder, _: &Run) {}
@@ -169,8 +172,19 @@ impl Procedure for ClientDiversion {
             planner.verifier().in_time(took),
             Proof::Lost { loss: loss.clone() }.part(true),
         ]);
-        Ok(Verification { outage: took, loss: Some(loss), parts })
+        let outage = if run.plan.is_automatic_diversion() {
+            planner.now.since(run.outage_from)
+        } else {
+            took
+        };
+        Ok(Verification { outage, loss: Some(loss), parts })
     }
 
-    fn finish(&self, _: &mut Runner<'_>, _: &mut DecisionBuilder, _: &Run, _: &Ending) {}
+    fn finish(&self, runner: &mut Runner<'_>, _: &mut DecisionBuilder, run: &Run, _: &Ending) {
+        if run.plan.is_automatic_diversion()
+            && run.plan.diversion == Some(runner.routing().diversion())
+        {
+            runner.remember_role_change(run);
+        }
+    }
 }

@@ -6,7 +6,7 @@ use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
 use crate::model::link::Diversion;
 use crate::model::loss::LossAccount;
-use crate::model::plan::{Plan, PlanKind, Step, StepKind};
+use crate::model::plan::{Plan, PlanKind, Step, StepKind, is_policy};
 use crate::model::topology::Cluster;
 use crate::model::words::{Refusal, joined};
 use crate::model::{NodeId, Span};
@@ -50,20 +50,25 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
             "no pooler's agent is reachable; point the applications at {to} manually"
         )));
     }
-    let constraints = if is_forced {
-        vec![]
-    } else {
-        planner.limits().permitted(request, primary, PlanKind::Diversion)?
+    let is_automatic = is_policy(request.requested_by);
+    let constraints = match is_forced {
+        true if is_automatic => planner.limits().holds_and_rates(&primary.node),
+        true => vec![],
+        false => planner.limits().permitted(request, primary, PlanKind::Diversion)?,
     };
+    if let Some(check) = constraints.iter().find(|check| !check.passed).cloned() {
+        return Err(NoPlan::new(Refusal::HeldBack { check }));
+    }
     let mut blast_radius = vec![
         format!("PgBouncer sends its clients to {to}, which has only the linked tables of {from}"),
         format!("clients that connect to {from} directly are not moved"),
     ];
-    blast_radius.extend(
-        silent
-            .iter()
-            .map(|node| format!("the pooler on {node} follows only when its agent returns")),
-    );
+    blast_radius.extend(silent.iter().map(|node| {
+        format!(
+            "the pooler on {node} {} only when its agent returns",
+            if is_automatic { "may follow" } else { "follows" }
+        )
+    }));
     let reports = planner.evidence().fresh_reports().filter_map(|report| report.logical.as_ref());
     let is_partial = reports.flat_map(|own| &own.links).any(|(name, link)| {
         link.is_partial && cluster.active_active().any(|declared| declared.key() == *name)
@@ -71,9 +76,9 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     Ok(Plan {
         steps: steps(planner, &primary.node, to.as_str(), is_forced),
         loss: match is_forced {
-            true => {
-                LossAccount::unknown(format!("what {from} has not sent is lost unless it returns"))
-            }
+            true => LossAccount::unknown(format!(
+                "what {from} has not sent is unknown, and lost unless it returns"
+            )),
             false if is_partial => LossAccount::unknown(
                 "a link leaves out partitions of its tables; see quorate link status",
             ),
@@ -93,6 +98,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
             version: planner.wall.0.unsigned_abs().max(now.version + 1),
             to: (!divert.back).then(|| to.clone()),
             from: now.to.clone().filter(|_| peers.len() > 1),
+            is_automatic,
         }),
         ..in_place(planner, request, primary, PlanKind::Diversion, constraints)
     })

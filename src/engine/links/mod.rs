@@ -1,11 +1,15 @@
 //! The state of a cluster's links, from its own view and those of its peers.
 
+mod diversion;
+
+pub(crate) use diversion::{diversion_obstacle, news, peers};
+
 use super::regions::primary_region;
 use crate::model::constraints::Resides;
 use crate::model::flows::Flow;
 use crate::model::freshness;
 use crate::model::incident::{Incident, IncidentStatus};
-use crate::model::link::{Divert, Link, LinkReport, LinkState, LinkStatus};
+use crate::model::link::{Link, LinkReport, LinkState, LinkStatus};
 use crate::model::loss::LossAccount;
 use crate::model::observation::ResourceState;
 use crate::model::text::counted;
@@ -94,56 +98,6 @@ pub(crate) fn assess(
         }
     }
     all
-}
-
-/// One incoming direction from each active-active peer, in the order of `region_priority`.
-pub(crate) fn peers<'a>(own: &ClusterId, links: &'a [LinkStatus]) -> Vec<&'a LinkStatus> {
-    let mut found =
-        Vec::from_iter(links.iter().filter(|link| link.active_active && link.to == *own));
-    found.sort_by_key(|link| (link.region_rank.unwrap_or(usize::MAX), &link.from));
-    found.dedup_by_key(|link| &link.from);
-    found
-}
-
-/// Why the clients of `own` cannot be diverted to `peer` now, or back from it. A pair need not name it.
-pub(crate) fn diversion_obstacle(
-    (own, peer): (&ClusterId, Option<&ClusterId>),
-    links: &[LinkStatus],
-    divert: Divert,
-) -> Option<String> {
-    let all = links.iter().filter(|link| link.active_active);
-    // The peer may be about to be switched off, and so may this cluster.
-    let is_in_the_way = |link: &&LinkStatus| {
-        let is_peers = link.from != *own && peer.is_none_or(|peer| *peer == link.from);
-        link.diverted && !divert.back && (is_peers || link.to == *own && !divert.skips_drain)
-    };
-    if let Some(LinkStatus { from, to, .. }) = all.clone().find(is_in_the_way) {
-        return Some(format!("the clients of {from} are diverted to {to}; return them first"));
-    }
-    let has_clients = |link: &LinkStatus| (link.from == *own) != divert.back;
-    let mut links = Vec::from_iter(all.filter(|link| peer.is_none() || link.peer_of(own) == peer));
-    links.sort_by_key(|link| has_clients(link));
-    links.into_iter().find_map(|link| {
-        let from = &link.from;
-        let flag = match link.third {
-            _ if divert.back => " --back".into(),
-            Some(_) => format!(" --to {}", link.to),
-            None => String::new(),
-        };
-        match has_clients(link) {
-            true if !divert.back && link.forbids_diversion.is_some() => {
-                link.forbids_diversion.clone()
-            }
-            true if divert.skips_drain => None,
-            true if link.writer.is_some() => link.problem(),
-            true => Some(format!(
-                "{}. To go on without it: quorate link divert{flag} --no-drain",
-                link.problem()?
-            )),
-            false if divert.back => None,
-            false => link.writer.is_none().then(|| format!("{from} is not known to accept writes")),
-        }
-    })
 }
 
 /// A fresh report of one end, or why there is none.
@@ -284,7 +238,7 @@ mod tests {
     use super::*;
     use crate::engine::tests::World;
     use crate::model::flows::Survey;
-    use crate::model::link::{Incoming, Outgoing};
+    use crate::model::link::{Divert, Incoming, Outgoing};
 
     const LINK: &str =
         "links: [{name: a, peer: far, direction: publish, database: d, tables: [t]}]";
@@ -352,6 +306,45 @@ mod tests {
         ] {
             assert!(found.contains(expected), "{expected}: {found}");
         }
+    }
+
+    #[test]
+    fn clients_go_to_the_first_preferred_peer_that_is_seeded_and_writes() {
+        let keys = "links: [{name: a, direction: both, conflicts: last_write_wins, database: d, tables: [t], \
+            divert_after_s: 20, peers: [{peer: x, hosts: ['h:1']}, {peer: y, hosts: ['h:2']}]}]";
+        let engine = World::with_keys(keys).engine;
+        let policy =
+            Policy { region_priority: vec!["y".into(), "x".into()], ..engine.policy().clone() };
+        let target = |change: fn(&mut ClusterView, &mut LinkReport)| {
+            let (cluster, mut views) = (engine.cluster(), vec![]);
+            for link in &cluster.links {
+                let mut view = ClusterView { cluster: link.peer.clone(), ..engine.view().clone() };
+                view.nodes[0].place = link.peer.to_string();
+                let mut end = LinkReport {
+                    terms: Some(link.terms()),
+                    outgoing: Some(Outgoing::default()),
+                    incoming: Some(Incoming { is_enabled: true, ..Incoming::default() }),
+                    ..LinkReport::default()
+                };
+                if link.peer.as_str() == "y" {
+                    change(&mut view, &mut end);
+                }
+                let report = view.nodes[0].report.as_mut().unwrap();
+                report.sent = WallTime(0);
+                report.logical.get_or_insert_default().links.insert(link.key(), end);
+                views.push(view);
+            }
+            let views = Vec::from_iter(&views);
+            let links = assess(cluster, &policy, &views);
+            assert_eq!(links.len(), 6);
+            news(cluster, &links, &views).target.unwrap().unwrap().to_string()
+        };
+        assert_eq!(target(|_, _| {}), "y");
+        assert_eq!(target(|view, _| view.primary = None), "x");
+        assert_eq!(target(|view, _| view.diverted_to = Some("x".into())), "x");
+        assert_eq!(target(|_, end| end.incoming.as_mut().unwrap().copying = 1), "x");
+        assert_eq!(target(|_, end| end.outgoing = None), "x");
+        assert_eq!(target(|_, end| end.problem = Some("no triggers".into())), "x");
     }
 
     #[test]

@@ -1,0 +1,106 @@
+//! Which peer can take a cluster's clients.
+
+use super::end;
+use crate::model::ClusterId;
+use crate::model::link::{Divert, Link, LinkStatus, Peers};
+use crate::model::topology::Cluster;
+use crate::model::view::ClusterView;
+use crate::model::words::joined;
+
+/// One incoming direction from each active-active peer, in the order of `region_priority`.
+pub(crate) fn peers<'a>(own: &ClusterId, links: &'a [LinkStatus]) -> Vec<&'a LinkStatus> {
+    let mut found =
+        Vec::from_iter(links.iter().filter(|link| link.active_active && link.to == *own));
+    found.sort_by_key(|link| (link.region_rank.unwrap_or(usize::MAX), &link.from));
+    found.dedup_by_key(|link| &link.from);
+    found
+}
+
+/// Why the clients of `own` cannot be diverted to `peer` now, or back from it. A pair need not name it.
+pub(crate) fn diversion_obstacle(
+    (own, peer): (&ClusterId, Option<&ClusterId>),
+    links: &[LinkStatus],
+    divert: Divert,
+) -> Option<String> {
+    let all = links.iter().filter(|link| link.active_active);
+    // The peer may be about to be switched off, and so may this cluster.
+    let is_in_the_way = |link: &&LinkStatus| {
+        let is_peers = link.from != *own && peer.is_none_or(|peer| *peer == link.from);
+        link.diverted && !divert.back && (is_peers || link.to == *own && !divert.skips_drain)
+    };
+    if let Some(LinkStatus { from, to, .. }) = all.clone().find(is_in_the_way) {
+        return Some(format!("the clients of {from} are diverted to {to}; return them first"));
+    }
+    let has_clients = |link: &LinkStatus| (link.from == *own) != divert.back;
+    let mut links = Vec::from_iter(all.filter(|link| peer.is_none() || link.peer_of(own) == peer));
+    links.sort_by_key(|link| has_clients(link));
+    links.into_iter().find_map(|link| {
+        let from = &link.from;
+        let flag = match link.third {
+            _ if divert.back => " --back".into(),
+            Some(_) => format!(" --to {}", link.to),
+            None => String::new(),
+        };
+        match has_clients(link) {
+            true if !divert.back && link.forbids_diversion.is_some() => {
+                link.forbids_diversion.clone()
+            }
+            true if divert.skips_drain => None,
+            true if link.writer.is_some() => link.problem(),
+            true => Some(format!(
+                "{}. To go on without it: quorate link divert{flag} --no-drain",
+                link.problem()?
+            )),
+            false if divert.back => None,
+            false => link.writer.is_none().then(|| format!("{from} is not known to accept writes")),
+        }
+    })
+}
+
+/// What the cluster's engine needs to know of its peers.
+pub(crate) fn news(cluster: &Cluster, links: &[LinkStatus], views: &[&ClusterView]) -> Peers {
+    Peers { target: cluster.divert_after().map(|_| target(cluster, links, views)) }
+}
+
+/// The first peer that can take the clients without an operator, or why none can.
+fn target(
+    cluster: &Cluster,
+    links: &[LinkStatus],
+    views: &[&ClusterView],
+) -> Result<ClusterId, String> {
+    let (own, mut reasons) = (&cluster.cluster_id, vec![]);
+    for peer in peers(own, links).into_iter().map(|link| &link.from) {
+        let mut sent = links.iter().filter(|link| link.to == *peer);
+        let mut shared = cluster.active_active().filter(|link| link.peer == *peer);
+        let obstacle =
+            diversion_obstacle((own, Some(peer)), links, Divert { back: false, skips_drain: true })
+                .or_else(|| sent.find_map(|link| link.forbidden.clone()))
+                .or_else(|| shared.find_map(|link| unseeded(link, views)));
+        match obstacle {
+            Some(why) => reasons.push(why),
+            None => return Ok(peer.clone()),
+        }
+    }
+    Err(joined(reasons, "; "))
+}
+
+/// Why the peer lacks more than the last changes, or would not send the diverted writes back.
+fn unseeded(link: &Link, views: &[&ClusterView]) -> Option<String> {
+    let Link { name, own, peer, .. } = link;
+    let view = |id: &ClusterId| views.iter().copied().find(|view| view.cluster == *id);
+    let theirs = match end(link, peer, view(peer), false) {
+        Ok(report) => report,
+        Err(why) => return Some(why),
+    };
+    // Of a lost cluster, only its last report is known.
+    let last = view(own).and_then(|view| {
+        let primary =
+            view.nodes.iter().find(|node| Some(&node.node) == view.last_primary.as_ref())?;
+        primary.report.as_ref()?.logical.as_ref()?.links.get(&link.key())
+    });
+    let mut ends = last.filter(|last| last.failure.is_none()).into_iter().chain([theirs]);
+    let is_whole = theirs.incoming.as_ref().is_some_and(|own| own.is_enabled && own.copying == 0)
+        && ends.all(|end| end.outgoing.as_ref().is_some_and(|slot| !slot.is_lost));
+    let why = || format!("link {name} with {peer} is missing, disabled, copying or broken");
+    (!is_whole).then(why).or(theirs.problem.clone())
+}

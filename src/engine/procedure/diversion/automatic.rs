@@ -1,0 +1,77 @@
+//! Starts a diversion without an operator, when the cluster is lost and its links have `divert_after_s`.
+
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::Automation;
+use crate::engine::planning::plans::{PlanRequest, summary};
+use crate::engine::planning::triggers::is_new_refusal;
+use crate::engine::{RETRY_PLANNED, rules};
+use crate::model::link::Divert;
+use crate::model::plan::{self, Plan};
+use crate::model::topology::Strategy;
+use crate::model::{Span, freshness};
+
+impl Automation<'_> {
+    /// Called after a failover has had its chance to start.
+    pub(crate) fn consider_diversion(&mut self, decision: &mut DecisionBuilder) {
+        let after =
+            self.cluster.divert_after().filter(|_| self.policy.strategy != Strategy::Manual);
+        let Some(after) = after.filter(|_| self.durable.run.is_none()) else { return };
+        let lasted = self.now.since(self.last_primary.last_writable.max(self.plane.started));
+        if lasted < after || self.planner().routing().diversion().to.is_some() {
+            return self.triggers.diversion_refusal.clear();
+        }
+        if self.now < self.triggers.planned_at {
+            return;
+        }
+        match self.plan_diversion(after) {
+            Ok(plan) => {
+                self.triggers.planned_at = self.now + RETRY_PLANNED;
+                let (digest, data) = plan.sealed();
+                let text = format!("{}: plan {}: {}", plan.reason, digest.short(), summary(&plan));
+                self.evidence().note(decision, rules::DIVERTS, "plane", "plan", text, data);
+                self.runner().begin(decision, plan, None, None);
+            }
+            // The agents' own timers may be a little behind.
+            Err(why)
+                if lasted > after + freshness::PEER
+                    && is_new_refusal(&why, &self.triggers.diversion_refusal) =>
+            {
+                let text = format!("the automatic diversion is blocked: {why}");
+                self.evidence().note(
+                    decision,
+                    rules::HELD_BACK,
+                    "plane",
+                    "refusal",
+                    text,
+                    ().into(),
+                );
+                self.triggers.diversion_refusal = why;
+            }
+            Err(_) => {}
+        }
+    }
+
+    fn plan_diversion(&mut self, after: Span) -> Result<Plan, String> {
+        let has_pooler = |node| self.cluster.routes.iter().any(|route| route.nodes.contains(node));
+        for report in
+            self.evidence().fresh_reports().filter(|report| has_pooler(&report.member.node))
+        {
+            if !report.logical.as_ref().is_some_and(|own| own.is_stranded) {
+                return Err(format!(
+                    "{} has not been without a primary for {after}, or its own files do not allow it",
+                    report.member.node
+                ));
+            }
+        }
+        let by = plan::by_policy(&self.policy.policy_id);
+        let mut request = PlanRequest::by_policy(&by, &format!("no primary for {after}"));
+        // A failover that keeps failing is no reason to wait.
+        if self.attempts.given_up.is_empty() && self.planner().draft(&request).is_ok() {
+            return Err("the cluster can still elect a primary".into());
+        }
+        let target = self.plane.peers.as_ref().and_then(|peers| peers.target.clone());
+        request.what.divert_to = Some(target.ok_or("the state of the peers is unknown")??);
+        request.what.divert = Some(Divert { back: false, skips_drain: true });
+        self.runner().make_plan(&request).map_err(|refusal| refusal.why.to_string())
+    }
+}

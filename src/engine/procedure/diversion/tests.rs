@@ -1,0 +1,84 @@
+//! Automatic diversions, from the reports to the commands.
+
+use crate::engine::tests::{World, report};
+use crate::engine::{Input, PersonOrder};
+use crate::model::Span;
+use crate::model::link::Peers;
+use crate::model::loss::LossAccount;
+use crate::model::observation::NodeReport;
+use crate::model::route::{RouteReport, Written};
+use crate::model::topology::Strategy;
+use crate::model::view::Outcome;
+
+/// A steady cluster with a PgBouncer on n2 and n3, whose clients would go to `far` after 20 s.
+fn world() -> World {
+    let mut world = World::with_keys(
+        "links: [{name: a, peer: far, direction: both, conflicts: last_write_wins, database: d, \
+         tables: [t], hosts: ['h:1'], divert_after_s: 20}]",
+    );
+    let text = "cluster_id: c\nname: C\nregions: [r]\nnodes: [{node_id: n3, hostname: h, role: primary, region: r}]
+routes: [{name: pool, nodes: [n3], client: {address: 'h:1'}, pgbouncer: {file: f, databases: {d: ''}}}]";
+    world.engine.cluster.routes = crate::config::cluster::parse("c".as_ref(), text).unwrap().routes;
+    world.engine.cluster.routes[0].nodes.push("n2".into());
+    world.engine.policy.strategy = Strategy::Automatic;
+    world.input(Input::Peers(Peers { target: Some(Ok("far".into())), ..Peers::default() }));
+    world
+}
+
+fn survivor(is_stranded: bool) -> NodeReport {
+    let mut own = report("n3");
+    own.logical.get_or_insert_default().is_stranded = is_stranded;
+    own
+}
+
+fn only(world: &mut World, reports: &[NodeReport], seconds: u64) {
+    for _ in 0..seconds * 5 {
+        reports.iter().for_each(|report| world.receive(report.clone()));
+        world.pass(200);
+    }
+}
+
+#[test]
+fn a_lost_cluster_is_diverted_after_the_set_time_with_an_unknown_loss() {
+    let (mut world, mut own) = (world(), [survivor(true)]);
+    only(&mut world, &own, 19);
+    assert_eq!(world.orders(), [""; 0]);
+    only(&mut world, &own, 2);
+    assert_eq!(world.orders()[0], "divert");
+    let diversion = world.engine.snapshot().run.clone().unwrap().plan.diversion.unwrap();
+    own[0].logical.as_mut().unwrap().diversion = diversion.clone();
+    let result = Some(Ok(Written { system: None, timeline: None }));
+    own[0]
+        .routes
+        .insert("pool".into(), RouteReport { diversion, result, ..RouteReport::default() });
+    only(&mut world, &own, 1);
+    let run = world.engine.view().run.clone().unwrap();
+    assert_eq!(run.outcome, Some(Outcome::Verified));
+    assert!(matches!(run.rpo, Some(LossAccount::Unknown { .. })) && run.rto > Some(Span::secs(20)));
+    assert_eq!(world.engine.snapshot().moves.len(), 1, "it counts towards the rate limit");
+}
+
+#[test]
+fn nothing_is_diverted_against_the_policy_the_peers_or_the_poolers_agent() {
+    let refusal = |is_stranded, change: fn(&mut World)| {
+        let mut world = world();
+        change(&mut world);
+        only(&mut world, &[survivor(is_stranded)], 25);
+        assert_eq!(world.orders(), [""; 0]);
+        world.engine.triggers.diversion_refusal
+    };
+    let hold = |world: &mut World| {
+        let order = PersonOrder::Hold { lasts: Some(Span::secs(600)), reason: "cabling".into() };
+        world.input(Input::Person { who: "ann".into(), order });
+    };
+    assert_eq!(refusal(true, |world| world.engine.policy.strategy = Strategy::Manual), "");
+    assert_eq!(refusal(true, |world| world.engine.cluster.links[0].divert_after = None), "");
+    for (found, expected) in [
+        (refusal(false, |_| {}), "n3 has not been without"),
+        (refusal(true, hold), "cabling"),
+        (refusal(true, |world| world.engine.policy.constraints.max_failovers_per_hour = 0), "hour"),
+        (refusal(true, |world| world.input(Input::Peers(Peers::default()))), "peers is unknown"),
+    ] {
+        assert!(found.contains(expected), "{found}");
+    }
+}

@@ -287,6 +287,7 @@ pub fn check_order(
         | Order::Maintain { .. }
         | Order::CancelRestore { .. }
         | Order::Unpause { .. }
+        | Order::PauseForPeer { .. }
         | Order::Prove
         | Order::Checkpoint
         | Order::Restart => Ok(()),

@@ -142,7 +142,7 @@ impl World {
             Order::Demote { .. } => "demote",
             Order::Disarm { .. } => "disarm",
             Order::Prove => "prove",
-            Order::Pause { .. } => "pause",
+            Order::Pause { .. } | Order::PauseForPeer { .. } => "pause",
             Order::Unpause { .. } => "unpause",
             Order::Checkpoint => "checkpoint",
             Order::Restart => "restart",

@@ -138,6 +138,11 @@ pub enum Order {
         /// The time to recover to; `None` removes the copy.
         to_time: Option<super::WallTime>,
     },
+    /// Pause the diverted poolers for a switchover of the peer that they lead to.
+    PauseForPeer {
+        /// The digest of the peer's plan.
+        plan: Digest,
+    },
 }
 
 /// Adds, removes or replaces one voter. A reinstalled node replaces its previous incarnation.

@@ -119,7 +119,7 @@ impl Machine {
                 authority
             }
             Order::Pause { plan, .. } => authority.and_then(|()| self.fits(&plan)),
-            Order::Unpause { .. } => Ok(()),
+            Order::Unpause { .. } | Order::PauseForPeer { .. } => Ok(()),
             Order::Backup { .. }
             | Order::Copy { .. }
             | Order::Restore { .. }

@@ -492,6 +492,7 @@ fn every_command_is_answered_in_every_state() {
             Order::Disarm { plan: plan().digest() },
             Order::Pause { plan: plan(), approvals: vec![] },
             Order::Unpause { plan: plan().digest() },
+            Order::PauseForPeer { plan: plan().digest() },
             Order::Prove,
             Order::Checkpoint,
             Order::Restart,
@@ -518,6 +519,7 @@ fn every_command_is_answered_in_every_state() {
             | Order::Disarm { .. }
             | Order::Pause { .. }
             | Order::Unpause { .. }
+            | Order::PauseForPeer { .. }
             | Order::Prove
             | Order::Checkpoint
             | Order::Restart

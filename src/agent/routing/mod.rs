@@ -64,6 +64,8 @@ type PauseRequest = Option<(Digest, Awaited)>;
 pub(super) enum Awaited {
     /// A primary of a later epoch, or a new diversion, which leads to this peer.
     Target(Epoch, Option<ClusterId>),
+    /// Another primary of the peer that it is diverted to.
+    PeerPrimary,
 }
 
 type Reports = BTreeMap<String, RouteReport>;
@@ -149,6 +151,7 @@ impl Routing {
                 plan.digest(),
                 Awaited::Target(plan.epoch, plan.diversion.clone().and_then(|to| to.to)),
             ))),
+            Order::PauseForPeer { plan } => Some(Some((plan.clone(), Awaited::PeerPrimary))),
             Order::Unpause { plan } => self
                 .pause
                 .borrow()

@@ -11,6 +11,7 @@ use crate::model::{Epoch, Span};
 use crate::wire::outbound::Postgres;
 
 const ANSWER_MAX: Span = Span::secs(2);
+const SUCCESSOR_INTERVAL: Span = Span::millis(100);
 
 #[derive(Clone)]
 pub(super) struct PeerPrimary {
@@ -42,6 +43,16 @@ impl PeerPrimary {
         found
             .map(|(primary, _)| primary)
             .map_err(|why| format!("cannot find the primary of {}: {why}", link.peer))
+    }
+
+    /// Waits until the peer has a primary on a later timeline.
+    pub(super) async fn await_successor(&self, link: &Link, client: &Login) {
+        loop {
+            match Self::find(link, client, None, false).await {
+                Ok(found) if found.identity.timeline > self.identity.timeline => return,
+                _ => tokio::time::sleep(SUCCESSOR_INTERVAL.std()).await,
+            }
+        }
     }
 
     async fn ask(

@@ -12,9 +12,10 @@ use super::{
     virtual_ip,
 };
 use crate::agent::http::RouterFacts;
+use crate::model::link::Link;
 use crate::model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
 use crate::model::topology::{Cluster, Role};
-use crate::model::{ClusterId, DatabaseKind, Digest, NodeId, Span, WallTime};
+use crate::model::{ClusterId, DatabaseKind, Digest, Epoch, NodeId, Span, WallTime};
 use crate::os;
 
 /// The delay after a failed attempt doubles from the first of these to the second.
@@ -290,17 +291,17 @@ impl Worker {
         Ok(Some(written))
     }
 
+    fn link_to(&self, peer: &ClusterId) -> Option<Arc<Link>> {
+        let facts = self.facts.borrow();
+        facts.peer.iter().chain(&facts.second_peer).find(|link| link.peer == *peer).cloned()
+    }
+
     async fn find_peer(
         &mut self,
         peer: &ClusterId,
         must_publish: bool,
     ) -> Result<PeerPrimary, String> {
-        let links = {
-            let facts = self.facts.borrow();
-            [facts.peer.clone(), facts.second_peer.clone()]
-        };
-        let link = links.into_iter().flatten().find(|link| link.peer == *peer);
-        let link = link.filter(|_| self.route.pooler().is_some());
+        let link = self.link_to(peer).filter(|_| self.route.pooler().is_some());
         let link = link
             .ok_or("only a PgBouncer with an active-active link in cluster.yaml can be diverted")?;
         let found =
@@ -320,42 +321,60 @@ impl Worker {
         program::run(command, &variables, "").await.map(drop)
     }
 
-    /// Pauses the pooler until the next epoch has a primary, the plan ends, or the limit is reached.
-    async fn hold(
-        &mut self,
-        pooler: &Pooler,
-        (plan, Awaited::Target(epoch, peer)): (Digest, Awaited),
-    ) {
+    /// Pauses the pooler until it has a new target, the plan ends, or the limit is reached.
+    async fn hold(&mut self, pooler: &Pooler, (plan, awaited): (Digest, Awaited)) {
         let show = |worker: &mut Self, state| {
             worker.report.pause = Some((plan.clone(), state));
             worker.publish();
         };
         show(self, Pause::Draining);
         let before = self.facts.borrow().diversion.clone();
+        let follows_peer = awaited == Awaited::PeerPrimary;
+        let (epoch, peer) = match awaited {
+            Awaited::Target(epoch, peer) => (epoch, peer),
+            Awaited::PeerPrimary if before.to.is_some() => (Epoch(u64::MAX), before.to.clone()),
+            Awaited::PeerPrimary => return show(self, Pause::Ended("it is not diverted".into())),
+        };
         if let Some(peer) = &peer
-            && let Err(why) = self.find_peer(peer, true).await
+            && let Err(why) = self.find_peer(peer, !follows_peer).await
         {
             return show(self, Pause::Ended(why));
         }
+        let followed = peer.filter(|_| follows_peer).and_then(|peer| self.link_to(&peer));
         let has_moved = |to: &Target| to.epoch > epoch || to.diversion != before;
         let why = match pgbouncer::pause(pooler).await {
             Err(why) => why,
             Ok(paused) => {
                 show(self, Pause::Paused);
-                let Self { cluster, me, route, facts, pause, .. } = self;
+                let Self { cluster, me, route, facts, pause, peer, .. } = self;
+                let succession = async {
+                    match followed.as_ref().zip(peer.as_ref()) {
+                        Some((link, primary)) => primary.await_successor(link, &route.client).await,
+                        None => std::future::pending().await,
+                    }
+                };
                 let is_newer = |facts: &RouterFacts| {
                     target_of(cluster, me, route, facts).as_ref().is_some_and(has_moved)
                 };
                 let why = tokio::select! {
                     _ = facts.wait_for(is_newer) => "the route has a new target".to_owned(),
+                    () = succession => "the peer has a new primary".to_owned(),
                     _ = pause.wait_for(|asked| asked.as_ref().is_none_or(|(asked, ..)| *asked != plan)) => "the plan has ended".to_owned(),
                     () = tokio::time::sleep(pooler.pause_limit.std()) => format!("it was paused for {} (pause_limit_s)", pooler.pause_limit),
                 };
+                if let Some(link) = &followed {
+                    // The plan may have ended between two polls.
+                    let _ = self.find_peer(&link.peer, false).await;
+                }
                 let resolved = |target: Target| match target.diversion.to {
                     Some(_) => Some(self.peer.as_ref()?.target(&target)),
                     None => Some(target),
                 };
-                if let Some(target) = self.target().filter(has_moved).and_then(resolved) {
+                if let Some(target) = self
+                    .target()
+                    .filter(|to| if follows_peer { to.diversion == before } else { has_moved(to) })
+                    .and_then(resolved)
+                {
                     // A failure is reported by the attempt that follows.
                     let _ = limited(self.route.timeout, paused.redirect(pooler, &target)).await;
                 }

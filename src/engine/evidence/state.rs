@@ -55,6 +55,7 @@ impl Engine {
         }
         self.runner().disarm(decision);
         self.routing().unpause(decision);
+        self.pause_for_peer(decision);
         undo_trials(&self.planner(), decision);
         cancel_restores(&self.planner(), decision);
         self.backup_tasks().record_backup_results(decision);

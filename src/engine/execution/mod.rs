@@ -5,6 +5,7 @@
 //! the cluster is. After the last step, `verification` checks the result and computes its
 //! confidence.
 
+mod peer_poolers;
 mod routing;
 pub(super) mod run;
 pub(super) mod verification;

@@ -8,7 +8,7 @@ use crate::engine::procedure::StepStatus;
 use crate::engine::{Run, rules};
 use crate::model::command::{Command, Order};
 use crate::model::freshness;
-use crate::model::link::Diversion;
+use crate::model::link::{Diversion, PeerPooler};
 use crate::model::plan::{PlanKind, Step, StepKind};
 use crate::model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
 use crate::model::view::Verdict;
@@ -16,10 +16,25 @@ use crate::model::words::{Progress, joined};
 use crate::model::{NodeId, Span};
 
 /// The time for commands and reports, on top of a route's own limits.
-const MARGIN: Span = Span::secs(3);
+pub(super) const MARGIN: Span = Span::secs(3);
 
 fn differs<T: PartialEq>(a: Option<T>, b: Option<T>) -> bool {
     a.zip(b).is_some_and(|(a, b)| a != b)
+}
+
+/// The step that pauses these poolers, each with its budget.
+pub(super) fn pause(kind: PlanKind, to: &NodeId, poolers: Vec<(&String, Span)>) -> Option<Step> {
+    let budget = poolers.iter().map(|(_, budget)| *budget).max().filter(|_| kind.is_planned())?;
+    let names = joined(poolers.iter().map(|(name, _)| name), ", ");
+    Some(Step {
+        kind: StepKind::Pause,
+        node: to.clone(),
+        action: format!("pause PgBouncer ({names}); clients wait without errors"),
+        precondition: "the candidate is prepared".into(),
+        verification: format!("every transaction has ended within {budget}"),
+        compensation: "resume PgBouncer, and abort the switchover".into(),
+        budget: budget + MARGIN,
+    })
 }
 
 impl<'a> Routing<'a> {
@@ -34,10 +49,8 @@ impl<'a> Routing<'a> {
     /// automatic one.
     fn followed_by(&self, node: &NodeId) -> Diversion {
         let own = self.evidence().report(node).and_then(|report| report.logical.as_ref());
-        let is_diverting =
-            self.durable.run.as_ref().is_some_and(|run| run.plan.diversion.is_some());
         match self.diversion() {
-            newest if !newest.is_automatic || is_diverting => newest,
+            newest if !newest.is_automatic => newest,
             _ => own.map(|own| own.diversion.clone()).unwrap_or_default(),
         }
     }
@@ -54,22 +67,8 @@ impl<'a> Routing<'a> {
         }
         let routes = &self.cluster.routes;
         let poolers =
-            || routes.iter().filter(|route| route.pooler().is_some() && kind.is_planned());
-        if let Some(budget) = poolers().filter_map(|route| Some(route.pooler()?.pause_budget)).max()
-        {
-            steps.push(Step {
-                kind: StepKind::Pause,
-                node: to.clone(),
-                action: format!(
-                    "pause PgBouncer ({}); clients wait without errors",
-                    joined(poolers().map(|route| &route.name), ", ")
-                ),
-                precondition: "the candidate is prepared".into(),
-                verification: format!("every transaction has ended within {budget}"),
-                compensation: "resume PgBouncer, and abort the switchover".into(),
-                budget: budget + MARGIN,
-            });
-        }
+            routes.iter().filter_map(|route| Some((&route.name, route.pooler()?.pause_budget)));
+        steps.extend(pause(kind, to, poolers.collect()));
         let (action, precondition, verification) = match self.evidence().is_service() {
             true => (
                 "set HAProxy's weights".into(),
@@ -102,11 +101,10 @@ impl<'a> Routing<'a> {
     }
 
     /// A node that has failed is not waited for, unless it is the route's only one.
-    fn awaited(&self, route: &'a Route, primary: &'a NodeId) -> Vec<&'a NodeId> {
-        let all = route.updaters(primary);
+    fn awaited(&self, route: &'a Route, run: &'a Run) -> Vec<&'a NodeId> {
+        let all = route.updaters(&run.plan.to.node);
         // Without a quorum of observers, no node is declared failed.
-        let is_lost =
-            self.durable.run.as_ref().is_some_and(|run| run.plan.is_automatic_diversion());
+        let is_lost = run.plan.is_automatic_diversion();
         let is_gone = |node: &NodeId| {
             (is_lost || self.nodes.get(node).is_none_or(|n| n.verdict == Verdict::Failed))
                 && !self.evidence().has_fresh_report(node)
@@ -230,11 +228,16 @@ impl<'a> Routing<'a> {
     pub(crate) fn route_step(&self, run: &Run) -> StepStatus {
         let to = &run.plan.to.node;
         let each = self.cluster.routes.iter().flat_map(|route| {
-            self.awaited(route, to)
+            self.awaited(route, run)
                 .into_iter()
                 .map(move |node| self.route_status(route, Some(node), Some(to)))
         });
-        let open: Vec<_> = each.filter(|route| route.state != RouteState::Routed).collect();
+        let has_stayed = |node: &NodeId| self.followed_by(node) != self.diversion();
+        let open: Vec<_> = each
+            .filter(|route| {
+                route.state != RouteState::Routed || route.node.as_ref().is_some_and(has_stayed)
+            })
+            .collect();
         match open.is_empty() {
             true if self.evidence().is_service() => {
                 StepStatus::Done(Progress::Doing { said: "HAProxy has the new weights".into() })
@@ -253,7 +256,7 @@ impl<'a> Routing<'a> {
     fn unpaused(&self, run: &'a Run) -> Vec<(&'a Route, &'a NodeId, Option<&'a Pause>)> {
         let poolers = self.cluster.routes.iter().filter(|route| route.pooler().is_some());
         let each = poolers.flat_map(|route| {
-            self.awaited(route, &run.plan.to.node).into_iter().map(move |node| {
+            self.awaited(route, run).into_iter().map(move |node| {
                 let pause = self.route_report(route, node).and_then(|report| report.pause.as_ref());
                 (route, node, pause.filter(|(plan, _)| *plan == run.digest).map(|(_, pause)| pause))
             })
@@ -261,7 +264,8 @@ impl<'a> Routing<'a> {
         each.filter(|(.., pause)| *pause != Some(&Pause::Paused)).collect()
     }
 
-    pub(crate) fn pause_step(&self, run: &Run) -> StepStatus {
+    /// `others` are the poolers of other clusters that it has to wait for too.
+    pub(crate) fn pause_step(&self, run: &Run, others: &[PeerPooler]) -> StepStatus {
         let (open, say) = (self.unpaused(run), |message: String| Progress::Doing { said: message });
         let is_late = run
             .steps
@@ -273,13 +277,26 @@ impl<'a> Routing<'a> {
             }
             _ => is_late.then(|| format!("cannot pause {}: {node} did not answer", route.name)),
         });
+        let others = others.iter().map(|pooler| {
+            let pause = pooler.pause.as_ref().filter(|(plan, _)| *plan == run.digest);
+            (&pooler.name, pause.map(|(_, pause)| pause))
+        });
+        let others = Vec::from_iter(others.filter(|(_, pause)| *pause != Some(&Pause::Paused)));
+        let failure = failure.or(others.iter().find_map(|(name, pause)| match pause {
+            Some(Pause::Ended(why)) => Some(format!("cannot pause {name}: {why}")),
+            _ => None,
+        }));
         match failure {
             // An unhealthy primary is replaced even if that interrupts clients.
             Some(why) if run.plan.is_by_policy() && run.plan.kind == PlanKind::Switchover => {
                 StepStatus::Done(say(why))
             }
             Some(why) => StepStatus::Failed(say(why)),
-            None if open.is_empty() => {
+            // An agent of an earlier release does not know the command.
+            None if is_late && let Some((name, _)) = others.first() => StepStatus::Done(say(
+                format!("{name} did not answer, so its clients may see errors"),
+            )),
+            None if open.is_empty() && others.is_empty() => {
                 StepStatus::Done(say("no transaction is open; clients wait".into()))
             }
             None => StepStatus::Running(say("waiting for open transactions".into())),
@@ -291,7 +308,7 @@ impl<'a> Routing<'a> {
         let waiting = self.unpaused(run).into_iter().filter(|(.., pause)| pause.is_none());
         let nodes: std::collections::BTreeSet<&NodeId> = waiting.map(|(_, node, _)| node).collect();
         let id = format!("{}/{}", step_id(run, StepKind::Pause), run.attempts);
-        if run.attempts == 1 {
+        if run.attempts == 1 && !nodes.is_empty() {
             let text = format!("{}: told to pause PgBouncer (command {id})", joined(&nodes, ", "));
             self.evidence().note(
                 decision,

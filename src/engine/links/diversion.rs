@@ -3,8 +3,9 @@
 use super::end;
 use crate::model::ClusterId;
 use crate::model::link::{Divert, Link, LinkStatus, Peers};
+use crate::model::plan::StepKind;
 use crate::model::topology::Cluster;
-use crate::model::view::ClusterView;
+use crate::model::view::{ClusterView, RunView, StepState};
 use crate::model::words::joined;
 
 /// One incoming direction from each active-active peer, in the order of `region_priority`.
@@ -59,7 +60,25 @@ pub(crate) fn diversion_obstacle(
 
 /// What the cluster's engine needs to know of its peers.
 pub(crate) fn news(cluster: &Cluster, links: &[LinkStatus], views: &[&ClusterView]) -> Peers {
-    Peers { target: cluster.divert_after().map(|_| target(cluster, links, views)) }
+    let view = |id: &ClusterId| views.iter().find(|view| view.cluster == *id);
+    let own = &cluster.cluster_id;
+    let diverted_here = peers(own, links).into_iter().filter(|link| link.diverted);
+    let diverted_here = diverted_here.filter_map(|link| view(&link.from));
+    let run = view(own).and_then(|own| view(own.diverted_to.as_ref()?)?.run.as_ref());
+    Peers {
+        target: cluster.divert_after().map(|_| target(cluster, links, views)),
+        poolers: diverted_here.flat_map(|view| view.for_peers.poolers.clone()).collect(),
+        pause: run.map(|run| (run.plan.clone(), needs_pause(run))),
+    }
+}
+
+fn needs_pause(run: &RunView) -> bool {
+    let has_begun =
+        |kind| run.steps.iter().any(|step| step.kind == kind && step.state != StepState::Waiting);
+    run.outcome.is_none()
+        && run.body.diversion.is_none()
+        && has_begun(StepKind::Pause)
+        && !has_begun(StepKind::Route)
 }
 
 /// The first peer that can take the clients without an operator, or why none can.

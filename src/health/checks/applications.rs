@@ -90,7 +90,15 @@ fn last_success(case: &Case<'_>, route: &[RouteStatus]) -> Option<WallTime> {
 fn during_plan(case: &Case<'_>, finding: Finding) -> Finding {
     let is_harmless = !finding.is(Code::RouteFailed) || case.view.state == ClusterState::Healthy;
     let ended = case.view.run.as_ref().and_then(|run| run.ended);
+    let peers_plan = case.engine.and_then(|engine| engine.peers()?.pause.as_ref());
     match case.run() {
+        // The agent ends such a pause within `pause_limit_s`.
+        None if finding.is(Code::RoutePaused)
+            && peers_plan.is_some_and(|(_, is_needed)| *is_needed) =>
+        {
+            let summary = format!("route {} is paused for the peer's switchover", finding.subject);
+            finding.saying(summary).by(Action::Wait).tentative()
+        }
         None if finding.is(Code::RoutePaused)
             && ended.is_some_and(|at| at.until(case.view.made) < RESUMED_WITHIN) =>
         {

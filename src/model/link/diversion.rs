@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::ClusterId;
+use crate::model::route::Pause;
+use crate::model::{ClusterId, Digest, Span};
 
 /// A request for a diversion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +36,17 @@ pub struct Diversion {
 pub struct Peers {
     /// With `divert_after_s`, the peer that would get the clients, or why none would.
     pub(crate) target: Option<Result<ClusterId, String>>,
+    /// The reachable poolers of other clusters that lead to this one.
+    pub(crate) poolers: Vec<PeerPooler>,
+    /// The last plan of the peer that has this cluster's clients, and whether it needs them paused.
+    pub(crate) pause: Option<(Digest, bool)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PeerPooler {
+    pub(crate) name: String,
+    pub(crate) pause_budget: Span,
+    pub(crate) pause: Option<(Digest, Pause)>,
 }
 
 impl Diversion {

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::digest_of;
 use super::{ClusterId, Digest, Span};
 
+pub(crate) use diversion::PeerPooler;
 pub use diversion::{Diversion, Divert, Peers};
 pub(crate) use status::{Incoming, LinkReport, LinkState, Outgoing};
 pub use status::{LinkStatus, PeerFacts};

@@ -136,6 +136,8 @@ pub struct PeerFacts {
     pub(crate) copies: Vec<Flow>,
     /// When it last may have lost commits, however long ago.
     pub(crate) last_loss: Option<WallTime>,
+    /// Its poolers that lead to a peer.
+    pub(crate) poolers: Vec<super::PeerPooler>,
 }
 
 impl LinkStatus {

@@ -51,6 +51,10 @@ impl Plane {
         let subscribes =
             self.controller.engine().cluster().links.iter().any(|link| link.subscribes);
         let copies = if subscribes { self.controller.survey().outside_copies() } else { vec![] };
-        PeerFacts { copies, last_loss: self.observed.last_loss }
+        PeerFacts {
+            copies,
+            last_loss: self.observed.last_loss,
+            poolers: self.controller.engine().diverted_poolers(),
+        }
     }
 }

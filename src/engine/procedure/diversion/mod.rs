@@ -74,7 +74,7 @@ impl Procedure for ClientDiversion {
 
     fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
         match kind {
-            StepKind::Pause => planner.routing().pause_step(run),
+            StepKind::Pause => planner.routing().pause_step(run, &[]),
             StepKind::Drain => drain_status(planner, run),
             _ if run.plan.diversion == Some(planner.routing().diversion()) => {
                 planner.routing().route_step(run)

@@ -99,7 +99,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
             }),
             None => StepStatus::Running(Progress::WaitsForWord),
         },
-        StepKind::Pause => planner.routing().pause_step(run),
+        StepKind::Pause => planner.routing().pause_step(run, planner.peer_poolers()),
         StepKind::Route => planner.routing().route_step(run),
         StepKind::Redis => planner.redis().redis_step(run),
         StepKind::Follow if !planner.evidence().database().durable_writes => {

@@ -140,6 +140,7 @@ pub(super) fn steps(
         steps.iter_mut().for_each(|step| reword_for_memory(planner, step, kind, from, to));
     }
     planner.routing().add_route_steps(kind, to, &mut steps);
+    planner.add_peer_poolers(kind, to, &mut steps);
     steps
 }
 

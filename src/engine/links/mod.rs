@@ -88,6 +88,9 @@ pub(crate) fn assess(
                 lag_ms: outgoing.and_then(|slot| slot.lag).map(Span::as_millis),
                 retained_bytes: outgoing.map(|slot| slot.retained_bytes),
                 limit_bytes: outgoing.map(|slot| slot.limit_bytes),
+                limit_in_s: outgoing
+                    .filter(|_| state == LinkState::Degraded)
+                    .and_then(|slot| slot.limit_in()),
                 apply_errors: incoming.map(|subscription| subscription.errors),
                 conflicts: incoming.and_then(|subscription| subscription.conflicts),
                 diverted,
@@ -163,6 +166,7 @@ fn judge(link: &Link, sender: &LinkReport, receiver: &LinkReport) -> (LinkState,
                     receiver.problem.clone(),
                     (sender.schema != receiver.schema)
                         .then(|| format!("the tables' definitions differ {hint}")),
+                    slot.limit_in().map(cannot_keep_up),
                     slot.lag.is_none().then(|| "it has not caught up yet".into()),
                     (slot.lag > Some(link.max_lag))
                         .then(|| format!("it lags by more than {}", link.max_lag)),
@@ -171,6 +175,18 @@ fn judge(link: &Link, sender: &LinkReport, receiver: &LinkReport) -> (LinkState,
             }
         };
     (state, Some(why))
+}
+
+fn cannot_keep_up(seconds: u64) -> String {
+    let limit = match seconds.div_ceil(60) {
+        0 => "it is past the WAL limit".into(),
+        minutes @ ..120 => format!("it reaches the WAL limit in about {minutes} min"),
+        minutes => format!("it reaches the WAL limit in about {} h", minutes / 60),
+    };
+    format!(
+        "its lag keeps growing, and {limit}: one worker applies the transactions, and each waits for \
+         the subscriber's disk and its standby"
+    )
 }
 
 /// [`last_loss`] without an open incident, whose loss may yet be proved none. The plane stores it, because
@@ -299,6 +315,12 @@ mod tests {
             (status("", |from, _| slot(from).sender = None), "stopped"),
             (status("", |from, _| slot(from).lag = Some(Span::secs(11))), "degraded: it lags"),
             (status("", |from, _| slot(from).retained_bytes = 1 << 20), "retains 1 MiB"),
+            (
+                status("", |from, _| {
+                    (slot(from).growth, slot(from).limit_bytes) = (Some(10), 6_000)
+                }),
+                "WAL limit in about 10 min",
+            ),
             (status("", |from, _| from.schema = from.terms.clone()), "definitions differ"),
             (status("", |_, to| to.incoming.as_mut().unwrap().verified.0 = 0), "may differ"),
             (status_after(Some(WallTime(2)), "", |_, _| {}), "may differ"),
@@ -318,7 +340,10 @@ mod tests {
         let target = |change: fn(&mut ClusterView, &mut LinkReport)| {
             let (cluster, mut views) = (engine.cluster(), vec![]);
             for link in &cluster.links {
-                let mut view = ClusterView { cluster: link.peer.clone(), ..engine.view().clone() };
+                let mut view = ClusterView {
+                    cluster: link.peer.clone(),
+                    ..engine.view().assessed().into_owned()
+                };
                 view.nodes[0].place = link.peer.to_string();
                 let mut end = LinkReport {
                     terms: Some(link.terms()),

@@ -92,17 +92,15 @@ fn during_plan(case: &Case<'_>, finding: Finding) -> Finding {
     let ended = case.view.run.as_ref().and_then(|run| run.ended);
     let peers_plan = case.engine.and_then(|engine| engine.peers()?.pause.as_ref());
     match case.run() {
-        // The agent ends such a pause within `pause_limit_s`.
-        None if finding.is(Code::RoutePaused)
-            && peers_plan.is_some_and(|(_, is_needed)| *is_needed) =>
-        {
-            let summary = format!("route {} is paused for the peer's switchover", finding.subject);
-            finding.saying(summary).by(Action::Wait).tentative()
-        }
         None if finding.is(Code::RoutePaused)
             && ended.is_some_and(|at| at.until(case.view.made) < RESUMED_WITHIN) =>
         {
             finding.tentative()
+        }
+        // The agent ends such a pause within `pause_limit_s`.
+        None if finding.is(Code::RoutePaused) && peers_plan.is_some() => {
+            let summary = format!("route {} is paused for the peer's switchover", finding.subject);
+            finding.saying(summary).by(Action::Wait).tentative()
         }
         Some(_) if finding.is(Code::RoutePaused) => {
             let summary = format!("route {} is paused for the plan", finding.subject);
@@ -224,7 +222,8 @@ fn link_problems(link: &LinkStatus, label: &str) -> Vec<Finding> {
         true => Code::LinkCopying.about(label).detailed(&problem).by(Action::Wait),
         false => Code::LinkUnhealthy.about(label).quoting(&problem),
     };
-    at_risk.into_iter().chain([found]).collect()
+    let slow = link.limit_in_s.map(|_| Code::LinkTooSlow.about(label).detailed(&problem));
+    at_risk.into_iter().chain(slow).chain([found]).collect()
 }
 
 pub(super) fn probes(case: &Case<'_>, answers: &mut Answers) {

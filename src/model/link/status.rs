@@ -33,8 +33,18 @@ pub(crate) struct Outgoing {
     pub(crate) confirmed: u64,
     pub(crate) lag_bytes: u64,
     pub(crate) lag: Option<Span>,
+    /// The bytes a second by which the lag keeps growing, although the subscriber applies changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) growth: Option<u64>,
     pub(crate) retained_bytes: u64,
     pub(crate) limit_bytes: u64,
+}
+
+impl Outgoing {
+    /// The seconds until the WAL limit, while the lag keeps growing.
+    pub(crate) fn limit_in(&self) -> Option<u64> {
+        self.limit_bytes.saturating_sub(self.retained_bytes).checked_div(self.growth?)
+    }
 }
 
 /// The subscription.
@@ -107,6 +117,9 @@ pub struct LinkStatus {
     pub(crate) lag_ms: Option<u64>,
     pub(crate) retained_bytes: Option<u64>,
     pub(crate) limit_bytes: Option<u64>,
+    /// While it cannot keep up, the seconds until it retains `limit_bytes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) limit_in_s: Option<u64>,
     pub(crate) apply_errors: Option<u64>,
     pub(crate) conflicts: Option<u64>,
     /// How it breaks a residency rule. Only the publisher's view knows that.

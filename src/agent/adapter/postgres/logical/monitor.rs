@@ -22,6 +22,10 @@ const FAILING_FOR: Span = Span::secs(6);
 /// A worker that has not connected after this long waits for a frozen server.
 const CONNECT_MAX: Span = Span::secs(15);
 const SAMPLES_MAX: usize = 1_024;
+/// A lag keeps growing if it has grown in so many periods of this length in a row.
+const GROWTH_PERIODS: (usize, Span) = (3, Span::secs(10));
+/// A smaller lag is no trend.
+const GROWING_LAG_MIN: Span = Span::secs(2);
 
 /// What the polls of one link remember.
 #[derive(Default)]
@@ -32,6 +36,8 @@ pub(in crate::agent) struct Monitor {
     tables: Vec<Table>,
     /// When the WAL had reached each position that is not confirmed yet.
     samples: VecDeque<(Timestamp, u64)>,
+    /// The slot at the end of each recent period.
+    trend: VecDeque<(Timestamp, Outgoing)>,
     /// Whether a sample has been confirmed. Until then, the lag may be older than the samples.
     has_caught_up: bool,
     /// When the subscription was first seen disconnected since it last made progress.
@@ -128,7 +134,25 @@ impl Monitor {
         let age = self.samples.front().map_or(Span::ZERO, |(at, _)| now.since(*at));
         // Whatever was written before the last poll and is not among the samples has been confirmed.
         let lag = slot.lag.unwrap_or_default().clamp(age, age + Span::secs(1));
-        Outgoing { lag: self.has_caught_up.then_some(lag), ..slot }
+        let growth = self.growth(Outgoing { lag: Some(lag), ..slot }, now);
+        Outgoing { lag: self.has_caught_up.then_some(lag), growth, ..slot }
+    }
+
+    fn growth(&mut self, slot: Outgoing, now: Timestamp) -> Option<u64> {
+        let (periods, length) = GROWTH_PERIODS;
+        if self.trend.back().is_none_or(|(at, _)| now.since(*at) >= length) {
+            self.trend.push_back((now, slot.clone()));
+            self.trend.drain(..self.trend.len().saturating_sub(periods + 1));
+        }
+        // One that confirms nothing is blocked or stopped, not slow.
+        let each = self.trend.iter().zip(self.trend.iter().skip(1));
+        let grown = each.filter(|((_, old), (_, new))| {
+            old.confirmed < new.confirmed && old.lag_bytes < new.lag_bytes
+        });
+        let is_growing = grown.count() == periods && slot.lag >= Some(GROWING_LAG_MIN);
+        let (since, first) = self.trend.front().filter(|_| is_growing)?;
+        let bytes = slot.lag_bytes.checked_sub(first.lag_bytes)?;
+        Some(bytes * 1_000 / now.since(*since).as_millis())
     }
 
     async fn subscription(
@@ -210,6 +234,27 @@ impl Monitor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_subscriber_that_works_and_loses_ground_has_a_growth() {
+        let growth = |seconds, confirmed: fn(u64) -> u64| {
+            let mut monitor = Monitor::default();
+            (0..=seconds).fold(None, |_, second| {
+                let confirmed = confirmed(second);
+                let slot = Outgoing {
+                    confirmed,
+                    lag_bytes: second * 100 - confirmed,
+                    ..Outgoing::default()
+                };
+                monitor.follow(slot, Timestamp(0) + Span::secs(second)).growth
+            })
+        };
+        assert_eq!(growth(30, |second| second * 60), Some(40));
+        assert_eq!(growth(29, |second| second * 60), None);
+        assert_eq!(growth(60, |_| 0), None);
+        assert_eq!(growth(60, |second| second.saturating_sub(5) * 100), None);
+        assert_eq!(growth(35, |second| second * if second < 35 { 60 } else { 100 }), None);
+    }
 
     #[test]
     fn lag_grows_while_nothing_is_confirmed_and_only_a_stopped_slot_is_dropped() {

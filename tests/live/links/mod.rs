@@ -1,5 +1,7 @@
 //! Links between two clusters, in one direction and in both.
 
+mod three;
+
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -52,7 +54,8 @@ impl Writer {
 
 impl Cluster {
     fn side(&self, at: usize) -> quorate::lab::Lab {
-        quorate::lab::Lab::open(&self.directory.path().join(["lab", "lab/lab-2"][at])).unwrap()
+        quorate::lab::Lab::open(&self.directory.path().join(["lab", "lab/lab-2", "lab/lab-3"][at]))
+            .unwrap()
     }
 
     fn both_steady(&self) -> [ClusterView; 2] {
@@ -90,10 +93,14 @@ impl Cluster {
     }
 
     fn keep_writing(&self, at: usize, sql: &'static str) -> Arc<Writer> {
+        self.write_every(Duration::from_millis(25), at, sql)
+    }
+
+    fn write_every(&self, interval: Duration, at: usize, sql: &'static str) -> Arc<Writer> {
         let (writer, login) = (Arc::new(Writer::default()), self.pooler_login(at));
         let own = Arc::clone(&writer);
         self.runtime.spawn(async move {
-            let mut pace = tokio::time::interval(Duration::from_millis(25));
+            let mut pace = tokio::time::interval(interval);
             for n in (0..).take_while(|_| !own.stops.load(SeqCst)) {
                 pace.tick().await;
                 let done = async {
@@ -114,6 +121,13 @@ impl Cluster {
             found.0 == code && (found.1.contains(expected) || found.2.contains(expected)),
             "{words}: {found:?}"
         );
+    }
+
+    fn install(&self, ids: &[&str]) {
+        for (at, id) in ids.iter().enumerate() {
+            let printed = self.pooled(at, &self.runs(&["link", "sql", "notes", "--cluster", id]));
+            assert!(!printed.contains("ERROR"), "{printed}");
+        }
     }
 
     fn until_link(&self, expected: &str) {
@@ -327,11 +341,6 @@ fn an_evacuation_diverts_clients_only_once_the_link_has_drained() {
 #[test]
 fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
     let mut cluster = linked_pair();
-    let install = |cluster: &Cluster| {
-        for (at, id) in IDS.iter().enumerate() {
-            cluster.pooled(at, &cluster.runs(&["link", "sql", "notes", "--cluster", id]));
-        }
-    };
     cluster.change_both(
         "CREATE ROLE link LOGIN REPLICATION; CREATE SEQUENCE invoices INCREMENT 50;
         CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY, year int, PRIMARY KEY (id, year),
@@ -346,7 +355,7 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
         cluster.runs(&["reload", "--cluster", id, "--reason", "orders"]);
     }
     cluster.link("create notes", 3, "sequence public.orders_id_seq in lab is not interleaved");
-    install(&cluster);
+    cluster.install(&IDS);
     cluster.link("create notes", 3, "row-level security would hide rows of public.orders_1");
     cluster.change_both("ALTER ROLE link BYPASSRLS");
     cluster.link("create notes", 0, "the same numbers from public.invoices");
@@ -385,7 +394,7 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
             (0..2).all(|at| cluster.pooled(at, "SELECT body FROM notes") == body)
         });
     }
-    install(&cluster);
+    cluster.install(&IDS);
     cluster.until_link("the tables may differ");
     cluster.has_identical_tables();
     cluster.both_steady();
@@ -408,4 +417,45 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
     );
     cluster.link("verify notes --no-drain --output table", 5, "is missing in lab-2");
     cluster.until_link("the tables may differ");
+}
+
+#[test]
+fn the_first_creation_wins_and_a_slow_subscriber_is_named() {
+    let cluster = linked_pair();
+    cluster.change_both(
+        "ALTER TABLE notes ADD created_at timestamptz NOT NULL, ADD created_in text NOT NULL",
+    );
+    for (at, id) in IDS.iter().enumerate() {
+        crate::fencing::edit(
+            &cluster.side(at).dir().join("cluster.yaml"),
+            "last_write",
+            "first_write",
+        );
+        cluster.runs(&["reload", "--cluster", id, "--reason", "names"]);
+    }
+    cluster.until_link("lacks its triggers");
+    cluster.install(&IDS);
+    cluster.side(0).cut_region("region-1", Some("region-2")).unwrap();
+    cluster.change(1, "INSERT INTO notes (id) VALUES (0); UPDATE notes SET body = 'first', created_at = 'infinity'");
+    cluster.change(0, "INSERT INTO notes (id) VALUES (0); UPDATE notes SET body = 'second'");
+    cluster.side(0).heal_region("region-1").unwrap();
+    cluster.has_identical_tables();
+    cluster.change(0, "UPDATE notes SET body = body || ', changed'");
+    cluster.has_identical_tables();
+    assert_eq!(cluster.pooled(1, "SELECT body, created_in FROM notes"), "first, changed|lab-2");
+
+    cluster.change(
+        1,
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.15); RETURN NULL; END';
+        CREATE TRIGGER slow AFTER INSERT ON notes FOR EACH ROW EXECUTE FUNCTION slow();
+        ALTER TABLE notes ENABLE REPLICA TRIGGER slow",
+    );
+    let writer = cluster.keep_writing(0, "INSERT INTO notes (body) VALUES ('$n')");
+    cluster.until_in("lab", "the finding", |view| {
+        view.findings.iter().any(|one| one.code == "link_too_slow")
+    });
+    cluster.link("status --output table", 6, "reaches the WAL limit in about");
+    writer.stop();
+    cluster.change(1, "DROP TRIGGER slow ON notes");
+    cluster.both_steady();
 }

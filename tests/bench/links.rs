@@ -1,4 +1,4 @@
-//! An active-active pair with a 30 ms round trip between its regions, under pgbench through PgBouncer.
+//! Two and three writing regions with a 30 ms round trip between them, under pgbench through PgBouncer.
 //! `cargo bench --bench links`. `TMPDIR=/dev/shm` takes the disk out of the figures.
 //!
 //! The lag of a row is the time from its insert to its arrival, which a replica trigger notes on the same
@@ -15,6 +15,9 @@ use quorate::wire::Client;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 const ROUND_TRIP_MS: u64 = 30;
+const LAG_MAX_MS: f64 = 100.0;
+/// Transactions a second in each region.
+const RATES: [u32; 12] = [25, 50, 75, 100, 150, 200, 300, 400, 600, 800, 1_200, 1_600];
 const RUNS: usize = 5;
 const ARRIVALS: &str = "CREATE UNLOGGED TABLE lags (ms float8);
     CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.lags
@@ -43,6 +46,11 @@ fn pgbench(lab: &Lab, rate: u32, seconds: u32) -> Child {
 
 #[tokio::main]
 async fn main() {
+    run(Options::active_active).await;
+    run(Options::three_writers).await;
+}
+
+async fn run(regions: fn(Options) -> Options) {
     let directory = tempfile::Builder::new().prefix("qb-").tempdir().unwrap();
     let postgres = Some(output(Command::new("tests/postgres").arg("17")).into());
     let options = Options {
@@ -52,13 +60,9 @@ async fn main() {
         stabilise_s: 1,
         ..Options::default()
     };
-    let lab = Lab::create(
-        &directory.path().join("lab"),
-        options.active_active(),
-        PROGRAM.as_ref(),
-        |_| {},
-    )
-    .unwrap();
+    let lab =
+        Lab::create(&directory.path().join("lab"), regions(options), PROGRAM.as_ref(), |_| {})
+            .unwrap();
     lab.create_link().await.unwrap();
     let identity = lab.identity("operator");
     let plane = Client::of(&Identity::read(&identity).unwrap().for_cluster("lab".into())).unwrap();
@@ -70,16 +74,23 @@ async fn main() {
     let quorate = |words: &str| {
         output(Command::new(PROGRAM).args(words.split(' ')).env("QUORATE_IDENTITY", &identity))
     };
-    let in_peer = |sql: &str| output(client("psql", &lab.others()[0]).args(["-XAtc", sql]));
-    std::fs::write(lab.dir().join("script.sql"), "INSERT INTO notes (body) VALUES ('x')").unwrap();
+    let others = lab.others();
+    let all = Vec::from_iter(others.iter().chain([&lab]));
+    let in_peer = |sql: &str| output(client("psql", &others[0]).args(["-XAtc", sql]));
+    for lab in &all {
+        std::fs::write(lab.dir().join("script.sql"), "INSERT INTO notes (body) VALUES ('x')")
+            .unwrap();
+    }
     in_peer(ARRIVALS);
 
-    for rate in [100, 500] {
+    for rate in RATES {
         steady().await;
         in_peer("TRUNCATE lags");
-        assert!(pgbench(&lab, rate, 20).wait().unwrap().success());
+        for mut load in Vec::from_iter(all.iter().map(|lab| pgbench(lab, rate, 12))) {
+            assert!(load.wait().unwrap().success());
+        }
         quorate("link verify notes --cluster lab");
-        let [median, p99] = [0.5, 0.99].map(|share| {
+        let [median, p95] = [0.5, 0.95].map(|share| {
             in_peer(&format!(
                 "SELECT percentile_disc({share}) WITHIN GROUP (ORDER BY ms) FROM lags"
             ))
@@ -88,8 +99,12 @@ async fn main() {
         });
         let (rows, ratio) = (in_peer("SELECT count(*) FROM lags"), median / ROUND_TRIP_MS as f64);
         println!(
-            "{rate} writes/s, {rows} rows: lag median {median:.0} ms ({ratio:.2} round trips), p99 {p99:.0} ms"
+            "{} regions, {rate} writes/s in each, {rows} rows: lag median {median:.0} ms ({ratio:.2} round trips), p95 {p95:.0} ms",
+            all.len()
         );
+        if median > LAG_MAX_MS {
+            break;
+        }
     }
 
     let (mut pauses, mut failed) = (vec![], 0);

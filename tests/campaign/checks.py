@@ -46,7 +46,8 @@ def is_loss(assessment):
 
 def lost_writes(history, database, stored):
     """A write may be missing only if a later role change reported a loss. Silence counts as "none"."""
-    reported = [run["ended"] / 1000 for run in history.runs() if is_loss(run.get("losses", {}).get(database, run["rpo"]))]
+    reported = [run["ended"] / 1000 for run in history.runs()
+                if run["body"]["kind"] != "diversion" and is_loss(run.get("losses", {}).get(database, run["rpo"]))]
     if database == "redis":
         # A restart loses writes without a plan.
         reported += [(i["resolved"] or float("inf")) / 1000 for i in history.incidents() if is_loss(i["loss"])]

@@ -18,6 +18,9 @@ IDLE_AFTER_S = 35
 
 
 class Round:
+    # The cluster that a diversion goes to.
+    peer = None
+
     def __init__(self, installation, seed):
         self.installation, self.hosts, self.quorate = installation, installation.hosts, installation.quorate
         self.history, self.view, self.numbers = checks.History(), None, itertools.count()
@@ -102,7 +105,7 @@ class Round:
             return self.spawn(self.write_bulk, self.hosts[self.primary()])
         request = {
             "switchover": ["switchover", "--confirm", self.primary()],
-            "divert": ["link", "divert", "--confirm", self.primary()] + ["--back"] * ("diverted_to" in (self.view or {})),
+            "divert": ["link", "divert", "--confirm", self.primary()] + (["--back"] if "diverted_to" in (self.view or {}) else ["--to", self.peer]),
             "drain": ["node", "drain", step.target, "--reason", "campaign"],
             "reload": ["reload", "--reason", "campaign"],
             "revision": ["config", "apply", str(self.installation.shared), "--reason", "campaign"],

@@ -18,8 +18,10 @@ class Setup:
     has_own_etcd: bool = False
     # The rate at which a database host sends to other regions. With a limit, each round begins with a bulk write.
     link_mbit: int = None
-    # Whether the first two regions are clusters of their own, with an active-active link.
-    is_pair: bool = False
+    # How many of the first regions are clusters of their own, with an active-active link.
+    writers: int = 0
+    # For such a cluster, a host in another region that has only its pooler. It turns on automatic diversions.
+    proxies: dict = field(default_factory=dict)
     # Fixed steps in place of random ones. Such a setup runs only if it is named.
     steps: list = None
 
@@ -62,7 +64,12 @@ SETUPS = {
     "backups": Setup(databases(3, "postgres") | {"c1": "plane", "repository": ""}),
     "active-active": Setup(
         databases(6, "postgres pgbouncer") | {"c1": "plane"},
-        regions={"east": ["db1", "db2", "db3"], "west": ["db4", "db5", "db6"], "north": ["c1"]}, is_pair=True),
+        regions={"east": ["db1", "db2", "db3"], "west": ["db4", "db5", "db6"], "north": ["c1"]}, writers=2),
+    "three-regions": Setup(
+        databases(9, "postgres") | dict.fromkeys(["p1", "p2", "p3"], "agent pgbouncer") | {"c1": "plane"},
+        regions={"east": ["db1", "db2", "db3"], "west": ["db4", "db5", "db6"], "south": ["db7", "db8", "db9"],
+                 "north": ["c1", "p1", "p2", "p3"]},
+        writers=3, proxies={"east": "p1", "west": "p2", "south": "p3"}),
     "three-hosts": Setup(databases(3, "postgres plane etcd"), has_own_etcd=True),
     "asynchronous": Setup(
         databases(2, "postgres plane etcd") | {"w1": "agent plane etcd"}, has_own_etcd=True,
@@ -90,12 +97,14 @@ def steps_of(name, seed):
         return Step(pause(), action, target, chance.choice(parts) if parts and chance.random() < 0.6 else None)
 
     def request():
-        if setup.is_pair:
-            return Step(pause(), chance.choice(["switchover", "divert"]), chance.choice(list(setup.regions)[:2]))
+        if setup.writers:
+            return Step(pause(), chance.choice(["switchover", "divert"]), chance.choice(list(setup.regions)[:setup.writers]))
         more = ["settings"] * bool(setup.running("postgres")) + ["backup"] * 2 * ("repository" in hosts)
         action = chance.choice(["switchover", "drain", "reload", "revision"] + more)
         return Step(pause(), action, chance.choice(setup.running("guard")) if action == "drain" else None)
 
     steps = [fault() for _ in range(chance.randint(1, 3))] + [request() for _ in range(chance.randint(0, 2))]
+    if setup.proxies and seed % 2:
+        steps[0] = Step(pause(), chance.choice(["kill", "freeze", "partition"]), chance.choice(list(setup.proxies)))
     chance.shuffle(steps)
     return setup.steps or [Step(0, "bulk")] * bool(setup.link_mbit) + steps

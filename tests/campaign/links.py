@@ -1,4 +1,4 @@
-"""Two clusters with an active-active link. Each has a round of its own, and both must end with the same rows."""
+"""Two or three clusters with an active-active link. Each has a round of its own, and all must end with the same rows."""
 import contextlib
 import copy
 import os
@@ -9,13 +9,14 @@ from clients import ERRORS, Postgres
 from hosts import comes_true
 from installation import Installation, write
 from rounds import HEALS_WITHIN_S, Round
+from setups import LEASE_S
 
 LINK = "app"
 TABLE = """CREATE TABLE writes (id int PRIMARY KEY, updated_at timestamptz NOT NULL, updated_in text NOT NULL);
     GRANT ALL ON writes TO application"""
 
 
-class Pair(Installation):
+class Linked(Installation):
     # PostgreSQL does not publish a table that was created in single-user mode.
     schema = ""
     settings = Installation.settings + "wal_level = logical\n"
@@ -25,7 +26,8 @@ class Pair(Installation):
 
     def sides(self):
         """This installation as each cluster sees it."""
-        for region, hosts in list(self.setup.regions.items())[:2]:
+        for region, hosts in list(self.setup.regions.items())[:self.setup.writers]:
+            hosts = hosts + [host for owner, host in self.setup.proxies.items() if owner == region]
             side = copy.copy(self)
             side.setup = replace(self.setup, hosts={host: self.setup.hosts[host] for host in hosts})
             side.name, side.selection = region, ("--cluster", region)
@@ -37,12 +39,13 @@ class Pair(Installation):
     def write_shared_files(self):
         super().write_shared_files()
         sides = list(self.sides())
-        for side, peer in zip(sides, reversed(sides)):
-            nodes = [node for node in self.cluster["nodes"] if node["region"] == side.name]
+        for side in sides:
+            nodes = [node | {"voting": node["role"] != "witness"} for node in self.cluster["nodes"] if node["node_id"] in side.setup.hosts]
             nodes[0]["role"] = "primary"
-            link = {"name": LINK, "peer": peer.name, "direction": "both", "conflicts": "last_write_wins",
-                    "database": "postgres", "tables": ["writes"],
-                    "hosts": [f"{host.address}:5432" for host in peer.running("postgres")]}
+            peers = [{"peer": peer.name, "hosts": [f"{host.address}:5432" for host in peer.running("postgres")]}
+                     for peer in sides if peer is not side]
+            link = {"name": LINK, "direction": "both", "conflicts": "last_write_wins", "database": "postgres", "tables": ["writes"]}
+            link |= {"peers": peers, "divert_after_s": 4 * LEASE_S} if self.setup.proxies else peers[0]
             cluster = self.cluster | {"cluster_id": side.name, "nodes": nodes, "routes": list(side.routes()), "links": [link]}
             listed = self.running("plane")[0].files / "clusters" / side.name
             listed.mkdir(parents=True)
@@ -55,11 +58,12 @@ class Pair(Installation):
         return super().configure_quorate(host, name, certificates, keys | several)
 
 
-class PairRound:
-    def __init__(self, pair, seed):
-        self.rounds = {side.name: Round(side, seed) for side in pair.sides()}
-        self.first, second = self.rounds.values()
-        second.numbers = self.first.numbers
+class LinkedRound:
+    def __init__(self, installation, seed):
+        self.rounds = {side.name: Round(side, seed) for side in installation.sides()}
+        self.first, *others = self.rounds.values()
+        for round, peer in zip(self.rounds.values(), [*others, self.first]):
+            round.numbers, round.peer = self.first.numbers, peer.installation.name
 
     def start(self):
         for round in self.rounds.values():
@@ -74,7 +78,7 @@ class PairRound:
             round.spawn(self.conflict, round)
 
     def conflict(self, round):
-        """Both clusters keep changing the same three rows."""
+        """All clusters keep changing the same three rows."""
         clients = [Postgres(*endpoint) for endpoint in round.installation.endpoints()]
         while not round.stopped.wait(0.1):
             with contextlib.suppress(*ERRORS):
@@ -107,9 +111,9 @@ class PairRound:
         verified = self.first.quorate("link", "verify", LINK)
         found = [violation for round, end in zip(self.rounds.values(), ends) for violation in round.check(*end)]
         if all(is_live for is_live, _ in ends):
-            east, west = (Postgres(round.hosts[round.primary()].address, user="postgres").query("TABLE writes")
-                          for round in self.rounds.values())
-            if differing := set(east) ^ set(west):
+            tables = [set(Postgres(round.hosts[round.primary()].address, user="postgres").query("TABLE writes"))
+                      for round in self.rounds.values()]
+            if differing := set.union(*tables) - set.intersection(*tables):
                 found.append(("safe/diverged", f"{len(differing)} rows differ; the first is {min(differing)}"))
             if bool(differing) != bool(verified.returncode):
                 found.append(("truthful/link", f"link verify exited with {verified.returncode}"))

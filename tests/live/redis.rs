@@ -80,7 +80,7 @@ impl Cluster {
         self.redis_as(&Login::default(), node, words)
     }
 
-    fn redis_as<T: ::redis::FromRedisValue + Send>(
+    pub(crate) fn redis_as<T: ::redis::FromRedisValue + Send>(
         &self,
         login: &Login,
         node: &str,

@@ -6,13 +6,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use secrecy::ExposeSecret as _;
+use secrecy::{ExposeSecret as _, SecretString};
 use tokio::sync::watch;
 
 use crate::config::AgentConfig;
 use crate::config::passwords::Password;
+use crate::config::redis::RedisConfig;
 use crate::config::secret::Secret;
 use crate::os::secrets::{self, CHECK_MAX};
+use crate::wire::redis::{Connection, Login};
 
 fn save(copy: &Path, value: &str) -> std::io::Result<()> {
     let directory = copy.parent().unwrap_or(copy);
@@ -28,12 +30,34 @@ fn saved(password: &Password) -> Option<String> {
     std::fs::read_to_string(&password.copy).ok()
 }
 
-async fn refresh(password: &Password, limit: Duration) -> Result<(), String> {
+/// The server outlasts the agent, which would be locked out after a restart.
+async fn check_accepted(server: &RedisConfig, password: &SecretString) -> Result<(), String> {
+    let login = Login { user: server.user.clone(), password: Some(password.clone()), tls: None };
+    let ping =
+        async { Connection::unix(&server.socket, &login).await?.call::<()>(&["PING"]).await };
+    ping.await.map_err(|error| {
+        format!(
+            "the password redis has changed, but the server does not accept it ({error}). Hint: add it \
+             on every server (docs/redis.md)"
+        )
+    })
+}
+
+async fn refresh(
+    password: &Password,
+    redis: Option<&RedisConfig>,
+    limit: Duration,
+) -> Result<(), String> {
     let Password { name, source, copy, .. } = password;
     let value = secrets::read_within(source, limit).await;
     let value = value.map_err(|why| format!("cannot read the password {name}: {why}"))?;
     if saved(password).as_deref() == Some(value.expose_secret()) {
         return Ok(());
+    }
+    if let Some(server) =
+        redis.filter(|own| own.password_file.as_ref() == Some(copy) && copy.exists())
+    {
+        check_accepted(server, &value).await?;
     }
     save(copy, value.expose_secret())
         .map_err(|error| format!("cannot write {}: {error}", copy.display()))
@@ -50,10 +74,10 @@ pub(super) async fn prepare(config: &AgentConfig, limit: Duration) -> Result<(),
     }
     for password in &config.passwords {
         if password.is_read_at_start && !password.copy.exists() {
-            refresh(password, limit).await?;
+            refresh(password, None, limit).await?;
         } else if let Secret::Env(_) = password.source {
             // The first check reports a failure.
-            let _ = refresh(password, CHECK_MAX).await;
+            let _ = refresh(password, config.redis.as_ref(), CHECK_MAX).await;
         }
     }
     Ok(())
@@ -66,9 +90,10 @@ pub(super) fn watch(config: &AgentConfig) -> watch::Receiver<Vec<String>> {
     if all.is_empty() {
         return watch::channel(vec![]).1;
     }
+    let redis = config.redis.clone();
     secrets::watch(async move || {
         let check = async |(password, in_use): &(Password, Option<String>)| {
-            let failure = refresh(password, CHECK_MAX).await.err();
+            let failure = refresh(password, redis.as_ref(), CHECK_MAX).await.err();
             let is_stale = password.is_read_at_start && saved(password) != *in_use;
             failure.or(is_stale.then(|| {
                 format!("the password {} has changed. Hint: restart the agent", password.name)

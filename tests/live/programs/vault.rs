@@ -39,12 +39,12 @@ fn a_sealed_or_hung_vault_is_a_finding_and_delays_no_failover() {
     let unseal = || vault("operator unseal $(jq -r .unseal_keys_hex[0] keys)");
     unseal();
     vault("secrets enable -path secret kv");
-    let put = |route| {
+    let put = |redis, route| {
         vault(&format!(
-            "kv put secret/db redis=s3cret-r route={route} hook=http://127.0.0.1:{hook}/hook"
+            "kv put secret/db redis={redis} route={route} hook=http://127.0.0.1:{hook}/hook"
         ))
     };
-    put("s3cret-1");
+    put("s3cret-r", "s3cret-1");
     let first_key = "11".repeat(32);
     vault(&format!("kv put secret/store key={first_key} previous={first_key}"));
 
@@ -142,9 +142,36 @@ fn a_sealed_or_hung_vault_is_a_finding_and_delays_no_failover() {
     unseal();
     set_pooler_password(&mut cluster, "s3cret-2");
     cluster.until("the old password to fail", 90, |view| !are_routed(view));
-    put("s3cret-2");
+    put("s3cret-r", "s3cret-2");
     cluster.lab().start_plane().unwrap();
     cluster.until("the new password", 180, is_healthy);
+
+    put("s3cret-n", "s3cret-2");
+    let say = |text| {
+        move |view: &ClusterView| {
+            view.findings
+                .iter()
+                .filter(|one| serde_json::json!(one).to_string().contains(text))
+                .count()
+                == 3
+        }
+    };
+    cluster.until("the refused password", 120, say("does not accept it"));
+    assert_eq!(shell(cluster.lab().dir(), "cat node-1/state/passwords/redis"), "s3cret-r");
+    let old =
+        quorate::wire::redis::Login { password: Some("s3cret-r".into()), ..Default::default() };
+    let on_each = |cluster: &Cluster, words: &[&str]| {
+        NODES.map(|node| cluster.redis_as::<()>(&old, node, words).unwrap())
+    };
+    on_each(&cluster, &["ACL", "SETUSER", "default", ">s3cret-n"]);
+    on_each(&cluster, &["CONFIG", "SET", "masterauth", "s3cret-n"]);
+    cluster.until("the accepted password", 120, say("restart the agent"));
+    for node in NODES {
+        cluster.lab().kill(node, What::Agent).unwrap();
+        cluster.lab().start_agent(node).unwrap();
+    }
+    on_each(&cluster, &["ACL", "SETUSER", "default", "<s3cret-r"]);
+    cluster.runs(&["switchover", "--confirm", cluster.steady().primary.unwrap().as_str()]);
     cluster.runs(&["audit", "verify"]);
     assert!(
         !(cluster.runs(&["audit"]) + &shell(cluster.lab().dir(), "cat plane*.log */agent.log"))

@@ -189,7 +189,7 @@ fn is_full(error: &Error) -> bool {
 pub(super) fn explain(error: &Error) -> String {
     if ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| error.is(code)) {
         return format!(
-            "Redis refuses the agent: {error}. Hint: check redis.user and redis.password_file in \
+            "Redis refuses the agent: {error}. Hint: check redis.user and redis.password_file or redis_from in \
              agent.yaml; the user needs +@all ~* &*, and `user` or `requirepass` in \
              redis.config_file overrides the password"
         );

@@ -2,7 +2,7 @@
 //!
 //! A recovery needs a backup on the wanted history, and every segment from that backup's first one on.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
@@ -24,6 +24,9 @@ pub(super) struct Stanza {
     #[serde(default)]
     repo: Vec<Repo>,
     status: Status,
+    /// The segments of each repository, if there are several.
+    #[serde(skip)]
+    held: BTreeMap<u32, BTreeSet<String>>,
 }
 
 #[derive(Deserialize)]
@@ -156,6 +159,7 @@ impl Stanza {
     /// Compares one repository's backups with the segments that it holds.
     pub(super) fn check_wal(&mut self, repo: u32, held: &BTreeSet<String>) {
         let bytes = self.segment_bytes();
+        self.held.extend((self.repo.len() > 1).then(|| (repo, held.clone())));
         for entry in self.backup.iter_mut().filter(|entry| entry.database.repo == repo) {
             let range = entry.archive.start.clone().zip(entry.archive.stop.clone());
             let is_whole = range.filter(|(first, last)| first <= last).and_then(|(first, last)| {
@@ -261,8 +265,11 @@ impl Catalog {
 
     /// The last archived segment of this history.
     pub(super) fn last(&self) -> Option<&String> {
-        let belongs = |name: &&String| self.number(name).is_some_and(|n| self.name(n) == **name);
-        self.segments.iter().rev().find(belongs)
+        self.segments.iter().rfind(|name| self.belongs(name))
+    }
+
+    fn belongs(&self, name: &str) -> bool {
+        self.number(name).is_some_and(|number| self.name(number) == name)
     }
 
     /// The last segment that a recovery from this backup can reach, if there is a gap after it.
@@ -283,6 +290,21 @@ impl Catalog {
         let end = ends.into_iter().flatten().max().unwrap_or(0);
         let all = (number(&backup.archive.start).unwrap_or(end)..end).map(|n| self.name(n));
         all.filter(|name| !self.segments.contains(name))
+    }
+
+    /// The segments that a repository has skipped since its last backup, although another has them. A
+    /// failover while it is down leaves such a gap.
+    pub(super) fn skipped(&self) -> impl Iterator<Item = (u32, &String)> {
+        self.stanza.held.iter().flat_map(move |(repo, held)| {
+            let newest = self.backups().rfind(|entry| entry.database.repo == *repo);
+            let first = newest.and_then(|entry| entry.archive.start.as_ref());
+            let is_needed = move |name: &&String| {
+                first.is_some_and(|first| first <= *name)
+                    && Some(*name) < held.last()
+                    && self.belongs(name)
+            };
+            self.segments.difference(held).filter(is_needed).map(|name| (*repo, name))
+        })
     }
 
     /// The backups that this history continues, oldest first. A restore leaves others behind.
@@ -348,6 +370,9 @@ impl Catalog {
                 last_backup: own.next_back().map(|entry| entry.summary().ended),
             }
         };
+        let skipped = self.skipped().next().map(|(repo, name)| {
+            format!("repo{repo} lacks WAL segment {name}, so a recovery from it alone ends there. Hint: quorate backup run")
+        });
         Repository {
             repos: self.stanza.repo.iter().map(repo).collect(),
             count: self.stanza.backup.len(),
@@ -357,7 +382,7 @@ impl Catalog {
             timeline: newest_timeline(&self.segments),
             oldest: self.stanza.backup.first().map(Entry::usable_from),
             has_gap: gap.is_some(),
-            fault: gap.or(newest.and_then(Entry::damage)).or(self.stanza.unreadable()),
+            fault: gap.or(newest.and_then(Entry::damage)).or(self.stanza.unreadable()).or(skipped),
         }
     }
 }
@@ -419,6 +444,18 @@ mod tests {
         let catalog = catalog(&[backup(2, 250, false)], &[255, 256, 257, 258, 259, 260], 0);
         let missing: Vec<_> = catalog.missing(catalog.backups().next().unwrap()).collect();
         assert_eq!(missing, [segment(2, 255), segment(2, 256)]);
+    }
+
+    #[test]
+    fn a_gap_in_one_of_two_repositories_is_a_fault() {
+        for (absent, is_fault) in [(252, false), (255, true), (260, false)] {
+            let mut both = catalog(&[backup(2, 254, false)], &[], 0);
+            both.stanza.repo.push(Repo { key: 1, status: Status::default(), cipher: None });
+            let mut held = both.segments.clone();
+            held.remove(&both.name(absent));
+            both.stanza.check_wal(1, &held);
+            assert_eq!(report(&both).1.contains("repo1 lacks WAL segment"), is_fault, "{absent}");
+        }
     }
 
     #[test]

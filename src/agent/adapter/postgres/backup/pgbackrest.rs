@@ -293,7 +293,9 @@ impl<'a> PgBackRest<'a> {
                 && std::fs::rename(status(name, "done"), status(name, "ready")).is_ok()
         };
         let newest = catalog.backups().next_back();
-        let offered = newest.map_or(0, |newest| catalog.missing(newest).filter(offer).count());
+        let missing = newest.into_iter().flat_map(|newest| catalog.missing(newest));
+        let offered =
+            missing.chain(catalog.skipped().map(|(_, name)| name.clone())).filter(offer).count();
         if offered > 0 {
             tracing::info!("archiving {offered} WAL segments that the archive lacks");
             // This wakes the archiver. If archiving fails, the gap is reported.

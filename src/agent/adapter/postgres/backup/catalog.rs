@@ -342,14 +342,23 @@ impl Catalog {
         ))
     }
 
-    /// The report. `archived` is the primary's last archived segment, and when that was completed.
-    pub(super) fn report(&self, archived: Option<(String, WallTime)>) -> Repository {
+    /// The report. `archived` has the primary's last archived segment and those that wait, each with
+    /// the time at which it was completed.
+    pub(super) fn report(
+        &self,
+        archived: impl IntoIterator<Item = (String, WallTime)>,
+    ) -> Repository {
         let newest = self.backups().next_back();
         let gap = newest.and_then(|newest| self.gap(newest));
         let is_stored = |(name, _): &(String, WallTime)| {
             name.get(..24).is_some_and(|name| self.last().is_some_and(|last| name <= last.as_str()))
         };
-        let archived = archived.filter(is_stored).filter(|_| gap.is_none()).map(|(_, at)| at);
+        let archived = archived
+            .into_iter()
+            .filter(is_stored)
+            .max()
+            .filter(|_| gap.is_none())
+            .map(|(_, at)| at);
         // Older backups count while their WAL reaches as far. `retention-archive` may have removed it.
         let range = |newest: &Entry| {
             let end = self.missing(newest).next();
@@ -456,6 +465,14 @@ mod tests {
             both.stanza.check_wal(1, &held);
             assert_eq!(report(&both).1.contains("repo1 lacks WAL segment"), is_fault, "{absent}");
         }
+    }
+
+    #[test]
+    fn the_range_ends_with_the_last_segment_that_any_repository_has() {
+        let completed =
+            [258, 260, 261].map(|number| (segment(3, number), WallTime(number as i64 * 1_000)));
+        let report = catalog(&[backup(2, 254, false)], &[], 99).report(completed);
+        assert_eq!(report.recoverable.unwrap().1, WallTime(260_000));
     }
 
     #[test]

@@ -39,11 +39,14 @@ pub(super) const COMMIT: &str = "SET synchronous_commit = local; \
 pub(super) const SWITCH: &str = "SELECT pg_walfile_name(pg_switch_wal())";
 const ARCHIVING_MAX: crate::model::Span = crate::model::Span::secs(60);
 /// The last archived segment, and when it was completed. A segment that was archived late is older than its
-/// archiving time, and so is any that still waits.
+/// archiving time, and so is any that still waits. Those follow, because all but one repository may have them.
 const ARCHIVED: &str = "SELECT last_archived_wal, (extract(epoch FROM least(last_archived_time, \
     (SELECT modification FROM pg_ls_waldir() WHERE name = last_archived_wal), \
     (SELECT min(modification) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'))) * 1000)::int8 \
-    FROM pg_stat_archiver WHERE last_archived_wal IS NOT NULL";
+    FROM pg_stat_archiver WHERE last_archived_wal IS NOT NULL UNION ALL \
+    SELECT w.name, (extract(epoch FROM least(w.modification, s.modification)) * 1000)::int8 \
+    FROM pg_ls_waldir() w JOIN pg_ls_archive_statusdir() s ON s.name = w.name || '.ready' \
+    WHERE length(w.name) = 24";
 
 /// Work that may run at the same time, and so has its own processes, socket and server log.
 #[derive(Clone, Copy, Debug)]
@@ -317,7 +320,7 @@ impl<'a> PgBackRest<'a> {
         let archiver = async {
             let rows =
                 Session::connect(self.postgres).await.ok()?.query(ARCHIVED, &[]).await.ok()?;
-            Some(rows.first().map(|row| (row.get::<_, String>(0), WallTime(row.get(1)))))
+            Some(rows.into_iter().map(|row| (row.get::<_, String>(0), WallTime(row.get(1)))))
         };
         // Before the repository is read, so that it has the segment.
         let archiver = if is_primary { archiver.await } else { None };
@@ -325,7 +328,7 @@ impl<'a> PgBackRest<'a> {
         if is_primary && self.archive_missing(&catalog).await {
             catalog = self.catalog(None).await?;
         }
-        Ok(catalog.report(archiver.flatten()))
+        Ok(catalog.report(archiver.into_iter().flatten()))
     }
 
     /// Writes an empty file beside the archived WAL of each repository, and removes it.

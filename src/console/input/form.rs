@@ -269,7 +269,7 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
         ),
         ApproveCommand => (
             format!("Approve {step}"),
-            "This signs the command above. Another user runs it.",
+            "This signs all of the command; scroll it if it is cut.",
             vec![reason()],
         ),
         RejectCommand => (format!("Reject {step}"), "The step fails.", vec![reason()]),

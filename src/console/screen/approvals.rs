@@ -42,7 +42,8 @@ impl Component for ApprovalsScreen {
         let commands = approvals.commands.iter().filter(|command| command.request.is_some());
         let lines = paragraphs(
             model,
-            commands.map(|one| Said::text(format!("{}: {}", one.invocation.name, one.progress()))),
+            commands
+                .map(|one| Said::text(format!("{}: {}", one.invocation.line(), one.progress()))),
             width,
         );
         if !lines.is_empty() {
@@ -78,6 +79,7 @@ impl Component for ApprovalsScreen {
                     page.side.push(Panel::lines("rollback", "ROLLBACK", rollback).least(3));
                 }
             }
+            None if has_command(view) => {}
             None => {
                 let text = match approvals.configured {
                     true => "A plan appears here as soon as an operator or the policy requests it.",
@@ -116,6 +118,9 @@ impl Component for ApprovalsScreen {
         let cluster = super::runbook::cluster_line(view);
         let Some((request, plan)) = view.approvals.request.as_ref().zip(view.plan.as_ref()) else {
             let first = match view.approvals.reviews.len() {
+                0 if has_command(view) => {
+                    headline::Line::quiet("approvals", Said::text("A command is requested"))
+                }
                 0 => headline::Line::quiet("approvals", Said::text("No plan is pending")),
                 open => {
                     let text = format!("{} open", counted(open, "break-glass review"));
@@ -165,6 +170,10 @@ fn paragraphs(
     width: usize,
 ) -> Vec<Line<'static>> {
     all.into_iter().flat_map(|sentence| parts::said(model, &sentence, 1, width)).collect()
+}
+
+fn has_command(view: &ClusterView) -> bool {
+    view.approvals.commands.iter().any(|command| command.request.is_some())
 }
 
 fn approvers(model: &Model, request: &RequestView, width: usize) -> Panel<'static> {

@@ -208,9 +208,11 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
     {
         let status = Said::new().say(mark(step.state).1, &result.text);
         let lines = [status].into_iter().chain(step.output.iter().map(Said::text));
-        let lines = lines.flat_map(|line| parts::said(model, &line, 1, width)).collect();
+        let lines = Vec::from_iter(lines.flat_map(|line| parts::said(model, &line, 1, width)));
+        // The cause of a failure comes last.
+        let least = if mark(step.state).1 == Ink::Good { 3 } else { lines.len() };
         page.panels.push(
-            Panel::lines("output", "LAST COMMAND", lines).fact(Ink::Muted, &step.id).least(3),
+            Panel::lines("output", "LAST COMMAND", lines).fact(Ink::Muted, &step.id).least(least),
         );
     }
     if !run.left_behind.is_empty() {

@@ -76,9 +76,12 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     Ok(Plan {
         steps: steps(planner, &primary.node, to.as_str(), is_forced),
         loss: match is_forced {
-            true => LossAccount::unknown(format!(
-                "what {from} has not sent is unknown, and lost unless it returns"
+            true if is_automatic => LossAccount::unknown(format!(
+                "what {from} had not sent is unknown, and lost unless it returns"
             )),
+            true => {
+                LossAccount::unknown(format!("what {from} has not sent is lost unless it returns"))
+            }
             false if is_partial => LossAccount::unknown(
                 "a link leaves out partitions of its tables; see quorate link status",
             ),

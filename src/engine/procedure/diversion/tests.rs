@@ -55,6 +55,7 @@ fn a_lost_cluster_is_diverted_after_the_set_time_with_an_unknown_loss() {
     let run = world.engine.view().run.clone().unwrap();
     assert_eq!(run.outcome, Some(Outcome::Verified));
     assert!(matches!(run.rpo, Some(LossAccount::Unknown { .. })) && run.rto > Some(Span::secs(20)));
+    assert!(run.verification.iter().all(|part| part.0 != crate::model::words::PartName::Quorum));
     assert_eq!(world.engine.snapshot().moves.len(), 1, "it counts towards the rate limit");
 }
 

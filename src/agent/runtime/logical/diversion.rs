@@ -111,7 +111,7 @@ impl Logical {
         let (context, config) = (self.context.clone(), Arc::clone(&self.context.config.borrow()));
         let has_pooler =
             config.cluster.routes.iter().any(|route| route.nodes.contains(&config.node.node_id));
-        if diversion.is_automatic && has_pooler && !self.outage.follows() {
+        if diversion.is_automatic && has_pooler && !self.outage.is_stranded {
             return;
         }
         context.report.send_modify(|report| {

@@ -12,7 +12,6 @@ const AHEAD_MAX_MS: u64 = 86_400_000;
 pub(super) struct Outage {
     /// When a primary was last reached, or else when the agent started.
     since: Option<Timestamp>,
-    has_seen_primary: bool,
     /// Whether this host's files allow an automatic diversion.
     is_allowed: bool,
     /// Whether they do, and it is due.
@@ -26,7 +25,6 @@ impl Outage {
         let granted = facts.primary.as_ref().is_some_and(|(_, until)| now < *until);
         let limit: Option<Span> = cluster.divert_after().filter(|_| strategy != Strategy::Manual);
         let since = *self.since.insert(self.since.max(seen).unwrap_or(now));
-        self.has_seen_primary |= seen.is_some();
         self.is_allowed = limit.is_some();
         self.is_stranded = !granted && limit.is_some_and(|limit| now.since(since) >= limit);
     }
@@ -45,11 +43,6 @@ impl Outage {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Whether to follow one that another agent has accepted. An agent that has just returned need not wait.
-    pub(super) fn follows(self) -> bool {
-        self.is_stranded || self.is_allowed && !self.has_seen_primary
     }
 }
 
@@ -95,7 +88,7 @@ mod tests {
             at(21, key, Strategy::Manual, 5),
             at(21, "", Strategy::Automatic, 5),
         ] {
-            assert!(outage.admit(&away, WallTime(0)).is_err() && !outage.follows());
+            assert!(outage.admit(&away, WallTime(0)).is_err() && !outage.is_stranded);
         }
     }
 }

@@ -154,19 +154,20 @@ impl Incidents {
         let lasting = causes(view).find(|cause| {
             state == ClusterState::Degraded && (lasts >= DEGRADED_FOR || cause.is(Code::Flapping))
         });
-        if let Some(run) = unplanned.filter(|run| !run.body.kind.is_planned()) {
-            self.begin(now, format!("{} {}", run.body.kind.word(), run.body.nodes("→")));
+        if let Some(run) = unplanned.filter(|run| run.body.is_emergency()) {
+            let title = format!("{} {}", run.body.kind.word(), run.body.nodes("→"));
+            self.begin(now, run.body.diversion.as_ref().map_or(title, ToString::to_string));
         } else if state == ClusterState::Critical {
             let limit = if self.watch.served { CRITICAL_FOR } else { DEGRADED_FOR };
             if lasts >= limit && running.is_none() && view.last_primary.is_some() {
-                self.begin(now, title(view, &view.why)).stop_writes(since);
+                self.begin(now, title(view, &view.why)).stop_writes(now.view, since);
             }
         } else if let Some(cause) = lasting.filter(|_| !was_open) {
             let records = &mut self.begin(now, cause.summary.clone()).records;
             records.first = records.first.min(began + 1);
         }
-        let is_out = state == ClusterState::Critical
-            || unplanned.is_some_and(|run| !run.body.kind.is_planned());
+        let is_out =
+            state == ClusterState::Critical || unplanned.is_some_and(|run| run.body.is_emergency());
         if is_out && !self.watch.has_seen_writes {
             self.watch.unwatched = Some(Unwatched::Ongoing);
         } else if !is_out && view.database_writes().is_possible() {
@@ -231,7 +232,7 @@ impl Incidents {
                 || is_planned(now.view, record.wall);
             if !expected || self.watch.open.is_some() {
                 let why = record.text.splitn(3, ": ").last().unwrap_or_default();
-                self.begin(now, title(now.view, why)).stop_writes(record.wall);
+                self.begin(now, title(now.view, why)).stop_writes(now.view, record.wall);
             }
         }
         let Some(open) = &mut self.watch.open else { return };
@@ -442,6 +443,9 @@ impl Incident {
         let worst = causes(now.view).map(Finding::state).max();
         self.severity = self.severity.max(state(now.view)).max(worst.unwrap_or_default());
         match now.view.engine_state() {
+            _ if now.view.diverted_to.is_some() && now.view.writes().is_possible() => {
+                self.resume_writes(now.wall)
+            }
             ClusterState::Healthy | ClusterState::Degraded => self.resume_writes(now.wall),
             ClusterState::Critical => {
                 let unseen = now.view.nobody_for.unwrap_or_default().as_millis();
@@ -449,7 +453,7 @@ impl Incident {
                 // The age of the view jitters, so only a clearly earlier start replaces a known one.
                 let known = self.outages.last().filter(|last| last.until.is_none());
                 if known.is_none_or(|known| since + Span::millis(100) < known.from) {
-                    self.stop_writes(since);
+                    self.stop_writes(now.view, since);
                 }
             }
             ClusterState::Unknown => {}
@@ -479,9 +483,12 @@ impl Incident {
         tidy(all);
     }
 
-    fn stop_writes(&mut self, from: WallTime) {
+    /// Diverted clients do not depend on this database, so their routes decide.
+    fn stop_writes(&mut self, view: &ClusterView, from: WallTime) {
         self.severity = ClusterState::Critical;
-        self.add_outage(Outage { from, until: None });
+        if view.diverted_to.is_none() {
+            self.add_outage(Outage { from, until: None });
+        }
     }
 
     fn resume_writes(&mut self, wall: WallTime) {

@@ -309,6 +309,11 @@ impl Plan {
         Some(Divert { back: self.diversion.as_ref()?.to.is_none(), skips_drain })
     }
 
+    /// Whether it answers a failure, and so belongs to an incident.
+    pub(crate) fn is_emergency(&self) -> bool {
+        !self.kind.is_planned() || self.divert().is_some_and(|divert| divert.skips_drain)
+    }
+
     pub(crate) fn is_automatic_diversion(&self) -> bool {
         self.diversion.as_ref().is_some_and(|diversion| diversion.is_automatic)
     }

@@ -50,7 +50,8 @@ pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
     let outage = view.incidents.open().and_then(|open| open.outages_of_applications().last());
     let lasts =
         outage.filter(|outage| outage.until.is_none()).map(|outage| outage.length(view.made));
-    match (answer, &view.primary, lasts.or(view.nobody_for)) {
+    match (answer, &view.primary, lasts.or(view.nobody_for.filter(|_| view.diverted_to.is_none())))
+    {
         (Writes::No, _, Some(age)) => sentence.say(
             Ink::Text,
             format!(
@@ -155,10 +156,8 @@ pub(crate) fn data(view: &ClusterView) -> Said {
         return Said::new()
             .say(Ink::Warn, format!("The {} lost no commit; {problem}", run.body.kind.word()));
     }
-    let last = view.run.as_ref().filter(|run| {
-        (!run.body.kind.is_planned() || run.body.is_automatic_diversion())
-            && run.ended.is_some_and(is_recent)
-    });
+    let last =
+        view.run.as_ref().filter(|run| run.body.is_emergency() && run.ended.is_some_and(is_recent));
     let past = view.incidents.open().and_then(|open| open.loss.as_ref());
     let (ink, now) = match (risk(view), &view.diverted_to) {
         ((Ink::Good, _), Some(peer)) => {
@@ -181,6 +180,14 @@ pub(crate) fn data(view: &ClusterView) -> Said {
         }
         Some(LossAccount::Unknown { estimate: Some(estimate), .. }) => {
             (Ink::Bad, estimated(view, estimate.lag))
+        }
+        Some(LossAccount::Unknown { .. })
+            if view
+                .run
+                .as_ref()
+                .is_some_and(|run| run.body.diversion.is_some() && run.body.is_emergency()) =>
+        {
+            (Ink::Bad, "The last writes before the diversion may be missing".into())
         }
         Some(LossAccount::Unknown { .. }) => {
             (Ink::Bad, "The last writes before the failover may be lost".into())

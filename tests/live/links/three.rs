@@ -70,8 +70,11 @@ fn three_regions_lose_each_primary_and_then_a_whole_region() {
     let killed = std::time::Instant::now();
     comes_true("the clients are diverted", 90, || cluster.written_in(0) == "lab-2");
     println!("the clients wrote again after {:.1?}", killed.elapsed());
-    cluster.until_in("lab", "an unknown loss", |view| {
-        view.run.as_ref().is_some_and(|run| matches!(run.rpo, Some(LossAccount::Unknown { .. })))
+    cluster.until_in("lab", "an incident with an unknown loss, whose outage is over", |view| {
+        view.incidents.open().is_some_and(|open| {
+            matches!(open.loss, Some(LossAccount::Unknown { .. }))
+                && open.outages.last().is_some_and(|last| last.until.is_some())
+        })
     });
     cluster.runs(&[
         "switchover",

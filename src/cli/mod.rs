@@ -171,7 +171,7 @@ enum Command {
     Rollout(rollout::Arguments),
     /// Show or change PostgreSQL's settings on every node.
     Settings(settings::Arguments),
-    /// Replicate tables between two clusters, in one direction or both.
+    /// Replicate tables between clusters, in one direction or both.
     Link(link::Arguments),
     /// Make, list or verify backups with pgBackRest.
     Backup(backup::Arguments),

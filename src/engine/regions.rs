@@ -213,6 +213,10 @@ fn recommend(views: &[&ClusterView], region: &str, scores: &Scores<'_>) -> Regio
     if here.is_empty() {
         return nothing("it is unhealthy, but has no primary");
     }
+    let here = Vec::from_iter(here.into_iter().filter(|view| view.diverted_to.is_none()));
+    if here.is_empty() {
+        return nothing("it is unhealthy, but its clients are diverted");
+    }
     // The best target can take the most clusters, which rules out regions that residency forbids.
     let takes = |name: &str| {
         let has_candidate = |view: &&&ClusterView| {

@@ -735,6 +735,17 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// The command that rescues diverted clients, if the cluster that has them is lost.
+    pub(crate) fn rescue_command(&self) -> Option<String> {
+        let sent_by =
+            |id: &ClusterId| self.own_links().find(|link| link.active_active && link.from == *id);
+        let writes = |id: &ClusterId| sent_by(id).is_some_and(|link| link.writer.is_some());
+        let lost = sent_by(self.diverted_to.as_ref()?).filter(|link| link.writer.is_none())?;
+        let other = lost.third.as_ref().filter(|id| writes(id) && !writes(&self.cluster));
+        let flag = other.map_or("--back".into(), |id| format!("--to {id}"));
+        Some(format!("quorate link divert {flag} --no-drain"))
+    }
+
     /// Its links, without the directions between its two peers.
     pub(crate) fn own_links(&self) -> impl Iterator<Item = &super::link::LinkStatus> {
         self.links.iter().filter(|link| link.third.as_ref() != Some(&self.cluster))

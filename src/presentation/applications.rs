@@ -165,17 +165,13 @@ pub fn rows(view: &ClusterView) -> Vec<Row> {
     all.extend(view.backup.iter().map(|status| backup(status, view.made)));
     all.extend(view.nodes.iter().filter_map(copy));
     all.extend(view.jobs.iter().filter_map(super::jobs::problem));
-    let is_lost = view
-        .links
-        .iter()
-        .any(|link| link.writer.is_none() && Some(&link.from) == view.diverted_to.as_ref());
-    let force = if is_lost { " --no-drain" } else { "" };
+    let command = view.rescue_command().unwrap_or("quorate link divert --back".into());
     all.extend(view.diverted_to.iter().map(|peer| Row {
         what: "route",
         name: "clients".into(),
         state: "diverted",
         ink: Ink::Warn,
-        details: format!("to {peer}; to return them: quorate link divert --back{force}"),
+        details: format!("to {peer}; to move them: {command}"),
     }));
     all.sort_by_key(|row| row.ink == Ink::Good);
     all

@@ -66,6 +66,12 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
                 since: last_success(case, same),
                 ..failed_route(route, same, writes)
             });
+            let failed = failed.map(|failed| match view.rescue_command() {
+                Some(command) if failed.is(Code::RouteFailed) => {
+                    failed.remedied(format!("unless the peer recovers, run {command}"))
+                }
+                _ => failed,
+            });
             failed.map(|failed| during_plan(case, failed)).or(warning)
         });
     }
@@ -223,7 +229,7 @@ fn link_problems(link: &LinkStatus, label: &str) -> Vec<Finding> {
         false => Code::LinkUnhealthy.about(label).quoting(&problem),
     };
     let slow = link.limit_in_s.map(|_| Code::LinkTooSlow.about(label).detailed(&problem));
-    at_risk.into_iter().chain(slow).chain([found]).collect()
+    at_risk.into_iter().chain([slow.unwrap_or(found)]).collect()
 }
 
 pub(super) fn probes(case: &Case<'_>, answers: &mut Answers) {

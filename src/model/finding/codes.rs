@@ -249,7 +249,7 @@ codes! {
     LinkSlotAtRisk "link_slot_at_risk" Links =>
         warning("link {} is losing its slot", "start its subscription, or create the link again").alerts(LinkUnhealthy).after(5),
     LinkTooSlow "link_too_slow" Links =>
-        warning("link {} cannot keep up", "commit less often, or give the subscriber faster storage").alerts(LinkUnhealthy),
+        warning("link {} cannot keep up", "commit less often, or give the subscriber faster storage").alerts(LinkUnhealthy).listed(),
     LinkUnhealthy "link_unhealthy" Links =>
         warning("link {} is not streaming properly", "see quorate link status").alerts(LinkUnhealthy).listed().failure(),
     LinkUnknown "link_unknown" Links =>

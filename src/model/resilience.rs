@@ -103,6 +103,7 @@ hints! {
     Drift = "cluster.yaml differs between hosts; see `quorate config drift`",
     PlaneDown = "etcd may lose its majority; bring back the plane that is down",
     Estimate = "the lag is not known to be within accept_estimated_loss; see `quorate why`",
+    Diverted = "clients are diverted to a peer, which has only the linked tables",
 }
 
 /// Where a plane or a member of etcd runs, as far as that is configured.

@@ -77,6 +77,7 @@ impl Component for RegionScreen {
             let link =
                 view.links.iter().find(|link| link.active_active && link.from == view.cluster);
             let unsent = link
+                .filter(|_| loss.is_none_or(|loss| loss.is_survived() == Some(false)))
                 .map(|link| {
                     let keeps =
                         link.third.as_ref().map_or("keeps".into(), |id| format!("and {id} keep"));

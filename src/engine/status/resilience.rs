@@ -63,6 +63,10 @@ impl Status<'_> {
         let mut receivers =
             primary.resource.standbys.iter().filter(|s| self.nodes.contains_key(&s.node));
         if !left().any(has_copy) && !receivers.any(|s| s.streams() && !lost.contains(&s.node)) {
+            if let Some(after) = self.planner().diverts_without(&lost) {
+                (row.loss, row.hint) = (Lost::Unknown, Some(Hint::Diverted));
+                return row.takes(after);
+            }
             row.loss = Lost::All;
             return row.needs(Returns::Never, Hint::NoCopy);
         }

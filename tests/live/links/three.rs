@@ -62,6 +62,8 @@ fn three_regions_lose_each_primary_and_then_a_whole_region() {
     cluster.have_the_same_rows(0..3);
     assert_eq!([0, 1, 2].map(|at| cluster.written_in(at)), IDS);
 
+    assert!(cluster.runs(&["resilience", "--cluster", "lab"]).contains("diverted"));
+
     // Its last changes have reached only one of the survivors.
     let writers = write();
     cluster.side(0).cut_region("region-1", Some("region-3")).unwrap();

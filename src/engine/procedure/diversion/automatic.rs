@@ -1,14 +1,14 @@
 //! Starts a diversion without an operator, when the cluster is lost and its links have `divert_after_s`.
 
 use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::Automation;
+use crate::engine::handlers::{Automation, Planner};
 use crate::engine::planning::plans::{PlanRequest, summary};
 use crate::engine::planning::triggers::is_new_refusal;
 use crate::engine::{RETRY_PLANNED, rules};
 use crate::model::link::Divert;
 use crate::model::plan::{self, Plan};
 use crate::model::topology::Strategy;
-use crate::model::{Span, freshness};
+use crate::model::{NodeId, Span, freshness};
 
 impl Automation<'_> {
     /// Called after a failover has had its chance to start.
@@ -64,14 +64,32 @@ impl Automation<'_> {
             }
         }
         let by = plan::by_policy(&self.policy.policy_id);
-        let mut request = PlanRequest::by_policy(&by, &format!("no primary for {after}"));
+        let request = PlanRequest::by_policy(&by, &format!("no primary for {after}"));
         // A failover that keeps failing is no reason to wait.
         if self.attempts.given_up.is_empty() && self.planner().draft(&request).is_ok() {
             return Err("the cluster can still elect a primary".into());
         }
+        let request = self.planner().diverting(request)?;
+        self.runner().make_plan(&request).map_err(|refusal| refusal.why.to_string())
+    }
+}
+
+impl Planner<'_> {
+    fn diverting<'a>(&self, mut request: PlanRequest<'a>) -> Result<PlanRequest<'a>, String> {
         let target = self.plane.peers.as_ref().and_then(|peers| peers.target.clone());
         request.what.divert_to = Some(target.ok_or("the state of the peers is unknown")??);
         request.what.divert = Some(Divert { back: false, skips_drain: true });
-        self.runner().make_plan(&request).map_err(|refusal| refusal.why.to_string())
+        Ok(request)
+    }
+
+    /// After how long the clients would be diverted if these nodes were lost now.
+    pub(crate) fn diverts_without(&self, lost: &[NodeId]) -> Option<Span> {
+        let after =
+            self.cluster.divert_after().filter(|_| self.policy.strategy != Strategy::Manual)?;
+        let by = plan::by_policy(&self.policy.policy_id);
+        self.draft(&self.diverting(PlanRequest::by_policy(&by, "")).ok()?).ok()?;
+        let is_left =
+            |node: &NodeId| !lost.contains(node) && self.evidence().has_fresh_report(node);
+        self.cluster.routes.iter().all(|route| route.nodes.iter().any(is_left)).then_some(after)
     }
 }

@@ -83,3 +83,13 @@ fn nothing_is_diverted_against_the_policy_the_peers_or_the_poolers_agent() {
         assert!(found.contains(expected), "{found}");
     }
 }
+
+#[test]
+fn the_forecast_needs_a_surviving_pooler_and_a_fit_peer() {
+    let mut world = world();
+    let nodes = ["n1", "n2", "n3"].map(Into::into);
+    assert_eq!(world.engine.planner().diverts_without(&nodes[..2]), Some(Span::secs(20)));
+    assert_eq!(world.engine.planner().diverts_without(&nodes), None);
+    world.input(Input::Peers(Peers::default()));
+    assert_eq!(world.engine.planner().diverts_without(&nodes[..2]), None);
+}

@@ -42,7 +42,7 @@ steps:
   - id: prepare
     title: Prepare the tables
     task: |
-      - With last_write_wins, do nothing: the copy merges the rows of both clusters.
+      - With last_write_wins or first_write_wins, do nothing: the copy merges the rows of all clusters.
       - With one direction, TRUNCATE the link's tables on the subscriber.
       - With conflicts: none, stop the writes in one cluster, and move the rows that only it has to the other (`quorate link verify NAME --no-drain` names them). Then TRUNCATE its tables.
   - id: create

@@ -64,14 +64,15 @@ impl Reader {
             }
             Reading::Revisions(newest) => revisions(&plane()?, *newest).await?,
             Reading::Settings => {
-                let calls =
-                    Agents::of(&self.identity).await?.0.into_iter().map(async |(node, agent)| {
+                let calls = Agents::of(&self.identity).await?.0.into_iter().map(
+                    |(node, agent)| async move {
                         match agent.call(&CallRequest::Settings).await {
                             Ok(CallReply::Settings(settings)) => (node, Ok(settings)),
                             Ok(_) => (node, Err("its agent refused".into())),
                             Err(error) => (node, Err(error.to_string())),
                         }
-                    });
+                    },
+                );
                 Found::Settings(join_all(calls).await)
             }
         })

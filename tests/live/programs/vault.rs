@@ -170,6 +170,9 @@ fn a_sealed_or_hung_vault_is_a_finding_and_delays_no_failover() {
         cluster.lab().kill(node, What::Agent).unwrap();
         cluster.lab().start_agent(node).unwrap();
     }
+    cluster.until("the restarted agents", 120, |view| {
+        is_healthy(view) && count(view, "password_stale") == 0
+    });
     on_each(&cluster, &["ACL", "SETUSER", "default", "<s3cret-r"]);
     cluster.runs(&["switchover", "--confirm", cluster.steady().primary.unwrap().as_str()]);
     cluster.runs(&["audit", "verify"]);

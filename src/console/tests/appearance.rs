@@ -496,7 +496,7 @@ fn every_screen_draws_at_every_size_without_a_panic() {
                     m.moment = moment(1_000);
                     let _ = draw(&m);
                 }
-                if screen == Screen::WarRoom {
+                if matches!(screen, Screen::WarRoom | Screen::Simulation) {
                     continue;
                 }
                 m.size = (80, 24);

@@ -95,7 +95,9 @@ def false_outage(history):
             return
     if is_undisturbed(history.writes[0].ended, history.writes[-1].began):
         for incident in history.incidents():
-            if incident["outages"] or incident.get("application_outages"):
+            # The clients cannot contradict an outage that ended before their first write.
+            if any(outage["until"] is None or outage["until"] / 1000 > history.writes[0].ended
+                   for outage in incident["outages"] + incident.get("application_outages", [])):
                 yield "truthful/outage", f"no write stalled, but the incident has an outage ({incident['title']})"
 
 

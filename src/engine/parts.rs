@@ -40,6 +40,10 @@ pub(super) struct PlaneState {
     pub(super) plane_host: Option<(String, bool)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) peers: Option<crate::model::link::Peers>,
+    /// Whether a diversion's outcome leaves out a stale quorum. It is false only in the checkpoints of
+    /// earlier releases, whose digests cover that quorum.
+    #[serde(default)]
+    pub(super) omits_stale_quorum: bool,
 }
 
 /// What was last seen of the primary, which is all that remains once it has failed.

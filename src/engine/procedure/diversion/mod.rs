@@ -159,9 +159,9 @@ impl Procedure for ClientDiversion {
         parts.retain(|(name, held, _)| {
             *held && matches!(name, PartName::Quorum | PartName::Freshness)
         });
-        // A quorum from the last report of a lost primary proves nothing. Journals of a pair's manual
-        // diversion have it in their digests.
-        let is_journalled = !run.plan.is_automatic_diversion()
+        // A quorum from the last report of a lost primary proves nothing.
+        let is_journalled = !planner.plane.omits_stale_quorum
+            && !run.plan.is_automatic_diversion()
             && planner.cluster.active_active().all(|link| link.third.is_none());
         if !is_journalled && parts.iter().all(|(name, ..)| *name != PartName::Freshness) {
             parts.clear();

@@ -1,14 +1,15 @@
-//! Automatic diversions, from the reports to the commands.
+//! Diversions of a lost cluster, from the reports to the commands.
 
 use crate::engine::tests::{World, report};
-use crate::engine::{Input, PersonOrder};
+use crate::engine::{Input, PersonOrder, Proposal};
 use crate::model::Span;
-use crate::model::link::Peers;
+use crate::model::link::{Divert, Peers};
 use crate::model::loss::LossAccount;
 use crate::model::observation::NodeReport;
 use crate::model::route::{RouteReport, Written};
 use crate::model::topology::Strategy;
-use crate::model::view::Outcome;
+use crate::model::view::{Outcome, RunView};
+use crate::model::words::PartName;
 
 /// A steady cluster with a PgBouncer on n2 and n3, whose clients would go to `far` after 20 s.
 fn world() -> World {
@@ -38,24 +39,31 @@ fn only(world: &mut World, reports: &[NodeReport], seconds: u64) {
     }
 }
 
-#[test]
-fn a_lost_cluster_is_diverted_after_the_set_time_with_an_unknown_loss() {
-    let (mut world, mut own) = (world(), [survivor(true)]);
-    only(&mut world, &own, 19);
-    assert_eq!(world.orders(), [""; 0]);
-    only(&mut world, &own, 2);
-    assert_eq!(world.orders()[0], "divert");
+/// The running diversion, after the surviving pooler has followed it.
+fn routed(world: &mut World) -> RunView {
+    let mut own = [survivor(true)];
     let diversion = world.engine.snapshot().run.clone().unwrap().plan.diversion.unwrap();
     own[0].logical.as_mut().unwrap().diversion = diversion.clone();
     let result = Some(Ok(Written { system: None, timeline: None }));
     own[0]
         .routes
         .insert("pool".into(), RouteReport { diversion, result, ..RouteReport::default() });
-    only(&mut world, &own, 1);
+    only(world, &own, 1);
     let run = world.engine.view().run.clone().unwrap();
     assert_eq!(run.outcome, Some(Outcome::Verified));
+    run
+}
+
+#[test]
+fn a_lost_cluster_is_diverted_after_the_set_time_with_an_unknown_loss() {
+    let (mut world, own) = (world(), [survivor(true)]);
+    only(&mut world, &own, 19);
+    assert_eq!(world.orders(), [""; 0]);
+    only(&mut world, &own, 2);
+    assert_eq!(world.orders()[0], "divert");
+    let run = routed(&mut world);
     assert!(matches!(run.rpo, Some(LossAccount::Unknown { .. })) && run.rto > Some(Span::secs(20)));
-    assert!(run.verification.iter().all(|part| part.0 != crate::model::words::PartName::Quorum));
+    assert!(run.verification.iter().all(|part| part.0 != PartName::Quorum));
     assert_eq!(world.engine.snapshot().moves.len(), 1, "it counts towards the rate limit");
 }
 
@@ -92,4 +100,21 @@ fn the_forecast_needs_a_surviving_pooler_and_a_fit_peer() {
     assert_eq!(world.engine.planner().diverts_without(&nodes), None);
     world.input(Input::Peers(Peers::default()));
     assert_eq!(world.engine.planner().diverts_without(&nodes[..2]), None);
+}
+
+#[test]
+fn only_the_replay_of_an_earlier_release_claims_a_lost_primarys_quorum() {
+    let claims_quorum = |mut world: World| {
+        world.engine.policy.strategy = Strategy::Manual;
+        only(&mut world, &[survivor(true)], 25);
+        let divert = Some(Divert { back: false, skips_drain: true });
+        world.begin(Proposal { divert, ..Proposal::default() });
+        routed(&mut world).verification.iter().any(|part| part.0 == PartName::Quorum)
+    };
+    assert!(!claims_quorum(world()));
+    let mut earlier = world();
+    let mut checkpoint = serde_json::to_value(&earlier.engine.plane).unwrap();
+    checkpoint.as_object_mut().unwrap().remove("omits_stale_quorum").unwrap();
+    earlier.engine.plane = serde_json::from_value(checkpoint).unwrap();
+    assert!(claims_quorum(earlier));
 }

@@ -138,17 +138,36 @@ pub(crate) fn path(config: &PostgresConfig, state_dir: &Path) -> PathBuf {
 pub(crate) fn subscription_error(
     config: &PostgresConfig,
     state_dir: &Path,
-    (name, oid): (&str, u32),
+    subscription: (&str, u32),
 ) -> Option<String> {
     let log =
         os::end_of(&collected(&config.data_dir).unwrap_or_else(|| path(config, state_dir)), 0);
-    let (origin, name) = (format!("origin \"pg_{oid}"), format!("\"{name}\""));
+    last_error_of(subscription, &log)
+}
+
+fn last_error_of((name, oid): (&str, u32), log: &str) -> Option<String> {
+    // A worker that copies a table has the table's OID appended to its origin.
+    let origins = ['"', '_'].map(|end| format!("origin \"pg_{oid}{end}"));
+    let name = format!("\"{name}\"");
+    let is_own_origin = |line: &str| origins.iter().any(|origin| line.contains(origin));
+    // An error of the publisher is quoted inside the worker's own.
+    let log =
+        log.replace("streaming: ERROR:  ", "streaming: ").replace("stream: ERROR:  ", "stream: ");
     // The DETAIL of an entry is left out, because it has the row's values.
     log.rsplit("ERROR:  ").take(log.matches("ERROR:  ").count()).find_map(|entry| {
         let message = entry.lines().next()?;
         let context = entry.split_once("CONTEXT:  ").and_then(|(_, rest)| rest.lines().next());
+        let names_one = message.contains("subscription \"")
+            || ["slot", "publication"]
+                .iter()
+                .any(|kind| message.contains(&format!("{kind} \"quorate_")));
+        if names_one && !message.contains(&name)
+            || context.is_some_and(|line| line.contains("origin \"pg_") && !is_own_origin(line))
+        {
+            return None;
+        }
         let context = context.filter(|line| {
-            line.contains(&origin) || line.starts_with("COPY ") && !entry.contains("STATEMENT:")
+            is_own_origin(line) || line.starts_with("COPY ") && !entry.contains("STATEMENT:")
         });
         let is_own = context.is_some()
             || [&name, "the publisher", "logical replication", "WAL stream"]
@@ -378,6 +397,25 @@ mod tests {
         let stop = "t [1] LOG:  received fast shutdown request\nt [1] LOG:  background worker \
             \"logical replication launcher\" (PID 5) exited with exit code 1\n";
         assert_eq!(died(stop), None);
+    }
+
+    #[test]
+    fn a_subscription_is_not_given_the_error_of_another() {
+        let own = "t [7] ERROR:  duplicate key\nt [7] CONTEXT:  for replication origin \"pg_16\"\n";
+        for other in [
+            "could not start WAL streaming: ERROR:  replication slot \"quorate_b\" does not exist",
+            "apply worker for subscription \"quorate_b\" could not connect to the publisher",
+            "logical replication target relation \"t\" does not exist\n\
+             t [8] CONTEXT:  for replication origin \"pg_160\"",
+        ] {
+            let log = format!("{own}t [8] ERROR:  {other}\n");
+            assert_eq!(last_error_of(("quorate_a", 16), &log).unwrap(), "duplicate key");
+            assert!(
+                other
+                    .replace("ERROR:  ", "")
+                    .starts_with(&last_error_of(("quorate_b", 160), &log).unwrap())
+            );
+        }
     }
 
     #[test]

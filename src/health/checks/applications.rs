@@ -77,6 +77,12 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
     }
     if let Some(peer) = &view.diverted_to {
         answers.add(Part::Routes, Code::ClientsDiverted.about(peer));
+    } else if let Some(why) = case.engine.and_then(|engine| engine.diversion_refusal()) {
+        let found = Code::DiversionBlocked.about(&view.cluster);
+        answers.add(
+            Part::Routes,
+            found.quoting(&format!("the automatic diversion is blocked: {why}")),
+        );
     }
 }
 

@@ -184,6 +184,8 @@ codes! {
         warning("route {} is still paused", "resume PgBouncer ({})").writes(Partly).alerts(WritesFailing),
     RouteUntested "route_untested" Routes =>
         warning("route {} is not tested", "check route {}, and its agents").unknown().writes(Unknown),
+    DiversionBlocked "diversion_blocked" Routes =>
+        warning("the automatic diversion is blocked", "if the region is lost, run quorate link divert --no-drain"),
     RouteWarning "route_warning" Routes => warning("route {} leads some clients elsewhere", "correct route {}").engine(),
 
     LockWaits "lock_waits" Primary =>

@@ -4,7 +4,7 @@ use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Automation, Planner};
 use crate::engine::planning::plans::{PlanRequest, summary};
 use crate::engine::planning::triggers::is_new_refusal;
-use crate::engine::{RETRY_PLANNED, rules};
+use crate::engine::{Engine, RETRY_PLANNED, rules};
 use crate::model::link::Divert;
 use crate::model::plan::{self, Plan};
 use crate::model::topology::Strategy;
@@ -13,8 +13,7 @@ use crate::model::{NodeId, Span, freshness};
 impl Automation<'_> {
     /// Called after a failover has had its chance to start.
     pub(crate) fn consider_diversion(&mut self, decision: &mut DecisionBuilder) {
-        let after =
-            self.cluster.divert_after().filter(|_| self.policy.strategy != Strategy::Manual);
+        let after = self.planner().diverts_after();
         let Some(after) = after.filter(|_| self.durable.run.is_none()) else { return };
         let lasted = self.now.since(self.last_primary.last_writable.max(self.plane.started));
         if lasted < after || self.planner().routing().diversion().to.is_some() {
@@ -74,7 +73,19 @@ impl Automation<'_> {
     }
 }
 
+impl Engine {
+    /// Why an automatic diversion is overdue.
+    pub(crate) fn diversion_refusal(&self) -> Option<&str> {
+        let is_waiting = self.planner().diverts_after().is_some() && self.durable.run.is_none();
+        Some(self.triggers.diversion_refusal.as_str()).filter(|why| is_waiting && !why.is_empty())
+    }
+}
+
 impl Planner<'_> {
+    fn diverts_after(&self) -> Option<Span> {
+        self.cluster.divert_after().filter(|_| self.policy.strategy != Strategy::Manual)
+    }
+
     fn diverting<'a>(&self, mut request: PlanRequest<'a>) -> Result<PlanRequest<'a>, String> {
         let target = self.plane.peers.as_ref().and_then(|peers| peers.target.clone());
         request.what.divert_to = Some(target.ok_or("the state of the peers is unknown")??);
@@ -84,8 +95,7 @@ impl Planner<'_> {
 
     /// After how long the clients would be diverted if these nodes were lost now.
     pub(crate) fn diverts_without(&self, lost: &[NodeId]) -> Option<Span> {
-        let after =
-            self.cluster.divert_after().filter(|_| self.policy.strategy != Strategy::Manual)?;
+        let after = self.diverts_after()?;
         let by = plan::by_policy(&self.policy.policy_id);
         self.draft(&self.diverting(PlanRequest::by_policy(&by, "")).ok()?).ok()?;
         let is_left =

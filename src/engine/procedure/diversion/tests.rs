@@ -1,11 +1,14 @@
 //! Diversions of a lost cluster, from the reports to the commands.
 
 use crate::engine::tests::{World, report};
-use crate::engine::{Input, PersonOrder, Proposal};
+use crate::engine::{Input, PersonOrder};
+use crate::health::{Sources, assess};
 use crate::model::Span;
+use crate::model::finding::Code;
 use crate::model::link::{Divert, Peers};
 use crate::model::loss::LossAccount;
 use crate::model::observation::NodeReport;
+use crate::model::plan::Proposal;
 use crate::model::route::{RouteReport, Written};
 use crate::model::topology::Strategy;
 use crate::model::view::{Outcome, RunView};
@@ -74,7 +77,19 @@ fn nothing_is_diverted_against_the_policy_the_peers_or_the_poolers_agent() {
         change(&mut world);
         only(&mut world, &[survivor(is_stranded)], 25);
         assert_eq!(world.orders(), [""; 0]);
-        world.engine.triggers.diversion_refusal
+        let shown = |world: &World| {
+            let mut view = world.engine.view().clone();
+            assess(&mut view, Sources { engine: Some(&world.engine), ..Sources::default() });
+            view.findings
+                .iter()
+                .find(|one| one.is(Code::DiversionBlocked))
+                .map(|one| one.detail.clone())
+        };
+        let why = shown(&world).unwrap_or_default();
+        world.all_report();
+        world.pass(200);
+        assert_eq!(shown(&world), None, "the primary is back");
+        why
     };
     let hold = |world: &mut World| {
         let order = PersonOrder::Hold { lasts: Some(Span::secs(600)), reason: "cabling".into() };

@@ -417,13 +417,15 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     }
     let links = super::links::check(path, &file.links, &cluster)?;
     let backup = file.backup.map(|entry| entry.check(path, &cluster)).transpose()?;
-    Ok(Cluster {
+    let cluster = Cluster {
         routes: super::routes::check(path, &file.routes, &cluster)?,
         pg_hba: super::hba::check(path, &file.pg_hba, &cluster)?,
         backup,
         links,
         ..cluster
-    })
+    };
+    super::links::warn_of_routes(path, &file.links, &cluster);
+    Ok(cluster)
 }
 
 fn service(path: &Path, file: &File) -> Result<Option<Service>, Problem> {

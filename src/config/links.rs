@@ -127,6 +127,14 @@ pub(super) fn check(
     Ok(links)
 }
 
+/// Warns of a `divert_after_s` that the cluster's routes cannot follow.
+pub(super) fn warn_of_routes(path: &Path, entries: &[LinkEntry], cluster: &Cluster) {
+    let key = entries.iter().find_map(|entry| entry.divert_after_s.as_ref());
+    if let Some((key, why)) = key.zip(cluster.undivertible_route()) {
+        Problem::at(path, key, format!("divert_after_s has no effect: {why}")).warn();
+    }
+}
+
 /// Whether the objects of this cluster's directions have different names, although those are shortened.
 fn has_distinct_names(link: &Link) -> bool {
     let other = link.third.clone().map(|peer| Link { peer, ..link.clone() });
@@ -278,6 +286,27 @@ fn clash(link: &Link, other: &Link) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn only_poolers_of_linked_databases_are_diverted() {
+        let why = |method: &str| {
+            let file = format!(
+                "cluster_id: a\nname: A\nregions: [r]\nnodes:
+- {{node_id: n1, hostname: h1, role: primary, region: r}}
+- {{node_id: n2, hostname: h2, role: secondary, region: r}}\nlinks:
+- {{name: x, peer: b, direction: both, conflicts: last_write_wins, divert_after_s: 60,
+   database: d, tables: [t], hosts: ['h:1']}}
+routes: [{{name: p, nodes: [n1], client: {{address: 'h:2'}}, {method}}}]"
+            );
+            let read = || crate::config::cluster::parse("f".as_ref(), &file).unwrap();
+            String::from_iter(super::Problem::warnings_of(read).1.iter().map(ToString::to_string))
+        };
+        assert_eq!(why("pgbouncer: {file: f, databases: {app: dbname=d}}"), "");
+        assert!(
+            why("pgbouncer: {file: f, databases: {d: dbname=e}}").contains("no active-active link")
+        );
+        assert!(why("haproxy: {socket: s, backend: b}").contains("not a PgBouncer"));
+    }
+
     #[test]
     fn three_clusters_need_versioned_rows_and_a_fourth_is_refused() {
         let file = "cluster_id: a\nname: A\nregions: [r]\nnodes:

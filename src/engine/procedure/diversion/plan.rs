@@ -7,7 +7,6 @@ use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
 use crate::model::link::Diversion;
 use crate::model::loss::LossAccount;
 use crate::model::plan::{Plan, PlanKind, Step, StepKind, is_policy};
-use crate::model::topology::Cluster;
 use crate::model::words::{Refusal, joined};
 use crate::model::{NodeId, Span};
 
@@ -32,7 +31,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         (Some(lost), false, Ok(peer)) if divert.skips_drain && lost != peer => (lost, peer),
         (Some(_), false, _) => return Err(refused("the clients are already diverted")),
     };
-    if let Some(why) = unfit_route(cluster).filter(|_| !divert.back) {
+    if let Some(why) = cluster.undivertible_route().filter(|_| !divert.back) {
         return Err(refused(&why));
     }
     let primary = planner.durable.holder.as_ref().ok_or_else(|| NoPlan::new(Refusal::NeverHeld))?;
@@ -107,31 +106,6 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     })
 }
 
-/// Why some clients would stay behind, or reach a database that is not linked.
-fn unfit_route(cluster: &Cluster) -> Option<String> {
-    let is_linked = |name: &str, settings: &str| {
-        let named = settings.split_whitespace().find_map(|pair| pair.strip_prefix("dbname="));
-        cluster
-            .active_active()
-            .any(|link| link.database == named.unwrap_or(name).trim_matches('\''))
-    };
-    let unfit = cluster.routes.iter().find_map(|route| {
-        let Some(pooler) = route.pooler() else {
-            return Some(format!(
-                "route {} is not a PgBouncer, so it cannot be diverted",
-                route.name
-            ));
-        };
-        let (name, _) =
-            pooler.databases.iter().find(|(name, settings)| !is_linked(name, settings))?;
-        Some(format!(
-            "route {} serves the database {name}, which has no active-active link",
-            route.name
-        ))
-    });
-    unfit.or(cluster.routes.is_empty().then(|| "the cluster has no PgBouncer route".into()))
-}
-
 fn steps(planner: &Planner<'_>, primary: &NodeId, to: &str, is_forced: bool) -> Vec<Step> {
     let limit =
         planner.cluster.routes.iter().filter_map(|route| Some(route.pooler()?.pause_limit)).min();
@@ -156,29 +130,4 @@ fn steps(planner: &Planner<'_>, primary: &NodeId, to: &str, is_forced: bool) -> 
         }
     }
     steps
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_poolers_of_linked_databases_are_diverted() {
-        let why = |method: &str| {
-            let file = format!(
-                "cluster_id: a\nname: A\nregions: [r]\nnodes:
-- {{node_id: n1, hostname: h1, role: primary, region: r}}
-- {{node_id: n2, hostname: h2, role: secondary, region: r}}\nlinks:
-- {{name: x, peer: b, direction: both, conflicts: none, database: d, tables: [t], hosts: ['h:1']}}
-routes: [{{name: p, nodes: [n1], client: {{address: 'h:2'}}, {method}}}]"
-            );
-            unfit_route(&crate::config::cluster::parse("f".as_ref(), &file).unwrap())
-                .unwrap_or_default()
-        };
-        assert_eq!(why("pgbouncer: {file: f, databases: {app: dbname=d}}"), "");
-        assert!(
-            why("pgbouncer: {file: f, databases: {d: dbname=e}}").contains("no active-active link")
-        );
-        assert!(why("haproxy: {socket: s, backend: b}").contains("not a PgBouncer"));
-    }
 }

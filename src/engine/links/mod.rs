@@ -373,6 +373,25 @@ mod tests {
     }
 
     #[test]
+    fn clients_of_a_lost_receiver_are_advised_to_a_cluster_that_writes() {
+        let keys = "links: [{name: a, direction: both, conflicts: last_write_wins, database: d, tables: [t], \
+            peers: [{peer: x, hosts: ['h:1']}, {peer: y, hosts: ['h:2']}]}]";
+        let engine = World::with_keys(keys).engine;
+        let advice = |writers: &[&str]| {
+            let mut links = assess(engine.cluster(), engine.policy(), &[]);
+            for link in &mut links {
+                link.writer = writers.contains(&link.from.as_str()).then(|| "n1".into());
+            }
+            ClusterView { links, diverted_to: Some("x".into()), ..engine.view().clone() }
+                .rescue_command()
+        };
+        let own = engine.cluster().cluster_id.as_str();
+        assert_eq!(advice(&["x", "y"]), None);
+        assert_eq!(advice(&["y"]).unwrap(), "quorate link divert --to y --no-drain");
+        assert_eq!(advice(&[own, "y"]).unwrap(), "quorate link divert --back --no-drain");
+    }
+
+    #[test]
     fn a_subscriber_names_the_links_that_forward_what_it_receives() {
         let link = |name, peer, direction, table| {
             format!(

@@ -37,7 +37,7 @@ pub(super) struct World {
     now: Timestamp,
     sequence: u64,
     sent: Vec<(NodeId, Command)>,
-    rules: Vec<RuleId>,
+    pub(super) rules: Vec<RuleId>,
 }
 
 fn topology(strategy: Strategy) -> (Cluster, Policy) {

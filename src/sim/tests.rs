@@ -92,7 +92,7 @@ fn scenarios_end_as_their_files_say() {
         .iter()
         .map(|(n, _)| *n)
         // The simulator has no routes.
-        .filter(|n| *n != crate::engine::rules::NOT_ROUTED)
+        .filter(|n| ![crate::engine::rules::NOT_ROUTED, crate::engine::rules::DIVERTS].contains(n))
         .filter(|n| *n < 600 || *n == crate::engine::rules::RESTORED);
     let never: Vec<u16> = rules.filter(|n| !fired.contains(n)).collect();
     assert!(never.is_empty(), "no scenario shows the rules {never:?}");

@@ -64,6 +64,7 @@ fn a_lost_cluster_is_diverted_after_the_set_time_with_an_unknown_loss() {
     assert_eq!(world.orders(), [""; 0]);
     only(&mut world, &own, 2);
     assert_eq!(world.orders()[0], "divert");
+    assert!(world.rules.contains(&crate::engine::rules::DIVERTS));
     let run = routed(&mut world);
     assert!(matches!(run.rpo, Some(LossAccount::Unknown { .. })) && run.rto > Some(Span::secs(20)));
     assert!(run.verification.iter().all(|part| part.0 != PartName::Quorum));

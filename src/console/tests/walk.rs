@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use super::super::model::{Model, Screen, Verified};
 use super::*;
 use crate::console::input::command::Action;
+use crate::engine::PersonOrder;
+use crate::model::incident::IncidentRequest;
+use crate::wire::CallRequest;
 
 fn alphabet() -> Vec<KeyCode> {
     "123468gfhlwn[-/?: 1q"
@@ -84,6 +87,14 @@ fn starts() -> Vec<Model> {
     all
 }
 
+fn changes_no_database(call: &CallRequest) -> bool {
+    matches!(
+        call,
+        CallRequest::Incident(IncidentRequest::Declare { .. })
+            | CallRequest::Order(PersonOrder::Propose(_))
+    )
+}
+
 /// Breadth first over distinct states, four keys deep.
 #[test]
 fn no_short_walk_of_keys_changes_production() {
@@ -116,6 +127,10 @@ fn no_short_walk_of_keys_changes_production() {
                             let whole = matches!(&model.overlay, Some(Overlay::Palette { input, .. })
                                 if Action::by_name(input.value().split(' ').next().unwrap()).is_some());
                             assert!(whole && *code == KeyCode::Enter, "{}", shape(model));
+                        }
+                        Command::Change(Change::Call(ref call)) if changes_no_database(call) => {
+                            let is_form = matches!(model.overlay, Some(Overlay::Form(_)));
+                            assert!(is_form && *code == KeyCode::Enter, "{}", shape(model));
                         }
                         Command::Change(Change::Dismiss(_))
                         | Command::Change(Change::Acknowledge(_))

@@ -62,6 +62,16 @@ fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
 }
 
 #[test]
+fn the_smallest_map_counts_the_nodes_that_it_leaves_out() {
+    let mut view = fixtures::pay_ledger();
+    view.nodes.truncate(3);
+    view.nodes.iter_mut().for_each(|node| node.place = "east".into());
+    let model = model((80, 24), std::slice::from_ref(&view));
+    let top = |height| crate::console::view::map::lines(&model, &view, 80, height)[0].to_string();
+    assert!(top(4).contains(" east, 1 of 3 ") && top(6).contains(" east "), "{}", top(4));
+}
+
+#[test]
 fn a_silent_standby_that_still_streams_has_lost_only_its_agent() {
     use crate::model::{Span, reason::*, view::Verdict};
     for (seconds, words) in [(3, "pg-dub-2 is unreachable"), (11, "agent of pg-dub-2 is silent")] {

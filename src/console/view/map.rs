@@ -59,7 +59,17 @@ pub(crate) fn lines(
     for (at, (name, members)) in regions.iter().enumerate() {
         let failed = members.iter().all(|node| node.verdict == Verdict::Failed);
         let edge = |text: String| piece(model, if failed { Ink::Bad } else { Ink::Muted }, text);
-        let title = format!("{} {} ", frame.across, fit(name, cells - 6));
+        // A box of one row has no space for "and 2 more".
+        let count = if rows == 1 && members.len() > 1 {
+            format!(", 1 of {}", members.len())
+        } else {
+            String::new()
+        };
+        let title = format!(
+            "{} {}{count} ",
+            frame.across,
+            fit(name, cells.saturating_sub(6 + count.len()))
+        );
         let top = frame.across.repeat((cells - 2).saturating_sub(title.width()));
         lines[0].push_span(edge(format!("{}{title}{top}{}", frame.corners[0], frame.corners[1])));
         lines[inside + 1].push_span(edge(format!(

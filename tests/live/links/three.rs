@@ -105,6 +105,12 @@ fn three_regions_lose_each_primary_and_then_a_whole_region() {
     cluster.have_the_same_rows(0..3);
     let stored = cluster.pooled(2, "SELECT count(*) FROM notes WHERE body = 'own'");
     assert!(stored.parse::<u64>().unwrap() >= acknowledged);
+
+    cluster.runs(&["hold", "--cluster", "lab", "--for", "1h", "--reason", "cabling"]);
+    cluster.side(0).kill_region("region-1").unwrap();
+    cluster.until_in("lab", "a blocked diversion", |view| {
+        view.findings.iter().any(|finding| finding.code == "diversion_blocked")
+    });
 }
 
 #[test]

@@ -2,9 +2,7 @@
 
 use crate::engine::tests::{World, report};
 use crate::engine::{Input, PersonOrder};
-use crate::health::{Sources, assess};
 use crate::model::Span;
-use crate::model::finding::Code;
 use crate::model::link::{Divert, Peers};
 use crate::model::loss::LossAccount;
 use crate::model::observation::NodeReport;
@@ -78,18 +76,10 @@ fn nothing_is_diverted_against_the_policy_the_peers_or_the_poolers_agent() {
         change(&mut world);
         only(&mut world, &[survivor(is_stranded)], 25);
         assert_eq!(world.orders(), [""; 0]);
-        let shown = |world: &World| {
-            let mut view = world.engine.view().clone();
-            assess(&mut view, Sources { engine: Some(&world.engine), ..Sources::default() });
-            view.findings
-                .iter()
-                .find(|one| one.is(Code::DiversionBlocked))
-                .map(|one| one.detail.clone())
-        };
-        let why = shown(&world).unwrap_or_default();
+        let why = world.engine.diversion_refusal().unwrap_or_default().to_owned();
         world.all_report();
         world.pass(200);
-        assert_eq!(shown(&world), None, "the primary is back");
+        assert_eq!(world.engine.diversion_refusal(), None, "the primary is back");
         why
     };
     let hold = |world: &mut World| {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::number::{Mebibytes, Millis, Whole};
+use super::number::{Mebibytes, Millis, Seconds, Whole};
 use super::planes::Planes;
 use super::problem::Spanned;
 use super::redis::{RedisConfig, RedisEntry, SentinelConfig};
@@ -15,6 +15,9 @@ use super::{Allowlist, Problem, TlsFiles, real, relative_to};
 use crate::model::revision::Revision;
 use crate::model::topology::{Cluster, Node, Policy, Role};
 use crate::model::{DatabaseKind, NodeId, Span};
+
+/// The default of `postgres.busy_grace_s`.
+pub(crate) const BUSY_GRACE: Span = Span::secs(60);
 
 /// The kind of database that the agent manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -176,6 +179,9 @@ struct PostgresEntry {
     /// value outside that range means no limit. Default: no limit.
     #[serde(default)]
     clone_max_mb_s: Option<u32>,
+    /// How long a [busy primary](postgresql.md#busy-or-hung) keeps its lease after its last complete
+    /// health check, in seconds. 0 gives it no grace. Default: 60.
+    busy_grace_s: Option<Seconds>,
 }
 
 /// Addresses of a peer that override those in `cluster.yaml`.
@@ -341,6 +347,12 @@ impl AgentConfig {
     /// `allow_settings` as the file has it now.
     pub(crate) fn allowed_settings(&self) -> Result<Vec<String>, Problem> {
         Ok(super::read::<File>(self.sources.path("agent.yaml"))?.allow_settings)
+    }
+
+    /// `postgres.busy_grace_s` as the file has it now.
+    pub(crate) fn busy_grace(&self) -> Result<Span, Problem> {
+        let postgres = super::read::<File>(self.sources.path("agent.yaml"))?.postgres;
+        Ok(postgres.and_then(|own| own.busy_grace_s).map_or(BUSY_GRACE, |grace| grace.span()))
     }
 
     /// Reads `agent.yaml` and the files it names.

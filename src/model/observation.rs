@@ -433,6 +433,9 @@ pub struct ResourceFacts {
     pub disk_total: u64,
     /// How long the last health checks took.
     pub check: CheckTimes,
+    /// A recent health check was late because the server waited for a CPU.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub busy: bool,
     /// The last successful test write; `None` if there has been none.
     pub proof: Option<WriteProof>,
     /// The last failed test write, if it is newer than `proof`.

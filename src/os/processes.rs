@@ -335,6 +335,16 @@ pub fn few_children(raw: u32) -> Vec<u32> {
     }
 }
 
+/// The children that started within `age`, to the nearest clock tick.
+pub(crate) fn children_younger_than(raw: u32, age: crate::model::Span) -> Vec<u32> {
+    // Start times and the uptime are both in hundredths of a second.
+    let uptime = super::read_text("/proc/uptime").unwrap_or_default().replace('.', "");
+    let now = uptime.split(' ').next().and_then(|ticks| ticks.parse().ok()).unwrap_or(u64::MAX);
+    let oldest = now.saturating_sub(age.as_millis() / 10 + 2);
+    let newest_first = few_children(raw).into_iter().rev().filter_map(Process::of);
+    newest_first.take_while(|child| child.started >= oldest).map(|child| child.pid).collect()
+}
+
 /// Uses the kernel's list of children, if available. Only an empty list is trusted, because a
 /// longer one may skip entries (proc(5), `children`).
 fn is_childless(raw: &u32) -> bool {

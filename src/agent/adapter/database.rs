@@ -11,6 +11,8 @@ use crate::agent::start_error::{StartError, other};
 use crate::config::AgentConfig;
 use crate::config::agent::ResourceKind;
 use crate::model::drift::Settings;
+use crate::model::{Span, Timestamp};
+use crate::model::{Span, Timestamp};
 use crate::os;
 
 /// A node's database. A starting agent calls the methods up to `spawn` in this order. The defaults
@@ -48,6 +50,11 @@ pub(in crate::agent) trait Database: Send + Sync {
 
     /// Starts the adapter's task.
     fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()>;
+
+    /// Until when the server's progress justifies renewing its lease, without a newer write.
+    fn renewable_until(&self, _lease: Span) -> Option<Timestamp> {
+        None
+    }
 
     /// Stops a standby's server, which the adapter then starts again.
     fn stop_for_restart(&self, _pid: u32) -> BoxFuture<'static, ()> {

@@ -318,6 +318,11 @@ impl Machine {
         }
     }
 
+    /// Notes until when the server's progress stands in for a completed write.
+    pub(crate) fn note_progress(&mut self, renewable_until: Option<Timestamp>) {
+        self.renewable_until = renewable_until;
+    }
+
     /// Why the lease must not be renewed; `None` if it may be. A database that hangs or has no
     /// guard must lose its lease.
     fn why_withheld(&self, now: Timestamp) -> Option<String> {
@@ -330,7 +335,8 @@ impl Machine {
         let is_spared = !self.setup.database.durable_writes;
         let excused =
             promoted.is_none() || stopping.as_ref().map_or(is_spared, |(_, until)| now < *until);
-        if !excused && now.since(writes) > self.setup.terms.duration {
+        let progresses = self.renewable_until.is_some_and(|until| now < until);
+        if !excused && !progresses && now.since(writes) > self.setup.terms.duration {
             return Some("the database has not completed a write for a full lease duration".into());
         }
         let unguarded = now.since(self.unguarded?);

@@ -350,6 +350,8 @@ pub struct Machine {
     beside: bool,
     adopted: bool,
     was_adopted_alone: bool,
+    /// Until when a busy server keeps its lease without a newer write.
+    renewable_until: Option<Timestamp>,
     /// The unmanaged server is writable, but another node is the bootstrap node.
     contests: bool,
     now: Timestamp,
@@ -428,6 +430,7 @@ impl Machine {
             beside: found.beside,
             adopted: found.adopted,
             was_adopted_alone: false,
+            renewable_until: None,
             contests: false,
             now,
         };

@@ -201,6 +201,17 @@ fn a_hung_database_loses_the_lease() {
 }
 
 #[test]
+fn a_busy_database_keeps_the_lease_until_its_grace_ends() {
+    for (until, renews) in [(2_501, true), (2_500, false)] {
+        let mut machine = holding();
+        let LeaseState::Holding { holder, .. } = &mut machine.lease_state else { panic!() };
+        ["n1", "n2"].into_iter().for_each(|node| holder.granted(&member(node), at(3_000)));
+        machine.note_progress(Some(at(until)));
+        assert_eq!(renewals(&machine.wakeup(at(2_500))) > 0, renews);
+    }
+}
+
+#[test]
 fn a_hung_database_that_keeps_its_data_in_memory_keeps_the_lease() {
     let mut machine = holding();
     machine.setup.database = crate::model::DatabaseKind::Redis.capabilities();

@@ -363,6 +363,7 @@ async fn serve(
         let unmanaged = agent.beside.as_ref().map(UnmanagedServer::facts);
         agent.routers.send_modify(|facts| facts.turned(os::now(), machine, found, unmanaged));
         agent.logical.observe(&agent.routers.borrow(), &agent.config);
+        agent.machine.note_progress(agent.database.renewable_until(agent.setup.terms.duration));
         // Recomputed after every input. The machine is given the actual time, never this one.
         let (wakeup, beat) = (agent.machine.next_wakeup(), agent.beats.due());
         tokio::select! {

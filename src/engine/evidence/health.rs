@@ -17,7 +17,7 @@ use crate::model::view::{HealthPart, HealthView, LayerView};
 use crate::model::{Span, Timestamp};
 
 /// The number of latency samples kept for each check.
-const SAMPLES: usize = 120;
+pub(super) const SAMPLES: usize = 120;
 /// Weights of live, ready, deep, lag and disk.
 const WEIGHTS: [u64; 5] = [350, 250, 200, 100, 100];
 const DEEP: usize = 2;

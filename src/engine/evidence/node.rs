@@ -40,6 +40,9 @@ pub(crate) struct NodeEvidence {
     pub(crate) lags: VecDeque<Option<u64>>,
     pub(crate) lag_at: Timestamp,
     pub(crate) latencies: Latencies,
+    /// How many reports it takes until `latencies` has no sample of a busy server.
+    #[serde(default)]
+    busy_samples: usize,
     /// When the node last resumed reporting after a silence.
     #[serde(default)]
     pub(crate) back_since: Option<Timestamp>,
@@ -71,6 +74,7 @@ impl NodeEvidence {
             lags: VecDeque::with_capacity(LAGS_MAX),
             lag_at: Timestamp(0),
             latencies: Latencies::new(),
+            busy_samples: 0,
             back_since: None,
             server_since: None,
             stuck_since: None,
@@ -113,6 +117,10 @@ impl NodeEvidence {
             self.server_since = now.or(self.server_since);
         }
         self.latencies.note(&report.resource.check);
+        self.busy_samples = match report.resource.busy {
+            true => super::health::SAMPLES,
+            false => self.busy_samples.saturating_sub(1),
+        };
         let serves = report
             .shares
             .as_ref()
@@ -145,6 +153,11 @@ impl NodeEvidence {
         self.verdict >= Verdict::Suspect
             && self.heard.is_some_and(|reported| reported < started)
             && now.since(started) < FIRST_REPORT_TIMEOUT
+    }
+
+    /// Whether load explains the node's health score. The load would follow a switchover.
+    pub(crate) fn was_busy(&self) -> bool {
+        self.busy_samples > 0
     }
 
     pub(crate) fn age(&self, now: Timestamp) -> Option<Span> {

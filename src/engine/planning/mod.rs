@@ -23,4 +23,6 @@ pub(super) mod resume;
 pub(super) mod slots;
 pub(super) mod stalemate;
 mod succession;
+#[cfg(test)]
+mod trigger_tests;
 pub(super) mod triggers;

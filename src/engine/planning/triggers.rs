@@ -267,7 +267,11 @@ impl Automation<'_> {
         }
         let score = health::usual_score(&self.nodes[primary], self.policy, self.now);
         let classes = &self.policy.constraints.decision;
-        let class = health::decide(self.last_primary.low_since.is_some(), score, classes);
+        let class = if self.nodes[primary].was_busy() {
+            DecisionClass::None
+        } else {
+            health::decide(self.last_primary.low_since.is_some(), score, classes)
+        };
         if class == DecisionClass::None {
             self.last_primary.low_since = None;
         }

@@ -262,6 +262,14 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
             .saying(format!("{} has a stopped server", titled(case, node)))
             .because(&server.trouble),
         NodeReason::Hangs { .. } => Code::ServerHung.about(id),
+        NodeReason::TurnsAway { said } if server.busy => {
+            let busy = Code::ServerBusy.about(id).because(said);
+            return Some(if report.holding.is_some() {
+                busy.writes(crate::model::writes::Writes::Unknown)
+            } else {
+                busy
+            });
+        }
         NodeReason::CannotSave { said } => Code::CannotVote.about(id).because(said),
         _ => Code::ServerUnhealthy.about(id).quoting(&format!(
             "{}: {}",

@@ -156,6 +156,8 @@ codes! {
         warning("the server of {} is stopped", "read the server's log on {} if its agent does not restart it").weakens().engine().failure(),
     ServerHung "server_hung" Nodes =>
         warning("the server of {} does not respond", "check the disk and the load of {}").weakens().engine().failure(),
+    ServerBusy "server_busy" Nodes =>
+        warning("the server of {} is too busy to answer in time", "find the expensive queries on {}; a failover would only move them").engine(),
     ServerUnhealthy "server_unhealthy" Nodes => warning("{} is unhealthy", "read the agent's log on {}").weakens().engine(),
     CannotVote "cannot_vote" Nodes =>
         warning("{} cannot save its votes", "make the state directory of {} writable").weakens().engine(),

@@ -698,6 +698,7 @@ impl World {
         });
         let witness = here.node.role == Role::Witness;
         let resource = ResourceFacts {
+            busy: false,
             companion: None,
             no_offset: false,
             unfit: vec![],

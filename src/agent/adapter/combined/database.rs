@@ -11,6 +11,7 @@ use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
 use crate::model::drift::Settings;
+use crate::model::{Span, Timestamp};
 
 pub(in crate::agent) struct Both {
     pub(in crate::agent) postgres: Postgres,
@@ -40,6 +41,10 @@ impl Database for Both {
     fn prepare(&mut self, config: &AgentConfig) -> Result<(), StartError> {
         self.redis.prepare(config)?;
         self.postgres.prepare(config)
+    }
+
+    fn renewable_until(&self, lease: Span) -> Option<Timestamp> {
+        self.postgres.renewable_until(lease)
     }
 
     fn foreign_redis(&self) -> Option<String> {

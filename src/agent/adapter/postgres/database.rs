@@ -9,8 +9,8 @@ use crate::agent::fencing::managed_server::{ManagedServer, Server};
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
 use crate::config::agent::{PostgresConfig, ResourceKind};
-use crate::model::Span;
 use crate::model::drift::Settings;
+use crate::model::{Span, Timestamp};
 use crate::os;
 
 pub(in crate::agent) struct Postgres {
@@ -21,12 +21,19 @@ pub(in crate::agent) struct Postgres {
     server: Option<ManagedServer>,
     /// Set by `prepare`.
     programs: Option<super::Programs>,
+    progress: super::Progress,
 }
 
 impl Postgres {
     pub(in crate::agent) fn of(config: &AgentConfig) -> Option<Self> {
         let resource = config.resource;
-        Some(Self { config: config.postgres.clone()?, resource, server: None, programs: None })
+        Some(Self {
+            config: config.postgres.clone()?,
+            resource,
+            server: None,
+            programs: None,
+            progress: Default::default(),
+        })
     }
 }
 
@@ -51,6 +58,8 @@ impl Database for Postgres {
     fn prepare(&mut self, config: &AgentConfig) -> Result<(), StartError> {
         if self.resource.has_postgres() {
             self.programs = Some(super::Programs::of(&self.config)?.of_agent(&config.state_dir));
+            let grace = config.busy_grace().map_err(|e| StartError::Other(e.to_string()))?;
+            self.progress = super::Progress::with_grace(grace);
         }
         Ok(())
     }
@@ -87,7 +96,12 @@ impl Database for Postgres {
             write_checks: super::WriteChecks::for_lease(config.cluster.lease),
             me,
         };
-        os::on_own_thread("database", move || super::run(setup, port))
+        let progress = self.progress.clone();
+        os::on_own_thread("database", move || super::run_sharing(setup, port, progress))
+    }
+
+    fn renewable_until(&self, lease: Span) -> Option<Timestamp> {
+        self.resource.has_postgres().then(|| self.progress.renewable_until(lease))
     }
 
     fn stop_for_restart(&self, pid: u32) -> BoxFuture<'static, ()> {

@@ -48,6 +48,7 @@ pub use secrets::without_secrets;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -65,6 +66,7 @@ use crate::model::topology::Unsynchronised;
 use crate::model::{NodeId, Span, SyncSet};
 use crate::os;
 use monitor::intervals::POLL_INTERVAL;
+use monitor::progress::Progress;
 use parts::{
     Archiving, DataState, Downstream, HealthChecks, ServerProcess, SettingsState, UpstreamLink,
 };
@@ -132,7 +134,7 @@ fn failed<T>(why: impl Into<String>) -> Result<T, Failed> {
 struct Driver {
     setup: Setup,
     out: tokio::sync::mpsc::Sender<Seen>,
-    client: Option<Session>,
+    client: Option<Arc<Session>>,
     resource: Resource,
     facts: ResourceFacts,
     rest: Rest,
@@ -149,7 +151,11 @@ struct Driver {
 }
 
 /// Runs the adapter until the runtime shuts down. The server keeps running; only a goal stops it.
-pub async fn run(setup: Setup, mut port: Port) {
+pub async fn run(setup: Setup, port: Port) {
+    run_sharing(setup, port, Progress::default()).await;
+}
+
+async fn run_sharing(setup: Setup, mut port: Port, progress: Progress) {
     let kind = "postgres".to_owned();
     let mut driver = Driver {
         facts: ResourceFacts { kind, since: os::wall(), ..ResourceFacts::default() },
@@ -168,6 +174,7 @@ pub async fn run(setup: Setup, mut port: Port) {
         reloaded: port.unsynchronised,
         backup: port.backup,
     };
+    driver.checks.liveness.progress = progress;
     driver.recall();
     // If the server is already running, ignore what its logs contain so far.
     driver.server.starting.log = driver.log_ends();
@@ -403,6 +410,7 @@ impl Driver {
         }
         self.resource.has_data = files::has_data(&self.setup.config.data_dir);
         self.resource.write_ok = self.checks.liveness.write_ok();
+        self.facts.busy = self.server.exit.is_some() && self.checks.liveness.progress.is_busy();
         let (free, total) = os::disk(&self.setup.config.data_dir);
         (self.facts.disk_free, self.facts.disk_total) = (free, total);
         self.facts.unsynchronised_sessions = self.settings.monitor.cancelled;
@@ -442,9 +450,18 @@ impl Driver {
         }
         let began = os::now();
         let client = Session::connect(&self.setup.config).await?;
+        Ok(self.keep_client(client, began))
+    }
+
+    /// Keeps a session whose connection attempt began at `began`.
+    fn keep_client(
+        &mut self,
+        client: Session,
+        began: crate::model::Timestamp,
+    ) -> &mut Arc<Session> {
         self.checks.liveness.record_connection(began);
         self.facts.version.clone_from(&client.version);
-        Ok(self.client.insert(client))
+        self.client.insert(Arc::new(client))
     }
 }
 

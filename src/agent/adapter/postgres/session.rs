@@ -109,11 +109,22 @@ impl<'a> FromSql<'a> for Text {
     }
 }
 
+/// The driver shows the PID only in a cancel request, so one is written to memory. That saves a query.
+async fn backend_pid(client: &Client) -> Option<u32> {
+    use tokio::io::AsyncReadExt as _;
+    let (writer, mut request) = tokio::io::duplex(512);
+    client.cancel_token().cancel_query_raw(writer, NoTls).await.ok()?;
+    let _length_and_code = request.read_u64().await.ok()?;
+    request.read_u32().await.ok()
+}
+
 /// One connection, and the statements that were prepared on it.
 pub struct Session {
     /// The version of the running server, without the distributor's suffix. The installed binaries
     /// may have been replaced since it started.
     pub version: String,
+    /// The server process.
+    pub(super) pid: Option<u32>,
     client: Client,
     /// The last warning from the server.
     warned: Arc<Mutex<String>>,
@@ -193,7 +204,13 @@ impl Session {
             // client's encoding.
             bounded(client.batch_execute("SET client_encoding = SQL_ASCII")).await?;
         }
-        Ok(Self { version, client, warned, prepared: Mutex::default() })
+        Ok(Self {
+            version,
+            pid: backend_pid(&client).await,
+            client,
+            warned,
+            prepared: Mutex::default(),
+        })
     }
 
     /// Takes the last warning from the server; empty if there was none since the last call.

@@ -25,7 +25,7 @@ const RESTORE_LOOP_MAX: Span = Span::millis(200);
 /// How long a vote waits for the end of the local WAL to be known.
 const DETACH_TIMEOUT: Span = Span::secs(3);
 
-/// A WAL receiver that has not exited after this long is considered hung. It delays the vote.
+/// A WAL receiver that has not exited after this long is hung, unless it is runnable. It delays the vote.
 const RECEIVER_ENDS_MAX: Span = Span::secs(2);
 
 /// A start that takes longer than this is treated as a recovery of unknown length.
@@ -325,7 +325,8 @@ impl Driver {
                 written = now;
                 self.reload(self.settings(None))?;
             }
-            if poll.receiver.is_some() && cut && now.since(began) >= RECEIVER_ENDS_MAX {
+            let is_hung = |pid| os::runs(pid) && !self.checks.liveness.progress.excuses(pid, since);
+            if cut && since >= RECEIVER_ENDS_MAX && poll.receiver.is_some_and(is_hung) {
                 // The receiver is suspended or stuck on disk I/O. Restart the whole server without
                 // an upstream.
                 self.kill("its receiver of log did not end").await?;

@@ -87,7 +87,12 @@ impl Driver {
         self.server.exit = os::watch_exit(pid).map(|gone| (pid, gone));
         self.resource.ended = false;
         self.watch_files();
-        self.checks.liveness.start(&self.setup.config, self.setup.write_checks, self.rest.clone());
+        self.checks.liveness.start(
+            pid,
+            &self.setup.config,
+            self.setup.write_checks,
+            self.rest.clone(),
+        );
         if self.server.exit.is_some()
             && let Err(error) = self.setup.ours.note(pid)
         {

@@ -6,12 +6,15 @@
 //! timeout does not, and neither does an internal error that every client gets before
 //! authentication.
 //!
+//! A late check is awaited for as long as the server makes [progress](super::progress).
+//!
 //! Each new connection costs the server a process and 3 to 5 ms of CPU. A steady server is
 //! therefore probed at one endpoint at a time, every few seconds. The write check uses an existing
 //! session and keeps its pace.
 
 use std::io;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,6 +22,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
+use super::progress::{Awaited, Progress};
 use crate::agent::adapter::Rest;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql;
@@ -181,6 +185,7 @@ pub(crate) struct LivenessMonitor {
     /// When the driver's last successful connection attempt began.
     let_in: Option<Timestamp>,
     steady: Arc<SteadyFlag>,
+    pub(crate) progress: Progress,
 }
 
 /// Whether the server is steady, with a notification when that ends.
@@ -202,8 +207,16 @@ struct Probes {
 
 impl LivenessMonitor {
     /// Starts the checks for a new server.
-    pub(crate) fn start(&mut self, config: &PostgresConfig, checks: WriteChecks, rest: Rest) {
+    pub(crate) fn start(
+        &mut self,
+        postmaster: u32,
+        config: &PostgresConfig,
+        checks: WriteChecks,
+        rest: Rest,
+    ) {
         self.stop();
+        self.progress.begin(postmaster);
+        let progress = self.progress.clone();
         let (out, signs) = watch::channel(Liveness::default());
         let writes = Arc::new(AtomicBool::new(false));
         self.writes = Arc::clone(&writes);
@@ -223,7 +236,8 @@ impl LivenessMonitor {
                 let every = if rest.is_on() { IDLE_INTERVAL } else { STEADY_INTERVAL };
                 let began = tokio::time::Instant::now();
                 let writes = writes.load(Ordering::Relaxed);
-                round(&config, &mut probes, writes, is_calm.then_some(every), &out).await;
+                let checker = Checker { config: &config, progress: &progress, out: &out };
+                round(&checker, &mut probes, writes, is_calm.then_some(every)).await;
                 let rests = rest.is_on();
                 let pause = if rests { checks.at_rest } else { checks.usual };
                 out.send_modify(|signs| signs.pause = pause);
@@ -301,15 +315,48 @@ impl LivenessMonitor {
     }
 }
 
+/// What every check of one server needs.
+struct Checker<'a> {
+    config: &'a PostgresConfig,
+    progress: &'a Progress,
+    out: &'a watch::Sender<Liveness>,
+}
+
+impl Checker<'_> {
+    /// Awaits a check, and reports it while it is overdue; `None` if it was abandoned.
+    async fn run<T>(
+        &self,
+        name: &str,
+        awaited: Awaited,
+        check: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut check = pin!(sql::unbounded(check));
+        let mut wait = self.progress.wait(awaited);
+        loop {
+            if let Some(result) = wait.next(check.as_mut()).await {
+                return Some(result);
+            }
+            wait.extend_lease();
+            // A write is not repeated. On a frozen disk, connecting again would look like progress.
+            if wait.is_hopeless() || matches!(awaited, Awaited::Connection) && wait.has_stalled() {
+                return None;
+            }
+            if wait.is_overdue() {
+                self.out.send_if_modified(|signs| {
+                    let is_first = signs.refuses.is_empty();
+                    if is_first {
+                        signs.refuses = format!("{name}: {}", LookError::Silent);
+                    }
+                    is_first
+                });
+            }
+        }
+    }
+}
+
 /// Runs one round of checks. `steady`: the probe interval of a steady server; `None` probes both
 /// endpoints in every round.
-async fn round(
-    config: &PostgresConfig,
-    probes: &mut Probes,
-    writes: bool,
-    steady: Option<Span>,
-    out: &watch::Sender<Liveness>,
-) {
+async fn round(checker: &Checker<'_>, probes: &mut Probes, writes: bool, steady: Option<Span>) {
     let began = os::now();
     let opened = probes.session.as_ref().is_some_and(|s| !s.is_closed());
     let healthy =
@@ -320,23 +367,27 @@ async fn round(
         let tcp_first = probes.tcp_is_next;
         probes.tcp_is_next = !tcp_first;
         if tcp_first {
-            probes.tcp = by_tcp(config).await;
+            probes.tcp = by_tcp(checker).await;
         }
         if !tcp_first || probes.tcp != ConnectResult::Open {
-            probes.socket = by_socket(config, &mut probes.session).await;
+            probes.socket = by_socket(checker, &mut probes.session).await;
         }
         if !tcp_first && probes.socket != ConnectResult::Open {
-            probes.tcp = by_tcp(config).await;
+            probes.tcp = by_tcp(checker).await;
         }
     } else if asked {
         (probes.socket, probes.tcp) =
-            tokio::join!(by_socket(config, &mut probes.session), by_tcp(config));
+            tokio::join!(by_socket(checker, &mut probes.session), by_tcp(checker));
     }
     if asked {
         probes.asked = os::now();
     }
     let write = match probes.session.as_ref().filter(|s| writes && !s.is_closed()) {
-        Some(session) if probes.socket != ConnectResult::Silent => write(session).await,
+        Some(session)
+            if probes.socket != ConnectResult::Silent || probes.tcp == ConnectResult::Open =>
+        {
+            write(checker, session).await
+        }
         _ => Write::NotTried,
     };
     if let Write::Failed(why) = &write {
@@ -344,11 +395,17 @@ async fn round(
         probes.session = None;
     }
     let answers = (&probes.socket, &probes.tcp);
-    out.send_modify(|signs| signs.record_round(os::now(), began, asked, answers, &write));
+    let now = os::now();
+    checker.out.send_modify(|signs| signs.record_round(now, began, asked, answers, &write));
+    if checker.out.borrow().ok == Some(now) {
+        checker.progress.note_passed(now, asked);
+    }
 }
 
-async fn by_socket(config: &PostgresConfig, session: &mut Option<Session>) -> ConnectResult {
-    match Session::connect(config).await {
+async fn by_socket(checker: &Checker<'_>, session: &mut Option<Session>) -> ConnectResult {
+    let config = checker.config;
+    let connected = checker.run("Unix socket", Awaited::Connection, Session::connect(config)).await;
+    match connected.unwrap_or(Err(LookError::Silent)) {
         Ok(client) => {
             *session = Some(client);
             ConnectResult::Open
@@ -377,7 +434,8 @@ fn is_internal(error: &LookError) -> bool {
 }
 
 /// Checks only that the TCP port responds. Who may log in over TCP is up to the user.
-async fn by_tcp(config: &PostgresConfig) -> ConnectResult {
+async fn by_tcp(checker: &Checker<'_>) -> ConnectResult {
+    let config = checker.config;
     let Some(address) = tcp_address(&config.data_dir, config.port) else {
         return ConnectResult::Open;
     };
@@ -390,10 +448,10 @@ async fn by_tcp(config: &PostgresConfig) -> ConnectResult {
         stream.write_all(&GSSENC_REQUEST).await?;
         stream.read_u8().await
     };
-    match tokio::time::timeout(QUERY_TIMEOUT, ask).await {
-        Ok(Ok(_)) => ConnectResult::Open,
-        Ok(Err(error)) => ConnectResult::Closed(format!("{address}: {}", words(&error))),
-        Err(_) => ConnectResult::Silent,
+    match checker.run("TCP port", Awaited::Connection, ask).await {
+        Some(Ok(_)) => ConnectResult::Open,
+        Some(Err(error)) => ConnectResult::Closed(format!("{address}: {}", words(&error))),
+        None => ConnectResult::Silent,
     }
 }
 
@@ -420,9 +478,11 @@ fn address_of(listens: &str, port: u16) -> Option<String> {
     }
 }
 
-async fn write(session: &Session) -> Write {
+async fn write(checker: &Checker<'_>, session: &Session) -> Write {
     let began = os::now();
-    match sql::write_path(session).await {
+    let written =
+        checker.run("write check", Awaited::Backend(session.pid), sql::write_path(session)).await;
+    match written.unwrap_or(Err(LookError::Silent)) {
         Ok(()) => Write::Done(os::now().since(began)),
         Err(error) => classify_write_error(&error),
     }

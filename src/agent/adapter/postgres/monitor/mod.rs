@@ -15,6 +15,7 @@ pub(super) mod intervals;
 pub(super) mod libraries;
 pub(super) mod liveness;
 pub(super) mod poll;
+pub(super) mod progress;
 pub(super) mod readiness;
 pub(super) mod server_log;
 pub(super) mod wal_fingerprint;

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
+use super::progress::Awaited;
 use super::wal_records;
+use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{
     CANNOT_CONNECT_NOW, Look, LookError, PrimaryLook, StandbyLook,
 };
@@ -87,6 +89,7 @@ impl Driver {
         let position = Position { timeline: poll.timeline, lsn: poll.written };
         self.find_data();
         self.note_flushed(poll.timeline, poll.inserted, poll.flushed);
+        self.checks.liveness.progress.note_flushed(poll.flushed);
         self.facts.position = position;
         (self.facts.flushed, self.facts.replayed) = (poll.flushed, poll.written);
         self.facts.sync_setting.clone_from(&poll.moving.sync);
@@ -193,7 +196,45 @@ impl Driver {
     }
 
     async fn poll_now(&mut self) -> Result<Look, LookError> {
-        sql::look(self.client().await?).await
+        let client = match self.client.clone().filter(|client| !client.is_closed()) {
+            Some(client) => client,
+            None => {
+                let config = self.setup.config.clone();
+                let began = os::now();
+                let client =
+                    self.while_progressing(Awaited::Connection, Session::connect(&config)).await?;
+                self.keep_client(client, began).clone()
+            }
+        };
+        self.while_progressing(Awaited::Backend(client.pid), sql::look(&client)).await
+    }
+
+    /// Awaits a part of a poll until the server stalls, and keeps reporting meanwhile.
+    async fn while_progressing<T>(
+        &mut self,
+        awaited: Awaited,
+        query: impl Future<Output = Result<T, LookError>>,
+    ) -> Result<T, LookError> {
+        let mut query = std::pin::pin!(sql::unbounded(query));
+        let mut wait = self.checks.liveness.progress.wait(awaited);
+        loop {
+            if let Some(result) = wait.next(query.as_mut()).await {
+                return result;
+            }
+            if wait.has_stalled() {
+                return Err(LookError::Silent);
+            }
+            if wait.is_overdue() {
+                self.facts.check.live = Some(wait.elapsed());
+                self.facts.upstream_age = None;
+                self.warn_if_unmonitored();
+                self.apply_liveness();
+                if self.facts.refuses.is_empty() {
+                    self.facts.refuses = format!("poll: {}", LookError::Silent);
+                }
+                self.tell().await;
+            }
+        }
     }
 
     /// The path of the server log: the configured file, else a file next to the data directory,

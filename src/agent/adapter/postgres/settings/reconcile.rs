@@ -386,12 +386,16 @@ impl Driver {
     pub(crate) fn warn_if_unmonitored(&mut self) {
         let Some(ok) = self.checks.liveness.write_ok() else { return };
         let since = *self.settings.monitor.unseen.get_or_insert_with(os::now);
-        if ok.since(since) < UNSEEN_MAX {
+        if ok.max(self.checks.liveness.progress.last()).since(since) < UNSEEN_MAX {
             return;
         }
-        let what = "the agent cannot query this server, although it is serving clients: its \
-                    settings are unknown; hint: restore access for the agent's user \
-                    (pg_hba.conf, connection limits, LOGIN)";
+        let what = if self.checks.liveness.progress.is_busy() {
+            "the server is too busy to answer the agent: its settings are unknown"
+        } else {
+            "the agent cannot query this server, although it is serving clients: its settings are \
+             unknown; hint: restore access for the agent's user (pg_hba.conf, connection limits, \
+             LOGIN)"
+        };
         // Role overrides, which affect whole sessions, are checked at the next successful poll.
         let wrong = Wrong {
             what: what.into(),

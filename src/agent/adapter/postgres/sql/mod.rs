@@ -22,7 +22,7 @@ use super::session::{Row, Session};
 use crate::model::Span;
 use crate::model::readiness::ArchiveFails;
 
-/// A server that does not answer a query within this time is considered hung.
+/// The time limit of a query. A health check may take longer while the server makes progress.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The SQLSTATE of a server that is starting, recovering or shutting down, or has `hot_standby`
@@ -75,6 +75,15 @@ impl From<tokio_postgres::Error> for LookError {
     }
 }
 
+tokio::task_local! {
+    static UNBOUNDED: ();
+}
+
+/// Runs `queries` without their timeouts, for a caller that limits the wait itself.
+pub(super) async fn unbounded<T>(queries: impl Future<Output = T>) -> T {
+    UNBOUNDED.scope((), queries).await
+}
+
 /// Runs `query` with a timeout of [`QUERY_TIMEOUT`].
 ///
 /// # Errors
@@ -82,6 +91,9 @@ impl From<tokio_postgres::Error> for LookError {
 pub async fn bounded<T>(
     query: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<T, LookError> {
+    if UNBOUNDED.try_with(|()| ()).is_ok() {
+        return Ok(query.await?);
+    }
     match tokio::time::timeout(QUERY_TIMEOUT, query).await {
         Ok(result) => Ok(result?),
         Err(_) => Err(LookError::Silent),

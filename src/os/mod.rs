@@ -10,6 +10,7 @@
 
 pub(crate) mod account;
 mod alarm;
+pub(crate) mod child;
 pub mod confined;
 mod hangup;
 pub mod listeners;

@@ -26,7 +26,7 @@ pub(super) fn start(
     prepare: impl FnOnce(&mut Command),
 ) -> Result<(Child, Group), String> {
     let (program, arguments) = words.split_first().ok_or("the command is empty")?;
-    let mut command = Command::new(program.as_ref());
+    let mut command = Command::from(super::child::command(program.as_ref()));
     prepare(
         command.args(arguments.iter().map(AsRef::as_ref)).stdin(Stdio::null()).process_group(0),
     );

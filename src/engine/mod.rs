@@ -365,7 +365,12 @@ impl Engine {
             state: ClusterState::Unknown,
             state_why: StateReason::NobodyHeard,
             judge_at: now,
-            plane: PlaneState { started: now, omits_stale_quorum: true, ..PlaneState::default() },
+            plane: PlaneState {
+                started: now,
+                omits_stale_quorum: true,
+                decides_as_0_13: true,
+                ..PlaneState::default()
+            },
             last_primary: PrimaryHistory {
                 last_writable: now,
                 epoch_since: now,

@@ -44,6 +44,10 @@ pub(super) struct PlaneState {
     /// earlier releases, whose digests cover that quorum.
     #[serde(default)]
     pub(super) omits_stale_quorum: bool,
+    /// Whether the decisions that 0.13.0 corrected apply. It is false only in the checkpoints of earlier
+    /// releases, which must replay as they were recorded.
+    #[serde(default)]
+    pub(super) decides_as_0_13: bool,
 }
 
 /// What was last seen of the primary, which is all that remains once it has failed.
@@ -86,6 +90,9 @@ pub(super) struct Triggers {
     pub(super) gathering_since: Option<Timestamp>,
     /// When the primary was declared failed.
     pub(super) failed_at: Option<Timestamp>,
+    /// Since when a failover that may lose commits has waited for the former primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) awaits_former_since: Option<Timestamp>,
     /// Since when reachable agents have disagreed on the traffic shares.
     pub(super) apart_since: Option<Timestamp>,
     /// Why no plan could be made or started; empty if nothing was refused.

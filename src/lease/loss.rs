@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
+use crate::model::estimate::LagEstimate;
 use crate::model::injected_bugs::{Bug, planted};
 use crate::model::loss::LossAccount;
 use crate::model::words::{Basis, Excluded};
@@ -289,6 +290,20 @@ impl Account {
         self.known_loss()
     }
 
+    /// [`Self::loss`], with an estimate that also covers the WAL that these positions prove was written.
+    pub(crate) fn loss_knowing(&self, written: impl Iterator<Item = Position>) -> LossAccount {
+        let loss = self.loss();
+        let (Some(mut estimate), Some((_, reached)), Some(last)) =
+            (loss.estimate(), self.best(), self.written_epochs().pop())
+        else {
+            return loss;
+        };
+        let ends = written.filter(|end| end.timeline == reached.timeline);
+        let known = ends.map(|end| end.lsn.bytes_since(reached.lsn));
+        estimate.bytes = known.fold(estimate.bytes, u64::max);
+        estimated(last.holder.node, estimate)
+    }
+
     /// The assessment from the granters' evidence, ignoring voters that an override removed.
     pub fn known_loss(&self) -> LossAccount {
         let accounts = self.open_epochs().into_iter().filter_map(|entry| self.loss_of(&entry));
@@ -396,10 +411,7 @@ impl Account {
             ),
         };
         match estimate {
-            Ok(estimate) => {
-                let why = Basis::Estimated { holder, lag: estimate.to_string() }.to_string();
-                LossAccount::Unknown { why, estimate: Some(estimate) }
-            }
+            Ok(estimate) => estimated(holder, estimate),
             Err(why) => Basis::Unestimated { holder, why: why.into() }.unknown(),
         }
     }
@@ -473,6 +485,11 @@ impl Account {
     pub fn own_position(&self) -> Option<Position> {
         self.testimonies.get(&self.candidate).and_then(|g| g.position)
     }
+}
+
+fn estimated(holder: NodeId, estimate: LagEstimate) -> LossAccount {
+    let why = Basis::Estimated { holder, lag: estimate.to_string() }.to_string();
+    LossAccount::Unknown { why, estimate: Some(estimate) }
 }
 
 /// The writes that the assessment of this epoch does not cover.

@@ -74,3 +74,15 @@ fn only_asynchronous_postgresql_takes_the_key() {
         assert!(refused.unwrap_err().what.starts_with("accept_estimated_loss needs"), "{keys}");
     }
 }
+
+#[test]
+fn a_former_primary_that_is_reachable_supplies_its_commits() {
+    let mut warm = accepting("max_lag: 1m");
+    warm.inject(&Fault::Cut(node("n1"), node("n2"), true));
+    let mut warm = warm.rested(Span::secs(3));
+    warm.inject(&Fault::KillDatabase(node("n1")));
+    let view = after(warm.rested(Span::millis(50)), Fault::Heal).rested(Span::secs(10)).view();
+    assert!(view.primary.is_some());
+    let loss = view.run.map(|run| run.body.loss);
+    assert!(loss.as_ref().is_none_or(|loss| loss.within(0)), "{loss:?}");
+}

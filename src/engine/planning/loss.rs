@@ -9,6 +9,7 @@ use crate::lease::{Account, EpochSync, Testimony};
 use crate::model::loss::LossAccount;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Candidate, PlanKind};
+use crate::model::view::Verdict;
 use crate::model::words::{Basis, Excluded};
 use crate::model::{Member, NodeId, SyncStage, VoterSet};
 
@@ -37,7 +38,16 @@ impl Ranking<'_> {
         }
         let source = self.nodes.get(&from.node).and_then(|m| m.report.as_ref());
         let cancelled = source.and_then(|r| r.resource.unsynchronised_sessions);
+        // While the primary writes, its report and a standby's are of different moments.
+        let has_failed = self.plane.decides_as_0_13
+            && (source.is_none_or(|report| report.holding.is_none())
+                || self.nodes[&from.node].verdict == Verdict::Failed);
+        let reports = self.nodes.values().filter_map(|node| node.report.as_ref());
+        let written = reports
+            .filter(|report| report.data_fault.is_none())
+            .map(|report| report.resource.position);
         match self.assessment_of(to, gone, &[]) {
+            Some(assessment) if has_failed => assessment.counting(cancelled).loss_knowing(written),
             Some(assessment) => assessment.counting(cancelled).loss(),
             None => Basis::NoVoterHeard.unknown(),
         }

@@ -11,6 +11,7 @@
 pub mod candidates;
 mod companion;
 pub(super) mod constraints;
+mod former_primary;
 pub(super) mod loss;
 #[cfg(test)]
 mod loss_tests;

@@ -110,6 +110,7 @@ impl Automation<'_> {
             }
             Verdict::Healthy | Verdict::Degraded => {
                 self.triggers.gathering_since = None;
+                self.triggers.awaits_former_since = None;
                 if self.durable.pending.as_ref().is_some_and(|p| p.plan.kind == PlanKind::Failover)
                 {
                     let plan = self.durable.pending.as_ref().map(|p| &p.plan);
@@ -393,7 +394,11 @@ impl Automation<'_> {
         }
         let requested = plan::by_policy(&self.policy.policy_id);
         let reason = self.nodes[primary].why.to_string();
-        let mut made = self.runner().make_plan(&plans::PlanRequest::by_policy(&requested, &reason));
+        let request = plans::PlanRequest::by_policy(&requested, &reason);
+        if self.awaits_former_primary(decision, primary, &request) {
+            return;
+        }
+        let mut made = self.runner().make_plan(&request);
         // No standby can take over, but the former primary may be back. Under an automatic policy
         // its agent resumes without a plan, unless it wrote nothing in the epoch that it won: it
         // then does not regard itself as the last primary.
@@ -525,6 +530,9 @@ impl Recovery<'_> {
             return Some((node.clone(), self.nodes[node].why.to_string()));
         }
         let holder = &self.durable.holder.as_ref()?.node;
+        if self.triggers.awaits_former_since.is_some() && self.durable.phase == Phase::Deciding {
+            return Some((holder.clone(), "it restarts, so that no commit is lost".into()));
+        }
         let every = self.policy.reclaim_after;
         let tries = self.policy.strategy != Strategy::Manual
             && lately(holder, Span(every.0.saturating_mul(RECLAIMS)));

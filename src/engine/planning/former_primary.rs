@@ -1,0 +1,66 @@
+//! Delays an automatic failover that may lose commits, while the former primary could still supply them.
+
+use super::plans::PlanRequest;
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::evidence::observers;
+use crate::engine::handlers::{Automation, Evidence};
+use crate::engine::rules;
+use crate::model::topology::Strategy;
+use crate::model::view::Phase;
+use crate::model::{NodeId, Span};
+
+/// The time for its crash recovery, which its agent begins after `reclaim_after_s`.
+const RECOVERY_MAX: Span = Span::secs(20);
+
+impl Evidence<'_> {
+    /// Whether the former primary's agent has stepped down, is still reachable, and has its data.
+    fn may_supply_wal(&self, former: &NodeId) -> bool {
+        let has_data = self.report(former).is_none_or(|report| {
+            Some(&report.member) == self.durable.holder.as_ref()
+                && report.data.system.is_some()
+                && report.data_fault.is_none()
+        });
+        let is_seen = || {
+            observers::votes(self.cluster, self.nodes, former, self.now)
+                .iter()
+                .any(|(_, sees)| *sees)
+        };
+        let is_back = self.has_fresh_report(former)
+            && self.report(former).is_some_and(|report| report.holding.is_none());
+        has_data && (is_back || self.is_released() && is_seen())
+    }
+}
+
+impl Automation<'_> {
+    /// Whether the failover has to wait. The time counts from when it could first have started.
+    pub(super) fn awaits_former_primary(
+        &mut self,
+        decision: &mut DecisionBuilder,
+        former: &NodeId,
+        request: &PlanRequest<'_>,
+    ) -> bool {
+        let accepts_loss = self.evidence().lag_limits().is_some() || self.policy.max_loss_bytes > 0;
+        let is_lossy = self.plane.decides_as_0_13
+            && accepts_loss
+            && self.policy.strategy != Strategy::Manual
+            && self.evidence().database().fetches
+            && !self.evidence().shares_traffic()
+            && self.planner().draft(request).is_ok_and(|plan| !plan.loss.within(0));
+        if !is_lossy || !self.evidence().may_supply_wal(former) {
+            self.triggers.awaits_former_since = None;
+            return false;
+        }
+        let limit = Span(self.policy.reclaim_after.0 + RECOVERY_MAX.0);
+        if let Some(since) = self.triggers.awaits_former_since {
+            return self.now.since(since) < limit;
+        }
+        self.triggers.awaits_former_since = Some(self.now);
+        self.triggers.refusal = format!(
+            "{former} may have commits that no standby has, and gets up to {limit} to resume or supply them"
+        );
+        let text = format!("failover is delayed: {}", self.triggers.refusal);
+        self.evidence().note(decision, rules::HELD_BACK, "plane", "refusal", text, ().into());
+        self.phases().set_phase(Phase::Deciding);
+        true
+    }
+}

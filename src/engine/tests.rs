@@ -68,6 +68,9 @@ impl World {
         let mut world =
             Self { engine, now: Timestamp(1), sequence: 0, sent: vec![], rules: vec![] };
         for _ in 0..40 {
+            for further in world.engine.cluster.nodes.clone().iter().skip(3) {
+                world.receive(report(further.node_id.as_str()));
+            }
             world.all_report();
         }
         assert_eq!(world.engine.view().state, ClusterState::Healthy, "{}", world.engine.view().why);

@@ -70,8 +70,8 @@ impl Ranking<'_> {
             .filter(|r| r.data_fault.is_none())
     }
 
-    /// The position that a candidate's lag and timeline are measured against. If the loss is proved
-    /// none, a standby that is dead, hung or cut off has nothing that the candidate needs.
+    /// The position that a candidate's lag and timeline are measured against. If the policy accepts the
+    /// assessed loss, a standby that is dead, hung or cut off has nothing that the candidate needs.
     fn end_for(
         &self,
         candidate: &NodeReport,
@@ -82,9 +82,14 @@ impl Ranking<'_> {
         let is_behind = |end: Position| {
             end.timeline != own.timeline || end.lsn.bytes_since(own.lsn) > self.policy.max_lag_bytes
         };
-        if !furthest.is_some_and(is_behind)
-            || !self.loss_without_nodes(&[], &candidate.member).within(0)
-        {
+        let is_accepted = || {
+            let loss = self.loss_without_nodes(&[], &candidate.member);
+            let is_within_limits = self.evidence().database().fetches
+                && loss.within(self.policy.max_loss_bytes)
+                || self.evidence().lag_limits().is_some_and(|limits| limits.accept(&loss));
+            loss.within(0) || self.plane.decides_as_0_13 && is_within_limits
+        };
+        if !furthest.is_some_and(is_behind) || !is_accepted() {
             return furthest;
         }
         // The proof may rest on the former primary, whose timeline the candidate then needs.

@@ -1,10 +1,11 @@
-//! When a primary that still has its lease is replaced.
+//! When the plane replaces a primary without an operator.
 
-use crate::engine::tests::{World, report};
-use crate::model::Span;
+use crate::engine::tests::{World, member, report, stepped_down};
+use crate::model::estimate::{LastRenewal, WalTrail};
 use crate::model::observation::{CheckTimes, NodeReport};
 use crate::model::plan::Plan;
 use crate::model::topology::Strategy;
+use crate::model::{Span, SyncSet};
 
 /// The plan that starts within 20 s, while the primary's reports are changed like this.
 fn started(world: &mut World, change: impl Fn(&mut NodeReport)) -> Option<Plan> {
@@ -30,4 +31,47 @@ fn a_slow_primary_is_switched_over_unless_it_is_busy() {
     let mut world = World::steady(Strategy::Automatic);
     assert_eq!(started(&mut world, slow(true)), None);
     assert_eq!(started(&mut world, |_| {}), None, "nor when the load has ended");
+}
+
+/// The target of the failover after n1 and n3 were lost with 32 MiB that the others lack. The last
+/// renewal is from before that WAL.
+fn successor_accepting(limit: &str) -> Option<String> {
+    let nodes = ["n1", "n2", "n3", "n4", "n5"];
+    let mut world = World::with_keys(&format!(
+        "  - {{node_id: n4, hostname: h4, role: secondary, region: east, site: d}}\n  \
+         - {{node_id: n5, hostname: h5, role: secondary, region: east, site: e}}\n\
+         synchronous_standbys: 0\naccept_estimated_loss: {{max_lag: 1m, max_lag_bytes: {limit}}}"
+    ));
+    world.engine.policy.strategy = Strategy::Automatic;
+    (0..100).find_map(|round| {
+        let has_failed = round >= 20;
+        for node in nodes {
+            let is_lost = ["n1", "n3"].contains(&node);
+            let mut report = report(node);
+            let end = report.resource.position;
+            let trail = WalTrail { timeline: end.timeline, samples: vec![(end.lsn, 0)] };
+            report.vote.renewal =
+                Some(LastRenewal { order: (report.vote.epoch, 1), trail: Some(trail) });
+            report.vote.history[0].sync = SyncSet::default().into();
+            report.holding.iter_mut().for_each(|holding| holding.sync = SyncSet::default());
+            report.vote.members = nodes.map(member).into();
+            report.vote.voters = nodes.len();
+            report.resource.position.lsn.0 += if is_lost { 32 << 20 } else { 0 };
+            if round >= 50 {
+                report.vote.releases = stepped_down(node).vote.releases;
+                report.vote.released = true;
+            }
+            if !(is_lost && has_failed) {
+                world.receive(report);
+            }
+        }
+        world.pass(100);
+        world.engine.snapshot().run.as_ref().map(|run| run.plan.to.node.to_string())
+    })
+}
+
+#[test]
+fn wal_on_lost_nodes_blocks_a_failover_only_beyond_the_accepted_lag() {
+    assert_eq!(successor_accepting("256MiB").as_deref(), Some("n2"));
+    assert_eq!(successor_accepting("16MiB"), None);
 }

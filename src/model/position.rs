@@ -80,6 +80,12 @@ impl TimelineHistory {
         position.timeline == self.timeline
             || self.left.iter().any(|(t, at)| *t == position.timeline && position.lsn <= *at)
     }
+    /// Whether `timeline` is older than this history's own, and not among its ancestors.
+    pub(crate) fn skips(&self, timeline: u32) -> bool {
+        let is_covered =
+            self.left.first().is_some_and(|(first, _)| (*first..self.timeline).contains(&timeline));
+        is_covered && self.left_at(timeline).is_none()
+    }
     /// The switch point at which this history left `timeline`; `None` if that is not an ancestor.
     pub fn left_at(&self, timeline: u32) -> Option<Lsn> {
         self.left.iter().find(|(t, _)| *t == timeline).map(|(_, at)| *at)
@@ -150,5 +156,11 @@ mod tests {
             [1, 2, 3, 4].map(|t| h.began_at(t).map(|at| at.0)),
             [None, Some(0x3000000), None, Some(0x5000000)]
         );
+    }
+
+    #[test]
+    fn a_history_skips_the_timeline_of_a_promotion_that_was_cut_short() {
+        let history = TimelineHistory::parse(4, "1\t0/1000\tx\n2\t0/2000\tx\n");
+        assert_eq!(Vec::from_iter((1..=5).filter(|timeline| history.skips(*timeline))), [3]);
     }
 }

@@ -223,7 +223,10 @@ impl Driver {
 
     /// Whether the local data has diverged from `history`, regardless of where its WAL ends.
     pub(crate) fn has_diverged(&self, history: &TimelineHistory) -> bool {
-        self.resource.data.stray || self.is_conflicting_timeline(history)
+        // A promotion may have opened the timeline, and died before its first record.
+        let is_abandoned =
+            self.resource.data.line.as_ref().is_some_and(|own| history.skips(own.timeline));
+        self.resource.data.stray || is_abandoned || self.is_conflicting_timeline(history)
     }
 
     /// Checks the server against the goal at every poll, and stops it if it must not run. Returns

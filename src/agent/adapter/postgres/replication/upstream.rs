@@ -239,7 +239,10 @@ impl Driver {
                 if !message.is_empty() {
                     self.note(format!("not streaming from {}: {message}", upstream.node));
                 }
-                false
+                // It learnt of a timeline whose promotion was cut short. A running server follows only
+                // that one's descendants, but a starting one takes the newest history.
+                message.contains("is not in this server's history")
+                    && self.stop_gracefully().await.is_ok()
             }
             Ok(true) => self.recover_missing_wal(upstream).await,
             Err(failure) => {

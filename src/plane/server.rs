@@ -187,6 +187,7 @@ impl Attach for Service {
             return Err(Status::aborted(why));
         }
         let (down, down_stream) = mpsc::channel(16);
+        let mut unidentified = Some(down.clone());
         let ending = |_| Status::unavailable("the control plane is shutting down");
         cluster.requests.send(Inward::Attached(node.clone(), down)).await.map_err(ending)?;
         if let Some(subject) =
@@ -211,6 +212,13 @@ impl Attach for Service {
                     Ok(message) => Inward::FromAgent(node.clone(), message),
                     Err(status) => Inward::Unreadable(node.clone(), status.message().to_owned()),
                 };
+                if let Inward::FromAgent(_, FromAgent::Report(report)) = &request
+                    && let Some(down) = unidentified.take()
+                {
+                    // If the main loop has ended, the next send fails too.
+                    let _ =
+                        requests.send(Inward::Identified(node.clone(), report.process, down)).await;
+                }
                 if requests.send(request).await.is_err() {
                     return;
                 }

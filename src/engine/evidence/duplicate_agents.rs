@@ -68,6 +68,26 @@ impl AgentProcesses {
     }
 }
 
+/// Between two installations of a node, whether the one of `report` counts instead of that of `have`,
+/// which is `age` old. `None` unless one of them has replaced the other in the voter set.
+pub(crate) fn is_voter_instead(
+    have: &NodeReport,
+    age: Option<Span>,
+    report: &NodeReport,
+) -> Option<bool> {
+    let has_replaced = |new: &NodeReport, old: &NodeReport| {
+        new.vote.members.contains(&new.member)
+            && !new.vote.members.contains(&old.member)
+            && new.vote.voters_version >= old.vote.voters_version
+            // A new installation, which awaits its readmission, has never voted.
+            && !old.vote.history.is_empty()
+    };
+    if have.member == report.member || age.is_none_or(|age| age > DUPLICATE_WINDOW) {
+        return None;
+    }
+    has_replaced(report, have).then_some(true).or(has_replaced(have, report).then_some(false))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,5 +114,23 @@ mod tests {
         let rounds: Vec<(u64, u64)> = (0..12).map(|i| (1 + i / 4, 7 + i % 3)).collect();
         let (voices, now) = after(&rounds);
         assert!(voices.has_duplicates(now), "three that take turns are no restarts");
+    }
+
+    #[test]
+    fn a_replaced_host_never_displaces_the_voter() {
+        use crate::engine::tests::{World, report};
+        let mut voter = NodeReport {
+            process: 99,
+            member: crate::model::Member::new("n2", "new"),
+            ..report("n2")
+        };
+        voter.vote.members[1] = voter.member.clone();
+        voter.vote.voters_version += 1;
+        let mut world = World::steady(crate::model::topology::Strategy::Manual);
+        for sent in [voter.clone(), report("n2")].into_iter().cycle().take(12) {
+            world.receive(sent);
+            world.pass(100);
+            assert_eq!(world.engine.process_of(&"n2".into()), Some(voter.process));
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::detector::{Detector, Silence};
-use super::duplicate_agents::AgentProcesses;
+use super::duplicate_agents::{AgentProcesses, is_voter_instead};
 use super::health::Latencies;
 use crate::engine::status::without_plane::own_word;
 use crate::model::freshness;
@@ -87,8 +87,13 @@ impl NodeEvidence {
 
     /// Stores a report, unless a newer one from the same process is known. Returns whether it may
     /// change a decision; new ages and LSNs alone wait for the next evaluation. `now` is `None` if
-    /// the report was queued for an unknown time.
-    pub(crate) fn receive(&mut self, now: Option<Timestamp>, report: NodeReport) -> bool {
+    /// the report was queued for an unknown time. Only earlier releases' journals lack `prefers_voter`.
+    pub(crate) fn receive(
+        &mut self,
+        now: Option<Timestamp>,
+        report: NodeReport,
+        prefers_voter: bool,
+    ) -> bool {
         if let Some(have) = &self.report
             && have.process == report.process
             && have.member == report.member
@@ -98,7 +103,13 @@ impl NodeEvidence {
         }
         if let Some(now) = now {
             self.voices.receive(now, report.process);
-            let believes = |have| self.voices.accepts_report(now, have, self.age(now), &report);
+            let believes = |have| {
+                is_voter_instead(have, self.age(now), &report)
+                    .filter(|_| prefers_voter)
+                    .unwrap_or_else(|| {
+                        self.voices.accepts_report(now, have, self.age(now), &report)
+                    })
+            };
             if !self.report.as_ref().is_none_or(believes) {
                 return false;
             }
@@ -254,6 +265,13 @@ impl NodeEvidence {
             self.lags.pop_front();
         }
         self.lags.push_back(lag);
+    }
+}
+
+impl crate::engine::Engine {
+    /// The agent process whose reports count for this node.
+    pub(crate) fn process_of(&self, node: &NodeId) -> Option<u64> {
+        Some(self.nodes.get(node)?.report.as_ref()?.process)
     }
 }
 

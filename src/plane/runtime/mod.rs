@@ -1,6 +1,7 @@
 //! The plane's main loop. It turns events into inputs, stores each decision, and only then carries
 //! out its effects.
 
+mod agents;
 mod calls;
 mod commands;
 mod credentials;
@@ -23,7 +24,6 @@ mod revisions;
 mod supervision;
 mod witnessing;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,6 +81,8 @@ type Caller = oneshot::Sender<Result<CallReply, String>>;
 pub(super) enum Request {
     /// An agent connected; the sender is for its commands.
     Attached(NodeId, mpsc::Sender<ToAgent>),
+    /// The first report of that connection is from this process.
+    Identified(NodeId, u64, mpsc::Sender<ToAgent>),
     /// The subject of that agent's certificate.
     Subject(NodeId, String),
     /// The agent that has just connected stores heads of the audit log.
@@ -154,7 +156,7 @@ struct Plane {
     store: Box<dyn PlaneStore>,
     storage: Storage,
     last: Timestamp,
-    agents: BTreeMap<NodeId, mpsc::Sender<ToAgent>>,
+    agents: agents::Agents,
     journaled: Timestamp,
     feed: Feed,
     published: Timestamp,
@@ -242,7 +244,7 @@ pub(super) async fn serve(
         prober: Prober::default(),
         controller,
         last: now,
-        agents: BTreeMap::new(),
+        agents: agents::Agents::default(),
         journaled: now,
         feed: feed.clone(),
         published: now,
@@ -371,6 +373,10 @@ impl Plane {
                 self.interventions.supported.remove(&node);
                 self.agents.insert(node, sender);
             }
+            Request::Identified(node, process, sender) => {
+                let counted = self.controller.engine().process_of(&node);
+                self.agents.identify(node, process, sender, counted);
+            }
             Request::Intervenes(node) => _ = self.interventions.supported.insert(node),
             Request::FromAgent(node, FromAgent::Intervened(number, outcome)) => {
                 self.intervened(&node, number, outcome)
@@ -380,6 +386,8 @@ impl Plane {
                     self.observed.unreadable.remove(&node);
                     self.offer_revision(&report);
                     self.input(Input::Report(report));
+                    let counted = self.controller.engine().process_of(&node);
+                    self.agents.prefer(node, counted);
                 }
             }
             Request::FromAgent(node, FromAgent::Reply(reply)) => {

@@ -13,6 +13,12 @@ use crate::os;
 pub(super) type Started = BTreeMap<Digest, oneshot::Receiver<(Exit, Vec<String>)>>;
 
 impl Plane {
+    /// Whether ending the main loop now would kill a command or interrupt a plan. Whatever ends it
+    /// voluntarily has to wait for that.
+    pub(super) fn is_at_work(&self) -> bool {
+        !self.commands.is_empty() || self.controller.engine().snapshot().run.is_some()
+    }
+
     /// Call it only after a decision has been stored.
     pub(super) fn start_commands(&mut self) {
         let mut earlier = std::mem::take(&mut self.commands);

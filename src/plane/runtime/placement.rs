@@ -62,7 +62,7 @@ impl Plane {
         );
         // A plan may have begun since the view was drawn.
         if self.observed.clusters == 1
-            && durable.run.is_none()
+            && !self.is_at_work()
             && durable.pending.is_none()
             && handover.is_due(&self.config.cluster, view, &host, self.now())
         {

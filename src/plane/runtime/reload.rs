@@ -187,9 +187,7 @@ impl Plane {
     /// Whether the main loop ends now, to be started again with a revision's list of nodes.
     pub(super) fn restarts_for_nodes(&mut self) -> bool {
         let running = self.running();
-        if running.sources.with_new_nodes(&running.setup.cluster).is_none()
-            || self.controller.engine().view().run.as_ref().is_some_and(|run| run.outcome.is_none())
-        {
+        if running.sources.with_new_nodes(&running.setup.cluster).is_none() || self.is_at_work() {
             return false;
         }
         tracing::info!("taking up the new list of nodes");

@@ -194,7 +194,8 @@ impl Record {
         let (free, total) = os::disk(&self.state_dir);
         let why = if self.trouble.is_empty() { "not enough disk space" } else { &self.trouble };
         let move_it = if holds {
-            ". This node is the primary and requests a switchover: switch over to another node"
+            ". This node is the primary: the plane plans a switchover if a standby is eligible and \
+             has every commit"
         } else {
             ""
         };

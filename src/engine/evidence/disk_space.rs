@@ -38,6 +38,17 @@ pub(crate) fn enough(report: &NodeReport, least: u64) -> bool {
         && !report.rooms.iter().any(|space| is_low_on_space(space, least))
 }
 
+/// Whether a directory of the database has no space for another WAL segment of the usual size.
+pub(crate) fn is_database_full(report: &NodeReport) -> bool {
+    const SEGMENT_BYTES: u64 = 16 << 20;
+    let data = &report.resource;
+    data.disk_total > 0 && data.disk_free < SEGMENT_BYTES
+        || report
+            .rooms
+            .iter()
+            .any(|space| space.what != "state" && is_low_on_space(space, SEGMENT_BYTES))
+}
+
 /// The directory that is shortest of space. An older agent reports only the data directory.
 pub(crate) fn tightest(report: &NodeReport, least: u64) -> Space {
     let over = |space: &&Room| space.free.saturating_sub(needed(space, least));

@@ -3,7 +3,7 @@
 use crate::engine::tests::{World, member, report, stepped_down};
 use crate::model::estimate::{LastRenewal, WalTrail};
 use crate::model::observation::{CheckTimes, NodeReport};
-use crate::model::plan::Plan;
+use crate::model::plan::{Plan, PlanKind, StepKind};
 use crate::model::topology::Strategy;
 use crate::model::{Span, SyncSet};
 
@@ -38,8 +38,8 @@ fn a_slow_primary_is_switched_over_unless_it_is_busy() {
 fn successor_accepting(limit: &str) -> Option<String> {
     let nodes = ["n1", "n2", "n3", "n4", "n5"];
     let mut world = World::with_keys(&format!(
-        "  - {{node_id: n4, hostname: h4, role: secondary, region: east, site: d}}\n  \
-         - {{node_id: n5, hostname: h5, role: secondary, region: east, site: e}}\n\
+        "  - {{node_id: n4, hostname: h4, role: secondary, region: r}}\n  \
+         - {{node_id: n5, hostname: h5, role: secondary, region: r}}\n\
          synchronous_standbys: 0\naccept_estimated_loss: {{max_lag: 1m, max_lag_bytes: {limit}}}"
     ));
     world.engine.policy.strategy = Strategy::Automatic;
@@ -74,4 +74,19 @@ fn successor_accepting(limit: &str) -> Option<String> {
 fn wal_on_lost_nodes_blocks_a_failover_only_beyond_the_accepted_lag() {
     assert_eq!(successor_accepting("256MiB").as_deref(), Some("n2"));
     assert_eq!(successor_accepting("16MiB"), None);
+}
+
+#[test]
+fn a_primary_with_a_full_disk_is_switched_over_without_a_checkpoint_if_that_is_safe() {
+    fn fill(report: &mut NodeReport) {
+        report.vote.votes = false;
+        report.resource.disk_total = 1 << 30;
+        report.resource.disk_free = 0;
+    }
+    let plan = started(&mut World::steady(Strategy::Automatic), fill).unwrap();
+    assert_eq!((plan.kind, plan.steps[0].kind), (PlanKind::Switchover, StepKind::Arm));
+    let mut world = World::steady(Strategy::Automatic);
+    world.engine.cluster.engine = crate::model::DatabaseKind::Redis;
+    assert_eq!(started(&mut world, fill), None);
+    assert!(world.engine.triggers.refusal.contains("could be lost"));
 }

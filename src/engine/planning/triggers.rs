@@ -268,7 +268,12 @@ impl Automation<'_> {
         }
         let score = health::usual_score(&self.nodes[primary], self.policy, self.now);
         let classes = &self.policy.constraints.decision;
-        let class = if self.nodes[primary].was_busy() {
+        let cannot_save = self.plane.decides_as_0_13
+            && !self.evidence().shares_traffic()
+            && self.evidence().report(primary).is_some_and(NodeReport::cannot_save);
+        let class = if cannot_save {
+            DecisionClass::Graceful
+        } else if self.nodes[primary].was_busy() {
             DecisionClass::None
         } else {
             health::decide(self.last_primary.low_since.is_some(), score, classes)
@@ -290,6 +295,9 @@ impl Automation<'_> {
                 self.policy.constraints.decision.graceful_after
             };
             if self.now.since(since) >= patience && self.now >= self.triggers.planned_at {
+                if cannot_save {
+                    return self.leave_full_disk(decision, primary);
+                }
                 let reason = format!(
                     "{primary}'s health score has been low for {}, typically {}",
                     self.now.since(since),
@@ -306,6 +314,36 @@ impl Automation<'_> {
                 Trigger::Failback,
                 &format!("preferred node {home} is healthy"),
             );
+        }
+    }
+
+    /// On a full disk the shutdown may crash, and the server may not start again. So the switchover
+    /// begins only if a crash would lose nothing.
+    fn leave_full_disk(&mut self, decision: &mut DecisionBuilder, primary: &NodeId) {
+        let reason = format!("{primary} cannot write to its state directory");
+        let table = self.ranking().candidates(Some(primary));
+        let is_safe = |from| self.ranking().loss_of_failure(true, from, &table).within(0);
+        if self.durable.holder.as_ref().is_some_and(is_safe) {
+            return self.start_automatic_change(
+                decision,
+                rules::GRACEFUL,
+                Trigger::Graceful,
+                &reason,
+            );
+        }
+        self.triggers.planned_at = self.now + RETRY_PLANNED;
+        let why = format!("commits could be lost if {primary} crashed while it stops");
+        if why != self.triggers.refusal {
+            let text = format!("{reason}, but the role change is blocked: {why}");
+            self.evidence().note(
+                decision,
+                rules::NO_GOOD_TARGET,
+                "plane",
+                "refusal",
+                text,
+                ().into(),
+            );
+            self.triggers.refusal = why;
         }
     }
 

@@ -1,5 +1,6 @@
 //! The steps of a role change, each with its check, its compensation and its time budget.
 
+use crate::engine::evidence::disk_space;
 use crate::engine::handlers::Planner;
 use crate::model::plan::{PlanKind, Step, StepKind};
 use crate::model::{NodeId, Span};
@@ -126,7 +127,10 @@ pub(super) fn steps(
     ];
     // A resume has no other node to fence.
     steps.retain(|s| kind != PlanKind::Resume || s.kind != StepKind::Fence);
-    steps.retain(|s| kind.is_planned() || s.kind != StepKind::Checkpoint);
+    // A checkpoint on a full disk crashes the server, before a candidate is prepared.
+    let is_full = planner.plane.decides_as_0_13
+        && planner.evidence().report(from).is_some_and(disk_space::is_database_full);
+    steps.retain(|s| kind.is_planned() && !is_full || s.kind != StepKind::Checkpoint);
     steps.retain(|s| planner.evidence().database().has_companion || s.kind != StepKind::Redis);
     if planner.evidence().database().has_companion
         && let Some(fence) =

@@ -138,32 +138,35 @@ fn end<'a>(
 
 fn judge(link: &Link, sender: &LinkReport, receiver: &LinkReport) -> (LinkState, Option<String>) {
     let name = &link.name;
-    let (state, why) =
-        match (sender.outgoing.as_ref().filter(|slot| !slot.is_lost), &receiver.incoming) {
-            (_, None) => (
-                LinkState::Missing,
-                format!("it has no subscription (hint: quorate link create {name})"),
-            ),
-            (None, _) => {
-                (LinkState::Broken, "its slot is gone, so the subscriber must be reseeded".into())
-            }
-            (_, Some(incoming)) if !incoming.is_enabled => {
-                (LinkState::Stopped, "the subscription is disabled".into())
-            }
-            (_, Some(incoming)) if let Some(error) = &incoming.error => {
-                (LinkState::Stopped, error.clone())
-            }
-            (Some(slot), _) if slot.sender.is_none() => {
-                (LinkState::Stopped, "the subscription is not connected".into())
-            }
-            (_, Some(incoming)) if incoming.copying > 0 => {
-                (LinkState::Copying, format!("{} left", counted(incoming.copying, "table")))
-            }
-            (Some(slot), _) => {
-                let hint = format!("(hint: quorate link verify {name})");
-                let faults = [
+    let (state, why) = match (
+        sender.outgoing.as_ref().filter(|slot| !slot.is_lost),
+        &receiver.incoming,
+    ) {
+        (_, None) => (
+            LinkState::Missing,
+            format!("it has no subscription (hint: quorate link create {name})"),
+        ),
+        (None, _) => {
+            (LinkState::Broken, "its slot is gone, so the subscriber must be reseeded".into())
+        }
+        (_, Some(incoming)) if !incoming.is_enabled => {
+            (LinkState::Stopped, "the subscription is disabled".into())
+        }
+        (_, Some(incoming)) if let Some(error) = &incoming.error => {
+            (LinkState::Stopped, error.clone())
+        }
+        (Some(slot), _) if slot.sender.is_none() => {
+            (LinkState::Stopped, "the subscription is not connected".into())
+        }
+        (_, Some(incoming)) if incoming.copying > 0 => {
+            (LinkState::Copying, format!("{} left", counted(incoming.copying, "table")))
+        }
+        (Some(slot), _) => {
+            let hint = format!("(hint: quorate link verify {name})");
+            let faults = [
                     sender.problem.clone(),
                     receiver.problem.clone(),
+                    receiver.may_drop_rows.then(|| format!("the subscriber's older triggers can drop rows (hint: install quorate link sql {name} in each cluster)")),
                     (sender.schema != receiver.schema)
                         .then(|| format!("the tables' definitions differ {hint}")),
                     slot.limit_in().map(cannot_keep_up),
@@ -171,9 +174,9 @@ fn judge(link: &Link, sender: &LinkReport, receiver: &LinkReport) -> (LinkState,
                     (slot.lag > Some(link.max_lag))
                         .then(|| format!("it lags by more than {}", link.max_lag)),
                 ];
-                return (LinkState::Streaming, faults.into_iter().flatten().next());
-            }
-        };
+            return (LinkState::Streaming, faults.into_iter().flatten().next());
+        }
+    };
     (state, Some(why))
 }
 
@@ -311,6 +314,7 @@ mod tests {
             (status("", |_, to| to.at = WallTime(-6_000)), "unknown: the primary of far does not"),
             (status("", |_, to| to.terms = None), "unknown: far declares another"),
             (status("", |_, to| to.incoming = None), "missing"),
+            (status("", |_, to| to.may_drop_rows = true), "degraded: the subscriber's older"),
             (status("", |from, _| slot(from).is_lost = true), "broken"),
             (status("", |from, _| slot(from).sender = None), "stopped"),
             (status("", |from, _| slot(from).lag = Some(Span::secs(11))), "degraded: it lags"),

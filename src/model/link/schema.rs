@@ -113,13 +113,19 @@ impl End {
 
     /// The tables that this link cannot have.
     pub(crate) fn unfit_tables(&self) -> Vec<String> {
+        let all = self.link.tables.iter();
+        all.filter_map(|name| Some(format!("{name} in {} {}", self.link.own, self.fault(name)?)))
+            .collect()
+    }
+
+    fn fault(&self, name: &str) -> Option<String> {
         // A table with the triggers may have been in a link of three.
         let step_max = |table: &Table| {
             2 + i64::from(
                 self.link.third.is_some() || table.triggers.contains_key(sql::LAST_TRIGGER),
             )
         };
-        let fault = |name: &String| match self.table(name) {
+        match self.table(name) {
             None => Some("does not exist".into()),
             Some(table) if !table.is_ordinary => Some(
                 "is a view, unlogged, partitioned (hint: list the partitions), or was created \
@@ -140,10 +146,7 @@ impl End {
                 Some("has a sequence whose increment is not 1, so it cannot be interleaved".into())
             }
             Some(table) => unversioned(table, self.link.versioning.as_ref()?),
-        };
-        let all = self.link.tables.iter();
-        all.filter_map(|name| Some(format!("{name} in {} {}", self.link.own, fault(name)?)))
-            .collect()
+        }
     }
 
     /// The triggers of a pair are unsafe with the subscriptions of three clusters, and the reverse.
@@ -188,8 +191,21 @@ impl End {
         })
     }
 
-    /// Whether changes are applied without their triggers, so that the tables may come to differ.
-    pub(crate) fn is_unguarded(&self) -> bool {
+    /// Whether a change could be dropped or misapplied now, so that the tables may come to differ.
+    pub(crate) fn may_diverge(&self) -> bool {
+        let is_unfit = |table: &Table| table.is_subscribed && self.fault(&table.name).is_some();
+        self.is_unguarded() || self.may_drop_rows() || self.tables.iter().any(is_unfit)
+    }
+
+    /// Whether a table has the triggers of [`sql::Version::AnyConflict`].
+    pub(crate) fn may_drop_rows(&self) -> bool {
+        self.tables
+            .iter()
+            .any(|table| sql::installed(&self.link, table) == Some(sql::Version::AnyConflict))
+    }
+
+    /// Whether changes are applied without their triggers.
+    fn is_unguarded(&self) -> bool {
         self.without_triggers().any(|table| table.is_subscribed)
     }
 
@@ -382,7 +398,7 @@ mod tests {
     #[test]
     fn three_clusters_need_the_triggers_that_were_shown_to_converge() {
         let sample =
-            std::fs::read_to_string("tests/formats/0.12.0/three-last-write-wins.sql").unwrap();
+            std::fs::read_to_string("tests/formats/0.13.0/three-last-write-wins.sql").unwrap();
         let mut own = end(&sample, ['R', 'O', 'O']);
         assert!(own.is_unguarded());
         let mut of_pair = end(&sql::script(&own, &[]), ['R', 'O', 'O']);
@@ -390,7 +406,7 @@ mod tests {
         of_pair.link = own.link.clone();
         assert!(!own.is_unguarded() && of_pair.is_unguarded());
         let sample =
-            std::fs::read_to_string("tests/formats/0.12.0/three-first-write-wins.sql").unwrap();
+            std::fs::read_to_string("tests/formats/0.13.0/three-first-write-wins.sql").unwrap();
         own.link.versioning.as_mut().unwrap().creation =
             Some(("created_at".into(), "created_in".into()));
         assert!(own.is_unguarded());
@@ -406,5 +422,27 @@ mod tests {
         let new = end(&script, ['R', 'O', 'O']);
         assert!(!new.is_unguarded() && new.notices().is_empty());
         assert!(end(&script, ['O'; 3]).is_unguarded(), "after ENABLE TRIGGER ALL");
+    }
+
+    /// A fit table among three clusters, with the triggers of this release.
+    fn among_three(release: &str) -> End {
+        let sample = format!("tests/formats/{release}/three-last-write-wins.sql");
+        let mut own = end(&std::fs::read_to_string(sample).unwrap(), ['R', 'O', 'O']);
+        own.link.third = Some("lab-3".into());
+        let columns = own.link.versioning.as_ref().unwrap().columns();
+        let columns = columns.map(|(name, kind)| (name.clone(), kind.into())).collect();
+        own.tables[0] =
+            Table { columns, is_ordinary: true, has_sole_key: true, ..own.tables[0].clone() };
+        own
+    }
+
+    #[test]
+    fn an_unfit_table_or_a_trigger_that_drops_rows_needs_a_verification() {
+        let old = among_three("0.12.0");
+        assert!(old.may_diverge() && old.problems().is_empty());
+        let mut new = among_three("0.13.0");
+        assert!(!new.may_diverge());
+        new.tables[0].has_sole_key = false;
+        assert!(new.may_diverge());
     }
 }

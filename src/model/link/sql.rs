@@ -51,16 +51,25 @@ pub(crate) fn interleaving(link: &Link) -> (i64, i64) {
     (count as i64, (place % count) as i64)
 }
 
-/// Inserts `NEW` unless it is there by now. A duplicate key would restart the worker.
-const INSERT_ONCE: &str = "IF pg_trigger_depth() > 1 THEN
+/// Inserts `NEW` unless its key is there by now. A duplicate key would restart the worker.
+fn insert_once(table: &Table, version: Version) -> String {
+    let key = literal(&joined(table.key.iter().map(|column| identifier(column)), ", "));
+    let (target, argument) = match version {
+        Version::Current => (" (%s)", format!(", {key}")),
+        Version::First | Version::AnyConflict => Default::default(),
+    };
+    format!(
+        "IF pg_trigger_depth() > 1 THEN
         RETURN NEW;
       END IF;
       -- The other subscription may be inserting the same row.
       EXECUTE (
-        SELECT format('INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s) ON CONFLICT DO NOTHING',
-          TG_RELID::regclass, string_agg(quote_ident(attname), ', '), string_agg(format('($1).%I', attname), ', '))
+        SELECT format('INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s) ON CONFLICT{target} DO NOTHING',
+          TG_RELID::regclass, string_agg(quote_ident(attname), ', '), string_agg(format('($1).%I', attname), ', '){argument})
         FROM pg_attribute WHERE attrelid = TG_RELID AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
-      ) USING NEW;";
+      ) USING NEW;"
+    )
+}
 
 /// The versions of the function behind the triggers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +77,8 @@ pub(super) enum Version {
     /// Up to 0.6.0. It drops a session's updates if the merge trigger fires for them, as it does after
     /// `ENABLE TRIGGER ALL`.
     First,
+    /// Among three clusters, in 0.12.0. It drops a new row that violates a second unique index.
+    AnyConflict,
     /// It stamps whatever a session writes, and applies the peer's updates that were not stamped.
     Current,
 }
@@ -92,7 +103,7 @@ fn function(
     // Only replication workers run without a query.
     let (is_local, is_unstamped) = match version {
         Version::First => Default::default(),
-        Version::Current => (
+        Version::Current | Version::AnyConflict => (
             " OR current_query() IS NOT NULL\n    OR current_setting('session_replication_role') <> 'replica'",
             format!("\n    OR TG_OP = 'UPDATE' AND (NEW.{at}, NEW.{by}) = (OLD.{at}, OLD.{by})"),
         ),
@@ -123,7 +134,12 @@ fn function(
     // Among three, every change comes back. Applying an equal version would send it round for ever, and
     // an older one is not always a conflict.
     let (count, insert, is_unstamped, count_conflict) = match link.third {
-        Some(_) => ("three", format!("{INSERT_ONCE}\n      {find}"), String::new(), String::new()),
+        Some(_) => (
+            "three",
+            format!("{}\n      {find}", insert_once(table, version)),
+            String::new(),
+            String::new(),
+        ),
         None => (
             "two",
             "RETURN NEW;".into(),
@@ -171,7 +187,7 @@ END"#
 /// The version of a table's triggers; `None` unless all are installed and enabled as they should be.
 pub(super) fn installed(link: &Link, table: &Table) -> Option<Version> {
     let columns = link.versioning.as_ref()?;
-    [Version::Current, Version::First].into_iter().find(|version| {
+    [Version::Current, Version::AnyConflict, Version::First].into_iter().find(|version| {
         let wanted = function(link, columns, (table, *version));
         TRIGGERS.iter().all(|(name, _, _, kind, enabled)| {
             table.triggers.get(*name).is_some_and(|found| {

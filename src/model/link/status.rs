@@ -20,6 +20,9 @@ pub(crate) struct LinkReport {
     /// Whether it leaves out partitions of its tables.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_partial: bool,
+    /// Whether its triggers have to be replaced before a verification can last.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_drop_rows: bool,
     pub(crate) outgoing: Option<Outgoing>,
     pub(crate) incoming: Option<Incoming>,
 }

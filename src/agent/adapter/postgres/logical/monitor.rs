@@ -72,6 +72,7 @@ impl Monitor {
                 server.mark_verified(false).await?;
             }
             self.tables.clone_from(&end.tables);
+            self.report.may_drop_rows = end.may_drop_rows();
             (self.report.notices, self.report.is_partial) =
                 (end.notices(), !end.left_out.is_empty());
             self.report.problem = end.problems().into_iter().next().or(end.drift());

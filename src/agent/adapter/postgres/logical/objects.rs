@@ -248,15 +248,15 @@ impl LinkSession {
             .await
     }
 
-    /// Reads the catalog. If the triggers are missing, it also stores that the tables may differ, because
-    /// installing them again removes the only sign of that.
+    /// Reads the catalog. If a table or its triggers are unfit, it also stores that the tables may differ,
+    /// because the fix removes the only sign of that.
     pub(in crate::agent) async fn inspect(&self) -> Result<End> {
         let end = self.end().await?;
         let is_unmarked = format!(
             "obj_description(oid, 'pg_subscription') <> 'verified at 0' FROM {}",
             self.subscription()
         );
-        if end.is_unguarded() && is_true(&self.session, &is_unmarked).await? {
+        if end.may_diverge() && is_true(&self.session, &is_unmarked).await? {
             self.mark_verified(false).await?;
         }
         Ok(end)

@@ -35,6 +35,9 @@ pub(crate) struct Objects {
     pub(crate) is_logical: bool,
     pub(crate) has_slot: bool,
     pub(crate) has_counter: bool,
+    /// The subscriptions' owner, if its transactions are stricter than `read committed` by default.
+    #[serde(default)]
+    pub(crate) isolated_owner: Option<String>,
     /// Whether `Link::former_subscription` exists.
     #[serde(default)]
     pub(crate) has_former_subscription: bool,
@@ -61,6 +64,8 @@ pub(crate) struct Table {
     pub(crate) has_sole_key: bool,
     /// The `BEFORE` triggers by name, each as its `tgtype`, its `tgenabled` and its function's text.
     pub(crate) triggers: BTreeMap<String, (u8, char, String)>,
+    /// The rules that would rewrite or forbid the statements of the link's triggers.
+    pub(crate) rules: Vec<String>,
     pub(crate) sequences: Vec<Sequence>,
     /// The `GENERATED ALWAYS` identity columns, which no update can set.
     pub(crate) fixed_columns: Vec<String>,
@@ -230,6 +235,12 @@ impl End {
                  quorate link sql {name} --cluster {own})"
             ));
         }
+        if self.objects.isolated_owner.is_some() && link.versioning.is_some() {
+            found.push(format!(
+                "default_transaction_isolation in {own} makes conflicts fail and be retried (hint: \
+                 quorate link sql {name} --cluster {own})"
+            ));
+        }
         let left_out = some_of(self.left_out.iter().map(|table| &table.name));
         found.extend(left_out.map(|tables| format!("the link leaves out {tables} in {own}")));
         found.extend(some_of(self.loose_sequences.iter()).map(|sequences| {
@@ -352,6 +363,11 @@ fn unversioned(table: &Table, versioning: &Versioning) -> Option<String> {
             "needs exactly one unique key, of built-in types, to resolve conflicts".into(),
         );
     }
+    if let Some(rule) = table.rules.first() {
+        return Some(format!(
+            "has the rule {rule}, which would stop the link (hint: use a trigger)"
+        ));
+    }
     for (column, kind) in versioning.columns() {
         if table.columns.get(column).is_none_or(|found| found != kind) || table.key.contains(column)
         {
@@ -429,6 +445,7 @@ mod tests {
         let sample = format!("tests/formats/{release}/three-last-write-wins.sql");
         let mut own = end(&std::fs::read_to_string(sample).unwrap(), ['R', 'O', 'O']);
         own.link.third = Some("lab-3".into());
+        own.objects.is_logical = true;
         let columns = own.link.versioning.as_ref().unwrap().columns();
         let columns = columns.map(|(name, kind)| (name.clone(), kind.into())).collect();
         own.tables[0] =
@@ -444,5 +461,18 @@ mod tests {
         assert!(!new.may_diverge());
         new.tables[0].has_sole_key = false;
         assert!(new.may_diverge());
+    }
+
+    #[test]
+    fn a_rule_is_refused_by_name_and_the_script_sets_the_workers_isolation() {
+        let mut own = among_three("0.13.0");
+        assert!(!sql::script(&own, &[]).contains("ALTER ROLE"));
+        own.tables[0].rules = vec!["audit".into()];
+        own.objects.isolated_owner = Some("postgres".into());
+        assert!(own.problems()[0].contains("has the rule audit"));
+        assert!(own.notices()[0].contains("default_transaction_isolation"));
+        assert!(
+            sql::script(&own, &[]).contains(r#"ALTER ROLE "postgres" IN DATABASE "postgres" SET"#)
+        );
     }
 }

@@ -211,6 +211,15 @@ pub(crate) fn script(own: &End, peers: &[&End]) -> String {
              GRANT USAGE ON SCHEMA {SCHEMA} TO PUBLIC;\nGRANT USAGE ON SEQUENCE {counter} TO PUBLIC;\n"
         );
     }
+    let isolated_owner = own.objects.isolated_owner.as_ref().filter(|_| link.versioning.is_some());
+    if let Some(owner) = isolated_owner {
+        text += &format!(
+            "-- The link's workers log in as this role, and their triggers must see the newest rows.\n\
+             ALTER ROLE {} IN DATABASE {} SET default_transaction_isolation = 'read committed';\n",
+            identifier(owner),
+            identifier(&link.database)
+        );
+    }
     for table in &own.tables {
         text.extend(link.versioning.iter().map(|columns| triggers(link, columns, table)));
     }
@@ -236,7 +245,12 @@ pub(crate) fn script(own: &End, peers: &[&End]) -> String {
             dollar_quoted(&block)
         );
     }
-    text + "COMMIT;"
+    text += "COMMIT;";
+    if isolated_owner.is_some() {
+        text += "\n-- The workers take the new level when they restart.\n\
+            SELECT pg_terminate_backend(pid) FROM pg_stat_subscription WHERE starts_with(subname, 'quorate_');";
+    }
+    text
 }
 
 fn triggers(link: &Link, columns: &Versioning, table: &Table) -> String {

@@ -41,6 +41,16 @@ const TABLE: &str = "
         UNION SELECT refobjid FROM pg_attribute JOIN pg_depend ON objid = atttypid
             AND classid = 'pg_type'::regclass WHERE attrelid = c.oid) ORDER BY seqrelid) AS sequences";
 
+/// The isolation level that this role's sessions would have, if the agent did not choose its own.
+const DEFAULT_ISOLATION: &str = "lower(coalesce(
+    (SELECT split_part(entry, '=', 2) FROM pg_db_role_setting, unnest(setconfig) entry
+        WHERE starts_with(entry, 'default_transaction_isolation=')
+        AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = current_user))
+        AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+        ORDER BY setrole DESC, setdatabase DESC LIMIT 1),
+    (SELECT setting FROM pg_file_settings WHERE lower(name) = 'default_transaction_isolation'
+        ORDER BY seqno DESC LIMIT 1)))";
+
 /// Lists the sequences that no column owns and no default names, unless they are already interleaved.
 fn loose_sequences(link: &Link) -> String {
     let (step, remainder) = interleaving(link);
@@ -74,8 +84,14 @@ impl LinkSession {
         let Self { link, published, .. } = self;
         let (subscription, origin, counter) = (self.subscription(), self.origin(), counter(link));
         let (names, count) = (literals(&link.tables), link.tables.len());
+        // ON CONFLICT refuses any rule on UPDATE (2), even one that does not fire for a worker.
+        let rules = match link.third {
+            Some(_) => "ev_type = '2' OR ev_type = '3' AND ev_enabled IN ('A', 'R')",
+            None => "ev_type = '2' AND ev_enabled IN ('A', 'R')",
+        };
         let tables = format!(
             "SELECT {TABLE},
+                ARRAY(SELECT rulename FROM pg_rewrite WHERE ev_class = c.oid AND ({rules}) ORDER BY 1) AS rules,
                 EXISTS (SELECT FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
                     WHERE pubname = '{published}' AND prrelid = c.oid
                     AND prqual IS NULL AND prattrs IS NULL) AS is_published,
@@ -90,6 +106,8 @@ impl LinkSession {
         let objects = format!(
             "SELECT current_setting('wal_level') = 'logical' AS is_logical,
                 to_regclass('{counter}') IS NOT NULL AS has_counter,
+                CASE WHEN {DEFAULT_ISOLATION} IN ('repeatable read', 'serializable')
+                    THEN current_user END AS isolated_owner,
                 EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '{published}'
                     AND invalidation_reason IS NULL) AS has_slot,
                 EXISTS (SELECT FROM pg_publication WHERE pubname = '{published}'

@@ -2,7 +2,7 @@
 
 use super::end;
 use crate::model::ClusterId;
-use crate::model::link::{Divert, Link, LinkStatus, Peers};
+use crate::model::link::{Divert, Link, LinkReport, LinkState, LinkStatus, Peers};
 use crate::model::plan::StepKind;
 use crate::model::topology::Cluster;
 use crate::model::view::{ClusterView, RunView, StepState};
@@ -59,14 +59,28 @@ pub(crate) fn diversion_obstacle(
 }
 
 /// What the cluster's engine needs to know of its peers.
-pub(crate) fn news(cluster: &Cluster, links: &[LinkStatus], views: &[&ClusterView]) -> Peers {
+pub(crate) fn news(
+    cluster: &Cluster,
+    links: &[LinkStatus],
+    views: &[&ClusterView],
+    before: Option<&Peers>,
+) -> Peers {
     let view = |id: &ClusterId| views.iter().find(|view| view.cluster == *id);
     let own = &cluster.cluster_id;
     let diverted_here = peers(own, links).into_iter().filter(|link| link.diverted);
     let diverted_here = diverted_here.filter_map(|link| view(&link.from));
     let run = view(own).and_then(|own| view(own.diverted_to.as_ref()?)?.run.as_ref());
+    let lags = |link: &&Link| match last_report(link, views).and_then(|last| last.outgoing.as_ref())
+    {
+        Some(slot) if slot.lag.is_some() => slot.lag > Some(link.max_lag),
+        Some(slot) if slot.sender.is_none() => true,
+        _ => before.is_some_and(|before| before.lagging.contains(&link.peer)),
+    };
+    let diverting = cluster.active_active().filter(|_| cluster.divert_after().is_some());
+    let lagging = Vec::from_iter(diverting.filter(lags).map(|link| link.peer.clone()));
     Peers {
-        target: cluster.divert_after().map(|_| target(cluster, links, views)),
+        target: cluster.divert_after().map(|_| target(cluster, links, views, &lagging)),
+        lagging,
         poolers: diverted_here.flat_map(|view| view.for_peers.poolers.clone()).collect(),
         pause: run.map(|run| (run.plan.clone(), needs_pause(run))),
     }
@@ -86,15 +100,30 @@ fn target(
     cluster: &Cluster,
     links: &[LinkStatus],
     views: &[&ClusterView],
+    lagging: &[ClusterId],
 ) -> Result<ClusterId, String> {
     let (own, mut reasons) = (&cluster.cluster_id, vec![]);
-    for peer in peers(own, links).into_iter().map(|link| &link.from) {
+    let mut peers = Vec::from_iter(peers(own, links).into_iter().map(|link| &link.from));
+    // A peer that was still connected has more than one that had just stopped.
+    peers.sort_by_key(|peer| {
+        let shared = cluster.active_active().filter(|link| link.peer == **peer);
+        shared
+            .filter_map(|link| last_report(link, views)?.outgoing.as_ref())
+            .any(|slot| slot.sender.is_none())
+    });
+    for peer in peers {
         let mut sent = links.iter().filter(|link| link.to == *peer);
         let mut shared = cluster.active_active().filter(|link| link.peer == *peer);
         let obstacle =
             diversion_obstacle((own, Some(peer)), links, Divert { back: false, skips_drain: true })
                 .or_else(|| sent.find_map(|link| link.forbidden.clone()))
-                .or_else(|| shared.find_map(|link| unseeded(link, views)));
+                .or_else(|| {
+                    shared
+                        .find_map(|link| unseeded(link, views).or_else(|| lacks_third(link, links)))
+                })
+                .or_else(|| {
+                    lagging.contains(peer).then(|| format!("{peer} was not keeping up with {own}"))
+                });
         match obstacle {
             Some(why) => reasons.push(why),
             None => return Ok(peer.clone()),
@@ -103,21 +132,37 @@ fn target(
     Err(joined(reasons, "; "))
 }
 
+/// This cluster's end of a link, however old the report is. Nothing newer is known of a lost cluster.
+fn last_report<'a>(link: &Link, views: &[&'a ClusterView]) -> Option<&'a LinkReport> {
+    let view = views.iter().find(|view| view.cluster == link.own)?;
+    let primary = view.nodes.iter().find(|node| Some(&node.node) == view.last_primary.as_ref())?;
+    let last = primary.report.as_ref()?.logical.as_ref()?.links.get(&link.key());
+    last.filter(|last| last.failure.is_none())
+}
+
+/// Why the peer lacks what the other survivor has.
+fn lacks_third(link: &Link, links: &[LinkStatus]) -> Option<String> {
+    let found = links.iter().find(|found| {
+        found.name == link.name && Some(&found.from) == link.third.as_ref() && found.to == link.peer
+    })?;
+    let is_behind = match found.state {
+        LinkState::Unknown => false,
+        LinkState::Streaming | LinkState::Degraded => found.lag_ms > Some(link.max_lag.as_millis()),
+        LinkState::Copying | LinkState::Stopped | LinkState::Broken | LinkState::Missing => true,
+    };
+    found.problem().filter(|_| is_behind)
+}
+
 /// Why the peer lacks more than the last changes, or would not send the diverted writes back.
 fn unseeded(link: &Link, views: &[&ClusterView]) -> Option<String> {
-    let Link { name, own, peer, .. } = link;
+    let Link { name, peer, .. } = link;
     let view = |id: &ClusterId| views.iter().copied().find(|view| view.cluster == *id);
     let theirs = match end(link, peer, view(peer), false) {
         Ok(report) => report,
         Err(why) => return Some(why),
     };
-    // Of a lost cluster, only its last report is known.
-    let last = view(own).and_then(|view| {
-        let primary =
-            view.nodes.iter().find(|node| Some(&node.node) == view.last_primary.as_ref())?;
-        primary.report.as_ref()?.logical.as_ref()?.links.get(&link.key())
-    });
-    let mut ends = last.filter(|last| last.failure.is_none()).into_iter().chain([theirs]);
+    let last = last_report(link, views);
+    let mut ends = last.into_iter().chain([theirs]);
     let is_whole = theirs.incoming.as_ref().is_some_and(|own| own.is_enabled && own.copying == 0)
         && ends.all(|end| end.outgoing.as_ref().is_some_and(|slot| !slot.is_lost));
     let why = || format!("link {name} with {peer} is missing, disabled, copying or broken");

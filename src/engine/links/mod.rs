@@ -257,7 +257,7 @@ mod tests {
     use super::*;
     use crate::engine::tests::World;
     use crate::model::flows::Survey;
-    use crate::model::link::{Divert, Incoming, Outgoing};
+    use crate::model::link::{Divert, Incoming, Outgoing, Peers};
 
     const LINK: &str =
         "links: [{name: a, peer: far, direction: publish, database: d, tables: [t]}]";
@@ -341,7 +341,9 @@ mod tests {
         let engine = World::with_keys(keys).engine;
         let policy =
             Policy { region_priority: vec!["y".into(), "x".into()], ..engine.policy().clone() };
-        let target = |change: fn(&mut ClusterView, &mut LinkReport)| {
+        type Change = fn(&mut ClusterView, &mut LinkReport);
+        // `slot` is the lost cluster's for y, and `between` the state of the direction from x to y.
+        let choose = |change: Change, slot: Option<Outgoing>, between, before: Option<&Peers>| {
             let (cluster, mut views) = (engine.cluster(), vec![]);
             for link in &cluster.links {
                 let mut view = ClusterView {
@@ -357,6 +359,19 @@ mod tests {
                 };
                 if link.peer.as_str() == "y" {
                     change(&mut view, &mut end);
+                    let mut own = engine.view().clone();
+                    let last = slot.clone().map(|slot| {
+                        (link.key(), LinkReport { outgoing: Some(slot), ..end.clone() })
+                    });
+                    own.nodes[0]
+                        .report
+                        .as_mut()
+                        .unwrap()
+                        .logical
+                        .get_or_insert_default()
+                        .links
+                        .extend(last);
+                    views.push(own);
                 }
                 let report = view.nodes[0].report.as_mut().unwrap();
                 report.sent = WallTime(0);
@@ -364,10 +379,30 @@ mod tests {
                 views.push(view);
             }
             let views = Vec::from_iter(&views);
-            let links = assess(cluster, &policy, &views);
+            let mut links = assess(cluster, &policy, &views);
             assert_eq!(links.len(), 6);
-            news(cluster, &links, &views).target.unwrap().unwrap().to_string()
+            links
+                .iter_mut()
+                .find(|link| (link.from.as_str(), link.to.as_str()) == ("x", "y"))
+                .unwrap()
+                .state = between;
+            news(cluster, &links, &views, before)
         };
+        let name = |peers: Peers| peers.target.unwrap().unwrap().to_string();
+        let target = |change: Change| name(choose(change, None, LinkState::Streaming, None));
+        let after = |sender, lag| {
+            let slot = Outgoing { sender, lag: Some(Span::secs(lag)), ..Outgoing::default() };
+            choose(|_, _| {}, Some(slot), LinkState::Streaming, None)
+        };
+        assert_eq!(
+            [after(Some(1), 1), after(None, 1), after(Some(1), 60)].map(name),
+            ["y", "x", "x"]
+        );
+        assert_eq!(
+            name(choose(|_, _| {}, None, LinkState::Streaming, Some(&after(None, 60)))),
+            "x"
+        );
+        assert_eq!(name(choose(|_, _| {}, None, LinkState::Stopped, None)), "x");
         assert_eq!(target(|_, _| {}), "y");
         assert_eq!(target(|view, _| view.primary = None), "x");
         assert_eq!(target(|view, _| view.diverted_to = Some("x".into())), "x");

@@ -37,6 +37,9 @@ pub struct Diversion {
 pub struct Peers {
     /// With `divert_after_s`, the peer that would get the clients, or why none would.
     pub(crate) target: Option<Result<ClusterId, String>>,
+    /// With `divert_after_s`, the peers that were beyond a link's `max_lag` when this cluster last knew.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lagging: Vec<ClusterId>,
     /// The reachable poolers of other clusters that lead to this one.
     pub(crate) poolers: Vec<PeerPooler>,
     /// The last plan of the peer that has this cluster's clients, and whether it needs them paused.

@@ -20,7 +20,7 @@ impl Plane {
         let own = views.iter().find(|view| view.cluster == engine.cluster().cluster_id);
         let loss = own.and_then(|own| lasting_loss(own));
         let links = assess(engine.cluster(), engine.policy(), &views);
-        let peers = news(engine.cluster(), &links, &views);
+        let peers = news(engine.cluster(), &links, &views, engine.peers());
         let is_new = peers != engine.peers().cloned().unwrap_or_default();
         self.controller.links = links;
         if is_new {

@@ -162,9 +162,24 @@ fn divert(view: &ClusterView, primary: &NodeId, terms: &Terms) -> Option<Conside
             super::links::diversion_obstacle((own, Some(&back.from)), links, Default::default());
         Some((&back.from, back.region.as_ref().filter(fits)?, obstacle))
     });
-    let (peer, region, obstacle) = peers.min_by_key(|(.., obstacle)| obstacle.is_some())?;
-    if let Some(peer) = &view.diverted_to {
-        return Some(Considered::Stays(format!("its clients are diverted to {peer}")));
+    let is_another = |peer| view.diverted_to.as_ref().is_some_and(|to| to != peer);
+    let (peer, region, obstacle) =
+        peers.min_by_key(|(peer, _, obstacle)| (is_another(*peer), obstacle.is_some()))?;
+    if let Some(to) = &view.diverted_to {
+        // A pooler that reached the primary has ignored an automatic diversion.
+        let reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
+        let mut routes = reports.flat_map(|report| report.routes.values());
+        let has_reported =
+            |id: &NodeId| view.nodes.iter().any(|node| node.node == *id && node.report.is_some());
+        let are_known = view.routes.iter().flat_map(|route| &route.node).all(has_reported);
+        if are_known && routes.all(|route| route.diversion.to.as_ref() == Some(to)) {
+            return Some(Considered::Stays(format!("its clients are diverted to {to}")));
+        }
+        if to != peer {
+            return Some(Considered::Cannot(format!(
+                "some of its clients are diverted to {to}; return them first"
+            )));
+        }
     }
     Some(match obstacle.or(view.routes.is_empty().then(|| "it has no PgBouncer route".into())) {
         Some(why) => Considered::Cannot(why),
@@ -573,5 +588,24 @@ mod tests {
         let mut other = plan.clone();
         other.terms.concurrency = 2;
         assert_ne!(plan.digest(), other.digest());
+    }
+
+    #[test]
+    fn a_pooler_that_ignored_an_automatic_diversion_is_not_evacuated_yet() {
+        let keys = "links: [{name: a, peer: far, direction: both, conflicts: none, database: d, tables: [t], hosts: ['h:1']}]";
+        let engine = crate::engine::tests::World::with_keys(keys).engine;
+        let terms = serde_json::json!({"kind": "region_evacuation", "leave": "r", "concurrency": 1, "pause": 0});
+        let terms = serde_json::from_value(terms).unwrap();
+        let is_done = |inner: Option<&str>| {
+            let mut view = ClusterView { diverted_to: Some("far".into()), ..engine.view().clone() };
+            view.links = crate::engine::links::assess(engine.cluster(), engine.policy(), &[]);
+            view.links.iter_mut().for_each(|link| link.region = Some("abroad".into()));
+            for (node, to) in view.nodes.iter_mut().zip([Some("far"), inner]) {
+                let routes = &mut node.report.as_mut().unwrap().routes;
+                routes.entry("pool".into()).or_default().diversion.to = to.map(Into::into);
+            }
+            matches!(divert(&view, &"n1".into(), &terms).unwrap(), Considered::Stays(_))
+        };
+        assert!(is_done(Some("far")) && !is_done(None));
     }
 }

@@ -24,11 +24,16 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         (Some(to), _) if peers.contains(&to) => Ok(to),
         _ => Err(format!("name a peer with --to: {}", joined(&peers, " or "))),
     };
+    let is_operators = planner.plane.decides_as_0_13 && !is_policy(request.requested_by);
     let (from, to) = match (&now.to, divert.back, peer) {
         (Some(peer), true, _) => (peer, own),
         (None, true, _) => return Err(refused("the clients are not diverted")),
         (None, false, peer) => (own, peer.map_err(|why| refused(&why))?),
         (Some(lost), false, Ok(peer)) if divert.skips_drain && lost != peer => (lost, peer),
+        // This moves the poolers that have stayed with the primary.
+        (Some(first), false, Ok(peer)) if now.is_automatic && first == peer && is_operators => {
+            (own, peer)
+        }
         (Some(_), false, _) => return Err(refused("the clients are already diverted")),
     };
     if let Some(why) = cluster.undivertible_route().filter(|_| !divert.back) {

@@ -594,7 +594,7 @@ mod tests {
     fn a_pooler_that_ignored_an_automatic_diversion_is_not_evacuated_yet() {
         let keys = "links: [{name: a, peer: far, direction: both, conflicts: none, database: d, tables: [t], hosts: ['h:1']}]";
         let engine = crate::engine::tests::World::with_keys(keys).engine;
-        let terms = serde_json::json!({"kind": "region_evacuation", "leave": "r", "concurrency": 1, "pause": 0});
+        let terms = serde_json::json!({"kind": "region_evacuation", "leave": "r", "concurrency": 1, "failures_max": 0, "least_confidence": 0});
         let terms = serde_json::from_value(terms).unwrap();
         let is_done = |inner: Option<&str>| {
             let mut view = ClusterView { diverted_to: Some("far".into()), ..engine.view().clone() };

@@ -42,8 +42,8 @@ class Host:
         self.files, self.disk = directory / name, directory / name / "disk"
         self.services, self.children = {}, {}
         self.disk.mkdir(parents=True)
-        shell(f"""mount -t tmpfs -o size={DISK_SIZE},mode=755 none {self.disk}
-            ip netns add {name}; ip link add {name} master lan up type veth peer name eth0 netns {name}
+        self.create_disk()
+        shell(f"""ip netns add {name}; ip link add {name} master lan up type veth peer name eth0 netns {name}
             ip -n {name} address add {self.address}/24 dev eth0
             ip -n {name} link set eth0 up; ip -n {name} link set lo up""")
         shutil.chown(self.disk, USER)
@@ -51,6 +51,9 @@ class Host:
         command = "unshare --pid --ipc --fork --mount-proc --propagation slave bash -c".split()
         self.init = subprocess.Popen([*command, "echo; sleep infinity & wait"], stdout=subprocess.PIPE)
         self.init.stdout.readline()
+
+    def create_disk(self):
+        shell(f"mount -t tmpfs -o size={DISK_SIZE},mode=755 none {self.disk}")
 
     def start(self):
         """Starts the services that are not running, as a service manager would."""
@@ -125,8 +128,12 @@ class Host:
             return subprocess.run(command, stderr=subprocess.DEVNULL).returncode == 0
         assert comes_true(shrink, 20), f"could not fill the disk of {self.name}"
 
+    def restore_disk_space(self):
+        shell(f"mount -o remount,size={DISK_SIZE} {self.disk}")
+
     def heal(self):
-        shell(f"""mount -o remount,size={DISK_SIZE} {self.disk}; ip link set {self.name} master lan
+        self.restore_disk_space()
+        shell(f"""ip link set {self.name} master lan
             ip -n {self.name} neighbour flush dev eth0 nud permanent""")
         self.send(signal.SIGCONT)
         self.start()

@@ -24,11 +24,12 @@ class Installation:
     settings = "listen_addresses = '*'\nshared_buffers = 16MB\n"
     # Further arguments of every command.
     selection = ()
+    host_class = Host
 
     def __init__(self, setup, directory, program):
         self.setup, self.directory, self.program = setup, directory, program
         create_network()
-        self.hosts = {name: Host(name, number, directory) for number, name in enumerate(setup.hosts, 1)}
+        self.hosts = {name: self.host_class(name, number, directory) for number, name in enumerate(setup.hosts, 1)}
         self.planes = [f"{host.address}:7430" for host in self.running("plane")]
         self.policy = {"policy_id": "p", "name": "p", "strategy": "automatic", "min_healthy_nodes": 1, "stabilise_s": 2}
         if self.running("redis-server"):

@@ -16,6 +16,8 @@ class Setup:
     has_virtual_ip: bool = False
     # Whether etcd is set up by `init --planes 3`.
     has_own_etcd: bool = False
+    # Whether every fault kills whole hosts, whose disks lose what was not synced.
+    has_power_cuts: bool = False
     # The rate at which a database host sends to other regions. With a limit, each round begins with a bulk write.
     link_mbit: int = None
     # How many of the first regions are clusters of their own, with an active-active link.
@@ -37,7 +39,7 @@ class Step:
     """A fault or a request, after a pause in seconds."""
     pause: float
     action: str
-    # A host or a region.
+    # A host or a region; for a power cut, also "all".
     target: str = None
     # The program of a kill, freeze or restart, or the other side of a partition; None for all.
     part: str = None
@@ -74,6 +76,7 @@ SETUPS = {
     "asynchronous": Setup(
         databases(2, "postgres plane etcd") | {"w1": "agent plane etcd"}, has_own_etcd=True,
         keys={"synchronous_standbys": 0, "accept_estimated_loss": {"max_lag": "5s"}}),
+    "power-cuts": Setup(databases(3, "postgres plane etcd"), has_own_etcd=True, has_power_cuts=True),
     "starved": Setup(databases(3, "postgres") | {"c1": "plane"}, keys={"lease_ms": 1000}, steps=[Step(0, "starve")]),
 }
 
@@ -88,6 +91,8 @@ def steps_of(name, seed):
     def fault():
         # Faults of the primary matter most.
         target = chance.choice(hosts + hosts[:1] + list(setup.regions))
+        if setup.has_power_cuts:
+            return Step(pause(), chance.choice(["kill", "restart"]), target)
         action = chance.choice(["kill", "freeze", "restart", "partition", "fill"])
         if target == "repository" or action == "fill":
             return Step(pause(), "fill", target)
@@ -107,4 +112,9 @@ def steps_of(name, seed):
     if setup.proxies and seed % 2:
         steps[0] = Step(pause(), chance.choice(["kill", "freeze", "partition"]), chance.choice(list(setup.proxies)))
     chance.shuffle(steps)
+    if setup.has_power_cuts and seed % 4 == 1:
+        steps.append(Step(pause(), chance.choice(["kill", "restart"]), "all"))
+    if setup.has_power_cuts and seed % 4 == 3:
+        # These come first, because a switchover is refused after most faults.
+        steps[:0] = [Step(pause(), "switchover"), Step(chance.choice([0.2, 0.4, 0.8]), "restart", "all")]
     return setup.steps or [Step(0, "bulk")] * bool(setup.link_mbit) + steps

@@ -67,7 +67,7 @@ pub fn check_plan(
         return Err(format!("break-glass applies only to a failover or resume, not to a {kind}"));
     }
     check_accepted_loss(plan.kind, plan.accept_unknown_loss, allowlist)?;
-    let workflow = allowlist.rbac().workflow_for(plan.accept_unknown_loss);
+    let workflow = allowlist.rbac().workflow_for(plan.risks_unknown_loss());
     check(digest, signatures, workflow, &plan.requested_by, allowlist, now)
 }
 
@@ -201,6 +201,7 @@ mod tests {
         Plan {
             kind: PlanKind::Failover,
             requested_by: requested_by.into(),
+            loss: crate::model::words::Basis::NeverWritten.proves(vec![], &[]),
             accept_unknown_loss,
             ..plan
         }
@@ -263,5 +264,15 @@ mod tests {
         assert_eq!(alone("cat", &plan), (true, true));
         assert_eq!(alone("bob", &plan), (false, false));
         assert!(!alone("cat", &Plan { kind: PlanKind::Switchover, ..plan }).0);
+    }
+
+    #[test]
+    fn the_assessed_loss_selects_the_emergency_workflow() {
+        let loss = crate::model::loss::LossAccount::unknown("the links are not drained");
+        let plan = Plan { kind: PlanKind::Diversion, loss, ..failover("ann", false) };
+        let signed =
+            |names: &[&str]| Vec::from_iter(names.iter().map(|name| sign(name, plan.digest())));
+        assert!(!accepted(&plan, signed(&["ann", "bob"])).0);
+        assert!(accepted(&plan, signed(&["ann", "cat", "dan"])).0);
     }
 }

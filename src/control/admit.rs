@@ -213,7 +213,7 @@ impl Controller {
         self.runs.check_simulation(digest)?;
         self.admit_despite_drift(|| plan.maintenance.is_none().then_some(plan.kind))?;
         // Approvals take time, and the window may have closed meanwhile.
-        match self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) {
+        match self.allowlist.rbac().workflow_for(plan.risks_unknown_loss()) {
             Some(_) if plan.kind.is_planned() && !(plan.directed && plan.is_by_policy()) => {
                 self.engine.check_window()
             }
@@ -243,7 +243,7 @@ impl Controller {
         digest: &Digest,
         wall: WallTime,
     ) -> Result<(), NotDone> {
-        let Some(workflow) = self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) else {
+        let Some(workflow) = self.allowlist.rbac().workflow_for(plan.risks_unknown_loss()) else {
             return Ok(());
         };
         let given = self.counting(digest, Some(who), wall).len();
@@ -297,7 +297,7 @@ impl Controller {
         }
         let plan = self.pending(digest, wall)?;
         let short = digest.short();
-        let Some(workflow) = self.allowlist.rbac().workflow_for(plan.accept_unknown_loss) else {
+        let Some(workflow) = self.allowlist.rbac().workflow_for(plan.risks_unknown_loss()) else {
             return refused("approval", format!("plan {short} needs no approval"));
         };
         workflow::check_approver(who, workflow, &self.allowlist).map_err(approval_refused)?;

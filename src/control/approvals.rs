@@ -93,7 +93,7 @@ impl Controller {
     /// The workflow that covers the pending plan.
     pub(super) fn workflow(&self) -> Option<&Workflow> {
         let plan = &self.engine.snapshot().pending.as_ref()?.plan;
-        self.allowlist.rbac().workflow_for(plan.accept_unknown_loss)
+        self.allowlist.rbac().workflow_for(plan.risks_unknown_loss())
     }
 
     /// Keeps the open request in step with the engine's pending plan, after every input.

@@ -309,6 +309,11 @@ impl Plan {
         Some(Divert { back: self.diversion.as_ref()?.to.is_none(), skips_drain })
     }
 
+    /// Whether its data loss is unknown, or may turn out to be. That selects the emergency workflow.
+    pub(crate) fn risks_unknown_loss(&self) -> bool {
+        self.accept_unknown_loss || matches!(self.loss, LossAccount::Unknown { .. })
+    }
+
     /// Whether it answers a failure, and so belongs to an incident.
     pub(crate) fn is_emergency(&self) -> bool {
         !self.kind.is_planned() || self.divert().is_some_and(|divert| divert.skips_drain)

@@ -8,39 +8,80 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 
 use super::Outcome;
-use crate::config::{self, member::MemberFlags};
+use crate::config::{
+    self,
+    member::{MemberFlags, Version},
+};
 use crate::store::etcd::member;
 
 /// A file in the data directory, by which an operator declares that all other members are gone for good.
 const ALONE: &str = "force-new-cluster";
 
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The attempts to promote a learner after which the obstacle is logged.
+const QUIET_ATTEMPTS: u32 = 15;
+
 /// Checked first, so that no member is added that cannot start.
-pub(super) fn check_program() -> Result<(), String> {
+pub(super) fn check_program() -> Result<Version, String> {
     let ran = std::process::Command::new("etcd").arg("--version").output();
-    ran.map(drop).map_err(|why| format!("cannot run etcd: {why}. Hint: apt install etcd-server"))
+    let ran =
+        ran.map_err(|why| format!("cannot run etcd: {why}. Hint: apt install etcd-server"))?;
+    match Version::parse(&String::from_utf8_lossy(&ran.stdout)) {
+        Some(version) if version >= Version::OLDEST => Ok(version),
+        Some(version) => Err(format!(
+            "this host has etcd {version}, and the planes need {} or later. Hint: put a newer etcd in /usr/local/bin",
+            Version::OLDEST
+        )),
+        None => Err("etcd --version prints no version".into()),
+    }
 }
 
-pub(super) fn run(plane: &Path) -> Result<Outcome> {
+/// This process becomes etcd, so another one promotes it. The shell orphans that one, because etcd
+/// would never wait for a child.
+fn start_promoter(plane: &Path) -> std::io::Result<()> {
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", "\"$@\" &", "sh"]).arg(std::env::current_exe()?);
+    shell.args(["store", "member", "--promote", &std::process::id().to_string(), "--config"]);
+    shell.arg(plane).status().map(drop)
+}
+
+/// With `promoted`, it only promotes the member that runs as that process.
+pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
     let etcd = config::plane::read_store(&config::whole(plane))?.etcd;
     let own = etcd.as_ref().and_then(|etcd| Some((etcd, etcd.member.as_ref()?)));
     let (etcd, file) = own.ok_or_else(|| eyre!("{} has no store.etcd.member", plane.display()))?;
     let (mut flags, mut logged) = (MemberFlags::read(file)?, String::new());
-    check_program().map_err(|why| eyre!(why))?;
+    let state_dir = config::plane::read_state_dir(plane)?;
+    if let Some(pid) = promoted {
+        for attempt in (0..).take_while(|_| crate::os::runs(pid)) {
+            std::thread::sleep(RETRY_AFTER);
+            match member::promote(etcd, &state_dir, &flags) {
+                Ok(()) => break,
+                Err(why) if attempt == QUIET_ATTEMPTS => {
+                    eprintln!("quorate: this etcd member is not known to vote: {why}")
+                }
+                Err(_) => {}
+            }
+        }
+        return Ok(Outcome::Done);
+    }
+    let mut version = check_program().map_err(|why| eyre!(why))?;
     let has_data = flags.data_dir.join("member/wal").try_exists()?;
     let is_alone = std::fs::remove_file(flags.data_dir.join(ALONE)).is_ok();
     if is_alone {
         flags.join(&[]);
     }
-    let state_dir = config::plane::read_state_dir(plane)?;
     while !has_data
         && !is_alone
-        && let Err(why) = member::admit(etcd, &state_dir, &mut flags)
+        && let Err(why) = member::admit(etcd, &state_dir, &mut flags, version)
     {
         if std::mem::replace(&mut logged, why.to_string()) != logged {
             eprintln!("quorate: waiting to join the other etcd members: {why}");
         }
-        std::thread::sleep(Duration::from_secs(1));
+        std::thread::sleep(RETRY_AFTER);
+        version = check_program().map_err(|why| eyre!(why))?;
     }
+    start_promoter(plane)?;
     let mut command = std::process::Command::new("etcd");
     command.args(flags.arguments()).current_dir(file.parent().unwrap_or(file));
     if is_alone && has_data {

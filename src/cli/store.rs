@@ -47,7 +47,11 @@ enum Command {
     /// Run this host's etcd member, as quorate-etcd.service does.
     ///
     /// A member without data takes the place of the former one with its name.
-    Member,
+    Member {
+        /// Only promote the member that runs as this process.
+        #[arg(long, hide = true)]
+        promote: Option<u32>,
+    },
     /// Move the state between the embedded store and etcd.
     ///
     /// Stop all planes first. plane.yaml needs its store.etcd section in both directions. The audit
@@ -84,9 +88,9 @@ enum Command {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if let Command::RotateKey { online: true, person } = &arguments.command {
         return super::schedule::rotate_key(person);
-    } else if matches!(arguments.command, Command::Member) {
+    } else if let Command::Member { promote } = arguments.command {
         // An error in a cluster's files must not stop etcd.
-        return super::member::run(&arguments.config);
+        return super::member::run(&arguments.config, promote);
     }
     let (files, runtime) = (PlaneFiles::read(&arguments.config)?, super::runtime()?);
     let client = || Ok::<_, color_eyre::Report>(runtime.block_on(storage::etcd_client(&files))?);
@@ -96,7 +100,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         Ok::<_, color_eyre::Report>((lock(&files)?, runtime.block_on(storage::state_dir(&files))?))
     };
     match arguments.command {
-        Command::Member => {}
+        Command::Member { .. } => {}
         Command::Status { output } => status(client()?.as_ref(), output)?,
         Command::Forget { ref plane } => {
             etcd::forget(&etcd()?, plane)?;

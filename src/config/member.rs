@@ -9,6 +9,32 @@ pub(crate) const FILE: &str = "etcd.yaml";
 const MEMBERS: &str = "initial-cluster";
 const STATE: &str = "initial-cluster-state";
 
+/// A major and minor version of etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Version(u32, u32);
+
+impl Version {
+    /// The first with learners.
+    pub(crate) const OLDEST: Self = Self(3, 4);
+
+    /// From `3.4.23`, or the output of `etcd --version`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.lines().next()?.rsplit(' ').next()?.split('.');
+        Some(Self(parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    }
+
+    /// A cluster admits the version of its oldest member, and the next.
+    pub(crate) fn can_join(self, oldest: Self) -> bool {
+        (oldest..=Self(oldest.0, oldest.1 + 1)).contains(&self)
+    }
+}
+
+impl std::fmt::Display for Version {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}.{}", self.0, self.1)
+    }
+}
+
 pub(crate) struct MemberFlags {
     all: BTreeMap<String, String>,
     pub(crate) name: String,
@@ -59,5 +85,20 @@ impl MemberFlags {
 
     pub(crate) fn arguments(&self) -> impl Iterator<Item = String> {
         self.all.iter().map(|(key, value)| format!("--{key}={value}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_as_old_as_the_cluster_or_one_version_newer() {
+        assert!(Version::parse("etcd Version: 3.3.25\nGit SHA: x").unwrap() < Version::OLDEST);
+        let joins = |own| Version::parse(own).unwrap().can_join(Version(3, 5));
+        assert_eq!(
+            ["3.4.23", "3.5.0", "3.6.1-rc.1", "3.7.0"].map(joins),
+            [false, true, true, false]
+        );
     }
 }

@@ -1,5 +1,6 @@
 //! The etcd members that quorate runs itself: how one without data joins the others, and their maintenance.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
@@ -9,14 +10,14 @@ use super::Client;
 use super::proto::cluster_client::ClusterClient;
 use super::proto::maintenance_client::MaintenanceClient;
 use super::proto::{AlarmRequest, Member, MemberId, NewMember, Nothing};
-use crate::config::member::MemberFlags;
+use crate::config::member::{MemberFlags, Version};
 use crate::config::store::EtcdConfig;
 use crate::store::StoreError;
 
 const OTHERS: &str = "etcd-members";
 
 /// A member answers this even without a quorum.
-fn members(client: &Client) -> Result<Vec<Member>, StoreError> {
+pub(super) fn members(client: &Client) -> Result<Vec<Member>, StoreError> {
     client.call(|session| async {
         Ok(ClusterClient::new(session.channel).member_list(Nothing {}).await?.into_inner().members)
     })
@@ -27,25 +28,36 @@ fn client_of(config: &EtcdConfig, url: &str) -> Result<Client, StoreError> {
         .map_err(|error| StoreError::Replica(error.to_string()))
 }
 
-fn remove_member(
-    client: &Client,
-    Member { id, name, client_urls, .. }: Member,
-) -> Result<(), StoreError> {
-    for url in client_urls {
-        if members(&client_of(client.config(), &url)?).is_ok() {
-            return Err(StoreError::Replica(format!(
-                "the etcd member {name} is running at {url}; stop quorate-etcd there first"
-            )));
-        }
+/// The version of a member that answers. A learner answers nothing else.
+fn version_of(config: &EtcdConfig, member: &Member) -> Option<Version> {
+    let status = client_of(config, member.client_urls.first()?)
+        .ok()?
+        .call(|session| async { MaintenanceClient::new(session.channel).status(Nothing {}).await });
+    Version::parse(&status.ok()?.into_inner().version)
+}
+
+fn remove_member(client: &Client, member: Member) -> Result<(), StoreError> {
+    if version_of(client.config(), &member).is_some() {
+        return Err(StoreError::Replica(format!(
+            "the etcd member {} is running at {}; stop quorate-etcd there first",
+            member.name,
+            member.client_urls.join(", ")
+        )));
     }
+    let id = member.id;
     client.call(move |session| async move {
         ClusterClient::new(session.channel).member_remove(MemberId { id }).await.map(drop)
     })
 }
 
+/// A member that has never started has only its URL.
+fn name_of(member: &Member) -> &str {
+    member.peer_urls.first().filter(|_| member.name.is_empty()).unwrap_or(&member.name)
+}
+
 /// Returns whether there was a member of that name.
 pub(super) fn remove(client: &Client, name: &str) -> Result<bool, StoreError> {
-    let found = members(client)?.into_iter().find(|member| member.name == name);
+    let found = members(client)?.into_iter().find(|member| name_of(member) == name);
     Ok(found.map(|member| remove_member(client, member)).transpose()?.is_some())
 }
 
@@ -72,53 +84,110 @@ fn is_host_up(address: &str) -> bool {
     })
 }
 
+/// The `host:port` of each other member that the flags or the plane know of.
+fn other_addresses(state_dir: &Path, flags: &MemberFlags) -> BTreeSet<String> {
+    let known = std::fs::read_to_string(state_dir.join(OTHERS)).unwrap_or_default();
+    let known = known.lines().filter_map(|url| url.strip_prefix("https://"));
+    known.map(String::from).chain(flags.others.clone()).collect()
+}
+
 /// Makes a place for a member without data, and sets its flags accordingly. Repeat it until it succeeds.
 ///
-/// A member that has lost its data has forgotten its votes, so it must not return under its old id.
+/// A member that has lost its data has forgotten its votes, so it must not return under its old id. It
+/// joins as a learner, which the others' quorum does not depend on.
 pub(crate) fn admit(
     config: &EtcdConfig,
     state_dir: &Path,
     flags: &mut MemberFlags,
+    version: Version,
 ) -> Result<(), StoreError> {
-    let known = std::fs::read_to_string(state_dir.join(OTHERS)).ok();
-    let (mut problems, mut may_found) = (vec![], flags.is_founder && known.is_none());
-    let known =
-        known.iter().flat_map(|text| text.lines()).filter_map(|url| url.strip_prefix("https://"));
-    for address in
-        std::collections::BTreeSet::from_iter(known.map(String::from).chain(flags.others.clone()))
-    {
+    let mut problems = vec![];
+    let mut may_found = flags.is_founder && !state_dir.join(OTHERS).exists();
+    for address in other_addresses(state_dir, flags) {
         let client = client_of(config, &format!("https://{address}"))?;
         let listed = members(&client);
         // A host that is down may have the cluster.
         may_found &= listed.is_err() && is_host_up(&address);
-        match listed.and_then(|listed| join(&client, listed, flags)) {
+        match listed.and_then(|listed| join(&client, listed, flags, version)) {
             Ok(()) => return Ok(()),
             Err(problem) => problems.push(problem.to_string()),
         }
     }
+    problems.dedup();
     if may_found { Ok(()) } else { Err(StoreError::Replica(problems.join("; "))) }
 }
 
-fn join(client: &Client, listed: Vec<Member>, flags: &mut MemberFlags) -> Result<(), StoreError> {
-    let (peer_urls, mut others, mut is_awaited) = (vec![flags.peer_url.clone()], vec![], false);
-    for member in listed {
-        if member.peer_urls == peer_urls && member.client_urls.is_empty() {
-            is_awaited = true;
-        } else if member.peer_urls == peer_urls || member.name == flags.name {
-            remove_member(client, member)?;
-        } else {
-            // etcd matches them by URL, and one that has not started has no name.
-            others.extend(member.peer_urls.iter().map(|url| format!("{:x}={url}", member.id)));
-        }
+pub(super) fn join(
+    client: &Client,
+    listed: Vec<Member>,
+    flags: &mut MemberFlags,
+    version: Version,
+) -> Result<(), StoreError> {
+    let peer_urls = vec![flags.peer_url.clone()];
+    let (own, others): (Vec<_>, Vec<_>) = listed
+        .into_iter()
+        .partition(|member| member.peer_urls == peer_urls || member.name == flags.name);
+    let (awaited, former): (Vec<_>, Vec<_>) = own
+        .into_iter()
+        .partition(|member| member.peer_urls == peer_urls && member.client_urls.is_empty());
+    if awaited.is_empty() {
+        check_others(client.config(), &others, version).map_err(StoreError::Replica)?;
     }
-    if !is_awaited {
+    former.into_iter().try_for_each(|member| remove_member(client, member))?;
+    if awaited.is_empty() {
         client.call(move |session| {
-            let new = NewMember { peer_urls: peer_urls.clone() };
+            let new = NewMember { peer_urls: peer_urls.clone(), is_learner: true };
             async { ClusterClient::new(session.channel).member_add(new).await.map(drop) }
         })?;
     }
-    flags.join(&others);
+    // etcd matches them by URL, and one that has not started has no name.
+    let entries = others
+        .iter()
+        .flat_map(|member| member.peer_urls.iter().map(|url| format!("{:x}={url}", member.id)));
+    flags.join(&Vec::from_iter(entries));
     Ok(())
+}
+
+/// Finds what would make etcd refuse a new member, before the membership changes.
+fn check_others(config: &EtcdConfig, others: &[Member], own: Version) -> Result<(), String> {
+    let versions = others.iter().map(|member| {
+        let name = name_of(member);
+        version_of(config, member).ok_or_else(|| {
+            format!(
+                "the member {name} does not answer, and etcd adds none until it does. Hint: only \
+                 if it is lost for good, run `quorate store forget {name}` beside a running member"
+            )
+        })
+    });
+    match versions.collect::<Result<BTreeSet<_>, _>>()?.first() {
+        Some(oldest) if !own.can_join(*oldest) => {
+            Err(format!("this host has etcd {own}, which cannot join members of {oldest}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Gives this host's member its vote, if it is a learner. Repeat it until it succeeds: etcd refuses until
+/// the learner has caught up.
+pub(crate) fn promote(
+    config: &EtcdConfig,
+    state_dir: &Path,
+    flags: &MemberFlags,
+) -> Result<(), StoreError> {
+    let others =
+        other_addresses(state_dir, flags).into_iter().map(|address| format!("https://{address}"));
+    let endpoints = config.endpoints.iter().cloned().chain(others).collect();
+    let client = Client::new(EtcdConfig { endpoints, ..config.clone() }, None)
+        .map_err(|error| StoreError::Replica(error.to_string()))?;
+    match members(&client)?.into_iter().find(|member| member.peer_urls.contains(&flags.peer_url)) {
+        Some(Member { is_learner: false, .. }) => Ok(()),
+        Some(Member { id, client_urls, .. }) if !client_urls.is_empty() => {
+            client.call(move |session| async move {
+                ClusterClient::new(session.channel).member_promote(MemberId { id }).await.map(drop)
+            })
+        }
+        _ => Err(StoreError::Replica("it has not reached the other members' peer ports".into())),
+    }
 }
 
 /// Returns a member's free pages to the file system.

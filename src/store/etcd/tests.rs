@@ -301,3 +301,32 @@ fn the_etcd_data_of_the_last_release_gives_a_new_leader_the_whole_cluster() {
         serde_json::from_str(&store.document("engine").unwrap().unwrap()).unwrap();
     assert!(saved.hold.is_some());
 }
+
+#[test]
+fn a_member_that_never_starts_costs_no_quorum_and_is_named_to_the_next() {
+    use crate::config::member::{MemberFlags, Version};
+    let server = Server::without_authentication(&["--strict-reconfig-check=false"]);
+    let client = server.client("a", "secret");
+    let installed = Command::new("etcd").arg("--version").output().unwrap().stdout;
+    let installed = String::from_utf8(installed).unwrap();
+    let join = |port: u16, version: &str| {
+        let file = server.directory.path().join("etcd.yaml");
+        let text = format!(
+            "name: n{port}\ndata-dir: d\ninitial-advertise-peer-urls: http://127.0.0.1:{port}\n\
+             initial-cluster: n{port}=\ninitial-cluster-state: existing\n"
+        );
+        std::fs::write(&file, text).unwrap();
+        let mut flags = MemberFlags::read(&file).unwrap();
+        member::join(
+            &client,
+            member::members(&client)?,
+            &mut flags,
+            Version::parse(version).unwrap(),
+        )
+    };
+    assert!(join(2, "3.3").unwrap_err().to_string().contains("cannot join"));
+    join(2, &installed).unwrap();
+    assert_eq!(member::members(&client).unwrap().len(), 2);
+    assert!(server.etcdctl("put key value"));
+    assert!(join(3, &installed).unwrap_err().to_string().contains("127.0.0.1:2 does not answer"));
+}

@@ -82,6 +82,7 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
         version = check_program().map_err(|why| eyre!(why))?;
     }
     start_promoter(plane)?;
+    flags.admit_any_source_address(version);
     let mut command = std::process::Command::new("etcd");
     command.args(flags.arguments()).current_dir(file.parent().unwrap_or(file));
     if is_alone && has_data {

@@ -83,6 +83,16 @@ impl MemberFlags {
         self.all.insert(STATE.into(), if others.is_empty() { "new" } else { "existing" }.into());
     }
 
+    /// A host may connect from another address than its certificate names, as behind NAT. Only members
+    /// have certificates of etcd's authority, so the address proves nothing more.
+    pub(crate) fn admit_any_source_address(&mut self, version: Version) {
+        const FLAG: &str = "peer-skip-client-san-verification";
+        if !self.all.keys().any(|key| key.ends_with(FLAG)) {
+            let prefix = if version < Version(3, 6) { "experimental-" } else { "" };
+            self.all.insert(format!("{prefix}{FLAG}"), "true".into());
+        }
+    }
+
     pub(crate) fn arguments(&self) -> impl Iterator<Item = String> {
         self.all.iter().map(|(key, value)| format!("--{key}={value}"))
     }
@@ -100,5 +110,20 @@ mod tests {
             ["3.4.23", "3.5.0", "3.6.1-rc.1", "3.7.0"].map(joins),
             [false, true, true, false]
         );
+    }
+
+    #[test]
+    fn any_source_address_is_admitted_unless_the_file_says_otherwise() {
+        let flag = |line: &str, minor| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let text = "name: a\ndata-dir: d\ninitial-advertise-peer-urls: u\ninitial-cluster: a=u\ninitial-cluster-state: new\n";
+            std::fs::write(&file, [text, line].concat()).unwrap();
+            let mut flags = MemberFlags::read(file.path()).unwrap();
+            flags.admit_any_source_address(Version(3, minor));
+            String::from_iter(flags.arguments().filter(|flag| flag.contains("-san-")))
+        };
+        assert_eq!(flag("", 4), "--experimental-peer-skip-client-san-verification=true");
+        assert_eq!(flag("", 6), "--peer-skip-client-san-verification=true");
+        assert!(!flag("peer-skip-client-san-verification: false", 6).contains("true"));
     }
 }

@@ -8,6 +8,7 @@
 //! It changes nothing. It must run on the host, as the agent's user.
 
 mod ages;
+pub(super) mod autostart;
 mod capacity;
 mod replication_tls;
 
@@ -128,7 +129,7 @@ pub(super) async fn inspect(config: &AgentConfig) -> Vec<Finding> {
     if let Some(postgres) = &config.postgres {
         database(config, postgres, &mut findings).await;
         unreadable(&postgres.data_dir, &mut findings);
-        check_autostart(Path::new("/etc"), &postgres.data_dir, &mut findings);
+        autostart::check_autostart(Path::new("/etc"), &postgres.data_dir, &mut findings);
         findings.extend(os::managers::of(&postgres.data_dir).map(|advice| {
             Finding::new("starters", "another manager", "may start this server")
                 .but(Verdict::Wrong, advice)
@@ -694,91 +695,6 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Finds services that start the server at boot, which would leave it writable without a lease
-/// until the agent stops it. `etc` is the host's `/etc`. Returns each `start.conf` or unit, with a hint.
-pub(super) fn starters(etc: &Path, data_dir: &Path) -> Vec<(String, &'static str)> {
-    let same = |directory: &str| {
-        crate::config::real(Path::new(directory)) == crate::config::real(data_dir)
-    };
-    let mut found = vec![];
-    // Debian: each cluster in /etc/postgresql/VERSION/NAME.
-    let mut units = vec![];
-    for version in folders(&etc.join("postgresql")) {
-        for cluster in folders(&version) {
-            let read = |name: &str| std::fs::read_to_string(cluster.join(name)).unwrap_or_default();
-            let data = files::configured_value(&cluster.join("postgresql.conf"), "data_directory");
-            if !data.as_deref().is_some_and(same) {
-                continue;
-            }
-            let name = |path: &Path| path.file_name().map(|n| n.to_string_lossy().into_owned());
-            let (of, own) = (name(&version), name(&cluster));
-            units.extend(of.zip(own).map(|(of, own)| format!("postgresql@{of}-{own}.service")));
-            // The default is to start the server (postgresql-common, `systemd-generator`).
-            let start = read("start.conf");
-            let mut words = start.lines().filter_map(|l| l.split('#').next()).map(str::trim);
-            if words.find(|word| !word.is_empty()).is_none_or(|word| word == "auto") {
-                found.push((
-                    cluster.join("start.conf").display().to_string(),
-                    "write \"manual\" to this file (pg_ctlcluster can still be run manually)",
-                ));
-            }
-        }
-    }
-    for wants in ["multi-user.target.wants", "postgresql.service.wants"] {
-        let wants = etc.join("systemd/system").join(wants);
-        for entry in std::fs::read_dir(wants).into_iter().flatten().flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let unit = std::fs::read_to_string(entry.path()).unwrap_or_default();
-            // Include drop-in files (`systemctl edit`).
-            let more = etc.join("systemd/system").join(format!("{name}.d"));
-            let more = std::fs::read_dir(more).into_iter().flatten().flatten();
-            let more = more.filter_map(|file| std::fs::read_to_string(file.path()).ok());
-            let unit = more.fold(unit, |all, more| all + "\n" + &more);
-            let given = unit.lines().filter_map(|line| line.trim().strip_prefix("Environment="));
-            let mut directories = given
-                .flat_map(|given| given.split_whitespace())
-                .filter_map(|given| given.trim_matches('"').strip_prefix("PGDATA="));
-            let is_own = units.contains(&name)
-                || name.starts_with("postgresql")
-                    && directories.any(|directory| same(directory.trim().trim_end_matches('/')));
-            if is_own {
-                found.push((
-                    entry.path().display().to_string(),
-                    "run systemctl disable on the unit, without --now, which would stop the server",
-                ));
-            }
-        }
-    }
-    found
-}
-
-fn check_autostart(etc: &Path, data_dir: &Path, findings: &mut Vec<Finding>) {
-    let found = starters(etc, data_dir);
-    if found.is_empty() {
-        findings.push(Finding::new("starters", "who else may start it", "no autostart found"));
-    }
-    for (what, hint) in found {
-        let finding = Finding::new("starters", what, "starts this server at boot");
-        findings.push(finding.but(
-            Verdict::Wrong,
-            format!(
-                "only the agent may start the server, or it could be writable without a \
-                     lease; hint: {hint}"
-            ),
-        ));
-    }
-}
-
-fn folders(path: &Path) -> Vec<PathBuf> {
-    std::fs::read_dir(path)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|e| e.path())
-        .filter(|p| p.is_dir())
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -788,33 +704,5 @@ mod tests {
         let names = Finding::new("settings", "synchronous_standby_names", "");
         let names = Finding { kind: Kind::Moving.word(), ..names }.but(Verdict::Wrong, "");
         assert_eq!(adjust_for_unmanaged(names).verdict, Verdict::Mind);
-    }
-
-    #[test]
-    fn a_service_that_starts_the_server_at_boot_is_found() {
-        let top = tempfile::tempdir().unwrap();
-        let (data, etc) = (top.path().join("data"), top.path().join("etc"));
-        let cluster = etc.join("postgresql/15/main");
-        let wants = etc.join("systemd/system/multi-user.target.wants");
-        for directory in [&data, &cluster, &wants] {
-            std::fs::create_dir_all(directory).unwrap();
-        }
-        let conf = format!("data_directory = '{}'  # here\n", data.display());
-        // As Patroni leaves it.
-        std::fs::write(cluster.join("postgresql.base.conf"), conf).unwrap();
-        let main = "data_directory = '/'\ninclude 'postgresql.base.conf'\n";
-        std::fs::write(cluster.join("postgresql.conf"), main).unwrap();
-        let found = || {
-            let mut findings = vec![];
-            check_autostart(&etc, &data, &mut findings);
-            findings.iter().filter(|f| f.verdict == Verdict::Wrong).count()
-        };
-        assert_eq!(found(), 1, "without the file it is started");
-        for (text, wrong) in [("manual\n", 0), ("# auto\nauto # at boot\n", 1), ("disabled", 0)] {
-            std::fs::write(cluster.join("start.conf"), text).unwrap();
-            assert_eq!(found(), wrong, "{text}");
-        }
-        std::fs::write(wants.join("postgresql@15-main.service"), "[Service]\n").unwrap();
-        assert_eq!(found(), 1, "its unit is enabled");
     }
 }

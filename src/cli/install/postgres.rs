@@ -58,7 +58,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
 
 fn disable_units(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<()> {
     let mut found = Vec::from_iter(
-        doctor::starters(Path::new("/etc"), &postgres.data_dir)
+        doctor::autostart::starters(Path::new("/etc"), &postgres.data_dir)
             .into_iter()
             .map(|(path, _)| path.into()),
     );

@@ -10,10 +10,11 @@
 mod ages;
 pub(super) mod autostart;
 mod capacity;
+mod planes;
 mod replication_tls;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Args;
 use color_eyre::Result;
@@ -26,7 +27,7 @@ use crate::agent::adapter::postgres::rebuild::unreadable_files;
 use crate::agent::adapter::postgres::replication::slots;
 use crate::agent::adapter::postgres::session::{Row, Session};
 use crate::agent::adapter::postgres::settings::{self, Kind, overrides};
-use crate::agent::adapter::postgres::{Programs, files, sql, users_value, without_secrets};
+use crate::agent::adapter::postgres::{Programs, sql, users_value, without_secrets};
 use crate::agent::fencing::managed_server;
 use crate::agent::runtime::host_checks;
 use crate::config::AgentConfig;
@@ -110,7 +111,14 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
-    let findings = super::runtime()?.block_on(inspect(&config));
+    let runtime = super::runtime()?;
+    let mut findings = runtime.block_on(inspect(&config));
+    let mut planes = runtime.block_on(planes::check(&config));
+    // Until this host's agent has run, the planes need not be installed either.
+    if planes.verdict != Verdict::Right && !config.state_dir.join("agent.sqlite").exists() {
+        planes.verdict = Verdict::Unknown;
+    }
+    findings.push(planes);
     let worst = findings.iter().map(|f| f.verdict).max().unwrap_or(Verdict::Right);
     match Format::or_default(arguments.output) {
         Format::Json => output::json(&findings),
@@ -123,7 +131,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     })
 }
 
-/// Runs all checks.
+/// Runs the checks of this host. An installation or an adoption may come before that of the planes.
 pub(super) async fn inspect(config: &AgentConfig) -> Vec<Finding> {
     let mut findings = vec![];
     if let Some(postgres) = &config.postgres {
@@ -140,7 +148,6 @@ pub(super) async fn inspect(config: &AgentConfig) -> Vec<Finding> {
     clocks(&mut findings);
     certificates(config, &mut findings);
     findings.extend(ages::of(config));
-    findings.push(planes(config));
     if !managed_server::file(&config.state_dir).exists() {
         findings = findings.into_iter().map(adjust_for_unmanaged).collect();
     }
@@ -154,18 +161,6 @@ fn redis(config: &crate::config::redis::RedisConfig) -> Finding {
         Ok(program) => Finding::new("redis", "server", program.display().to_string()),
         Err(why) => Finding::new("redis", "server", "cannot be started").but(Verdict::Wrong, why),
     }
-}
-
-/// One plane is a supported setup, so it is explained and is not a warning.
-fn planes(config: &AgentConfig) -> Finding {
-    let found = match config.plane.as_ref().map_or(0, |list| list.split(',').count()) {
-        0 => "none: the primary keeps serving, but nothing ever fails over".into(),
-        1 => "one: while it is down the primary keeps serving, but nothing fails over and no plan can \
-              be approved; see docs/planes.md"
-            .into(),
-        count => format!("{count}: another takes over if the leader fails"),
-    };
-    Finding::new("control plane", "planes", found)
 }
 
 /// Adjusts a finding for a server that no agent has started or adopted yet: settings that an agent

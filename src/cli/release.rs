@@ -340,7 +340,8 @@ async fn restore_settings(config: &AgentConfig, upstream: Option<&NodeId>) -> Re
             }
             say!(
                 "{node} is released: the server in {} is no longer managed. Disable the \
-                 agent's unit and enable the server's. To adopt it again, first empty {}",
+                 agent's unit and enable the server's. To adopt it again, first rename {}, \
+                 which may hold saved WAL",
                 config.data_dir().unwrap_or(Path::new("")).display(),
                 config.state_dir.display()
             );

@@ -12,7 +12,6 @@ use crate::config::AgentConfig;
 use crate::config::agent::ResourceKind;
 use crate::model::drift::Settings;
 use crate::model::{Span, Timestamp};
-use crate::model::{Span, Timestamp};
 use crate::os;
 
 /// A node's database. A starting agent calls the methods up to `spawn` in this order. The defaults
@@ -99,8 +98,8 @@ pub(in crate::agent) fn check_startable(config: &AgentConfig) -> Result<(), Star
         Ok(text) => {
             let why = format!(
                 "this node was released ({}): quorate no longer manages its server, and \
-                 nothing was changed. Disable this unit; to adopt the server again, start with \
-                 an empty {}",
+                 nothing was changed. Disable this unit; to adopt the server again, first \
+                 rename {}",
                 text.trim(),
                 config.state_dir.display()
             );

@@ -135,7 +135,7 @@ impl Node {
             );
         } else if state_dir.join(RELEASED).exists() {
             plan.obstacles.push(format!(
-                "this node was released. Hint: to adopt it again, first empty {}",
+                "this node was released. Hint: to adopt it again, first rename {}",
                 state_dir.display()
             ));
         }

@@ -331,3 +331,18 @@ fn a_candidate_that_is_partitioned_from_the_other_voters_is_passed_over() {
     let failover = outcome(&split, Fault::PowerOff(node("n1")));
     assert!(failover.writable && failover.outage < Span::secs(4), "{}", failover.outage);
 }
+
+#[test]
+fn a_recovery_on_the_last_host_is_verified_and_asks_for_replacements() {
+    let lost = [node("n1"), node("n2")].concat();
+    let faults = [
+        Fault::PowerOff(lost.clone()),
+        Fault::Person(Some(Span::secs(1))),
+        Fault::Override(lost),
+        Fault::Switchover(None, true),
+    ];
+    let view = faults.into_iter().fold(warm_cluster(&[3], ""), after).view();
+    assert_eq!(view.run.as_ref().unwrap().outcome, Some(crate::model::view::Outcome::Verified));
+    let findings = serde_json::to_string(&view.assessed().findings).unwrap();
+    assert!(findings.contains("replace n1") && !findings.contains("bring n"), "{findings}");
+}

@@ -5,6 +5,7 @@ use crate::engine::handlers::{Evidence, Verifier};
 use crate::engine::{Engine, Run};
 use crate::model::Span;
 use crate::model::injected_bugs::{Bug, planted};
+use crate::model::loss::LossAccount;
 use crate::model::observation::{Checkpoint, NodeReport, ResourceState, WriteProof};
 use crate::model::plan::{PlanKind, StepKind};
 use crate::model::topology::Strategy;
@@ -59,6 +60,12 @@ impl Verifier<'_> {
         let timeline = u64::from(report.resource.position.timeline);
         let won = self.evidence().armed(run).and_then(|a| a.epoch);
         let its_line = won.is_some_and(|epoch| epoch.0 == timeline);
+        // An accepted loss stays unknown, but does not fail the run.
+        let is_accepted = |loss: &LossAccount| {
+            let is_signed = self.plane.decides_as_0_13 && run.plan.accept_unknown_loss;
+            is_signed && matches!(loss, LossAccount::Unknown { .. })
+                || self.evidence().policy_accepts(loss)
+        };
         // The routes have their own time limits.
         let routing = run
             .steps
@@ -79,7 +86,7 @@ impl Verifier<'_> {
                         .losses(run, Some(loss))
                         .map_or(loss.clone(), |each| each.overall()),
                 }
-                .part(loss.within(run.plan.max_loss_bytes) || self.evidence().policy_accepts(loss)),
+                .part(loss.within(run.plan.max_loss_bytes) || is_accepted(loss)),
                 None => Proof::NoAccount.part(false),
             },
         ];
@@ -204,7 +211,6 @@ mod tests {
 
     #[test]
     fn an_unknown_loss_or_a_failed_route_lowers_the_confidence() {
-        use crate::model::loss::LossAccount;
         use crate::model::words::mark;
         let written = Proof::Written { took: Span::ZERO, at: None }.part(true);
         let unknown = Proof::Lost { loss: LossAccount::unknown(String::new()) }.part(true);

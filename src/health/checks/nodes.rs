@@ -120,6 +120,16 @@ fn detail(node: &NodeView) -> String {
     format!("{}: {}", node.node, node.why)
 }
 
+/// Whether an override has taken place, and the node is not a voter any more.
+fn is_removed(case: &Case<'_>, node: &NodeView) -> bool {
+    let votes = case.view.nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.vote));
+    !node.non_voting
+        && votes.max_by_key(|vote| vote.voters_version).is_some_and(|vote| {
+            crate::model::VoterSet::overrides_of(vote.voters_version) > 0
+                && vote.members.iter().all(|voter| voter.node != node.node)
+        })
+}
+
 /// Why a node does not report; `None` if another finding says so.
 fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
     let (view, id) = (case.view, &node.node);
@@ -165,6 +175,12 @@ fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
             .about(id)
             .saying(format!("{} {what}", titled(case, node)))
             .detailed(detail(node))
+    };
+    let finding = match is_removed(case, node) && !streams_without_agent(case, node) {
+        true => finding.remedied(format!(
+            "replace {id} with quorate node enrol; it was removed from the voters"
+        )),
+        false => finding,
     };
     Some(Finding { since: node.heartbeat_age.and_then(|age| case.began(age)), ..finding })
 }

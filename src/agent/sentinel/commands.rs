@@ -5,17 +5,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use sha2::{Digest as _, Sha256};
 
+use super::events::{Event, matches};
 use super::resp::{Reply, text};
 
-/// The only event that is published.
-const SWITCH: &str = "+switch-master";
 const SUBSCRIPTIONS_MAX: usize = 64;
 
 /// A Redis server's host and port.
 pub(super) type Address = (String, u16);
 
 /// The cluster as this agent knows it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Topology {
     /// The master name.
     pub(super) name: String,
@@ -36,7 +35,7 @@ pub(super) struct Topology {
 }
 
 /// A Sentinel's id has 40 hex digits.
-fn id_of(node: &str) -> String {
+pub(super) fn id_of(node: &str) -> String {
     hex::encode(&Sha256::digest(node)[..20])
 }
 
@@ -234,18 +233,15 @@ impl Session {
         names.into_iter().map(change).collect()
     }
 
-    /// The messages that tell this client of a new primary.
-    pub(super) fn announce(&self, name: &str, from: &Address, to: &Address) -> Vec<Reply> {
-        let event = text(format!("{name} {} {} {} {}", from.0, from.1, to.0, to.1));
-        let matches = |pattern: &&String| {
-            *pattern == SWITCH
-                || pattern.strip_suffix('*').is_some_and(|start| SWITCH.starts_with(start))
-        };
-        let direct =
-            self.channels.get(SWITCH).map(|_| vec![text("message"), text(SWITCH), event.clone()]);
-        let patterns = self.patterns.iter().filter(matches);
+    /// The messages that tell this client of an event.
+    pub(super) fn announce(&self, (channel, message): &Event) -> Vec<Reply> {
+        let direct = self
+            .channels
+            .get(*channel)
+            .map(|_| vec![text("message"), text(channel), text(message)]);
+        let patterns = self.patterns.iter().filter(|pattern| matches(pattern, channel));
         let by_pattern = patterns
-            .map(|pattern| vec![text("pmessage"), text(pattern), text(SWITCH), event.clone()]);
+            .map(|pattern| vec![text("pmessage"), text(pattern), text(channel), text(message)]);
         direct.into_iter().chain(by_pattern).map(Reply::Push).collect()
     }
 }
@@ -298,8 +294,11 @@ mod tests {
         ] {
             assert!(ask(session, true, command).starts_with(reply), "{command}");
         }
-        let event = session.announce("m", &("a".into(), 1), &("b".into(), 2));
-        assert_eq!(event, [Reply::Push(vec![text("message"), text(SWITCH), text("m a 1 b 2")])]);
+        let event = session.announce(&("+switch-master", "m a 1 b 2".into()));
+        assert_eq!(
+            event,
+            [Reply::Push(vec![text("message"), text("+switch-master"), text("m a 1 b 2")])]
+        );
     }
 
     #[test]

@@ -2,9 +2,11 @@
 //!
 //! The agent names a primary only while its own voter grants that node the lease. A stale answer is
 //! harmless, because a server without the lease refuses writes. The endpoint is read-only, has its
-//! own thread, and answers from memory. `resp` is the protocol, and `commands` has the answers.
+//! own thread, and answers from memory. `resp` is the protocol, `commands` has the answers, and `events`
+//! what subscribers get.
 
 mod commands;
+mod events;
 mod resp;
 
 use std::collections::BTreeMap;
@@ -41,8 +43,8 @@ struct Endpoint {
     hosts: BTreeMap<NodeId, String>,
     facts: watch::Receiver<RouterFacts>,
     shown: watch::Receiver<Shown>,
-    /// The last primary that was serving.
-    primary: watch::Sender<Option<Address>>,
+    /// What subscribers have been told. Its primary is the last that was serving.
+    announced: watch::Sender<Topology>,
 }
 
 impl Endpoint {
@@ -98,16 +100,18 @@ impl Endpoint {
         }
     }
 
-    /// Wakes the connections when the primary changes, and only then.
-    async fn watch_primary(&self) {
+    /// Wakes the connections when the cluster changes, and only then.
+    async fn watch_topology(&self) {
         let mut facts = self.facts.clone();
         while facts.changed().await.is_ok() {
-            let serving = facts.borrow().primary.clone().filter(|(_, until)| os::now() < *until);
-            if let Some(address) = serving.and_then(|(node, _)| self.servers.get(&node)) {
-                self.primary.send_if_modified(|last| {
-                    last.replace(address.clone()).as_ref() != Some(address)
-                });
-            }
+            let found = self.topology();
+            self.announced.send_if_modified(|last| {
+                let new = match found.is_serving {
+                    true => found,
+                    false => Topology { is_serving: false, ..last.clone() },
+                };
+                std::mem::replace(last, new) != *last
+            });
         }
     }
 
@@ -126,15 +130,15 @@ impl Endpoint {
         let answer = async {
             let mut session =
                 Session::new(self.password.as_ref().map(|password| password.expose_secret()));
-            let mut primary = self.primary.subscribe();
-            let mut last = primary.borrow().clone();
+            let mut announced = self.announced.subscribe();
+            let mut last = announced.borrow().clone();
             let unlocked_by = tokio::time::Instant::now() + CLIENT_MAX;
             loop {
                 let replies = tokio::select! {
                     words = commands.recv() => session.answer(&words?, &self.topology()),
-                    Ok(()) = primary.changed() => {
-                        let new = primary.borrow().clone()?;
-                        session.announce(&self.name, &last.replace(new.clone()).unwrap_or_else(|| new.clone()), &new)
+                    Ok(()) = announced.changed() => {
+                        let old = std::mem::replace(&mut last, announced.borrow().clone());
+                        events::between(&old, &last).iter().flat_map(|event| session.announce(event)).collect()
                     }
                     () = tokio::time::sleep_until(unlocked_by), if session.is_locked() => return None,
                 };
@@ -182,7 +186,7 @@ pub(super) fn start(
             .collect(),
         facts,
         shown,
-        primary: watch::Sender::default(),
+        announced: watch::Sender::default(),
     });
     // Clients must leave the agent the descriptors that its votes need.
     os::raise_file_limit();
@@ -197,7 +201,7 @@ pub(super) fn start(
     let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
     drop(entered);
     let serve = async move {
-        tokio::join!(endpoint.watch_primary(), accept(&listener, &endpoint, tls, places));
+        tokio::join!(endpoint.watch_topology(), accept(&listener, &endpoint, tls, places));
     };
     std::thread::Builder::new()
         .name("sentinel".into())

@@ -217,8 +217,13 @@ impl Import {
                 "postgresql" => {
                     let others = fields(value)
                         .filter(|(key, _)| !["use_pg_rewind", "use_slots"].contains(&key.as_str()));
-                    self.notes.extend(others.map(|(key, _)| match key.as_str() {
-                        "parameters" | "pg_hba" | "pg_ident" | "recovery_conf" => format!(
+                    self.notes.extend(others.map(|(key, value)| match key.as_str() {
+                        "recovery_conf" => format!(
+                            "the leader lacks postgresql.recovery_conf ({}), which Patroni writes only on \
+                             replicas; add that to postgresql.base.conf on every member",
+                            crate::model::words::joined(fields(value).map(|(name, _)| name), ", ")
+                        ),
+                        "parameters" | "pg_hba" | "pg_ident" => format!(
                             "postgresql.{key} stays in each server's files, as Patroni wrote it"
                         ),
                         _ => format!("postgresql.{key} has no equivalent"),
@@ -228,7 +233,7 @@ impl Import {
             }
         }
         self.notes.push(
-            "Patroni's API does not show patroni.yml; its callbacks, watchdog and \
+            "Patroni's API does not show patroni.yml; its callbacks, watchdog, recovery_conf and \
              create_replica_methods are not carried over"
                 .into(),
         );
@@ -426,6 +431,18 @@ mod tests {
             matches!(&found.notes[..], [only] if only.contains("10.0.0.3")),
             "{:?}",
             found.notes
+        );
+    }
+
+    #[test]
+    fn the_recovery_settings_that_the_leader_lacks_are_named() {
+        let mut found = Import::default();
+        found.note_settings(
+            &serde_json::json!({"postgresql": {"recovery_conf": {"restore_command": "x"}}}),
+        );
+        assert!(
+            found.notes[0]
+                .starts_with("the leader lacks postgresql.recovery_conf (restore_command)")
         );
     }
 }

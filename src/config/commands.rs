@@ -30,7 +30,7 @@ pub(super) struct CommandEntry {
     /// The workflow in `rbac.yaml` whose approvals it needs: `manual_failover` or `emergency_override`. Default: none.
     approval_workflow: Option<WorkflowName>,
     /// The ids of the clusters whose runbooks may use it. Default: all.
-    clusters: Option<Vec<String>>,
+    pub(super) clusters: Option<Vec<Spanned<String>>>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -98,6 +98,15 @@ impl CommandEntry {
                 "no argument is exactly {{{name}}}; a parameter cannot be part of an argument"
             ));
         }
+        for word in words.iter().filter(|word| placeholder(word).is_none()) {
+            if let Some(name) =
+                self.params.keys().find(|name| word.contains(&format!("{{{name}}}")))
+            {
+                let what =
+                    format!("{{{name}}} is not replaced where it is only part of an argument");
+                Problem::at(path, &self.command, what).warn();
+            }
+        }
         let (given, known) = (&self.permission.value, Privilege::ALL.iter().copied());
         let permission = known.clone().find(|one| one.word() == given).ok_or_else(|| {
             let what =
@@ -126,7 +135,10 @@ impl Commands {
         for entry in entries {
             names::id(path, &entry.name, "name")?;
             let command = entry.check(path)?;
-            if entry.clusters.as_ref().is_none_or(|ids| ids.iter().any(|id| id == cluster.as_str()))
+            if entry
+                .clusters
+                .as_ref()
+                .is_none_or(|ids| ids.iter().any(|id| id.value == cluster.as_str()))
                 && commands.insert(entry.name.value.clone(), command).is_some()
             {
                 return Err(Problem::at(

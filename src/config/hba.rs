@@ -100,6 +100,23 @@ fn check_rule(rule: &str) -> Result<String, String> {
     })
 }
 
+/// The databases, users and addresses of a valid rule that would be keywords in lower case.
+fn miscased_keywords(rule: &str) -> Vec<String> {
+    const KEYWORDS: [&[&str]; 3] = [
+        &["all", "sameuser", "samerole", "samegroup", "replication"],
+        &["all"],
+        &["all", "samehost", "samenet"],
+    ];
+    let fields = split(rule, &[' ']).into_iter().skip(1).zip(KEYWORDS);
+    let found = fields.flat_map(|(field, keywords)| {
+        let is_miscased = move |word: &String| {
+            keywords.iter().any(|own| own != word && own.eq_ignore_ascii_case(word))
+        };
+        split(&field, &[',']).into_iter().filter(is_miscased)
+    });
+    found.collect()
+}
+
 pub(super) fn check(
     path: &Path,
     rules: &[Spanned<String>],
@@ -113,6 +130,13 @@ pub(super) fn check(
             RULES_MAX.. => Err(format!("the limit is {RULES_MAX} rules")),
             _ => check_rule(&rule.value),
         };
+        for word in checked.iter().flat_map(|rule| miscased_keywords(rule)) {
+            let what = format!(
+                "pg_hba: PostgreSQL takes {word} for a name; the keyword is {}",
+                word.to_lowercase()
+            );
+            Problem::at(path, rule, what).warn();
+        }
         checked.map_err(|why| Problem::at(path, rule, format!("pg_hba: {why}")))
     };
     rules.iter().enumerate().map(one).collect()
@@ -216,5 +240,11 @@ mod tests {
         for marker in [BEGIN, END] {
             assert!(with_block(&first.replace(marker, "#"), &[]).unwrap_err().contains(marker));
         }
+    }
+
+    #[test]
+    fn a_keyword_in_capitals_is_noticed_unless_it_is_quoted() {
+        assert_eq!(miscased_keywords("host shop,ALL web SameNet reject"), ["ALL", "SameNet"]);
+        assert!(miscased_keywords("host \"ALL\" Replication all reject").is_empty());
     }
 }

@@ -367,7 +367,7 @@ impl File {
             sources,
             in_directory: of.is_some(),
         };
-        config.warn_of_unknown_clusters(of.map(|(_, directory)| directory));
+        config.warn_of_unknown_clusters(&self.commands, of.map(|(_, directory)| directory));
         Ok(config)
     }
 }
@@ -410,7 +410,7 @@ impl PlaneConfig {
     }
 
     /// They are no error, because one file may serve several planes.
-    fn warn_of_unknown_clusters(&self, directory: Option<&Path>) {
+    fn warn_of_unknown_clusters(&self, commands: &[CommandEntry], directory: Option<&Path>) {
         let own = self.cluster.cluster_id.as_str();
         let channels = self
             .notifications
@@ -419,6 +419,12 @@ impl PlaneConfig {
             .flat_map(|channel| channel.clusters.iter().flatten());
         let named = channels
             .map(|id| ("notifications.yaml", id))
+            .chain(
+                commands
+                    .iter()
+                    .flat_map(|own| own.clusters.iter().flatten())
+                    .map(|id| ("plane.yaml", id)),
+            )
             .chain(self.allowlist.named_clusters.iter().map(|id| ("allowlist.yaml", id)));
         for (file, id) in named {
             if id.value != own

@@ -39,8 +39,41 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, P
     let mut file = File { path, text: without_last_marker(text).into(), empty: vec![], work: 0 };
     loop {
         match serde_saphyr::from_str_with_options(&file.text, options()) {
-            Ok(parsed) => return Ok(parsed),
+            Ok(parsed) => {
+                warn_of_empty_keys(path, without_last_marker(text));
+                return Ok(parsed);
+            }
             Err(error) => file.correct(&error)?,
+        }
+    }
+}
+
+/// A key without a value counts as absent, which may lift the restriction that it was meant to be.
+fn warn_of_empty_keys(path: &Path, text: &str) {
+    let lines = text.lines().map(|line| line.split(" #").next().unwrap_or_default().trim_end());
+    let mut lines = (1..)
+        .zip(lines)
+        .filter(|(_, line)| !line.is_empty() && !line.trim().starts_with('#'))
+        .peekable();
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    while let Some((number, line)) = lines.next() {
+        let entry = line.trim_start_matches([' ', '-']);
+        let column = line.len() - entry.len();
+        let is_key = |key: &&str| key.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c));
+        let Some(key) =
+            [":", ": ~", ": null"].iter().find_map(|end| entry.strip_suffix(end)).filter(is_key)
+        else {
+            // What is indented below a value continues it.
+            let column = if entry.contains(": ") { column } else { indent(line) };
+            while lines.next_if(|(_, next)| indent(next) > column).is_some() {}
+            continue;
+        };
+        let is_value = |next: &str| {
+            indent(next) > column || indent(next) == column && next.trim().starts_with('-')
+        };
+        if !lines.peek().is_some_and(|(_, next)| is_value(next)) {
+            let what = format!("{key} has no value, so it has no effect and the default applies");
+            Problem::line(path, number, column as u64 + 1, what).warn();
         }
     }
 }
@@ -241,5 +274,16 @@ mod tests {
             let refused = read(typed).unwrap_err();
             assert!(refused.contains(error), "{typed}: {refused}");
         }
+    }
+
+    #[test]
+    fn a_key_without_a_value_gets_a_warning_with_its_line() {
+        let text = "a:\r\nb:\n- name: x\n  clusters: # some\n    # - staging\n- text: |\n    Steps:\nc:\n  d: ~";
+        let (_, warnings) =
+            Problem::warnings_of(|| parse::<serde_json::Value>("f".as_ref(), text).unwrap());
+        assert_eq!(
+            Vec::from_iter(warnings.iter().filter_map(|own| own.place)),
+            [(1, 1), (4, 3), (9, 3)]
+        );
     }
 }

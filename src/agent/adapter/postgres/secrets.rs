@@ -16,9 +16,16 @@ pub fn without_secrets(text: &str) -> String {
         out.push_str(before);
         rest = after;
         let name = &before[at..];
+        let literal = after.trim_start().trim_start_matches(['E', 'e']);
         let (between, value) = match after.trim_start().strip_prefix('=') {
             Some(value) => ('=', value.trim_start()),
             None if name.starts_with("--") && after.starts_with(' ') => (' ', after.trim_start()),
+            None if name.eq_ignore_ascii_case("password")
+                && after.starts_with(' ')
+                && literal.starts_with('\'') =>
+            {
+                (' ', literal)
+            }
             None => continue,
         };
         if is_secret(name, value) && !(between == ' ' && value.starts_with('-')) {
@@ -45,6 +52,13 @@ fn is_secret(name: &str, value: &str) -> bool {
 
 /// The rest of `text` after the value that it starts with.
 fn after_value(text: &str) -> &str {
+    // JSON, CSV and SQL escape the quotes of a command that they contain.
+    for quote in ["\\\"", "\"\"", "''"] {
+        if let Some(value) = text.strip_prefix(quote) {
+            let end = value.match_indices(quote).find(|(at, _)| !value[..*at].ends_with('\\'));
+            return end.map_or("", |(at, _)| &value[at + quote.len()..]);
+        }
+    }
     let quote = text.chars().next().filter(|c| ['\'', '"'].contains(c));
     let text = &text[usize::from(quote.is_some())..];
     let mut escaped = false;
@@ -53,7 +67,9 @@ fn after_value(text: &str) -> &str {
         escaped = !escaped && c == '\\';
         is_last
     });
-    end.map_or("", |end| &text[end + usize::from(quote.is_some())..])
+    let rest = end.map_or("", |end| &text[end + usize::from(quote.is_some())..]);
+    // In SQL, a doubled quote continues the value.
+    if quote == Some('\'') && rest.starts_with('\'') { "" } else { rest }
 }
 
 /// Redacts the password in the part of a URL after `://`: `user:password@host/…`.
@@ -75,6 +91,11 @@ mod tests {
             ("host=a sslpassword=x", "host=a sslpassword=***"),
             ("password='never ends", "password=***"),
             ("postgres://u:x:y@h:5/d?password=z&a=b", "postgres://u:***@h:5/d?password=***&a=b"),
+            (r#","was: TOKEN=""a b"" wal-g",,"#, r#","was: TOKEN=*** wal-g",,"#),
+            (r#""was: TOKEN=\"a\\\" b\" wal-g""#, r#""was: TOKEN=*** wal-g""#),
+            ("CONNECTION 'password=''a b'' port=5'", "CONNECTION 'password=*** port=5'"),
+            ("ALTER ROLE a PASSWORD 'it''s'", "ALTER ROLE a PASSWORD ***"),
+            (r"PASSWORD  E'a\\ b' LOGIN", "PASSWORD *** LOGIN"),
             ("PGPASSWORD=/x psql", "PGPASSWORD=*** psql"),
             ("AWS_SECRET_ACCESS_KEY=\"a b\" wal-g %p", "AWS_SECRET_ACCESS_KEY=*** wal-g %p"),
             ("x --repo1-cipher-pass=é --token t %p", "x --repo1-cipher-pass=*** --token *** %p"),

@@ -2,6 +2,44 @@
 
 use std::ffi::OsStr;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+
+use crate::config::secret::Secret;
+
+/// The variables of Vault's and OpenBao's clients, which hold the login of a secret's command.
+const LOGIN_PREFIXES: [&str; 2] = ["VAULT_", "BAO_"];
+
+/// The sources of the secrets of this process.
+static SOURCES: Mutex<Vec<Secret>> = Mutex::new(vec![]);
+
+/// Withholds the variables of this secret from now on.
+pub(crate) fn note_source(secret: &Secret) {
+    let mut sources = SOURCES.lock().unwrap_or_else(PoisonError::into_inner);
+    if !sources.contains(secret) {
+        sources.push(secret.clone());
+    }
+}
+
+fn reveals(variable: &str, secret: &Secret) -> bool {
+    match secret {
+        Secret::File(_) => false,
+        Secret::Env(name) => name == variable,
+        Secret::Command(..) => LOGIN_PREFIXES.iter().any(|prefix| variable.starts_with(prefix)),
+    }
+}
+
+/// Like [`command`], without the variables that hold this process's secrets. It is for a database and
+/// whatever runs in its place.
+pub(crate) fn without_secrets(program: impl AsRef<OsStr>) -> Command {
+    let mut command = command(program);
+    let sources = SOURCES.lock().unwrap_or_else(PoisonError::into_inner);
+    for (name, _) in std::env::vars_os() {
+        if sources.iter().any(|secret| reveals(&name.to_string_lossy(), secret)) {
+            command.env_remove(name);
+        }
+    }
+    command
+}
 
 /// A command that runs at normal CPU priority, even if this process has a higher one.
 ///
@@ -32,5 +70,15 @@ mod tests {
     fn only_a_raised_priority_is_undone() {
         let niceness = |own| printed(&mut lowered("nice".as_ref(), own)).parse::<i32>().unwrap();
         assert_eq!([niceness(-10), niceness(5)], [(niceness(0) + 10).min(19), niceness(0)]);
+    }
+
+    #[test]
+    fn a_database_inherits_neither_a_secret_nor_the_login_for_one() {
+        let name = "CARGO_PKG_LICENSE";
+        note_source(&Secret::Env(name.into()));
+        assert_ne!(printed(command("printenv").arg(name)), "");
+        assert_eq!(printed(without_secrets("printenv").arg(name)), "");
+        let vault = Secret::Command("vault".into(), vec![]);
+        assert!(reveals("VAULT_TOKEN", &vault) && !reveals("PATH", &vault));
     }
 }

@@ -173,6 +173,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         let _ = passwords::prepare(&config, config.cluster.lease.std() / 4).await;
         database.fence_unguarded().await;
     }
+    config.passwords.iter().for_each(|password| os::child::note_source(&password.source));
     passwords::prepare(&config, os::secrets::NEEDED_MAX).await.map_err(StartError::Other)?;
     database.prepare(&config)?;
     resolver::system().persist(config.state_dir.join("addresses.json"));

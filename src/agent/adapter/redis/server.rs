@@ -111,7 +111,7 @@ pub(super) fn spawn(setup: &Setup) -> std::io::Result<u32> {
     options.open(&file)?.write_all(text.as_bytes())?;
     let log = options.open(log_file(setup))?;
     create_data_dir(&setup.config.data_dir)?;
-    let mut command = crate::os::child::command(&setup.program);
+    let mut command = crate::os::child::without_secrets(&setup.program);
     command.arg(&file).current_dir(&setup.config.data_dir);
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     std::os::unix::process::CommandExt::process_group(&mut command, 0);

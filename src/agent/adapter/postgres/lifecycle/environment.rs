@@ -83,7 +83,7 @@ impl ServerEnvironment {
         let group_reads = self.data_dir.metadata().is_ok_and(|m| m.mode() & 0o750 == 0o750);
         let mask = if group_reads { "027" } else { "077" };
         let before = format!("umask {mask}; echo 0 2>/dev/null >/proc/self/oom_score_adj");
-        let mut shell = os::child::command("sh");
+        let mut shell = os::child::without_secrets("sh");
         shell.arg("-c").arg(format!("{before}; {line}")).stdin(Stdio::null());
         shell.current_dir(&self.data_dir).envs(self.variables());
         shell

@@ -187,7 +187,7 @@ impl Programs {
 
     /// Builds a command that runs in the C locale and is killed when its future is dropped.
     pub fn command(&self, program: &str) -> Command {
-        let mut command = Command::from(os::child::command(self.path(program)));
+        let mut command = Command::from(os::child::without_secrets(self.path(program)));
         command
             .kill_on_drop(true)
             .envs(self.surroundings.iter().flat_map(ServerEnvironment::variables))

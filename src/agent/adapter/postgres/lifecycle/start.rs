@@ -85,7 +85,7 @@ impl Driver {
             file.map_err(|e| Failed(format!("cannot open server log {}: {e}", log.display())))?;
         // Ignore the log output of earlier starts.
         self.server.starting.log = self.log_ends();
-        let mut command = os::child::command(self.setup.programs.path("postgres"));
+        let mut command = os::child::without_secrets(self.setup.programs.path("postgres"));
         command
             .arg("-D")
             .arg(data_dir)

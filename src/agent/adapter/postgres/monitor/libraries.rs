@@ -11,6 +11,7 @@ use crate::agent::adapter::Rest;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
 use crate::config::agent::PostgresConfig;
+use crate::model::maintenance::Changes;
 use crate::model::readiness::SEPARATOR;
 
 /// The minimum time between checks. Each check connects to every database, so the interval grows to
@@ -20,6 +21,9 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const IDLE_FACTOR: u32 = 5;
 /// The retry interval until the server accepts connections.
 const RETRY: Duration = Duration::from_secs(5);
+
+const SETTINGS: &str = "SELECT (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'), \
+    current_setting('dynamic_library_path'), current_setting('shared_preload_libraries')";
 
 /// The result of the last check.
 #[derive(Clone, Debug, Default)]
@@ -52,9 +56,7 @@ pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Re
 
 async fn inspect(config: &PostgresConfig) -> Result<Libraries, LookError> {
     let session = Session::connect(config).await?;
-    let asked = "SELECT (SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'), \
-        current_setting('dynamic_library_path'), current_setting('shared_preload_libraries')";
-    let row = session.query_one(asked, &[]).await?;
+    let row = session.query_one(SETTINGS, &[]).await?;
     let search = Search { own: row.get(0), path: row.get(1) };
     let preloaded = Some(row.get(2));
     let mut missing = vec![];
@@ -89,6 +91,20 @@ async fn inspect(config: &PostgresConfig) -> Result<Libraries, LookError> {
     Ok(Libraries { missing: missing.join(SEPARATOR), preloaded })
 }
 
+/// Refuses changes after which the server would look for a library that this host lacks.
+pub(crate) async fn check_installed(session: &Session, changes: &Changes) -> Result<(), String> {
+    let row = session.query_one(SETTINGS, &[]).await.map_err(|error| error.to_string())?;
+    let mut changes = changes.clone();
+    let path = changes.get("dynamic_library_path").cloned().flatten();
+    if path.is_some() {
+        changes.entry("shared_preload_libraries".into()).or_insert(row.get(2));
+    }
+    let search = Search { own: row.get(0), path: path.unwrap_or_else(|| row.get(1)) };
+    changes
+        .iter()
+        .try_for_each(|(name, value)| search.check(name, value.as_deref().unwrap_or_default()))
+}
+
 fn simple(name: &str) -> &str {
     name.strip_prefix("$libdir/").unwrap_or(name)
 }
@@ -102,6 +118,22 @@ struct Search {
 }
 
 impl Search {
+    fn check(&self, setting: &str, value: &str) -> Result<(), String> {
+        let directory = match setting {
+            "shared_preload_libraries" | "session_preload_libraries" | "archive_library" => "",
+            "local_preload_libraries" => "$libdir/plugins/",
+            _ => return Ok(()),
+        };
+        let names = value.split(',').map(|name| name.trim().trim_matches('"'));
+        for name in names.filter(|name| !name.is_empty()) {
+            let file = [if name.contains('/') { "" } else { directory }, name].concat();
+            if !self.places(&file).iter().any(|place| place.is_file()) {
+                return Err(format!("{setting} names the library {name}, which is not installed"));
+            }
+        }
+        Ok(())
+    }
+
     fn places(&self, name: &str) -> Vec<PathBuf> {
         let name_alone = simple(name);
         let directories = self.path.split(':').filter(|_| !name_alone.contains('/'));
@@ -127,5 +159,15 @@ mod tests {
         assert!(has("plain", "/opt/pg/plain.so") && has("plain", "/usr/lib/pg/plain.so"));
         assert!(has("/srv/own.so", "/srv/own.so") && !has("/srv/own", "/opt/pg/srv/own.so"));
         assert_eq!(simple("$libdir/postgis-3"), "postgis-3");
+    }
+
+    #[test]
+    fn a_preloaded_library_must_be_installed() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("auto_explain.so"), "").unwrap();
+        let search = Search { own: directory.path().display().to_string(), path: "$libdir".into() };
+        let check = |value| search.check("shared_preload_libraries", value);
+        assert_eq!(check("").and(check("auto_explain, \"$libdir/auto_explain\"")), Ok(()));
+        assert!(check("auto_explain,auto_explian").unwrap_err().contains("auto_explian"));
     }
 }

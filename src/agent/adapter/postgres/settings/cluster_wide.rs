@@ -148,6 +148,7 @@ pub(in crate::agent) async fn validate(
         enforced
             .extend(fixed.and_then(|own| Some(format!("{name}={}", own.value(config, parsed)?))));
     }
+    crate::agent::adapter::postgres::monitor::libraries::check_installed(&session, changes).await?;
     startup_check::check((&programs, config), &session, (changes, &enforced)).await?;
     Ok(needs_restart)
 }

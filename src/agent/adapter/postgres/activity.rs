@@ -39,6 +39,7 @@ const SESSIONS: &str = with_sessions!(
         (SELECT pid FROM sessions WHERE wait_event_type = 'Lock' ORDER BY query_start LIMIT 100) w) \
     SELECT pid, started, usename::text, datname::text, application_name, host(client_addr) AS client, \
         state, wait_event_type, wait_event, query, protected, blocked_by, count(*) OVER () AS total, \
+        (SELECT pg_encoding_to_char(encoding)::text FROM pg_database WHERE oid = datid) AS encoding, \
         (extract(epoch FROM clock_timestamp() - xact_start) * 1e3)::bigint AS age \
     FROM sessions LEFT JOIN waits USING (pid) \
     ORDER BY pid NOT IN (SELECT unnest(blocked_by) FROM waits), xact_start, protected IS NOT NULL, pid \
@@ -116,7 +117,7 @@ pub(in crate::agent) async fn sessions(config: &PostgresConfig) -> Result<Activi
         wait_event_type: text(row, "wait_event_type"),
         wait_event: text(row, "wait_event"),
         transaction_ms: number(row, "age"),
-        query: shortened(&text(row, "query"), CHARS_MAX),
+        query: shortened(&row.decoded("query", &text(row, "encoding")), CHARS_MAX),
         blocked_by: row.get::<_, Option<Vec<i32>>>("blocked_by").unwrap_or_default(),
         protected: row.get("protected"),
         ..Backend::default()

@@ -56,6 +56,13 @@ impl Row {
         T::of(&self.0, at)
     }
 
+    /// Reads text that the server has passed on in `encoding`, which is one of PostgreSQL's names.
+    pub(super) fn decoded(&self, column: &str, encoding: &str) -> String {
+        self.0
+            .try_get::<_, Bytes<'_>>(column)
+            .map_or(String::new(), |bytes| decode(bytes.0, encoding))
+    }
+
     /// Like `try_get`, but panics on error. For columns that the statement is known to return.
     pub fn get<I: RowIndex + Display, T: Column>(&self, at: I) -> T {
         self.try_get(at)
@@ -95,6 +102,35 @@ impl Column for Vec<String> {
     fn of<I: RowIndex + Display>(row: &tokio_postgres::Row, at: I) -> Result<Self, Error> {
         let texts = row.try_get::<_, Vec<Text>>(at)?;
         Ok(texts.into_iter().map(|text| text.0).collect())
+    }
+}
+
+/// An encoding without a decoder is read as UTF-8.
+fn decode(bytes: &[u8], encoding: &str) -> String {
+    let label = match encoding {
+        "WIN866" => "ibm866",
+        "KOI8R" => "koi8-r",
+        "KOI8U" => "koi8-u",
+        "EUC_CN" => "gbk",
+        "EUC_JIS_2004" => "euc-jp",
+        "LATIN7" => "iso-8859-13",
+        "LATIN8" => "iso-8859-14",
+        "LATIN9" => "iso-8859-15",
+        "LATIN10" => "iso-8859-16",
+        other => &other.replace("WIN", "windows-").replace('_', "-"),
+    };
+    let found = encoding_rs::Encoding::for_label(label.as_bytes()).unwrap_or(encoding_rs::UTF_8);
+    found.decode_without_bom_handling(bytes).0.into_owned()
+}
+
+struct Bytes<'a>(&'a [u8]);
+
+impl<'a> FromSql<'a> for Bytes<'a> {
+    fn from_sql(_: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
+        Ok(Self(raw))
+    }
+    fn accepts(ty: &Type) -> bool {
+        <Text as FromSql>::accepts(ty)
     }
 }
 
@@ -284,5 +320,15 @@ impl Session {
     /// If the server returns an error.
     pub async fn execute_unbounded(&self, sql: &str) -> Result<(), LookError> {
         Ok(self.client.batch_execute(sql).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn text_is_decoded_from_its_databases_encoding() {
+        let decoded = ["WIN1251", "KOI8R", "LATIN1", "ISO_8859_7", "SQL_ASCII"]
+            .map(|encoding| super::decode(b"\xe7", encoding));
+        assert_eq!(decoded, ["з", "Г", "ç", "η", "\u{fffd}"]);
     }
 }

@@ -9,7 +9,7 @@ use color_eyre::eyre::bail;
 use super::Outcome;
 use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
-use crate::model::inspection::{Inquiry, Inspection, LINES_MAX, LogSource};
+use crate::model::inspection::{Inquiry, Inspection, LINES_MAX, LogSource, LogTail};
 use crate::model::{DatabaseKind, NodeId};
 use crate::presentation::activity;
 use crate::wire::inspection::Agents;
@@ -98,6 +98,17 @@ pub(super) async fn activity(
     Ok(Outcome::Done)
 }
 
+fn continues(new: &LogTail, old: &LogTail) -> bool {
+    new.origin == old.origin && new.inode == old.inode && new.searched.end >= old.searched.end
+}
+
+fn lines_from(tail: &LogTail, position: u64) -> Vec<(u64, String)> {
+    if position < tail.searched.start {
+        eprintln!("quorate: the log grows too fast, and lines were skipped");
+    }
+    tail.lines.iter().filter(|(at, _)| *at >= position).cloned().collect()
+}
+
 pub(super) async fn log(
     LogArguments { server, agent, filter, lines, follow }: &LogArguments,
 ) -> Result<Outcome> {
@@ -109,7 +120,7 @@ pub(super) async fn log(
         _ => LogSource::Server,
     };
     let mut is_silent = false;
-    let mut printed: Option<(String, u64)> = None;
+    let mut printed: Option<LogTail> = None;
     loop {
         let answer =
             agents.inspect(&node, Inquiry::Log(source, filter.clone().unwrap_or_default())).await;
@@ -126,25 +137,35 @@ pub(super) async fn log(
             Ok(_) => bail!("unexpected answer from the agent"),
             Err(why) => return Ok(refused(&why)),
         };
-        let first = match printed {
-            None => tail.lines.len().saturating_sub(usize::from(*lines)),
+        let new = match printed {
+            None => tail.lines[tail.lines.len().saturating_sub(usize::from(*lines))..].to_vec(),
+            Some(last) if continues(&tail, &last) => lines_from(&tail, last.searched.end),
             // The log was rotated, or the agent has restarted.
-            Some((origin, end)) if origin != tail.origin || end > tail.searched.end => 0,
-            Some((_, end)) => {
-                if end < tail.searched.start {
-                    eprintln!("quorate: the log grows too fast, and lines were skipped");
+            Some(last) => {
+                let rest =
+                    Inquiry::RotatedLog(last.origin.clone(), filter.clone().unwrap_or_default());
+                let rest = match agents.inspect(&node, rest).await {
+                    Ok(Ok(Inspection::Log(rest))) if continues(&rest, &last) => Some(rest),
+                    _ => None,
+                };
+                if rest.as_ref().is_none_or(|rest| rest.precedes_gap) {
+                    eprintln!("quorate: the log has started anew, and lines may have been skipped");
                 }
-                tail.lines.partition_point(|(at, _)| *at < end)
+                [
+                    rest.map_or(vec![], |rest| lines_from(&rest, last.searched.end)),
+                    lines_from(&tail, 0),
+                ]
+                .concat()
             }
         };
-        let written = tail.lines[first..]
+        let written = new
             .iter()
             .try_for_each(|(_, line)| writeln!(std::io::stdout(), "{}", output::text(line)));
         match written {
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
                 return Err(error.into());
             }
-            Ok(()) if *follow => printed = Some((tail.origin, tail.searched.end)),
+            Ok(()) if *follow => printed = Some(tail),
             _ => return Ok(Outcome::Done),
         }
         tokio::time::sleep(INTERVAL).await;

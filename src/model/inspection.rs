@@ -30,6 +30,8 @@ pub enum Inquiry {
     Replication,
     /// The last lines of a log that have every word of the filter.
     Log(LogSource, String),
+    /// The same after a rotation, for the `origin` of an earlier answer.
+    RotatedLog(String, String),
 }
 
 /// One of a node's logs.
@@ -233,6 +235,12 @@ pub struct LogTail {
     pub(crate) searched: std::ops::Range<u64>,
     /// Each line with its position, oldest first.
     pub(crate) lines: Vec<(u64, String)>,
+    /// Tells apart the files that have had this name; 0 if it is unknown.
+    #[serde(default)]
+    pub(crate) inode: u64,
+    /// For a rotated file: whether others came between it and the current one.
+    #[serde(default)]
+    pub(crate) precedes_gap: bool,
 }
 
 /// A change inside a server, which an operator asks for.

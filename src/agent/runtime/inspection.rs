@@ -3,8 +3,9 @@
 
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
-use std::path::Path;
-use std::sync::Arc;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -31,6 +32,10 @@ const SEARCHED_BYTES: u64 = 1 << 20;
 static SERVER: Semaphore = Semaphore::const_new(1);
 /// A log on a hung disk blocks one thread, and no intervention.
 static FILES: Semaphore = Semaphore::const_new(1);
+
+/// The log files of the last answers, newest first. No other path that a client names is opened.
+static SERVED: Mutex<Vec<PathBuf>> = Mutex::new(vec![]);
+const SERVED_MAX: usize = 16;
 
 /// `None` if the work did not end in time.
 async fn apart<T: Send + 'static>(
@@ -74,7 +79,11 @@ pub(super) async fn answer(config: Arc<AgentConfig>, who: &str, inquiry: Inquiry
             ),
         );
     }
-    let turns = if matches!(inquiry, Inquiry::Log(..)) { &FILES } else { &SERVER };
+    let turns = if matches!(inquiry, Inquiry::Log(..) | Inquiry::RotatedLog(..)) {
+        &FILES
+    } else {
+        &SERVER
+    };
     let work = async move || match inspect(&config, inquiry).await {
         Ok(found) => wire::seal("call", &CallReply::Inspection(found)),
         Err(why) => refusal("node", why),
@@ -92,8 +101,11 @@ async fn inspect(config: &AgentConfig, inquiry: Inquiry) -> Result<Inspection, S
             activity::replication(postgres(config)?).await.map_err(activity::failure)?,
         ),
         Inquiry::Clients => Inspection::Clients(clients::read(redis?).await?),
-        Inquiry::Log(_, filter) if filter.len() > TEXT_MAX => {
+        Inquiry::Log(_, filter) | Inquiry::RotatedLog(_, filter) if filter.len() > TEXT_MAX => {
             return Err(format!("a filter is limited to {TEXT_MAX} bytes"));
+        }
+        Inquiry::RotatedLog(origin, filter) => {
+            Inspection::Log(rotated(origin.as_ref(), &filter).map_err(|e| e.to_string())?)
         }
         Inquiry::Log(LogSource::Agent, filter) => {
             let (numbers, lines) = crate::os::recent_log::lines();
@@ -130,6 +142,18 @@ pub(super) async fn intervene(config: Arc<AgentConfig>, remedy: Remedy) -> Inter
     apart(&SERVER, work).await.unwrap_or_else(|| Intervened::Unknown(too_slow()))
 }
 
+fn rotated(path: &Path, filter: &str) -> std::io::Result<LogTail> {
+    if !SERVED.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|own| own == path) {
+        return Err(std::io::Error::other("that is not a recent log file"));
+    }
+    let written = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
+    let beside = path.with_file_name("").read_dir()?.flatten().map(|file| file.path());
+    let newer = beside.filter(|own| {
+        own != path && own.extension() == path.extension() && written(own) >= written(path)
+    });
+    Ok(LogTail { precedes_gap: newer.count() > 1, ..tail(path, filter)? })
+}
+
 fn tail(path: &Path, filter: &str) -> std::io::Result<LogTail> {
     // Reading a pipe would take the lines from its real reader.
     let found = std::fs::metadata(path)?;
@@ -146,7 +170,14 @@ fn tail(path: &Path, filter: &str) -> std::io::Result<LogTail> {
         *at -= line.len() as u64;
         (*at > start || start == 0).then_some((*at, line))
     });
-    Ok(select(path.display().to_string(), start..end, lines, filter))
+    let mut served = SERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    served.retain(|own| own != path);
+    served.insert(0, path.into());
+    served.truncate(SERVED_MAX);
+    Ok(LogTail {
+        inode: found.ino(),
+        ..select(path.display().to_string(), start..end, lines, filter)
+    })
 }
 
 fn select<'a>(
@@ -165,7 +196,7 @@ fn select<'a>(
     let mut lines = Vec::from_iter(newest_first.filter_map(shown).take(LINES_MAX));
     searched.start = lines.get(LINES_MAX - 1).map_or(searched.start, |(at, _)| *at);
     lines.reverse();
-    LogTail { origin, searched, lines }
+    LogTail { origin, searched, lines, inode: 0, precedes_gap: false }
 }
 
 #[cfg(test)]
@@ -195,5 +226,21 @@ mod tests {
         let all = read(log.as_bytes(), "");
         assert_eq!((all.lines.len(), all.searched), (LINES_MAX, 1_995_000..2_000_000));
         assert_eq!(read(log.as_bytes(), "x").searched.start, 2_000_000 - SEARCHED_BYTES);
+    }
+
+    #[test]
+    fn only_a_file_that_was_served_is_read_after_its_rotation() {
+        let directory = tempfile::tempdir().unwrap();
+        let [first, second, third] =
+            ["1.log", "2.log", "3.log"].map(|name| directory.path().join(name));
+        std::fs::write(&first, "a\n").unwrap();
+        assert!(rotated(&first, "").is_err());
+        tail(&first, "").unwrap();
+        std::fs::write(&first, "a\nb\n").unwrap();
+        for (next, precedes_gap) in [(second, false), (third, true)] {
+            std::fs::write(next, "").unwrap();
+            let found = rotated(&first, "").unwrap();
+            assert_eq!((found.lines.len(), found.precedes_gap), (2, precedes_gap));
+        }
     }
 }

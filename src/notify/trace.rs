@@ -46,6 +46,29 @@ messages! {
     Text { text: String = (string, required, tag = "1"), }
 }
 
+#[derive(Clone, PartialEq, Message)]
+struct ExportResponse {
+    #[prost(message, tag = "1")]
+    partial_success: Option<PartialSuccess>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct PartialSuccess {
+    #[prost(int64, tag = "1")]
+    rejected_spans: i64,
+    #[prost(string, tag = "2")]
+    error_message: String,
+}
+
+/// What a receiver has rejected, although it answered with success.
+pub(super) fn rejection(answer: &[u8]) -> Option<String> {
+    use crate::model::text::{shortened, visible};
+    let partial = ExportResponse::decode(answer).ok()?.partial_success?;
+    let why = shortened(&visible(&partial.error_message), 200);
+    (partial.rejected_spans > 0)
+        .then(|| format!("the receiver rejected {} of the spans: {why}", partial.rejected_spans))
+}
+
 fn attributes<const N: usize>(pairs: [(&str, &str); N]) -> Vec<KeyValue> {
     pairs
         .map(|(key, text)| KeyValue { key: key.into(), value: Text { text: visible(text).into() } })

@@ -35,6 +35,8 @@ use crate::wire::outbound::{cause, tls, tls_as};
 const CACHE_TIME: Duration = Duration::from_secs(60);
 /// How long a delivery waits for a newer value of a secret.
 const REFRESH_MAX: Duration = Duration::from_secs(3);
+/// How much of an OTLP receiver's answer is read.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// How long a syslog collector has to object before a message counts as received.
 const SYSLOG_CLOSE_MAX: Duration = Duration::from_millis(200);
 
@@ -104,7 +106,7 @@ impl<'a> Sender<'a> {
                 let request = request
                     .header(CONTENT_TYPE, "application/x-protobuf")
                     .body(super::trace::encode(event, os::wall()));
-                exchange(self.authorized(request, authorization.as_ref()).await?).await
+                export(self.authorized(request, authorization.as_ref()).await?).await
             }
             Target::Slack(url) => {
                 post(self.request(Method::POST, url).await?, payload::slack(event).to_string())
@@ -313,6 +315,24 @@ async fn post(request: RequestBuilder, body: String) -> Result<(), Failure> {
 
 async fn exchange(request: RequestBuilder) -> Result<(), Failure> {
     let response = request.send().await.map_err(|error| failed(error.without_url()))?;
+    check_status(&response)
+}
+
+/// Sends a trace. OTLP allows a retry only without an answer, or after one of four statuses.
+async fn export(request: RequestBuilder) -> Result<(), Failure> {
+    let mut response = request.send().await.map_err(|error| failed(error.without_url()))?;
+    let is_final = !matches!(response.status().as_u16(), 429 | 502 | 503 | 504);
+    check_status(&response).map_err(|failure| Failure { is_final, ..failure })?;
+    let mut body = vec![];
+    while body.len() < ANSWER_BYTES_MAX
+        && let Ok(Some(chunk)) = response.chunk().await
+    {
+        body.extend(chunk);
+    }
+    super::trace::rejection(&body).map_or(Ok(()), |why| Err(Failure { is_final, ..why.into() }))
+}
+
+fn check_status(response: &reqwest::Response) -> Result<(), Failure> {
     let status = response.status();
     if status.is_success() {
         return Ok(());
@@ -332,5 +352,39 @@ pub(super) fn retry_after(text: &str, now: WallTime) -> Option<Span> {
     match text.trim().parse::<u32>() {
         Ok(seconds) => Some(Span::secs(seconds.into())),
         Err(_) => date().map(|date| now.until(WallTime(date.timestamp_millis()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    use super::*;
+
+    /// Whether the failure of an export is final; `None` if the export succeeds.
+    async fn is_final(status: u16, body: &'static str) -> Option<bool> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+        });
+        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        export(client.post(url)).await.err().map(|failure| failure.is_final)
+    }
+
+    #[tokio::test]
+    async fn a_trace_is_retried_or_counted_only_as_otlp_says() {
+        assert_eq!(is_final(200, "").await, None);
+        assert_eq!(is_final(200, "\x0a\x03\x12\x01w").await, None, "a warning");
+        assert_eq!(
+            is_final(200, "\x0a\x02\x08\x03").await,
+            Some(true),
+            "three spans were rejected"
+        );
+        assert_eq!(is_final(401, "").await, Some(true));
+        assert_eq!(is_final(503, "").await, Some(false));
     }
 }

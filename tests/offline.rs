@@ -102,3 +102,14 @@ fn a_command_warns_of_each_site_that_no_node_has() {
         warnings.lines().filter_map(|line| line.strip_prefix("quorate: warning: policy.yaml:"));
     assert_eq!(Vec::from_iter(places.map(|place| &place[..3])), ["5:3", "6:3"], "{warnings}");
 }
+
+#[test]
+fn a_simulated_status_asks_for_no_backup() {
+    let files = Files::new(&["healthy"; 3]);
+    let path = files.0.path().join("cluster.yaml");
+    std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + "backup: {stanza: c}\n")
+        .unwrap();
+    let mut status = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output = status.args(["status", "--check", "--cluster"]).arg(path).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}

@@ -51,7 +51,8 @@ struct Status<'a> {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let warm = arguments.files.with(&arguments.person)?.warm_cluster()?;
     let (view, own) = match &warm {
-        Some(warm) => (warm.view(), None),
+        // A simulation has no repository to judge.
+        Some(warm) => (ClusterView { backup: None, ..warm.view() }, None),
         None => match fetch_view(&arguments.person) {
             Err(error) if clusters::are_several(&error) => {
                 return clusters::status(

@@ -3,6 +3,7 @@
 mod commands;
 mod evidence;
 mod monitoring;
+mod sentinel_clients;
 mod vault;
 
 use std::path::Path;

@@ -13,6 +13,7 @@ mod archive;
 mod async_commits;
 mod backups;
 mod bad_input;
+mod busy;
 mod certificates;
 mod cluster_settings;
 mod clusters;

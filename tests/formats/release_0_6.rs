@@ -1,4 +1,4 @@
-//! What commit e70c99ba stored and printed, after a revision, a change of settings, a job and a switchover.
+//! What 0.6.0 and 0.12.0 stored and printed, after a revision, a change of settings, a job and a switchover.
 
 use quorate::control::Saved;
 use quorate::model::revision::Revision;
@@ -7,66 +7,70 @@ use quorate::model::seal::Seal;
 
 use super::*;
 
-fn samples() -> tempfile::TempDir {
-    unpacked("tests/formats/e70c99ba")
+fn samples() -> [tempfile::TempDir; 2] {
+    ["tests/formats/e70c99ba", "tests/formats/ded384fd"].map(unpacked)
 }
 
 #[test]
 fn the_planes_store_opens_whole_and_its_journal_replays() {
-    let files = samples();
-    let mut store = Sqlite::open(&files.path().join("plane/state/plane.sqlite")).unwrap();
-    let records = store::verify(&store).unwrap().unwrap();
-    assert!(records >= 59, "{records}");
-    let snapshot: Snapshot = assert_round_trip(&store.document("engine").unwrap().unwrap());
-    assert!(snapshot.hold.is_some());
-    let saved =
-        Saved::load(|name| Ok(store.document(name).unwrap()), |name, e| format!("{name}: {e}"));
-    assert!(saved.unwrap().is_some());
-    assert_round_trip::<Revision>(&store.document("revision").unwrap().unwrap());
-    quorate(files.path(), &["replay", "plane/state/plane.sqlite"]);
-    let record = store.records(records, 1).unwrap().remove(0).record;
-    store.append(&Batch { records: &[record], ..Batch::default() }).unwrap();
-    assert_eq!(store::verify(&store).unwrap(), Ok(records + 1));
+    for files in samples() {
+        let mut store = Sqlite::open(&files.path().join("plane/state/plane.sqlite")).unwrap();
+        let records = store::verify(&store).unwrap().unwrap();
+        assert!(records >= read(&files, "audit.jsonl").lines().count() as u64, "{records}");
+        let snapshot: Snapshot = assert_round_trip(&store.document("engine").unwrap().unwrap());
+        assert!(snapshot.hold.is_some());
+        let saved =
+            Saved::load(|name| Ok(store.document(name).unwrap()), |name, e| format!("{name}: {e}"));
+        assert!(saved.unwrap().is_some());
+        assert_round_trip::<Revision>(&store.document("revision").unwrap().unwrap());
+        quorate(files.path(), &["replay", "plane/state/plane.sqlite"]);
+        let record = store.records(records, 1).unwrap().remove(0).record;
+        store.append(&Batch { records: &[record], ..Batch::default() }).unwrap();
+        assert_eq!(store::verify(&store).unwrap(), Ok(records + 1));
+    }
 }
 
 #[test]
 fn the_agents_state_and_both_configurations_load() {
-    let files = samples();
-    let agent = Sqlite::open_alone(&files.path().join("node-1/state/agent.sqlite")).unwrap();
-    let vote: VoterRecord = assert_round_trip(&agent.document("voter").unwrap().unwrap());
-    assert_eq!(vote.voters.unwrap().members.len(), 3);
-    let heads = read(&files, "node-1/state/audit-heads.jsonl");
-    heads.lines().for_each(|line| _ = assert_round_trip::<Seal>(line));
-    assert_round_trip::<quorate::agent::adapter::postgres::archive::Archive>(&read(
-        &files,
-        "node-1/state/restore.json",
-    ));
-    // Reading an agent's configuration verifies its newest revision.
-    let agent = AgentConfig::read(&files.path().join("node-1/agent.yaml")).unwrap();
-    let plane = PlaneConfig::read(&files.path().join("plane/plane.yaml")).unwrap();
-    assert!(agent.cluster.backup.is_some() && plane.cluster.backup.is_some());
-    quorate(files.path(), &["config", "check", "schedules.yaml"]);
+    for files in samples() {
+        let agent = Sqlite::open_alone(&files.path().join("node-1/state/agent.sqlite")).unwrap();
+        let vote: VoterRecord = assert_round_trip(&agent.document("voter").unwrap().unwrap());
+        assert_eq!(vote.voters.unwrap().members.len(), 3);
+        let heads = read(&files, "node-1/state/audit-heads.jsonl");
+        heads.lines().for_each(|line| _ = assert_round_trip::<Seal>(line));
+        assert_round_trip::<quorate::agent::adapter::postgres::archive::Archive>(&read(
+            &files,
+            "node-1/state/restore.json",
+        ));
+        // Reading an agent's configuration verifies its newest revision.
+        let agent = AgentConfig::read(&files.path().join("node-1/agent.yaml")).unwrap();
+        let plane = PlaneConfig::read(&files.path().join("plane/plane.yaml")).unwrap();
+        assert!(agent.cluster.backup.is_some() && plane.cluster.backup.is_some());
+        quorate(files.path(), &["config", "check", "schedules.yaml"]);
+    }
 }
 
 #[test]
 fn exports_keep_their_seals_and_the_status_its_keys() {
-    let files = samples();
-    let verified =
-        quorate(files.path(), &["audit", "verify", "--file", "sealed.jsonl", "--ca", "ca.pem"]);
-    assert!(verified.contains("sealed by the control plane of lab"), "{verified}");
-    quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl"]);
-    let mut status: Value = serde_json::from_str(&read(&files, "json/status.json")).unwrap();
-    // The command line adds this key to the view.
-    status.as_object_mut().unwrap().remove("writes").unwrap();
-    assert_round_trip::<ClusterView>(&status.to_string());
-    assert_round_trip::<Vec<RunbookRun>>(&read(&files, "json/runbook-status.json"));
+    for files in samples() {
+        let verified =
+            quorate(files.path(), &["audit", "verify", "--file", "sealed.jsonl", "--ca", "ca.pem"]);
+        assert!(verified.contains("sealed by the control plane of lab"), "{verified}");
+        quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl"]);
+        let mut status: Value = serde_json::from_str(&read(&files, "json/status.json")).unwrap();
+        // The command line adds this key to the view.
+        status.as_object_mut().unwrap().remove("writes").unwrap();
+        assert_round_trip::<ClusterView>(&status.to_string());
+        assert_round_trip::<Vec<RunbookRun>>(&read(&files, "json/runbook-status.json"));
+    }
 }
 
 /// A flag that has become a hidden alias is no longer in the help, so it is tried.
 #[test]
 fn every_command_and_flag_is_still_accepted() {
-    let (old, files) = (unpacked("tests/formats/0de2d45"), samples());
-    let pages = read(&old, "help.txt") + &read(&files, "help.txt");
+    let files = unpacked("tests/formats/0de2d45");
+    let pages =
+        read(&files, "help.txt") + &samples().map(|later| read(&later, "help.txt")).concat();
     for page in pages.split("==> quorate").skip(1) {
         let (command, page) = page.split_once('\n').unwrap();
         let words: Vec<&str> = command.split_whitespace().collect();
@@ -88,10 +92,9 @@ fn every_command_and_flag_is_still_accepted() {
 #[test]
 fn every_metric_is_still_documented() {
     let manual = std::fs::read_to_string("docs/monitoring.md").unwrap();
-    let (old, files) = (unpacked("tests/formats/0de2d45"), samples());
-    let page = read(&old, "metrics.txt")
-        + &read(&files, "metrics-plane.txt")
-        + &read(&files, "metrics-agents.txt");
+    let later = samples()
+        .map(|files| read(&files, "metrics-plane.txt") + &read(&files, "metrics-agents.txt"));
+    let page = read(&unpacked("tests/formats/0de2d45"), "metrics.txt") + &later.concat();
     let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let missing: Vec<_> = names.filter(|name| !manual.contains(name)).collect();
     assert!(missing.is_empty(), "{missing:?}");

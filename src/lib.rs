@@ -1,7 +1,7 @@
 //! quorate: failover for replicated databases.
 //!
 //! Agents observe their nodes, the control plane decides and records the decision, and the agents
-//! act on it. The modules are layered: each may import only from lower layers. `tests/tidy.rs`
+//! act on it. The modules are layered: each may import only from lower layers. `tests/offline/tidy.rs`
 //! lists the order and enforces it.
 
 /// Signs and verifies approvals.

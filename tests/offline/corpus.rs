@@ -1,11 +1,5 @@
 //! Runs the saved fuzzing corpus (`tests/fuzz/corpus`) through the fuzz targets' entry points.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "a failed expectation is a failed test"
-)]
-
 fn each(target: &str, parser: impl Fn(&[u8]) -> bool) -> (usize, usize) {
     let directory = std::path::Path::new("tests/fuzz/corpus").join(target);
     let mut files: Vec<_> =

@@ -1,12 +1,6 @@
 //! Laws about the source text: imports run down the list of rooms, every file says what it is for,
 //! every rule has its sentence in the printed table, and rejected words stay out.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "a failed expectation is a failed test"
-)]
-
 use std::path::{Path, PathBuf};
 
 /// The rooms in the order of `src/lib.rs`: a room uses only rooms that stand above it. `cli` knows

@@ -18,12 +18,6 @@
 //! | `restart NODE` | the node loses its volatile state |
 //! | `reinstall NODE` | the node returns with a new incarnation and no durable state |
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "a failed expectation is a failed test"
-)]
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::lease::{

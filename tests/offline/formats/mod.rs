@@ -1,12 +1,8 @@
 //! Data that earlier releases stored opens whole. `tests/formats/v1` was written by commit 5676be2
 //! and `v0` by f6a8d8f; later directories are named after their commit. None is ever regenerated.
 
-#![allow(clippy::unwrap_used, reason = "a failed expectation is a failed test")]
-
-#[path = "formats/release_0_2.rs"]
 mod release_0_2;
-#[path = "formats/release_0_6.rs"]
-mod release_0_6;
+mod since_0_6;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

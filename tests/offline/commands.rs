@@ -1,7 +1,5 @@
 //! The commands that work from files alone, run as a user runs them.
 
-#![allow(clippy::unwrap_used, reason = "a failed expectation is a failed test")]
-
 use std::process::{Command, Output};
 
 use serde_json::Value;

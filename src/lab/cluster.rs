@@ -414,11 +414,13 @@ impl Lab {
         }
         let config = self.dir.join(&node).join("agent.yaml").display().to_string();
         let arguments = ["agent", "--config", &config];
+        let start =
+            || self.spawn(environment, &arguments, Stdio::null(), &format!("{node}/agent.log"));
         let pid = match self.state.options.engine.supervisor() {
             Some(tool) => self.start_supervisor(tool, &node)?,
-            None => {
-                self.spawn(environment, &arguments, Stdio::null(), &format!("{node}/agent.log"))?
-            }
+            // Redis would stay in the agent's session, and share its priority.
+            None if self.state.options.engine == Engine::Postgres => process::with_priority(start)?,
+            None => start()?,
         };
         self.state.agents.insert(node, pid);
         self.save()

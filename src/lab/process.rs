@@ -8,6 +8,22 @@ use process_wrap::std::{CommandWrap, ProcessSession};
 use super::layout::User;
 use crate::os;
 
+/// Gives the process that `start` starts the packaged agent's CPU priority, if this user may.
+pub(super) fn with_priority<E: Send>(
+    start: impl FnOnce() -> Result<u32, E> + Send,
+) -> Result<u32, E> {
+    const NICENESS: i32 = -10;
+    // On Linux, each thread has a niceness of its own, which its children inherit.
+    let raised = || {
+        let _ = rustix::process::setpriority_process(None, NICENESS);
+        start()
+    };
+    let started = std::thread::scope(|scope| scope.spawn(raised).join());
+    let pid = started.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    let _ = std::fs::write(format!("/proc/{pid}/autogroup"), NICENESS.to_string());
+    Ok(pid)
+}
+
 /// Starts `quorate ARGS` in a session of its own, as `user`, with its output in `log` and these
 /// variables in its environment. Returns its pid.
 pub(super) fn start(

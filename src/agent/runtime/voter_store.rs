@@ -194,8 +194,8 @@ impl Record {
         let (free, total) = os::disk(&self.state_dir);
         let why = if self.trouble.is_empty() { "not enough disk space" } else { &self.trouble };
         let move_it = if holds {
-            ". This node is the primary: the plane plans a switchover if a standby is eligible and \
-             has every commit"
+            ". This node is the primary: a switchover is automatic only if commits stay synchronous \
+             without it; quorate why says what prevents one"
         } else {
             ""
         };

@@ -89,4 +89,8 @@ fn a_primary_with_a_full_disk_is_switched_over_without_a_checkpoint_if_that_is_s
     world.engine.cluster.engine = crate::model::DatabaseKind::Redis;
     assert_eq!(started(&mut world, fill), None);
     assert!(world.engine.triggers.refusal.contains("could be lost"));
+    let mut world = World::steady(Strategy::Automatic);
+    world.engine.cluster.synchronous_standbys = 2;
+    assert_eq!(started(&mut world, fill), None);
+    assert!(world.engine.triggers.refusal.contains("would lack a synchronous standby"));
 }

@@ -60,7 +60,7 @@ impl Machine {
         self.setup.lag_limits = limits;
     }
 
-    fn lag_limits(&self) -> Option<LagLimits> {
+    pub(super) fn lag_limits(&self) -> Option<LagLimits> {
         self.setup.lag_limits.filter(|_| self.setup.synchronous_standbys == 0)
     }
 

@@ -558,7 +558,9 @@ impl Machine {
         self.set_goal(goal, output);
         self.release(epoch, final_position, promoted, output);
         output.effects.push(Effect::StandDown);
-        self.idle_at = Some(now + self.setup.reclaim_after);
+        // A failover that may lose commits waits for this node's WAL.
+        let is_awaited = final_position.is_none() && self.lag_limits().is_some();
+        self.idle_at = Some(if is_awaited { now } else { now + self.setup.reclaim_after });
         self.plan_reclaim(now);
     }
 }

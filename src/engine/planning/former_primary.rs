@@ -9,7 +9,7 @@ use crate::model::topology::Strategy;
 use crate::model::view::Phase;
 use crate::model::{NodeId, Span};
 
-/// The time for its crash recovery, which its agent begins after `reclaim_after_s`.
+/// The time for its crash recovery, which its agent begins within `reclaim_after_s`.
 const RECOVERY_MAX: Span = Span::secs(20);
 
 impl Evidence<'_> {

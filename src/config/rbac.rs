@@ -143,7 +143,7 @@ struct Workflows {
     /// Default: none.
     #[serde(default, deserialize_with = "present")]
     manual_failover: Option<WorkflowEntry>,
-    /// The workflow that applies instead to restores, and to plans that accept unknown data loss. It may not
+    /// The workflow that applies instead to every plan whose data loss is unknown. It may not
     /// require fewer approvers than `manual_failover`. Default: `manual_failover` applies.
     #[serde(default, deserialize_with = "present")]
     emergency_override: Option<WorkflowEntry>,

@@ -113,7 +113,7 @@ fn a_voter_with_a_full_disk_cannot_vote_and_reports_it_in_advance() {
 
 /// The other voters keep the lease alive. The primary requests a switchover, which succeeds.
 #[test]
-fn a_primary_with_a_full_disk_keeps_its_lease_and_requests_a_switchover() {
+fn a_primary_with_a_full_disk_keeps_its_lease_until_it_is_switched_over() {
     let (mut cluster, disk) = with_small_disk("node-1");
     let view = cluster.steady_at("node-1");
     let load = cluster.load();
@@ -121,21 +121,21 @@ fn a_primary_with_a_full_disk_keeps_its_lease_and_requests_a_switchover() {
     let asks = |v: &ClusterView| {
         v.state == ClusterState::Degraded
             && v.why.contains("node-1: no vote")
-            && v.why.contains("requests a switchover")
+            && v.why.contains("a switchover is automatic")
     };
-    cluster.until("a switchover request", 20, asks);
+    cluster.until("the announcement", 20, asks);
     let carried = |v: &ClusterView| {
         let held = report(v, "node-1").and_then(|r| r.holding.as_ref());
         held.is_some_and(|h| h.promised_by.len() == 2)
     };
     cluster.until("lease grants from both peers", 20, carried);
-    load.reach(400);
-    assert_eq!(cluster.until("the status", 10, |_| true).epoch, view.epoch, "still primary");
-    cluster.runs(&["switchover", "--confirm", "node-1"]);
-    cluster.until("a new primary", 60, |v| {
+    load.reach(10);
+    let moved = cluster.until("a new primary", 60, |v| {
         v.primary.as_ref().is_some_and(|p| p.as_str() != "node-1")
             && v.run.as_ref().is_some_and(|r| r.outcome.is_some())
     });
+    let plan = moved.run.unwrap().body;
+    assert!(plan.kind.is_planned() && plan.epoch == view.epoch, "{plan:?}");
     load.reach(200);
     nothing_lost(&load.end(&cluster));
     disk.free_space();

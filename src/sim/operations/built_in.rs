@@ -154,7 +154,7 @@ fn region_failure() {
     let path = walk(&mut site, "region-failure", &[2, 2], power_on_at("restore"));
     assert_eq!(
         path,
-        "scope alert quorum failover! decide accept-loss! routing others smoke-test communicate traffic \
+        "scope alert quorum failover! decide accept-loss routing others smoke-test communicate traffic \
          border! regulator compliance watch restore resync review"
     );
 }

@@ -47,7 +47,7 @@ impl Automation<'_> {
             && !self.evidence().shares_traffic()
             && self.planner().draft(request).is_ok_and(|plan| !plan.loss.within(0));
         if !is_lossy || !self.evidence().may_supply_wal(former) {
-            self.triggers.awaits_former_since = None;
+            // The time goes on, or each failed attempt to resume would extend the wait.
             return false;
         }
         let limit = Span(self.policy.reclaim_after.0 + RECOVERY_MAX.0);

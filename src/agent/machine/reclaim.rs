@@ -3,7 +3,7 @@
 use super::{Attempt, Effect, Goal, LeaseState, Machine, Output, Reason};
 use crate::model::injected_bugs::{Bug, planted};
 use crate::model::topology::Strategy;
-use crate::model::{Epoch, Timestamp};
+use crate::model::{Epoch, Span, Timestamp};
 
 impl Machine {
     /// Whether this node was the last primary, as far as it knows, and still has that data.
@@ -20,9 +20,12 @@ impl Machine {
             let idle = matches!(self.goal, Goal::Stopped(_))
                 && self.attempt.is_none()
                 && self.resource.stopped.is_some();
+            let is_stopping = matches!(self.goal, Goal::Stopped(_)) && !self.is_settled();
             // What a server keeps in memory is known only once it runs again.
             let may_have_data = self.resource.has_data || !self.setup.database.durable_writes;
-            if idle && may_have_data && self.is_settled() {
+            if self.lag_limits().is_some() && is_stopping {
+                self.idle_at = Some(now + Span::millis(100));
+            } else if idle && may_have_data && self.is_settled() {
                 // There is no primary to follow. Running detached, the server can at least report
                 // the end of its WAL.
                 self.cut(output);
@@ -53,7 +56,7 @@ impl Machine {
     }
 
     /// Applies a reloaded policy. An attempt that is already scheduled keeps its time.
-    pub fn adopt_policy(&mut self, strategy: Strategy, reclaim_after: crate::model::Span) {
+    pub fn adopt_policy(&mut self, strategy: Strategy, reclaim_after: Span) {
         (self.setup.strategy, self.setup.reclaim_after) = (strategy, reclaim_after);
     }
 

@@ -195,7 +195,7 @@ impl Record {
         let why = if self.trouble.is_empty() { "not enough disk space" } else { &self.trouble };
         let move_it = if holds {
             ". This node is the primary: a switchover is automatic only if commits stay synchronous \
-             without it; quorate why says what prevents one"
+             without it; the audit log says what prevents one"
         } else {
             ""
         };

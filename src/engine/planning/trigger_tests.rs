@@ -93,4 +93,6 @@ fn a_primary_with_a_full_disk_is_switched_over_without_a_checkpoint_if_that_is_s
     world.engine.cluster.synchronous_standbys = 2;
     assert_eq!(started(&mut world, fill), None);
     assert!(world.engine.triggers.refusal.contains("would lack a synchronous standby"));
+    let options = world.engine.recovery().recovery_options();
+    assert!(options.iter().all(|option| option.loss.is_none()), "{options:?}");
 }

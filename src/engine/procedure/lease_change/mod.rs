@@ -6,6 +6,8 @@ mod plan;
 mod progress;
 mod steps;
 
+pub(crate) use plan::commits_would_wait;
+
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification};
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};
@@ -39,7 +41,7 @@ impl Procedure for LeaseChange {
     }
 
     fn failed_since(&self, planner: &Planner<'_>, _: &Plan) -> Timestamp {
-        planner.last_primary.last_writable
+        planner.last_primary.last_write()
     }
 
     fn start(&self, _: &mut Runner<'_>, _: &mut DecisionBuilder, _: &Run) {}

@@ -143,7 +143,11 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
 }
 
 /// A node that cannot save its votes follows no new primary, which may need it as a synchronous standby.
-fn commits_would_wait(planner: &Planner<'_>, from: &NodeId, to: &NodeId) -> Option<String> {
+pub(crate) fn commits_would_wait(
+    planner: &Planner<'_>,
+    from: &NodeId,
+    to: &NodeId,
+) -> Option<String> {
     planner
         .evidence()
         .report(from)
@@ -157,7 +161,7 @@ fn commits_would_wait(planner: &Planner<'_>, from: &NodeId, to: &NodeId) -> Opti
         planner.cluster.voting_data_nodes().map(|node| &node.node_id).filter(acknowledges);
     (standbys.count() < planner.cluster.synchronous_standbys).then(|| {
         format!(
-            "{to} would lack a synchronous standby until {from} can write to its state directory"
+            "every commit would wait: {to} would lack a synchronous standby until {from} can write to its state directory"
         )
     })
 }
@@ -265,6 +269,7 @@ fn blast_radius(planner: &Planner<'_>, kind: PlanKind, from: &NodeId, to: &NodeI
     words.extend(replay_warning(planner, to));
     words.extend(planner.ranking().slot_warnings(from, to));
     words.extend(collation_warning(planner, to));
+    words.extend(planner.ranking().defect_warnings(from, to));
     let place =
         |node: &NodeId| planner.cluster.node(node).map_or(String::new(), |n| n.region.clone());
     let (here, there) = (place(from), place(to));

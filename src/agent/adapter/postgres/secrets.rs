@@ -16,13 +16,14 @@ pub fn without_secrets(text: &str) -> String {
         out.push_str(before);
         rest = after;
         let name = &before[at..];
-        let literal = after.trim_start().trim_start_matches(['E', 'e']);
+        let literal = after.trim_start().trim_start_matches(['E', 'e', 'U', 'u', '&']);
         let (between, value) = match after.trim_start().strip_prefix('=') {
             Some(value) => ('=', value.trim_start()),
             None if name.starts_with("--") && after.starts_with(' ') => (' ', after.trim_start()),
+            // A quote right after the word may end a string, as in `SELECT 'password'`.
             None if name.eq_ignore_ascii_case("password")
-                && after.starts_with(' ')
-                && literal.starts_with('\'') =>
+                && (literal.starts_with('\'') || dollar_quote(literal).is_some())
+                && (after.starts_with(char::is_whitespace) || before[..at].ends_with(' ')) =>
             {
                 (' ', literal)
             }
@@ -50,8 +51,17 @@ fn is_secret(name: &str, value: &str) -> bool {
     is_named && !is_place && value.split(' ').next() != Some("''")
 }
 
+/// The `$tag$` that `text` starts with.
+fn dollar_quote(text: &str) -> Option<&str> {
+    let (tag, _) = text.strip_prefix('$')?.split_once('$')?;
+    tag.chars().all(|c| c.is_alphanumeric() || c == '_').then(|| &text[..tag.len() + 2])
+}
+
 /// The rest of `text` after the value that it starts with.
 fn after_value(text: &str) -> &str {
+    if let Some(quote) = dollar_quote(text) {
+        return text[quote.len()..].split_once(quote).map_or("", |(_, rest)| rest);
+    }
     // JSON, CSV and SQL escape the quotes of a command that they contain.
     for quote in ["\\\"", "\"\"", "''"] {
         if let Some(value) = text.strip_prefix(quote) {
@@ -96,6 +106,8 @@ mod tests {
             ("CONNECTION 'password=''a b'' port=5'", "CONNECTION 'password=*** port=5'"),
             ("ALTER ROLE a PASSWORD 'it''s'", "ALTER ROLE a PASSWORD ***"),
             (r"PASSWORD  E'a\\ b' LOGIN", "PASSWORD *** LOGIN"),
+            ("a PASSWORD\n\t'x', b PASSWORD'y'", "a PASSWORD ***, b PASSWORD ***"),
+            ("PASSWORD $a$x $$ y$a$ LOGIN PASSWORD U&'z'", "PASSWORD *** LOGIN PASSWORD ***"),
             ("PGPASSWORD=/x psql", "PGPASSWORD=*** psql"),
             ("AWS_SECRET_ACCESS_KEY=\"a b\" wal-g %p", "AWS_SECRET_ACCESS_KEY=*** wal-g %p"),
             ("x --repo1-cipher-pass=é --token t %p", "x --repo1-cipher-pass=*** --token *** %p"),

@@ -7,6 +7,8 @@ use crate::model::drift::{HbaRule, Settings};
 
 /// The section of a process's settings that has a digest of each Redis user.
 pub(crate) const REDIS_USERS: &str = "redis_users";
+/// The same by what each may do, whichever way its rules are written. Older agents lack it.
+pub(crate) const REDIS_RIGHTS: &str = "redis_rights";
 /// A client that can use one of these methods can use the others.
 const PASSWORD_METHODS: [&str; 3] = ["scram-sha-256", "md5", "password"];
 
@@ -45,10 +47,9 @@ impl HbaRule {
     }
 }
 
-/// The method by which these rules admit a client. As in PostgreSQL, the first that matches decides.
-fn method<'a>(rules: &'a [HbaRule], client: Client<'_>) -> Option<&'a str> {
-    let first = rules.iter().find(|rule| rule.covers(client))?;
-    Some(first.method.as_str()).filter(|method| *method != "reject")
+/// The rule that admits a client. As in PostgreSQL, the first that matches decides.
+fn admitting<'a>(rules: &'a [HbaRule], client: Client<'_>) -> Option<&'a HbaRule> {
+    rules.iter().find(|rule| rule.covers(client)).filter(|rule| rule.method != "reject")
 }
 
 /// Whether a rule for a single host is one between the servers. Those differ by design, because no server
@@ -76,17 +77,26 @@ fn rules_lacking(first: &[HbaRule], second: &[HbaRule]) -> Vec<String> {
             databases.flat_map(|database| users.iter().map(move |user| (database, user)))
         {
             let client = Client { kind, database, user, address };
-            let Some(wanted) = method(first, client) else { continue };
-            let admits = method(second, client).is_some_and(|own| {
+            let Some(HbaRule { method: wanted, map, .. }) = admitting(first, client) else {
+                continue;
+            };
+            let own = admitting(second, client).filter(|HbaRule { method: own, .. }| {
                 own == wanted
                     || own == "trust"
-                    || [own, wanted].iter().all(|one| PASSWORD_METHODS.contains(one))
+                    || [own, wanted].iter().all(|one| PASSWORD_METHODS.contains(&one.as_str()))
             });
-            if admits || [first, second].iter().any(|rules| is_between_servers(rules, client)) {
-                continue;
-            }
-            let rule =
-                format!("the pg_hba.conf rule \"{kind} {database} {user} {address} {wanted}\"");
+            let unmapped =
+                |own: &Vec<String>| map.iter().flatten().find(|entry| !own.contains(entry));
+            let rule = match own.map(|own| own.map.as_ref().and_then(unmapped)) {
+                _ if [first, second].iter().any(|rules| is_between_servers(rules, client)) => {
+                    continue;
+                }
+                Some(None) => continue,
+                Some(Some(entry)) => format!("the pg_ident.conf mapping \"{entry}\""),
+                None => {
+                    format!("the pg_hba.conf rule \"{kind} {database} {user} {address} {wanted}\"")
+                }
+            };
             if !lacking.contains(&rule) {
                 lacking.push(rule);
             }
@@ -101,9 +111,8 @@ pub(crate) fn lacking(first: &Settings, second: &Settings) -> Vec<String> {
         (Some(first), Some(second)) if first != second => rules_lacking(first, second),
         _ => vec![],
     };
-    if let Some((first, second)) =
-        first.sections.get(REDIS_USERS).zip(second.sections.get(REDIS_USERS))
-    {
+    let both = |name| first.sections.get(name).zip(second.sections.get(name));
+    if let Some((first, second)) = both(REDIS_RIGHTS).or(both(REDIS_USERS)) {
         found.extend(first.iter().filter_map(|(user, digest)| {
             match second.get(user) {
                 None => Some(format!("the Redis user {user}")),
@@ -133,9 +142,22 @@ mod tests {
                 users: list(users),
                 address: address.into(),
                 method: method.into(),
+                map: None,
             }
         };
         text.split(';').map(rule).collect()
+    }
+
+    #[test]
+    fn a_missing_mapping_is_named_unless_the_mappings_are_unknown() {
+        let with = |map: Option<&[&str]>| {
+            let mut rules = rules("hostssl shop web all cert");
+            rules[0].map = map.map(|entries| entries.iter().map(ToString::to_string).collect());
+            rules
+        };
+        let lacking = |second| rules_lacking(&with(Some(&["shop.example web"])), &with(second));
+        assert_eq!(lacking(Some(&[])), ["the pg_ident.conf mapping \"shop.example web\""]);
+        assert!(lacking(Some(&["a b", "shop.example web"])).is_empty() && lacking(None).is_empty());
     }
 
     #[test]

@@ -45,7 +45,8 @@ const CRITICAL: [&str; 10] = [
     "postgresql.shared_preload_libraries",
 ];
 /// Parts of keys whose differences change how a cluster behaves after a failover.
-const WARNING: [&str; 9] = [
+const WARNING: [&str; 10] = [
+    "redis_rights.",
     "redis_users.",
     "policy.",
     "allowlist.",

@@ -41,6 +41,9 @@ pub struct HbaRule {
     /// A network as `ADDRESS/BITS`, a host name, or a keyword such as `all`.
     pub(crate) address: String,
     pub(crate) method: String,
+    /// The entries of its map in `pg_ident.conf`; `None` if it has no map, or if they are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) map: Option<Vec<String>>,
 }
 
 /// What one server has and another lacks, although replication does not carry it.

@@ -1,6 +1,6 @@
 //! The settings that the server is running with, for `quorate config drift`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -15,10 +15,16 @@ const READ_MAX: Duration = Duration::from_secs(3);
 /// `reset_val` is a value before this session's own options changed it.
 const QUERY: &str = "SELECT name::text, coalesce(reset_val, '') || coalesce(' ' || unit, '') AS value, \
     vartype, source FROM pg_catalog.pg_settings";
-const HBA: &str = "SELECT type, database, user_name, auth_method, address, netmask \
+const HBA: &str = "SELECT type, database, user_name, auth_method, address, netmask, \
+    (SELECT substr(o, 5) FROM unnest(options) o WHERE o LIKE 'map=%') AS map \
     FROM pg_catalog.pg_hba_file_rules WHERE error IS NULL AND address IS NOT NULL LIMIT 2000";
-const LOADED: &str =
-    "SELECT current_setting('hba_file'), (extract(epoch FROM pg_conf_load_time()) * 1e6)::bigint";
+/// The view exists from version 15 on.
+const IDENT: &str = "SELECT map_name, sys_name || ' ' || pg_username, to_jsonb(m) ->> 'file_name' \
+    FROM pg_catalog.pg_ident_file_mappings m WHERE error IS NULL LIMIT 2000";
+/// From version 16 on, rules may come from included files.
+const LOADED: &str = "SELECT ARRAY[current_setting('hba_file'), current_setting('ident_file')] || \
+    ARRAY(SELECT DISTINCT f FROM pg_catalog.pg_hba_file_rules r, jsonb_extract_path_text(to_jsonb(r), 'file_name') f \
+        WHERE f IS NOT NULL), (extract(epoch FROM pg_conf_load_time()) * 1e6)::bigint";
 /// These differ between servers by design, or depend on the role.
 const PER_NODE: [&str; 12] = [
     "cluster_name",
@@ -67,7 +73,14 @@ async fn of_server(
         section.insert(name, value);
     }
     let rules = session.query(HBA, &[]).await.map_err(|error| error.to_string())?;
+    let mappings = match version >= Some(150_000) {
+        true => Some(session.query(IDENT, &[]).await.map_err(|error| error.to_string())?),
+        false => None,
+    };
     let rule = |row: &Row| {
+        let map = row.get::<_, Option<String>>("map").zip(mappings.as_ref()).map(|(map, all)| {
+            all.iter().filter(|own| own.get::<_, String>(0) == map).map(|own| own.get(1)).collect()
+        });
         let mask = row.get::<_, Option<String>>("netmask").and_then(|mask| mask.parse().ok());
         let bits = mask.map(|mask| match mask {
             IpAddr::V4(mask) => format!("/{}", mask.to_bits().count_ones()),
@@ -80,14 +93,21 @@ async fn of_server(
             users: row.get(2),
             address,
             method: row.get(3),
+            map,
         }
     };
-    // The view shows the file, whether or not the server has loaded it.
+    // The views show the files, whether or not the server has loaded them.
     let row = session.query_one(LOADED, &[]).await.map_err(|error| error.to_string())?;
     let loaded = std::time::UNIX_EPOCH + Duration::from_micros(row.get::<_, i64>(1).unsigned_abs());
-    let edited =
-        tokio::fs::metadata(row.get::<_, String>(0)).await.and_then(|file| file.modified());
-    Ok((section, edited.is_ok_and(|at| at <= loaded).then(|| rules.iter().map(rule).collect())))
+    let included = mappings.iter().flatten().filter_map(|own| own.get::<_, Option<String>>(2));
+    let files = BTreeSet::from_iter(row.get::<_, Vec<String>>(0).into_iter().chain(included));
+    let mut is_loaded = true;
+    for file in files {
+        // A server runs without an identity file.
+        let edited = tokio::fs::metadata(file).await.and_then(|file| file.modified());
+        is_loaded &= edited.map_or(true, |at| at <= loaded);
+    }
+    Ok((section, is_loaded.then(|| rules.iter().map(rule).collect())))
 }
 
 /// A value as it may leave the agent.

@@ -103,8 +103,11 @@ impl Observer {
         view.source = Maker::Words(self.engine.supervisor().map_or("", Tool::name).into());
         view.records = self.records.iter().cloned().collect();
         view.record_count = view.records.last().map_or(0, |last| last.number);
-        let sources =
-            Sources { engine: Some(&self.engine), plane: None, history: Some(&self.history) };
+        let sources = Sources {
+            engine: Some(&self.engine),
+            history: Some(&self.history),
+            ..Sources::default()
+        };
         health::assess(&mut view, sources);
         view
     }

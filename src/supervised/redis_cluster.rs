@@ -128,11 +128,13 @@ fn observation(newest: &Answer, answers: &Answers) -> Observation {
                 && own.verdict < Verdict::Suspect
                 && answers[&member.id].info.is_linked()
         });
+        let may_fail_over = replicas.clone().any(|(member, _)| !member.has("nofailover"));
         let replicas = joined(replicas.map(|(member, _)| &member.address), ", ");
         let state = match server.verdict {
             Verdict::Failed => "is down",
             Verdict::Suspect => "has an unreachable master",
             _ if replicas.is_empty() => "has no working replica",
+            _ if !may_fail_over => "has only replicas with cluster-replica-no-failover",
             _ => "",
         };
         let warnings =

@@ -109,7 +109,9 @@ impl Status<'_> {
                 .iter()
                 .any(|standby| standby.node == **node && standby.streams())
         };
+        // A node with `voting: false` acknowledges no commit, even before it has left the voter set.
         let standbys = voters.iter().map(|voter| &voter.node).filter(streams);
+        let standbys = standbys.filter(|node| !self.cluster.is_non_voting(node));
         let standbys: Vec<&NodeId> =
             standbys.filter(|node| is_left(node) && is_reached(node) && **node != writer).collect();
         let current =

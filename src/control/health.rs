@@ -2,17 +2,20 @@
 
 use super::Controller;
 use crate::engine::regions::after_regional_failover;
-use crate::health::{self, Facts, History, Sources};
+use crate::health::{self, Facts, History, Sources, Trends};
 use crate::model::outlook::IfDied;
 use crate::model::protection::Domain;
 use crate::model::resilience::{DomainLoss, Places};
 use crate::model::view::ClusterView;
+use crate::model::vitals::Vitals;
+use crate::model::{NodeId, WallTime};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Health {
     /// `None` unless a plane runs this controller.
     facts: Option<Facts>,
     history: History,
+    trends: Trends,
 }
 
 impl Controller {
@@ -21,9 +24,14 @@ impl Controller {
         self.health.facts = Some(facts);
     }
 
+    pub(crate) fn show_vitals(&mut self, node: NodeId, at: WallTime, vitals: Vitals) {
+        self.health.trends.note(node, at, vitals);
+    }
+
     /// The engine's view with its findings, and everything that they rest on.
     pub(crate) fn assessed(&self) -> ClusterView {
-        let (mut view, Health { facts, history }) = (self.engine.view().clone(), &self.health);
+        let (mut view, Health { facts, history, trends }) =
+            (self.engine.view().clone(), &self.health);
         (view.probes, view.links) = (self.probes.clone(), self.links.clone());
         (view.residency_violations, view.jobs) = (self.survey().violations(), self.job_statuses());
         view.losses = self
@@ -38,8 +46,12 @@ impl Controller {
             };
             death.host = view.losses.iter().find(is_host).filter(|_| !death.failed).cloned();
         }
-        let sources =
-            Sources { engine: Some(&self.engine), plane: facts.as_ref(), history: Some(history) };
+        let sources = Sources {
+            engine: Some(&self.engine),
+            plane: facts.as_ref(),
+            history: Some(history),
+            trends: Some(trends),
+        };
         health::assess(&mut view, sources);
         view
     }

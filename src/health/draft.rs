@@ -98,11 +98,15 @@ impl Finding {
     pub(super) fn by(self, action: Action) -> Self {
         let privilege = match action {
             Action::Wait | Action::Manual => None,
-            Action::Recover => Some(Privilege::GeneratePlan),
+            Action::Recover | Action::DropSlot { .. } | Action::Rebuild { .. } => {
+                Some(Privilege::GeneratePlan)
+            }
             Action::Reload => Some(Privilege::ConfigurePolicy),
             Action::RestartServer { .. }
             | Action::ResumeReplay { .. }
             | Action::TerminateSession { .. }
+            | Action::AllowWrites { .. }
+            | Action::ReloadServer { .. }
             | Action::Undrain { .. }
             | Action::EndHold
             | Action::RunBackup
@@ -122,6 +126,10 @@ impl Finding {
 
     pub(super) fn unknown(self) -> Self {
         Self { answer: Answer::Unknown, ..self }
+    }
+
+    pub(super) fn into_advice(self) -> Self {
+        Self { severity: Severity::Info, answer: Answer::Advice, ..self }
     }
 
     /// Lets it only show for now.

@@ -7,6 +7,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use super::answers::Unknown;
 use crate::model::finding::{Answer, Code, Finding, Part};
 use crate::model::notification::Severity;
+use crate::model::observation::ResourceState;
 use crate::model::view::{ClusterView, NodeView, RunView, Verdict};
 use crate::model::writes::Writes;
 use crate::model::{Lsn, NodeId, Span, WallTime};
@@ -41,6 +42,10 @@ pub(crate) struct History {
     started: BTreeSet<NodeId>,
     /// The nodes whose server outlived their agent, until that reports again.
     lost_agents: Vec<String>,
+    /// The primary whose server hung, until it serves again.
+    pub(super) hung: Option<NodeId>,
+    /// Since when each Redis replica has been without a link to the primary.
+    pub(super) unlinked_since: BTreeMap<NodeId, WallTime>,
     /// For each link, its count of conflicts and when that last rose.
     conflicts: BTreeMap<String, (u64, Option<WallTime>)>,
     /// How far a restore could get when the repository was last read.
@@ -84,9 +89,12 @@ fn is_own_failure(view: &ClusterView, finding: &Finding) -> bool {
     let is_drained =
         nodes.any(|node| node.drained.is_some() && node.node.as_str() == finding.subject);
     let is_sure = [Code::PrimaryFailed, Code::AgentSilent, Code::NodeDown];
+    let stalls = [Code::PrimarySuspect, Code::WritesOverdue];
+    let is_primary_ailing = (view.problems())
+        .any(|one| one.subject != finding.subject && stalls.iter().any(|code| one.is(*code)));
     let is_caused = match run {
         Some(run) if run.body.kind.is_planned() || run.body.restore.is_some() => true,
-        _ if run.is_some() || view.primary.is_none() => {
+        _ if run.is_some() || view.primary.is_none() || is_primary_ailing => {
             !is_sure.iter().any(|code| finding.is(*code))
         }
         _ => false,
@@ -119,12 +127,28 @@ impl History {
             if node.verdict == Verdict::Healthy && !self.started.contains(&node.node) {
                 self.started.insert(node.node.clone());
             }
+            let redis = node.report.as_ref().and_then(|report| report.resource.redis());
+            let is_replica = view.primary.as_ref().is_some_and(|primary| *primary != node.node);
+            if is_replica && redis.is_some_and(|redis| redis.receiving_from.is_none()) {
+                self.unlinked_since.entry(node.node.clone()).or_insert(now);
+            } else {
+                self.unlinked_since.remove(&node.node);
+            }
             let mark = progress_mark(node);
             let first = Progress { mark, since: now, has_moved: false };
             let known = self.progress.entry(node.node.clone()).or_insert(first);
             // A node that has all WAL has nothing to apply.
             if known.mark != mark || node.total_lag() == Some(0) {
                 *known = Progress { has_moved: known.has_moved || known.mark != mark, ..first };
+            }
+        }
+        if let Some(primary) =
+            view.nodes.iter().find(|node| Some(&node.node) == view.primary.as_ref())
+        {
+            match primary.report.as_ref().map(|report| &report.resource.state) {
+                Some(ResourceState::Hung) => self.hung = Some(primary.node.clone()),
+                Some(ResourceState::Primary) => self.hung = None,
+                _ => {}
             }
         }
         let is_silent = |name: &String| {
@@ -185,6 +209,9 @@ impl History {
             let since = *finding.since.insert(before.or(finding.since).unwrap_or(now));
             if finding.rule().is_some_and(|rule| since.until(now) < rule.grace) {
                 (finding.severity, finding.is_tentative) = (Severity::Info, true);
+                if finding.effect.writes == Writes::Partly {
+                    finding.effect.writes = Writes::Yes;
+                }
             }
         }
     }

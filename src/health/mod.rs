@@ -14,6 +14,7 @@ mod checks;
 mod draft;
 mod facts;
 mod history;
+mod trends;
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -23,6 +24,7 @@ use self::checks::Case;
 pub(crate) use self::checks::role;
 pub(crate) use self::facts::{Budget, Facts};
 pub(crate) use self::history::History;
+pub(crate) use self::trends::Trends;
 use crate::engine::Engine;
 use crate::model::finding::{Answer, Assessment, Code, Finding, Part, Silence};
 use crate::model::notification::Severity;
@@ -37,6 +39,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) engine: Option<&'a Engine>,
     pub(crate) plane: Option<&'a Facts>,
     pub(crate) history: Option<&'a History>,
+    pub(crate) trends: Option<&'a Trends>,
 }
 
 /// Gives a view its findings, and the state that follows from them.
@@ -93,6 +96,8 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
             parts,
             restorable_until,
             degraded_since,
+            failing_since: checks::failing_since(&case),
+            vitals: case.current_vitals(),
             unknown,
         },
     )
@@ -100,7 +105,9 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
 
 /// A finding may risk writes although its code seldom does, as when a lost region had the primary.
 fn silence(findings: &mut [Finding], silences: &[Silence]) {
-    for finding in findings.iter_mut().filter(|finding| !finding.effect.is_vital()) {
+    // Lock waits stay in the answer about writes.
+    let may_be_silenced = |one: &&mut Finding| !one.effect.is_vital() || one.is(Code::LockWaits);
+    for finding in findings.iter_mut().filter(may_be_silenced) {
         let is_its = |one: &&Silence| one.code == finding.code && one.subject == finding.subject;
         if let Some(silence) = silences.iter().find(is_its) {
             (finding.severity, finding.silenced) = (Severity::Info, Some(silence.reason.clone()));

@@ -16,6 +16,8 @@ pub(crate) const SUPERVISOR: Span = Span::secs(5);
 pub(crate) const PLANE: Span = Span::secs(5);
 /// What an agent reports beside its server, such as routes and backups.
 pub(crate) const AGENT: Span = Span::secs(10);
+/// A node's vitals.
+pub(crate) const VITALS: Span = Span::secs(30);
 /// An agent's checks of its server's slots, archiver and configuration. An idle one makes them every minute.
 pub(crate) const SURVEY: Span = Span::secs(150);
 /// A listing of the backup repository. A slow one is read only every few minutes.

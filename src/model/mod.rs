@@ -69,6 +69,7 @@ pub mod text;
 pub mod time;
 pub mod topology;
 pub mod view;
+pub(crate) mod vitals;
 pub mod words;
 pub(crate) mod writes;
 

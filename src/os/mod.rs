@@ -14,6 +14,7 @@ pub(crate) mod child;
 pub mod confined;
 mod hangup;
 pub mod listeners;
+pub(crate) mod load;
 pub(crate) mod managers;
 pub mod memory;
 pub mod mounts;

@@ -198,8 +198,9 @@ impl Attach for Service {
         if request.metadata().contains_key(wire::STORES_HEADS) {
             cluster.requests.send(Inward::StoresHeads(node.clone())).await.map_err(ending)?;
         }
-        if request.metadata().contains_key(wire::INTERVENES) {
-            cluster.requests.send(Inward::Intervenes(node.clone())).await.map_err(ending)?;
+        let level = request.metadata().get(wire::INTERVENES);
+        if let Some(level) = level.and_then(|level| level.to_str().ok()?.parse().ok()) {
+            cluster.requests.send(Inward::Intervenes(node.clone(), level)).await.map_err(ending)?;
         }
         let requests = cluster.requests.clone();
         let mut up = request.into_inner();
@@ -210,6 +211,13 @@ impl Attach for Service {
             {
                 let request = match wire::open::<FromAgent>("from-agent", &envelope) {
                     Ok(message) => Inward::FromAgent(node.clone(), message),
+                    // Unreadable vitals become stale ones, which is a finding.
+                    Err(_) if envelope.kind == wire::VITALS => {
+                        match wire::open(wire::VITALS, &envelope) {
+                            Ok(vitals) => Inward::Vitals(node.clone(), vitals),
+                            Err(_) => continue,
+                        }
+                    }
                     Err(status) => Inward::Unreadable(node.clone(), status.message().to_owned()),
                 };
                 if let Inward::FromAgent(_, FromAgent::Report(report)) = &request
@@ -230,6 +238,7 @@ impl Attach for Service {
             Response::new(Box::pin(self.host.while_leading(stream)) as Self::AttachStream);
         response.metadata_mut().insert(wire::RECORDS_RELOADS, MetadataValue::from_static("1"));
         response.metadata_mut().insert(wire::COMPARES_SETTINGS, MetadataValue::from_static("all"));
+        response.metadata_mut().insert(wire::TAKES_VITALS, MetadataValue::from_static("1"));
         leader::add_token(response.metadata_mut(), token);
         Ok(response)
     }

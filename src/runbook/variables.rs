@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::engine::planning::candidates::FRESH;
 use crate::model::finding::{Code, Finding};
 use crate::model::loss::LossAccount;
+use crate::model::observation::{Blocked, NodeReport};
 use crate::model::outlook::{IfDied, Then};
 use crate::model::probe::ProbeStatus;
 use crate::model::readiness::Slot;
@@ -34,6 +35,7 @@ pub const FIELDS: [(&str, &[&str]); 6] = [
             "last_primary",
             "phase",
             "writable",
+            "refuses_writes",
             "applications",
             "backup_current",
             "outage_ms",
@@ -94,7 +96,8 @@ pub const FIELDS: [(&str, &[&str]); 6] = [
 ];
 
 /// The lists besides `nodes`, each with the fields of its elements.
-pub(super) const LISTS: [(&str, &[&str]); 4] = [
+pub(super) const LISTS: [(&str, &[&str]); 5] = [
+    ("vitals", crate::model::vitals::Vital::FIELDS),
     (
         "findings",
         &["code", "subject", "part", "severity", "answer", "summary", "age_ms", "silenced"],
@@ -205,6 +208,7 @@ impl Variables {
                 "last_primary": view.last_primary,
                 "phase": view.phase.phase,
                 "writable": known.then_some(writable),
+                "refuses_writes": primary.and_then(|node| node.report.as_ref()).is_some_and(refuses_writes),
                 "applications": view.writes(),
                 "backup_current": view.backup.as_ref().map(|backup| backup.is_current() == Some(true)),
                 "outage_ms": view.nobody_for.map(Span::as_millis),
@@ -233,6 +237,11 @@ impl Variables {
             "last_move": last_move(view),
             "findings": view.findings.iter().map(|one| finding(view, one)).collect::<Vec<_>>(),
             "routes": view.routes,
+            "vitals": view.vitals().map(|(node, own)| {
+                let mut values = json!(own.values);
+                values["id"] = json!(node);
+                values
+            }).collect::<Vec<_>>(),
             "params": params,
         });
         remove_nulls(&mut all);
@@ -302,6 +311,13 @@ impl Variables {
             object => of(object),
         }
     }
+}
+
+/// Whether a running server answers writes with an error.
+fn refuses_writes(report: &NodeReport) -> bool {
+    let server = &report.resource;
+    matches!(server.blocked, Some(Blocked::ReadOnly { .. } | Blocked::Rejected { .. }))
+        || server.writes.as_ref().is_some_and(|writes| writes.refused.is_some())
 }
 
 fn node(view: &ClusterView, node: &NodeView) -> Value {

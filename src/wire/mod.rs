@@ -78,7 +78,7 @@ pub fn open<T: DeserializeOwned>(
 /// The metadata key with which an agent announces that it stores heads of the audit log. An older
 /// agent would close the stream on receiving one.
 pub const STORES_HEADS: &str = "quorate-stores-heads";
-/// The same for interventions.
+/// The same for interventions. Its value is the highest level of remedy that the agent takes.
 pub(crate) const INTERVENES: &str = "quorate-intervenes";
 
 /// The metadata key with which a plane announces that it records its agents' reloads. An older
@@ -87,6 +87,10 @@ pub const RECORDS_RELOADS: &str = "quorate-records-reloads";
 
 /// The same for a plane that compares its agents' settings.
 pub(crate) const COMPARES_SETTINGS: &str = "quorate-compares-settings";
+
+/// The same for a plane that takes envelopes of the kind [`VITALS`].
+pub(crate) const TAKES_VITALS: &str = "quorate-takes-vitals";
+pub(crate) const VITALS: &str = "vitals";
 
 /// The metadata key with the id of the cluster that a request is for.
 const CLUSTER: &str = "quorate-cluster";

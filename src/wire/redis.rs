@@ -235,6 +235,13 @@ impl Info {
         self.text(name).parse().ok()
     }
 
+    /// How often the server has replied with each error code.
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0.iter().filter_map(|(name, value)| {
+            Some((name.strip_prefix("errorstat_")?, field(value, "count")?.parse().ok()?))
+        })
+    }
+
     /// The server's version, as its own project counts.
     pub fn version(&self) -> &str {
         self.0.get("valkey_version").map_or(self.text("redis_version"), String::as_str)

@@ -79,6 +79,27 @@ async fn databases(admin: &Postgres) -> Result<BTreeMap<String, Database>, Strin
     Ok(admin.rows("SHOW DATABASES").await?.iter().map(database).collect())
 }
 
+/// The clients of all pools of a PgBouncer.
+#[derive(Default)]
+pub(in crate::agent) struct Pools {
+    pub(in crate::agent) active: u64,
+    pub(in crate::agent) waiting: u64,
+    pub(in crate::agent) longest_wait_ms: u64,
+}
+
+pub(in crate::agent) async fn pools(pooler: &Pooler) -> Result<Pools, String> {
+    let rows = Postgres::connect(&pooler.admin).await?.rows("SHOW POOLS").await?;
+    let mut all = Pools::default();
+    for row in rows.iter().filter(|row| text(row, "database") != "pgbouncer") {
+        let number = |column| text(row, column).parse::<u64>().map_err(|_| format!("no {column}"));
+        all.active += number("cl_active")?;
+        all.waiting += number("cl_waiting")?;
+        let wait = number("maxwait")? * 1_000 + number("maxwait_us")? / 1_000;
+        all.longest_wait_ms = all.longest_wait_ms.max(wait);
+    }
+    Ok(all)
+}
+
 /// A command for one database, or for all of them if that is the fallback entry.
 fn command(verb: &str, name: &str) -> String {
     if name == FALLBACK { verb.into() } else { format!("{verb} \"{}\"", name.replace('"', "\"\"")) }

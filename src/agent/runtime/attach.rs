@@ -13,6 +13,7 @@ use super::grpc::MESSAGE_BYTES_MAX;
 use super::peers::ping_after;
 use super::reload::Reloader;
 use super::{ATTACH_RETRY, Request as Inward, Shown, StartError};
+use crate::model::inspection::Remedy;
 use crate::model::leader::LeaderToken;
 use crate::model::observation::NodeReport;
 
@@ -49,6 +50,13 @@ impl Obeyed {
     }
 }
 
+/// What the agent sends without being asked.
+#[derive(Clone)]
+pub(super) struct Feeds {
+    pub(super) shown: watch::Receiver<Shown>,
+    pub(super) vitals: super::vitals::Collector,
+}
+
 /// Maintains the stream, and tries each plane in turn when it breaks. `leaderless` gets the reason
 /// that the planes report for having no leader.
 pub(super) fn start(
@@ -56,7 +64,7 @@ pub(super) fn start(
     reloader: &Reloader,
     credentials: &tls::Credentials,
     requests: mpsc::Sender<Inward>,
-    shown: watch::Receiver<Shown>,
+    feeds: Feeds,
     leaderless: watch::Sender<Option<String>>,
 ) -> Result<(), StartError> {
     let (config, reloader) = (reloader.config(), reloader.clone());
@@ -71,7 +79,7 @@ pub(super) fn start(
         loop {
             let mut reason = None;
             for plane in &planes {
-                let feeds = (shown.clone(), &reloader);
+                let feeds = (feeds.clone(), &reloader);
                 let ended =
                     session(plane, &requests, feeds, &heads, (&mut obeyed, &leaderless)).await;
                 match &ended {
@@ -96,7 +104,7 @@ pub(super) fn start(
 async fn session(
     client: &wire::Client,
     requests: &mpsc::Sender<Inward>,
-    (mut shown, reloader): (watch::Receiver<Shown>, &Reloader),
+    (Feeds { mut shown, vitals }, reloader): (Feeds, &Reloader),
     heads: &AuditHeads,
     (obeyed, leaderless): (&mut Obeyed, &watch::Sender<Option<String>>),
 ) -> Result<(), Status> {
@@ -104,7 +112,7 @@ async fn session(
     let mut stub = AttachClient::new(client.channel()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let mut request = client.request(ReceiverStream::new(up_stream));
     request.metadata_mut().insert(wire::STORES_HEADS, MetadataValue::from_static("1"));
-    request.metadata_mut().insert(wire::INTERVENES, MetadataValue::from_static("1"));
+    request.metadata_mut().insert(wire::INTERVENES, MetadataValue::from(Remedy::NEWEST_LEVEL));
     leader::add_token(request.metadata_mut(), obeyed.token);
     let (announced, mut down, _) = stub.attach(request).await?.into_parts();
     // Every command on this stream is that plane's, and the agent has no other stream.
@@ -115,6 +123,9 @@ async fn session(
     let mut tasks = tokio::task::JoinSet::new();
     if let Some(wanted) = announced.get(wire::COMPARES_SETTINGS) {
         tasks.spawn(super::settings::report(reloader.running(), up.clone(), wanted == "all"));
+    }
+    if announced.contains_key(wire::TAKES_VITALS) {
+        tasks.spawn(vitals.report(up.clone()));
     }
     let mut applied = reloader.applied();
     applied.mark_changed();

@@ -28,6 +28,7 @@ mod revisions;
 mod settings;
 mod shutdown;
 mod start;
+mod vitals;
 pub mod voter_store;
 
 pub use super::start_error::StartError;
@@ -132,6 +133,7 @@ struct Agent {
     maintainer: maintenance::Maintainer,
     logical: logical::Logical,
     restoring: restore::Restoring,
+    vitals: vitals::Collector,
     /// Why there is no guard; empty when there is.
     unguarded: String,
     /// A server that is not adopted yet.
@@ -268,8 +270,11 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         shown_out.clone(),
     )
     .map_err(|e| other("cannot start the agent's threads", e))?;
+    let vitals = vitals::Collector::start(reloader.running(), shown_out.clone())
+        .map_err(|e| other("cannot start the agent's threads", e))?;
     if let Some(plane) = &config.plane {
-        attach::start(plane, &reloader, &credentials, requests_in, shown_out, leaderless)?;
+        let feeds = attach::Feeds { shown: shown_out, vitals: vitals.clone() };
+        attach::start(plane, &reloader, &credentials, requests_in, feeds, leaderless)?;
     }
     let routing = Routing::start(&config, &routers)
         .map_err(|e| other("cannot start the agent's threads", e))?;
@@ -309,6 +314,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         maintainer,
         logical,
         restoring: restore::Restoring { backups, fenced: Default::default() },
+        vitals,
         unguarded: String::new(),
         beside,
         broken: None,

@@ -82,9 +82,9 @@ fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
         Chore::Rule { .. } => Code::ConfigurationInvalid
             .about(node)
             .saying(format!("pg_hba.conf on {node} has an error")),
-        Chore::Unread { .. } => Code::ReloadPending
-            .about(node)
-            .remedied(format!("run SELECT pg_reload_conf() on {node}")),
+        Chore::Unread { .. } => {
+            Code::ReloadPending.about(node).by(Action::ReloadServer { node: node.clone() })
+        }
         Chore::Stale { .. } => {
             Code::ReloadPending.about(node).remedied("run quorate reload").by(Action::Reload)
         }
@@ -92,7 +92,14 @@ fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
         Chore::Forks { .. } => Code::DivergedWalKept.about(node),
         Chore::Preloads { .. } | Chore::Lacks { .. } | Chore::NoRebuild { .. } => return None,
     };
-    Some(finding.detailed(format!("{node}: {chore}")))
+    let finding = finding.detailed(format!("{node}: {chore}"));
+    Some(match chore {
+        Chore::Slot(slot) if slot.may_be_dropped() => {
+            super::resources::dropping(finding, node, slot)
+        }
+        Chore::Unread { .. } => finding.remedied(format!("reload the server of {node}")),
+        _ => finding,
+    })
 }
 
 pub(super) fn archive(case: &Case<'_>, answers: &mut Answers) {
@@ -207,18 +214,27 @@ pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
             let is_full =
                 |disk: &Room| disk.what != "state" && disk.total > 0 && disk.free < FULL_BELOW;
             let is_full = report.rooms.iter().any(is_full);
-            let space = (is_full || !disk_space::enough(report, least))
-                .then(|| disk_space::tightest(report, least))?;
+            let filling = super::resources::disk(case, report);
+            if !is_full && disk_space::enough(report, least) {
+                return filling;
+            }
+            let space = disk_space::tightest(report, least);
             let path = space.folder.as_ref().map_or("the data directory", |(_, path)| path);
             let low = low(id, id, space.free.unwrap_or_default(), path);
             // A test write needs only WAL that is already allocated, so it succeeds where no table can grow.
             let is_written = view.primary.as_ref() == Some(&node.node)
                 && matches!(view.engine, DatabaseKind::Postgres | DatabaseKind::PostgresRedis);
             let writes = if is_written { Writes::Unknown } else { Writes::Yes };
-            Some(if is_full {
+            let found = if is_full {
                 Code::DiskFull.about(id).detailed(low.detail).writes(writes)
             } else {
                 low
+            };
+            Some(match filling {
+                Some(filling) => Finding { summary: filling.summary, ..found }
+                    .remedied(filling.remedy)
+                    .by(filling.action),
+                None => found,
             })
         });
     }

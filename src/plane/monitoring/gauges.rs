@@ -6,6 +6,7 @@ use crate::model::link::{LinkState, LinkStatus};
 use crate::model::probe::{ProbeState, ProbeStatus};
 use crate::model::route::RouteState;
 use crate::model::view::{ClusterState, ClusterView, NodeView, Owner, Verdict};
+use crate::model::vitals::Vital;
 use crate::wire::metrics::{Metrics, millis, seconds};
 
 pub(super) fn write(view: &ClusterView, page: &mut Metrics) {
@@ -15,12 +16,29 @@ pub(super) fn write(view: &ClusterView, page: &mut Metrics) {
     applications(view, page);
     links(view, page);
     jobs(view, page);
+    vitals(view, page);
     if !view.channels.is_empty() {
         let help = "1 if the channel's last delivery failed.";
         page.family("quorate_notification_channel_failing", "gauge", help);
     }
     for channel in &view.channels {
         page.sample(&[("channel", &channel.name)], u8::from(channel.state.is_down()));
+    }
+}
+
+fn vitals(view: &ClusterView, page: &mut Metrics) {
+    for vital in Vital::ALL.iter().copied() {
+        let metric = vital.metric();
+        let samples =
+            view.vitals().flat_map(|(node, own)| own.each(vital).map(move |one| (node, one)));
+        for (index, (node, (label, value))) in samples.enumerate() {
+            if index == 0 {
+                page.family(metric.name, "gauge", metric.help);
+            }
+            let labels = [("node", node.as_str()), (metric.label, label)];
+            let labels = &labels[..if metric.label.is_empty() { 1 } else { 2 }];
+            page.sample(labels, value as f64 / f64::from(metric.divisor));
+        }
     }
 }
 

@@ -87,10 +87,12 @@ pub(super) enum Request {
     Subject(NodeId, String),
     /// The agent that has just connected stores heads of the audit log.
     StoresHeads(NodeId),
-    /// It also takes interventions.
-    Intervenes(NodeId),
+    /// It also takes interventions up to this level.
+    Intervenes(NodeId, u32),
     /// A message from an agent.
     FromAgent(NodeId, FromAgent),
+    /// Its vitals, which are not journalled.
+    Vitals(NodeId, crate::model::vitals::Vitals),
     /// An agent sent something that cannot be read, and why.
     Unreadable(NodeId, String),
     /// A request of the authenticated user `who`.
@@ -377,7 +379,9 @@ impl Plane {
                 let counted = self.controller.engine().process_of(&node);
                 self.agents.identify(node, process, sender, counted);
             }
-            Request::Intervenes(node) => _ = self.interventions.supported.insert(node),
+            Request::Intervenes(node, level) => {
+                _ = self.interventions.supported.insert(node, level)
+            }
             Request::FromAgent(node, FromAgent::Intervened(number, outcome)) => {
                 self.intervened(&node, number, outcome)
             }
@@ -393,6 +397,7 @@ impl Plane {
             Request::FromAgent(node, FromAgent::Reply(reply)) => {
                 self.input(Input::Reply { node, reply })
             }
+            Request::Vitals(node, vitals) => self.controller.show_vitals(node, os::wall(), vitals),
             Request::Subject(node, subject) => _ = self.observed.subjects.insert(node, subject),
             Request::StoresHeads(node) => self.ask_for_head(node),
             Request::FromAgent(node, FromAgent::AuditHead(head)) => self.compare_head(&node, head),

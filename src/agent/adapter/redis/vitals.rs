@@ -1,0 +1,35 @@
+//! Reads Redis's vitals.
+
+use crate::config::redis::RedisConfig;
+use crate::model::vitals::{Vital, Vitals};
+use crate::wire::redis::Info;
+
+pub(in crate::agent) async fn read(config: &RedisConfig, vitals: &mut Vitals) -> Option<()> {
+    let mut server = super::clients::connect(config).await.ok()?;
+    let info = server.info().await.ok()?;
+    add(&info, vitals);
+    if info.is_primary() && info.number("sync_full") > Some(0) {
+        let asked = ["CONFIG", "GET", "client-output-buffer-limit"];
+        let (_, limits): (String, String) = server.call(&asked).await.ok()?;
+        let words = limits.split(' ').skip_while(|word| !["slave", "replica"].contains(word));
+        vitals.name(Vital::RedisFullSyncs, Some(Vec::from_iter(words.take(4)).join(" ")));
+    }
+    Some(())
+}
+
+fn add(info: &Info, vitals: &mut Vitals) {
+    for (vital, name) in [
+        (Vital::RedisCommands, "instantaneous_ops_per_sec"),
+        (Vital::RedisEvictions, "evicted_keys"),
+        (Vital::RedisRefused, "rejected_connections"),
+        (Vital::RedisFullSyncs, "sync_full"),
+    ] {
+        vitals.set(vital, info.number(name));
+    }
+    let exempt = info.number("mem_not_counted_for_evict").unwrap_or(0);
+    vitals
+        .set(Vital::RedisMemory, info.number("used_memory").map(|all| all.saturating_sub(exempt)));
+    vitals.set(Vital::RedisMemoryLimit, info.number("maxmemory").filter(|limit| *limit > 0));
+    vitals.name(Vital::RedisMemoryLimit, Some(info.text("maxmemory_policy").into()));
+    vitals.set_each(Vital::RedisErrors, info.errors().map(|(kind, count)| (kind.into(), count)));
+}

@@ -1,0 +1,133 @@
+//! Collects the node's vitals on a thread of their own, and sends them to the plane.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::{MissedTickBehavior, timeout};
+
+use super::Shown;
+use crate::agent::adapter::{postgres, redis};
+use crate::agent::routing::pgbouncer;
+use crate::config::AgentConfig;
+use crate::model::observation::{Blocked, NodeReport, ResourceState};
+use crate::model::vitals::{INTERVAL, Vital, Vitals};
+use crate::os::{self, FolderId, load};
+use crate::wire::{self, proto::Envelope};
+
+#[derive(Clone, Debug, Default)]
+struct Collected {
+    vitals: Option<Vitals>,
+    corruption: Option<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct Collector(watch::Receiver<Collected>);
+
+impl Collector {
+    pub(super) fn start(
+        running: watch::Receiver<Arc<AgentConfig>>,
+        shown: watch::Receiver<Shown>,
+    ) -> std::io::Result<Self> {
+        // The first report must not offer a damaged standby as a sound one.
+        let corruption = postgres::corruption::known(&running.borrow().state_dir, None);
+        let (out, collected) = watch::channel(Collected { vitals: None, corruption });
+        os::on_own_thread("vitals", move || collect(running, shown, out))?;
+        Ok(Self(collected))
+    }
+
+    pub(super) fn corruption(&self) -> Option<String> {
+        self.0.borrow().corruption.clone()
+    }
+
+    /// Sends each new set to the plane, until its stream ends.
+    pub(super) async fn report(mut self, plane: mpsc::Sender<Envelope>) {
+        loop {
+            let vitals = self.0.borrow_and_update().vitals.clone();
+            if let Some(vitals) = vitals {
+                let _ = plane.send(wire::seal(wire::VITALS, &vitals)).await;
+            }
+            if self.0.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+async fn collect(
+    running: watch::Receiver<Arc<AgentConfig>>,
+    mut shown: watch::Receiver<Shown>,
+    out: watch::Sender<Collected>,
+) {
+    let _ = shown.wait_for(|shown| shown.report.is_some()).await;
+    let mut reader = postgres::vitals::Reader::default();
+    let mut ticks = tokio::time::interval(INTERVAL.std());
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while !out.is_closed() {
+        ticks.tick().await;
+        let config = Arc::clone(&running.borrow());
+        let Some(report) = shown.borrow().report.clone() else { continue };
+        let (mut vitals, server) = (of_host(&report), &report.resource);
+        let latency = server.writes.as_ref().and_then(|writes| writes.latency.max(writes.waiting));
+        vitals.set(Vital::TestWrite, latency.map(|latency| latency.0 / 1_000));
+        let serves = matches!(server.state, ResourceState::Primary | ResourceState::Standby);
+        let mut damage = None;
+        if let Some(own) = config.postgres.as_ref().filter(|_| config.resource.has_postgres()) {
+            // The connections that are reserved for superusers are for the health checks.
+            let is_full = matches!(server.blocked, Some(Blocked::Full { .. }));
+            damage = reader.read(own, serves && !is_full, &mut vitals).await;
+        }
+        let others = async {
+            if let Some(own) = config.redis.as_ref().filter(|_| server.redis().is_some()) {
+                redis::vitals::read(own, &mut vitals).await;
+            }
+            add_pools(&config, &report, &mut vitals).await;
+        };
+        let _ = timeout(INTERVAL.std() / 2, others).await;
+        let corruption = postgres::corruption::known(&config.state_dir, damage);
+        out.send_replace(Collected { vitals: Some(vitals), corruption });
+    }
+}
+
+fn of_host(report: &NodeReport) -> Vitals {
+    let mut vitals = Vitals::default();
+    vitals.set(Vital::CpuPressure, load::pressure("cpu"));
+    vitals.set(Vital::MemoryPressure, load::pressure("memory"));
+    vitals.set(Vital::IoPressure, load::pressure("io"));
+    vitals.set(Vital::CpuQueue, load::runnable_per_cpu());
+    let mut devices = std::collections::BTreeSet::new();
+    let (mut bytes, mut inodes) = (vec![], vec![]);
+    // The state directory comes first, and names a volume only if it has its own.
+    for path in report.rooms.iter().rev().map(|room| &room.path) {
+        let is_new = FolderId::of(Path::new(path)).is_ok_and(|id| devices.insert(id.dev));
+        if let Some((space, files)) = load::volume(path.as_ref()).filter(|_| is_new) {
+            bytes.push((path, space));
+            inodes.extend(files.map(|files| (path, files)));
+        }
+    }
+    for (free, used, all) in [
+        (Vital::FreeBytes, Vital::UsedBytes, bytes),
+        (Vital::FreeInodes, Vital::UsedInodes, inodes),
+    ] {
+        vitals.set_each(free, all.iter().map(|(path, usage)| (path.to_string(), usage.free)));
+        vitals.set_each(used, all.iter().map(|(path, usage)| (path.to_string(), usage.used)));
+    }
+    vitals
+}
+
+async fn add_pools(config: &AgentConfig, report: &NodeReport, vitals: &mut Vitals) {
+    let mut all = vec![];
+    for route in config.cluster.routes.iter().filter(|own| report.routes.contains_key(&own.name)) {
+        if let Some(pooler) = route.pooler()
+            && let Ok(pools) = pgbouncer::pools(pooler).await
+        {
+            all.push((&route.name, pools));
+        }
+    }
+    let each = |value: fn(&pgbouncer::Pools) -> u64| {
+        all.iter().map(move |(name, pools)| (name.to_string(), value(pools)))
+    };
+    vitals.set_each(Vital::PoolActive, each(|pools| pools.active));
+    vitals.set_each(Vital::PoolWaiting, each(|pools| pools.waiting));
+    vitals.set_each(Vital::PoolWait, each(|pools| pools.longest_wait_ms));
+}

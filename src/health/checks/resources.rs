@@ -1,0 +1,300 @@
+//! What runs out, and what is overloaded, by the vitals. A warning has the figure, the time left and the
+//! largest known consumer.
+
+use super::Case;
+use crate::health::answers::{Answers, Fresh, Missing};
+use crate::health::trends::Trend;
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::observation::{Blocked, NodeReport, ResourceState};
+use crate::model::readiness::Slot;
+use crate::model::text::counted;
+use crate::model::view::{NodeView, Verdict};
+use crate::model::vitals::{INTERVAL, Vital, percent};
+use crate::model::{NodeId, Span, freshness};
+
+/// A resource warns at this percentage, and from the lower one if it will run out soon.
+const NEARLY_FULL: u64 = 90;
+const FILLING: u64 = 70;
+const SOON: Span = Span::secs(3_600);
+/// Where PostgreSQL stops assigning transaction and multixact ids.
+const AGE_LIMIT: u64 = (1 << 31) - 3_000_000;
+/// Freezing a large database takes days.
+const AGE_WARNS: u64 = 1_500_000_000;
+/// A transaction this old may be what holds back VACUUM.
+const OLD_TRANSACTION: Span = Span::secs(3_600);
+/// How long overload has to last.
+const SUSTAINED: Span = Span::secs(30);
+/// Ordinary benchmarks keep every CPU busy, but with fewer tasks each.
+const RUNNABLE_MAX: u64 = 10;
+const PRESSURE_MAX: u64 = 50;
+const SLOW_WRITE: Span = Span::millis(500);
+const POOL_WAIT_MAX: Span = Span::secs(5);
+/// A pool's last vitals may date from a role change for this long.
+const POOL_SETTLES: Span = Span::secs(15);
+/// A consumer is named if it has this much of what is used.
+const LARGE_PERCENT: u64 = 10;
+
+pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
+    for node in &case.view.nodes {
+        // An older agent sends none.
+        let Some(trend) = case.trends.and_then(|all| all.of(&node.node)) else { continue };
+        let id = &node.node;
+        let evidence = case.report(node).and_then(|report| {
+            let age = Some(trend.at.until(case.view.made));
+            let unchecked = || Missing::from(Code::NotChecked.about(id));
+            Fresh::within(report.get(), age, freshness::VITALS).ok_or_else(unchecked)
+        });
+        answers.judge((Part::Vitals, Some(id.as_str())), evidence, |report| {
+            let is_primary = case.view.primary.as_ref() == Some(id);
+            let of_primary = is_primary.then(|| [ages(id, trend), memory(id, trend)]);
+            let of_any = [connections(report, trend), overload(id, trend), pool(case, trend)];
+            of_primary.into_iter().flatten().chain(of_any).flatten()
+        });
+    }
+}
+
+fn size(bytes: u64) -> String {
+    match bytes >> 30 {
+        ..10 => format!("{} MiB", bytes >> 20),
+        gibibytes => format!("{gibibytes} GiB"),
+    }
+}
+
+fn in_about(time: Span) -> String {
+    match time.as_millis().div_ceil(60_000) as usize {
+        minutes @ ..120 => counted(minutes, "minute"),
+        minutes @ ..2_880 => counted(minutes / 60, "hour"),
+        minutes => counted(minutes / 1_440, "day"),
+    }
+}
+
+/// The end of a sentence about something that grows.
+fn forecast(trend: &Trend, vital: Vital, label: &str, left: u64) -> String {
+    let time = trend.time_left(vital, label, left);
+    time.map(|time| format!(", about {} left", in_about(time))).unwrap_or_default()
+}
+
+/// How full something is, if that calls for a warning.
+fn fullness(trend: &Trend, vital: Vital, label: &str, limit: u64) -> Option<String> {
+    let used = trend.now.of(vital, label)?;
+    let (share, left) = (percent(used, limit), limit.saturating_sub(used));
+    let is_soon = || trend.time_left(vital, label, left).is_some_and(|time| time < SOON);
+    (share >= NEARLY_FULL || share >= FILLING && is_soon())
+        .then(|| format!("{share}% full{}", forecast(trend, vital, label, left)))
+}
+
+/// The fullest volume of a node, if it is nearly full.
+pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
+    let (node, trend) = (&report.member.node, case.vitals(&report.member.node)?);
+    let fullest = |used: Vital, free: Vital| {
+        let volumes = trend.now.each(used).filter_map(|(path, value)| {
+            let limit = value.saturating_add(trend.now.of(free, path)?);
+            Some((percent(value, limit), path, value, fullness(trend, used, path, limit)?))
+        });
+        volumes.max()
+    };
+    let found = Code::DiskFilling.about(node);
+    let Some((_, path, used, how)) = fullest(Vital::UsedBytes, Vital::FreeBytes) else {
+        let (_, path, _, how) = fullest(Vital::UsedInodes, Vital::FreeInodes)?;
+        let found = found.saying(format!("the inodes of {path} on {node} are {how}"));
+        return Some(found.remedied(format!("delete files on that volume of {node}")));
+    };
+    let summary = format!("the disk of {node} is {how}");
+    let free = size(trend.now.of(Vital::FreeBytes, path)?);
+    let found = found.saying(&summary).detailed(format!("{summary}: {free} free in {path}"));
+    let wal = report.rooms.iter().rfind(|room| ["data", "wal"].contains(&&*room.what));
+    let is_large = |bytes: &u64| {
+        wal.is_some_and(|room| room.path == path) && percent(*bytes, used) >= LARGE_PERCENT
+    };
+    let archive = trend.now.get(Vital::ArchiveWal).filter(is_large);
+    let slots = || report.resource.serving.iter().flat_map(|serving| &serving.slots);
+    let droppable = |name: &str| slots().find(|slot| slot.name == name && slot.may_be_dropped());
+    // The slot of a standby that keeps up retains only WAL that the server would keep anyway.
+    let all_keep_up = case.view.nodes.iter().all(|node| node.verdict == Verdict::Healthy);
+    let is_of_standby = |name: &str| {
+        name.starts_with("quorate_") && !slots().any(|slot| slot.name == name && slot.logical)
+    };
+    let slot = (trend.now.each(Vital::SlotWal))
+        .filter(|(name, bytes)| is_large(bytes) && !(all_keep_up && is_of_standby(name)))
+        .max_by_key(|(name, bytes)| (*bytes, droppable(name).is_some()));
+    Some(match (slot, archive) {
+        (Some((name, bytes)), _) if Some(bytes) >= archive => {
+            let found = found.saying(format!("{summary}: slot {name} retains {}", size(bytes)));
+            match droppable(name) {
+                Some(slot) => dropping(found, node, slot),
+                None => found.remedied(format!("let the consumer of {name} catch up")),
+            }
+        }
+        (_, Some(bytes)) => found
+            .saying(format!("{summary}: {} of WAL is not archived", size(bytes)))
+            .remedied(format!("repair the archive or archive_command on {node}")),
+        _ => found,
+    })
+}
+
+pub(super) fn dropping(found: Finding, node: &NodeId, slot: &Slot) -> Finding {
+    found
+        .remedied(format!("drop slot {}, unless its consumer will return", slot.name))
+        .by(Action::DropSlot { node: node.clone(), slot: slot.name.clone() })
+}
+
+/// The higher of the two ages, with its name.
+fn oldest_id(trend: &Trend) -> Option<(u64, Vital, &'static str)> {
+    let kinds = [(Vital::TransactionAge, "transaction"), (Vital::MultixactAge, "multixact")];
+    kinds.into_iter().filter_map(|(vital, name)| Some((trend.now.get(vital)?, vital, name))).max()
+}
+
+/// VACUUM freezes nothing that an open transaction can see, and waits for its locks.
+fn vacuum(trend: &Trend, vital: Vital, least_age: Span) -> String {
+    let old = |vital| {
+        let age = trend.now.get(vital).map(Span::millis);
+        trend.now.subject(vital).filter(|_| age >= Some(least_age))
+    };
+    let prepared = old(Vital::OldestPrepared).map(|gid| format!("prepared transaction {gid}"));
+    let holder = prepared.or(old(Vital::OldestTransaction).map(Into::into));
+    let first = holder.map(|holder| format!("end {holder}, then ")).unwrap_or_default();
+    let database = trend.now.subject(vital).unwrap_or("?");
+    format!("{first}run VACUUM in every database, beginning with {database}")
+}
+
+fn ages(node: &NodeId, trend: &Trend) -> Option<Finding> {
+    let (age, vital, kind) = oldest_id(trend).filter(|(age, ..)| *age >= AGE_WARNS)?;
+    let left = AGE_LIMIT.checked_sub(age).filter(|left| *left > 0)?;
+    let summary = format!(
+        "{node} has used {}% of its {kind} ids{}",
+        percent(age, AGE_LIMIT),
+        forecast(trend, vital, "", left)
+    );
+    let detail = format!("{summary}; it refuses writes after {left} more");
+    let found = Code::WraparoundNear.about(node).saying(summary).detailed(detail);
+    Some(found.remedied(vacuum(trend, vital, OLD_TRANSACTION)))
+}
+
+/// The cause of refused writes, if it is the age. The server's message may be in any language.
+pub(super) fn at_wraparound(case: &Case<'_>, node: &NodeId, error: &str) -> Option<Finding> {
+    let oldest = case.vitals(node).and_then(|trend| Some((trend, oldest_id(trend)?)));
+    let is_at_limit = oldest.is_some_and(|(_, (age, ..))| age + 1_000 >= AGE_LIMIT);
+    let found =
+        (is_at_limit || error.contains("wraparound")).then(|| Code::Wraparound.about(node))?;
+    Some(match oldest {
+        Some((trend, (_, vital, _))) => found.remedied(vacuum(trend, vital, INTERVAL)),
+        None => found,
+    })
+}
+
+/// A cache that evicts is full by design.
+fn memory(node: &NodeId, trend: &Trend) -> Option<Finding> {
+    let limit = trend.now.get(Vital::RedisMemoryLimit)?;
+    trend.now.subject(Vital::RedisMemoryLimit).filter(|policy| *policy == "noeviction")?;
+    let how = fullness(trend, Vital::RedisMemory, "", limit)?;
+    let summary = format!("Redis on {node} is {how}: maxmemory is {}", size(limit));
+    Some(Code::MemoryFilling.about(node).saying(summary))
+}
+
+/// Names `maxmemory` if that is why writes are refused.
+pub(super) fn with_memory_cause(
+    case: &Case<'_>,
+    node: &NodeId,
+    error: &str,
+    found: Finding,
+) -> Finding {
+    if !error.starts_with("OOM") {
+        return found;
+    }
+    let limit = case.vitals(node).and_then(|trend| trend.now.get(Vital::RedisMemoryLimit));
+    let limit = limit.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
+    let summary =
+        format!("Redis on {node} has reached its maxmemory{limit}, and refuses writes (OOM)");
+    found.saying(summary).remedied(Code::MemoryFilling.about(node).remedy)
+}
+
+/// A clause about the state that most of a node's sessions are in.
+pub(super) fn commonest_sessions(case: &Case<'_>, node: &NodeId) -> Option<String> {
+    let (state, count) = case.vitals(node)?.now.largest(Vital::Sessions)?;
+    (count > 0).then(|| format!(", {count} of them {state}"))
+}
+
+fn connections(report: &NodeReport, trend: &Trend) -> Option<Finding> {
+    let (used, limit) = (trend.now.sum(Vital::Sessions)?, trend.now.get(Vital::SessionLimit)?);
+    let is_full = matches!(report.resource.blocked, Some(Blocked::Full { .. }));
+    let (state, count) = trend.now.largest(Vital::Sessions).filter(|_| !is_full)?;
+    // The agent's own sessions count against the limit too.
+    let (node, used) = (&report.member.node, used + 4);
+    (percent(used, limit) >= NEARLY_FULL).then(|| {
+        Code::ConnectionsFilling.about(node).saying(format!(
+            "{} of {limit} connections of {node} are in use, {count} of them {state}",
+            used.min(limit)
+        ))
+    })
+}
+
+fn overload(node: &NodeId, trend: &Trend) -> Option<Finding> {
+    let stays = |vital, least| trend.least(vital, "", SUSTAINED) >= Some(least);
+    let (summary, remedy) = if stays(Vital::CpuQueue, RUNNABLE_MAX) {
+        let active = trend.now.of(Vital::Sessions, "active").filter(|count| *count > 0);
+        let active =
+            active.map(|count| format!(", and {}", counted(count as usize, "active session")));
+        let queue = trend.now.get(Vital::CpuQueue)?;
+        (
+            format!(
+                "the CPUs of {node} are saturated: {queue} tasks each{}",
+                active.unwrap_or_default()
+            ),
+            "find the expensive queries or processes on",
+        )
+    } else if stays(Vital::MemoryPressure, PRESSURE_MAX) {
+        let share = trend.now.get(Vital::MemoryPressure)?;
+        (format!("{node} waits for memory {share}% of the time"), "find what uses the memory of")
+    } else if stays(Vital::IoPressure, PRESSURE_MAX)
+        && stays(Vital::TestWrite, SLOW_WRITE.0 / 1_000)
+    {
+        let latency = Span(trend.now.get(Vital::TestWrite)?.saturating_mul(1_000));
+        (
+            format!("the disks of {node} are saturated: a commit takes {latency}"),
+            "find what uses the disks of",
+        )
+    } else {
+        return None;
+    };
+    Some(Code::Overloaded.about(node).saying(summary).remedied(format!("{remedy} {node}")))
+}
+
+fn pool(case: &Case<'_>, trend: &Trend) -> Option<Finding> {
+    let is_changing = case
+        .view
+        .run
+        .as_ref()
+        .is_some_and(|run| run.ended.is_none_or(|at| at.until(case.view.made) < POOL_SETTLES));
+    let (route, wait) = trend.now.largest(Vital::PoolWait)?;
+    let clients = counted(trend.now.of(Vital::PoolWaiting, route)? as usize, "client");
+    (Span::millis(wait) >= POOL_WAIT_MAX && case.outage.is_none() && !is_changing).then(|| {
+        let summary = format!("route {route} has {clients} waiting, for up to {} s", wait / 1_000);
+        Code::PoolWaiting.about(route).saying(summary)
+    })
+}
+
+/// A Redis replica whose full synchronisations keep starting over.
+pub(super) fn full_sync_loop(
+    case: &Case<'_>,
+    node: &NodeView,
+    report: &NodeReport,
+) -> Option<Finding> {
+    let (primary, replica) = (case.view.primary.as_ref()?, report.resource.redis()?);
+    let is_running = !matches!(replica.state, ResourceState::Stopped(_));
+    let trend = case.vitals(primary).filter(|_| is_running && replica.receiving_from.is_none())?;
+    let since = case.history?.unlinked_since.get(&node.node)?;
+    let attempts = trend.rise(Vital::RedisFullSyncs, since.until(case.view.made))?;
+    // The other replicas may each have had one.
+    (attempts as usize >= case.view.nodes.len().max(3)).then_some(())?;
+    let limit = trend.now.subject(Vital::RedisFullSyncs).map(|limit| format!(" (now {limit})"));
+    let id = &node.node;
+    let found = Code::FullSyncLoop.about(id);
+    Some(
+        found
+            .saying(format!("{id} has begun {attempts} full synchronisations, and completed none"))
+            .remedied(format!(
+                "raise client-output-buffer-limit{} on {primary}, if its log names that limit",
+                limit.unwrap_or_default()
+            )),
+    )
+}

@@ -1,0 +1,185 @@
+//! Vitals: a closed list of figures about a node's work and resources. They explain and forecast, and no
+//! decision depends on them. A value that cannot be read is absent, never zero.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Span;
+
+/// How often an agent collects them.
+pub(crate) const INTERVAL: Span = Span::secs(5);
+/// The most values of one vital, such as slots or volumes.
+const LABELS_MAX: usize = 16;
+
+/// How a vital appears in the metrics.
+#[derive(Clone, Copy)]
+pub(crate) struct Metric {
+    pub(crate) name: &'static str,
+    /// The label that tells its values apart; empty if it has one value.
+    pub(crate) label: &'static str,
+    /// The vital's units in one of the metric's.
+    pub(crate) divisor: u32,
+    pub(crate) help: &'static str,
+}
+
+macro_rules! vitals {
+    ($($name:ident $key:literal $metric:literal / $divisor:literal $label:literal $help:literal,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Vital { $($name,)* }
+
+        impl Vital {
+            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// The fields of `vitals` in a runbook's condition.
+            pub(crate) const FIELDS: &[&str] = &["id", $($key),*];
+
+            pub(crate) fn key(self) -> &'static str {
+                match self { $(Self::$name => $key,)* }
+            }
+
+            pub(crate) fn metric(self) -> Metric {
+                match self {
+                    $(Self::$name => Metric {
+                        name: concat!("quorate_vital_", $metric),
+                        label: $label,
+                        divisor: $divisor,
+                        help: $help,
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+vitals! {
+    Commits "commits_per_second" "commit_rate" / 1 "" "Commits a second, without the agent's own.",
+    Rollbacks "rollbacks_per_second" "rollback_rate" / 1 "" "Rollbacks a second.",
+    TestWrite "test_write_us" "test_write_seconds" / 1_000_000 "" "How long the last test write took, or the current one has waited.",
+    Sessions "sessions" "sessions" / 1 "state" "Client sessions, without the agent's own.",
+    SessionLimit "session_limit" "session_limit" / 1 "" "The connections that ordinary roles may use.",
+    OldestTransaction "oldest_transaction_ms" "oldest_transaction_seconds" / 1_000 "" "The age of the oldest open transaction.",
+    OldestPrepared "oldest_prepared_ms" "oldest_prepared_seconds" / 1_000 "" "The age of the oldest prepared transaction.",
+    TransactionAge "transaction_age" "transaction_age" / 1 "" "Transactions since the oldest unfrozen one.",
+    MultixactAge "multixact_age" "multixact_age" / 1 "" "Multixacts since the oldest unfrozen one.",
+    ChecksumFailures "checksum_failures" "checksum_failures" / 1 "" "Failed page checksums since the statistics were reset.",
+    WalRate "wal_bytes_per_second" "wal_rate_bytes" / 1 "" "WAL written or received a second.",
+    SlotWal "slot_wal_bytes" "slot_wal_bytes" / 1 "slot" "WAL that a replication slot retains.",
+    ArchiveWal "archive_wal_bytes" "archive_wal_bytes" / 1 "" "WAL that waits to be archived.",
+    ReplayLeft "replay_left_bytes" "replay_left_bytes" / 1 "" "WAL that is received and not replayed.",
+    ReplayRate "replay_bytes_per_second" "replay_rate_bytes" / 1 "" "WAL replayed a second.",
+    CpuPressure "cpu_pressure_percent" "cpu_pressure_ratio" / 100 "" "The share of the last 10 s in which a task waited for a CPU.",
+    CpuQueue "runnable_per_cpu" "runnable_per_cpu" / 1 "" "Runnable tasks for each CPU.",
+    MemoryPressure "memory_pressure_percent" "memory_pressure_ratio" / 100 "" "The share of the last 10 s in which a task waited for memory.",
+    IoPressure "io_pressure_percent" "io_pressure_ratio" / 100 "" "The share of the last 10 s in which a task waited for I/O.",
+    FreeBytes "free_bytes" "free_bytes" / 1 "volume" "Free space.",
+    UsedBytes "used_bytes" "used_bytes" / 1 "volume" "Used space.",
+    FreeInodes "free_inodes" "free_inodes" / 1 "volume" "Free inodes.",
+    UsedInodes "used_inodes" "used_inodes" / 1 "volume" "Used inodes.",
+    PoolActive "pool_active_clients" "pool_active_clients" / 1 "route" "PgBouncer's clients that do not wait.",
+    PoolWaiting "pool_waiting_clients" "pool_waiting_clients" / 1 "route" "PgBouncer's clients that wait for a server connection.",
+    PoolWait "pool_longest_wait_ms" "pool_longest_wait_seconds" / 1_000 "route" "The longest of those waits.",
+    RedisCommands "redis_commands_per_second" "redis_command_rate" / 1 "" "Commands a second.",
+    RedisMemory "redis_memory_bytes" "redis_memory_bytes" / 1 "" "The memory that counts against maxmemory.",
+    RedisMemoryLimit "redis_memory_limit_bytes" "redis_memory_limit_bytes" / 1 "" "maxmemory, if it is set.",
+    RedisEvictions "redis_evictions" "redis_evictions" / 1 "" "Keys evicted since Redis started.",
+    RedisErrors "redis_errors" "redis_errors" / 1 "error" "Error replies since Redis started.",
+    RedisRefused "redis_refused_connections" "redis_refused_connections" / 1 "" "Connections refused since Redis started.",
+    RedisFullSyncs "redis_full_syncs" "redis_full_syncs" / 1 "" "Full synchronisations that Redis has served since it started.",
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Value {
+    One(u64),
+    Each(BTreeMap<String, u64>),
+}
+
+/// One node's vitals at one moment. They are stored by key, so that a later agent may send more.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Vitals {
+    /// What a value belongs to, such as the database with the highest age.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    subjects: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub(crate) values: BTreeMap<String, Value>,
+}
+
+impl Vitals {
+    pub(crate) fn set(&mut self, vital: Vital, value: Option<u64>) {
+        self.values.extend(value.map(|value| (vital.key().into(), Value::One(value))));
+    }
+
+    /// Sets the first values of a vital that has several.
+    pub(crate) fn set_each(&mut self, vital: Vital, all: impl IntoIterator<Item = (String, u64)>) {
+        let all = BTreeMap::from_iter(all.into_iter().take(LABELS_MAX));
+        self.values.extend((!all.is_empty()).then(|| (vital.key().into(), Value::Each(all))));
+    }
+
+    pub(crate) fn name(&mut self, vital: Vital, subject: Option<String>) {
+        self.subjects.extend(subject.map(|subject| (vital.key().into(), subject)));
+    }
+
+    /// Each value with its label, which is empty if there is only one.
+    pub(crate) fn each(&self, vital: Vital) -> impl Iterator<Item = (&str, u64)> {
+        let (one, each) = match self.values.get(vital.key()) {
+            Some(Value::One(value)) => (Some(("", *value)), None),
+            Some(Value::Each(all)) => (None, Some(all)),
+            None => (None, None),
+        };
+        let each = each.into_iter().flatten().map(|(label, value)| (label.as_str(), *value));
+        one.into_iter().chain(each).take(LABELS_MAX)
+    }
+
+    pub(crate) fn get(&self, vital: Vital) -> Option<u64> {
+        self.of(vital, "")
+    }
+
+    pub(crate) fn of(&self, vital: Vital, label: &str) -> Option<u64> {
+        self.each(vital).find(|(own, _)| *own == label).map(|(_, value)| value)
+    }
+
+    pub(crate) fn sum(&self, vital: Vital) -> Option<u64> {
+        self.each(vital).map(|(_, value)| value).reduce(u64::saturating_add)
+    }
+
+    pub(crate) fn largest(&self, vital: Vital) -> Option<(&str, u64)> {
+        self.each(vital).max_by_key(|(_, value)| *value)
+    }
+
+    pub(crate) fn subject(&self, vital: Vital) -> Option<&str> {
+        self.subjects.get(vital.key()).map(String::as_str)
+    }
+}
+
+/// `used` as a percentage of `limit`, rounded down.
+pub(crate) fn percent(used: u64, limit: u64) -> u64 {
+    (u128::from(used) * 100 / u128::from(limit.max(1))).try_into().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unread_value_is_absent_and_a_later_releases_is_kept() {
+        let mut vitals = Vitals::default();
+        vitals.set(Vital::Commits, None);
+        vitals.set(Vital::Rollbacks, Some(0));
+        vitals.set_each(Vital::SlotWal, (0..99).map(|number| (format!("s{number}"), number)));
+        assert_eq!([Vital::Commits, Vital::Rollbacks].map(|one| vitals.get(one)), [None, Some(0)]);
+        assert_eq!(vitals.largest(Vital::SlotWal), Some(("s15", 15)));
+        let text = r#"{"subjects":{"transaction_age":"shop"},"later":1,"sessions":{"idle":2}}"#;
+        let read: Vitals = serde_json::from_str(text).unwrap();
+        assert_eq!(read.subject(Vital::TransactionAge), Some("shop"));
+        assert_eq!(serde_json::to_string(&read).unwrap(), text);
+    }
+
+    #[test]
+    fn the_manual_lists_every_vital() {
+        let page = std::fs::read_to_string("docs/findings.md").unwrap();
+        for vital in Vital::ALL {
+            assert!(page.contains(&format!("`{}`", vital.key())), "{vital:?}");
+        }
+    }
+}

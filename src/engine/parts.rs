@@ -55,6 +55,9 @@ pub(super) struct PlaneState {
 pub(super) struct PrimaryHistory {
     /// When the primary last reported that it holds the lease.
     pub(super) last_writable: Timestamp,
+    /// While its test writes fail or wait: when the last one completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) failing_since: Option<Timestamp>,
     /// When a primary's server was last seen accepting writes; `None` if not since the start.
     pub(super) last_open: Option<Timestamp>,
     /// When the newest epoch became known.
@@ -76,6 +79,12 @@ impl PrimaryHistory {
     /// Forgets what applied only to the previous primary.
     pub(super) fn begin_epoch(&mut self, now: Timestamp) {
         (self.epoch_since, self.low_since, self.warning) = (now, None, Doubt::default());
+        self.failing_since = None;
+    }
+
+    /// When an outage began. A crash or a lost host is seen at once, but a hung server keeps its lease.
+    pub(super) fn last_write(&self) -> Timestamp {
+        self.failing_since.unwrap_or(self.last_writable)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::engine::Engine;
 use crate::model::Span;
-use crate::model::finding::{Alert, Code, Finding, Part};
+use crate::model::finding::{Alert, Answer, Code, Finding, Part};
 use crate::model::notification::{Condition, EventKind};
 use crate::model::view::{ClusterState, ClusterView};
 use crate::model::writes::Writes;
@@ -39,9 +39,13 @@ fn is_due(finding: &Finding, view: &ClusterView) -> bool {
             let is_later = degraded
                 .zip(finding.since)
                 .is_some_and(|(at, since)| at.until(since) >= SETTLED_AFTER);
-            let is_announced =
-                rule.is_engines && view.engine_state() != ClusterState::Healthy && !is_later;
-            finding.degrades() && has_lasted && !is_announced
+            let is_announced = match view.engine_state() {
+                ClusterState::Critical if finding.stops_writes() => true,
+                state => rule.is_engines && state != ClusterState::Healthy && !is_later,
+            };
+            // A finding that is only advice in this case keeps its code's alert.
+            let is_lowered = finding.answer == Answer::Advice && rule.answer != Answer::Advice;
+            (finding.degrades() || is_lowered) && has_lasted && !is_announced
         }
         _ => has_lasted || !finding.is(Code::LinkUnhealthy) && !finding.is(Code::LinkUnknown),
     }

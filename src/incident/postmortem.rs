@@ -42,6 +42,9 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
     };
     let ongoing = incident.outages.last().is_some_and(|outage| outage.until.is_none());
     let outage = match incident.at_least().to_owned() + &number::span(incident.outage(now)) {
+        _ if incident.outages.is_empty() && !incident.application_outages.is_empty() => {
+            "none of the database".to_owned()
+        }
         _ if incident.outages.is_empty() => "none observed".to_owned(),
         length if ongoing => format!("{length} so far"),
         length => length,

@@ -74,7 +74,7 @@ pub struct Watch {
     /// The cluster's state, since when, and the last record before that.
     #[serde(skip)]
     state: Option<(ClusterState, WallTime, u64)>,
-    /// Since when failed routes have kept every application from a writable database.
+    /// Since when no application has been able to write, although the engine has a working primary.
     #[serde(skip)]
     unrouted: Option<WallTime>,
     /// Whether this plane has seen the database accept writes since it started.
@@ -173,7 +173,7 @@ impl Incidents {
         } else if !is_out && view.database_writes().is_possible() {
             self.watch.unwatched.take_if(|outage| *outage == Unwatched::Ongoing);
         }
-        self.watch_routes(now);
+        self.watch_applications(now);
         if let Some(run) = ended {
             self.count_run(now, run);
         }
@@ -210,14 +210,17 @@ impl Incidents {
         events
     }
 
-    /// Opens an incident if the database accepts writes, but no route leads to it.
-    fn watch_routes(&mut self, now: Observation<'_>) {
-        let failed = failed_route(now.view);
+    /// Opens an incident if the primary has its lease, but its writes fail or no route leads to it.
+    fn watch_applications(&mut self, now: Observation<'_>) {
+        let failed = obstacle(now.view);
         self.watch.unrouted = failed.map(|_| self.watch.unrouted.unwrap_or(now.wall));
         let lasting = self.watch.unrouted.filter(|from| from.until(now.wall) >= CRITICAL_FOR);
-        if let Some((route, from)) = failed.zip(lasting).filter(|_| self.watch.open.is_none()) {
-            let title = format!("applications cannot write through route {}", route.subject);
-            let from = route.since.map_or(from, |since| since.min(from));
+        if let Some((cause, from)) = failed.zip(lasting).filter(|_| self.watch.open.is_none()) {
+            let title = match cause.part == Part::Routes.word() {
+                true => format!("applications cannot write through route {}", cause.subject),
+                false => cause.summary.clone(),
+            };
+            let from = cause.since.map_or(from, |since| since.min(from));
             self.begin(now, title).application_outages.push(Outage { from, until: None });
         }
     }
@@ -372,10 +375,16 @@ fn causes(view: &ClusterView) -> impl Iterator<Item = &Finding> {
     view.problems().filter(|one| one.degrades() && one.rule().is_some_and(|rule| rule.is_incident))
 }
 
-/// The route that keeps every application from a writable database.
-fn failed_route(view: &ClusterView) -> Option<&Finding> {
-    let is_route = |one: &&Finding| one.part == Part::Routes.word() && one.degrades();
-    view.problems().find(is_route).filter(|_| view.is_unrouted())
+/// What keeps every application from writing, although the engine has a working primary.
+fn obstacle(view: &ClusterView) -> Option<&Finding> {
+    let has_primary = matches!(view.engine_state(), ClusterState::Healthy | ClusterState::Degraded);
+    match view.is_unrouted() {
+        true => view.problems().find(|one| one.part == Part::Routes.word() && one.degrades()),
+        false if has_primary && view.writes() == Writes::No => {
+            view.problems().find(|one| one.effect.writes == Writes::No)
+        }
+        false => None,
+    }
 }
 
 /// The state by those findings. It is critical only while the database itself takes no writes.
@@ -404,6 +413,7 @@ fn title(view: &ClusterView, why: &str) -> String {
         Some(cause) if matches!(view.reason, StateReason::NoLease { .. }) => {
             cause.summary.split([':', ',']).next()
         }
+        Some(cause) if matches!(view.reason, StateReason::Blocked { .. }) => Some(&*cause.summary),
         _ => why.split(": ").next(),
     };
     first.unwrap_or_default().to_owned()
@@ -446,10 +456,16 @@ impl Incident {
             _ if now.view.diverted_to.is_some() && now.view.writes().is_possible() => {
                 self.resume_writes(now.wall)
             }
-            ClusterState::Healthy | ClusterState::Degraded => self.resume_writes(now.wall),
-            ClusterState::Critical => {
+            ClusterState::Healthy | ClusterState::Degraded
+                if now.view.database_writes() != Writes::No =>
+            {
+                self.resume_writes(now.wall)
+            }
+            ClusterState::Healthy | ClusterState::Degraded | ClusterState::Critical => {
                 let unseen = now.view.nobody_for.unwrap_or_default().as_millis();
-                let since = WallTime(now.view.made.0.saturating_sub_unsigned(unseen));
+                let failing = now.view.assessment.as_ref().and_then(|found| found.failing_since);
+                let since =
+                    failing.unwrap_or(WallTime(now.view.made.0.saturating_sub_unsigned(unseen)));
                 // The age of the view jitters, so only a clearly earlier start replaces a known one.
                 let known = self.outages.last().filter(|last| last.until.is_none());
                 if known.is_none_or(|known| since + Span::millis(100) < known.from) {
@@ -475,7 +491,7 @@ impl Incident {
             }
         } else {
             // A route's outage begins with its last good write.
-            let since = failed_route(now.view).and_then(|route| route.since).unwrap_or(now.wall);
+            let since = obstacle(now.view).and_then(|cause| cause.since).unwrap_or(now.wall);
             let from = database.map(|last| last.from).or((writes == Writes::No).then_some(since));
             all.extend(from.map(|from| Outage { from, until: None }));
         }

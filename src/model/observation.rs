@@ -436,7 +436,13 @@ pub struct ResourceFacts {
     /// A recent health check was late because the server waited for a CPU.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub busy: bool,
-    /// The last successful test write; `None` if there has been none.
+    /// A primary's periodic test writes; `None` in another role, and from older agents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writes: Option<super::writes::WriteRecord>,
+    /// Damage that the server has found in its data, until a rebuild or an operator clears it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub corruption: Option<String>,
+    /// The last successful write that verified a plan; `None` if there has been none.
     pub proof: Option<WriteProof>,
     /// The last failed test write, if it is newer than `proof`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -459,7 +465,7 @@ pub struct ResourceFacts {
     /// Why clients' writes do not go through although the database accepts writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
-    /// On a primary: the sessions whose statements have run for 10 s, and wait for a lock.
+    /// On a primary: the sessions whose statements have run for 5 s, and wait for a lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock_waits: Option<LockWaits>,
     /// While commits are blocked: the standbys that acknowledge nothing, although they may be streaming.

@@ -1,8 +1,48 @@
-//! Whether applications can write. The answer is the worst effect among a view's findings.
+//! Whether applications can write. A primary's `WriteRecord` is the evidence, and the answer is the worst
+//! effect among a view's findings.
 
 use serde::{Deserialize, Serialize};
 
+use super::Span;
 use super::view::ClusterView;
+
+/// What became of a primary's test writes, which commit as a client's do. Its times are ages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct WriteRecord {
+    /// The last write that completed; `None` if none has since the promotion or the agent's start.
+    pub(crate) completed: Option<Span>,
+    /// How long that one took.
+    pub(crate) latency: Option<Span>,
+    /// The write that has had no answer yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) waiting: Option<Span>,
+    /// The server's error, unless a write has completed since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) refused: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) clients: Option<Refusals>,
+}
+
+/// Clients' writes that the server has refused lately, by its own count.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refusals {
+    /// The error's code, such as `OOM`.
+    pub(crate) error: String,
+    /// For how long it has refused all of them; `None` if it accepts some.
+    pub(crate) of_all: Option<Span>,
+}
+
+impl WriteRecord {
+    /// The time without a completed write, if there is evidence that writes fail.
+    pub(crate) fn failing_for(&self) -> Option<Span> {
+        const SLOW: Span = Span::secs(1);
+        let is_failing = self.refused.is_some() || self.waiting >= Some(SLOW);
+        let own = self.completed.or(self.waiting).filter(|_| is_failing);
+        own.max(self.clients.as_ref().and_then(|clients| clients.of_all))
+    }
+}
 
 /// The answer to "can applications write?". The order is from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

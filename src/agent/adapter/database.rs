@@ -11,6 +11,7 @@ use crate::agent::start_error::{StartError, other};
 use crate::config::AgentConfig;
 use crate::config::agent::ResourceKind;
 use crate::model::drift::Settings;
+use crate::model::observation::ResourceFacts;
 use crate::model::{Span, Timestamp};
 use crate::os;
 
@@ -54,6 +55,9 @@ pub(in crate::agent) trait Database: Send + Sync {
     fn renewable_until(&self, _lease: Span) -> Option<Timestamp> {
         None
     }
+
+    /// Adds the record of the test writes to the adapter's last facts.
+    fn add_writes(&self, _facts: &mut ResourceFacts) {}
 
     /// Stops a standby's server, which the adapter then starts again.
     fn stop_for_restart(&self, _pid: u32) -> BoxFuture<'static, ()> {

@@ -23,6 +23,7 @@ pub mod service;
 pub mod sim;
 pub(crate) mod stalls;
 pub mod unmanaged;
+mod write_log;
 
 pub use idle::Rest;
 // One database has backups, so they need no interface yet.

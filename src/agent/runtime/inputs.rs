@@ -197,6 +197,9 @@ impl Agent {
         .into_iter()
         .find(|text| !text.is_empty())
         .unwrap_or_else(|| self.machine.complaint().to_owned());
+        let mut resource = self.facts.clone();
+        self.database.add_writes(&mut resource);
+        resource.corruption = self.vitals.corruption();
         let report = NodeReport {
             member: self.setup.me.clone(),
             process: self.process,
@@ -209,7 +212,7 @@ impl Agent {
             },
             vote,
             holding,
-            resource: self.facts.clone(),
+            resource,
             peers: self.peers.probes(),
             armed: self.machine.armed(),
             shares: self.machine.shares().cloned(),

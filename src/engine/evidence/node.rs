@@ -171,6 +171,12 @@ impl NodeEvidence {
         self.busy_samples > 0
     }
 
+    /// Whether its server answers test writes with an error, as a standby with the same data would.
+    pub(crate) fn refuses_writes(&self) -> bool {
+        let writes = self.report.as_ref().and_then(|report| report.resource.writes.as_ref());
+        writes.is_some_and(|writes| writes.refused.is_some())
+    }
+
     pub(crate) fn age(&self, now: Timestamp) -> Option<Span> {
         self.heard.map(|reported| now.since(reported))
     }

@@ -163,6 +163,12 @@ impl Assessor<'_> {
                 .filter(|_| evidence.report.as_ref().is_some_and(|r| r.holding.is_some()))
             {
                 self.last_primary.last_writable = reported;
+                if let Some(writes) =
+                    evidence.report.as_ref().and_then(|r| r.resource.writes.as_ref())
+                {
+                    self.last_primary.failing_since =
+                        writes.failing_for().map(|age| reported - age);
+                }
                 let open = |r: &NodeReport| r.resource.state == ResourceState::Primary;
                 if evidence.report.as_ref().is_some_and(open) {
                     self.last_primary.last_open = Some(reported);

@@ -273,7 +273,7 @@ impl Automation<'_> {
             && self.evidence().report(primary).is_some_and(NodeReport::cannot_save);
         let class = if cannot_save {
             DecisionClass::Graceful
-        } else if self.nodes[primary].was_busy() {
+        } else if self.nodes[primary].was_busy() || self.nodes[primary].refuses_writes() {
             DecisionClass::None
         } else {
             health::decide(self.last_primary.low_since.is_some(), score, classes)

@@ -133,8 +133,8 @@ impl Status<'_> {
         view.last_primary = self.durable.holder.as_ref().map(|h| h.node.clone());
         view.primary = holding.map(|r| r.member.node.clone());
         view.confined_to = self.health().commits_confined_to();
-        view.nobody_for =
-            self.last_primary.last_open.filter(|_| holding.is_none()).map(|at| self.now.since(at));
+        let last_write = self.last_primary.failing_since.or(self.last_primary.last_open);
+        view.nobody_for = last_write.filter(|_| holding.is_none()).map(|at| self.now.since(at));
         view.quorum = self.evidence().quorum();
         view.voters = holding.map_or(view.voters, |r| r.vote.voters.max(1));
         view.votes = holding.and_then(|r| r.holding.as_ref()).map_or(0, |h| h.promised_by.len());

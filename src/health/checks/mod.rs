@@ -7,16 +7,23 @@ mod nodes;
 mod plane;
 mod primary;
 mod replication;
+mod resources;
 mod supervised;
+mod writes;
+
+use std::collections::BTreeMap;
 
 pub(crate) use self::nodes::role;
+pub(super) use self::writes::failing_since;
 use super::answers::{Answers, Evidence, Fresh, Missing};
-use super::{Facts, History, Sources};
+use super::trends::Trend;
+use super::{Facts, History, Sources, Trends};
 use crate::engine::Engine;
 use crate::model::finding::{Code, Concern, Finding, Part};
 use crate::model::observation::NodeReport;
 use crate::model::reason::NodeReason;
 use crate::model::view::{ClusterView, NodeView, RunView};
+use crate::model::vitals::Vitals;
 use crate::model::{NodeId, Span, WallTime, freshness};
 
 /// The most nodes named in one sentence.
@@ -27,6 +34,7 @@ pub(super) struct Case<'a> {
     engine: Option<&'a Engine>,
     plane: Option<&'a Facts>,
     history: Option<&'a History>,
+    trends: Option<&'a Trends>,
     concerns: Vec<Concern>,
     /// Why it is not certain that there is a primary that commits.
     outage: Option<Finding>,
@@ -51,6 +59,7 @@ pub(super) fn ask(part: Part, case: &Case<'_>, answers: &mut Answers) {
         Part::Replication => replication::check,
         Part::Certificates => hosts::certificates,
         Part::Disks => hosts::disks,
+        Part::Vitals => resources::check,
         Part::Revisions => hosts::revisions,
         Part::Routes => applications::routes,
         Part::Backups => applications::backups,
@@ -82,9 +91,9 @@ pub(super) fn ask(part: Part, case: &Case<'_>, answers: &mut Answers) {
 
 impl<'a> Case<'a> {
     pub(super) fn new(view: &'a ClusterView, sources: Sources<'a>) -> Self {
-        let Sources { engine, plane, history } = sources;
+        let Sources { engine, plane, history, trends } = sources;
         let concerns = engine.map_or(vec![], Engine::concerns);
-        let mut case = Self { view, engine, plane, history, concerns, outage: None };
+        let mut case = Self { view, engine, plane, history, trends, concerns, outage: None };
         case.outage = view.supervisor.is_none().then(|| primary::outage(&case)).flatten();
         case
     }
@@ -109,6 +118,17 @@ impl<'a> Case<'a> {
     /// The primary's fresh report.
     fn primary(&self) -> Option<Fresh<&'a NodeReport>> {
         self.fresh(self.node(self.view.primary.as_ref()?)?)
+    }
+
+    /// The node's vitals, if they describe the present.
+    fn vitals(&self, node: &NodeId) -> Option<&'a Trend> {
+        self.fresh(self.node(node)?)?;
+        self.trends?.of(node).filter(|trend| trend.at.until(self.view.made) <= freshness::VITALS)
+    }
+
+    pub(super) fn current_vitals(&self) -> BTreeMap<NodeId, Vitals> {
+        let of = |node: &NodeView| Some((node.node.clone(), self.vitals(&node.node)?.now.clone()));
+        self.view.nodes.iter().filter_map(of).collect()
     }
 
     /// The plane's facts; `None` if no plane made the view.

@@ -6,7 +6,7 @@ use super::{Case, named_are, own_reason};
 use crate::health::answers::{Answers, Missing};
 use crate::model::finding::{Action, Answer, Code, Finding, Part};
 use crate::model::notification::Severity;
-use crate::model::observation::{Blocked, LockWaits, NodeReport, ResourceState};
+use crate::model::observation::ResourceState;
 use crate::model::reason::{LastLease, LastWrites, NodeReason, StateReason};
 use crate::model::rollout::RolloutState;
 use crate::model::view::{ClusterState, Maker, NodeView, Verdict};
@@ -28,7 +28,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         }),
     };
     answers.judge((Part::Primary, None), evidence, |report| {
-        [blocked(report), lock_waits(report)].into_iter().flatten().filter(|_| !shares_traffic)
+        if shares_traffic { vec![] } else { super::writes::check(case, report) }
     });
     let running = plan(case).filter(|_| case.outage.is_none()).map(|plan| {
         plan.at(if view.state == ClusterState::Healthy {
@@ -53,42 +53,6 @@ fn plan(case: &Case<'_>) -> Option<Finding> {
         Some(diversion) => format!("a {diversion} is in progress"),
         None => format!("a {} to {} is in progress", plan.kind.word(), plan.to.node),
     }))
-}
-
-/// What keeps clients from writing to a primary that has the lease.
-fn blocked(report: &NodeReport) -> Option<Finding> {
-    let (node, blocked) = (&report.member.node, report.resource.blocked.as_ref()?);
-    let detail = StateReason::Blocked { node: node.clone(), blocked: blocked.clone() };
-    let finding = match blocked {
-        Blocked::ReadOnly { .. } => Code::WritesRefused
-            .about(node)
-            .saying(format!("{node} refuses writes: default_transaction_read_only is on")),
-        Blocked::Rejected { error, .. } => {
-            Code::WritesRefused.about(node).quoting(&format!("{node} refuses writes: {error}"))
-        }
-        Blocked::Database { database } => Code::DatabaseReadOnly.about(database),
-        Blocked::Full { limit } => Code::ConnectionsFull.about(node).saying(format!(
-            "all {limit} connections of {node} are in use; new clients are refused"
-        )),
-        // Behind a bulk write on a slow link all commits wait, and with `remote_apply` only some.
-        Blocked::Waiting { .. } => Code::CommitsSlow.about(node),
-    };
-    Some(finding.detailed(detail))
-}
-
-fn lock_waits(report: &NodeReport) -> Option<Finding> {
-    let (node, LockWaits { sessions, blocker }) =
-        (&report.member.node, report.resource.lock_waits.as_ref()?);
-    let waiting =
-        if *sessions == 1 { "1 session waits".into() } else { format!("{sessions} sessions wait") };
-    let found = Code::LockWaits.about(node);
-    Some(match blocker {
-        Some((pid, what)) => found
-            .saying(format!("{waiting} for a lock of pid {pid} ({what})"))
-            .remedied(format!("end that session on {node}; SELECT pg_terminate_backend({pid})"))
-            .by(Action::TerminateSession { node: node.clone(), pid: *pid }),
-        None => found.saying(format!("{waiting} for a lock, perhaps of a prepared transaction")),
-    })
 }
 
 /// Why it is not certain that there is a primary that commits, named by its deepest known cause.
@@ -223,8 +187,11 @@ fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
             format!("primary {node} is without its agent{}", fence(case))
         }
         (None, _) => format!("primary {node} is down{}", fence(case)),
-        (Some(ResourceState::Stopped(_)), _) => format!("{server} on {node} stopped"),
         (Some(ResourceState::Hung), _) => format!("{server} on {node} does not respond"),
+        _ if case.history.is_some_and(|history| history.hung.as_ref() == Some(node)) => {
+            format!("{server} on {node} hung, and lost the lease")
+        }
+        (Some(ResourceState::Stopped(_)), _) => format!("{server} on {node} stopped"),
         (_, NodeReason::GaveBack { .. }) => format!("primary {node} has stepped down"),
         _ => format!("{node} has no lease as primary{}", fence(case)),
     };

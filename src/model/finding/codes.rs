@@ -42,6 +42,7 @@ parts! {
     Links "links",
     Certificates "certificates",
     Disks "disks",
+    Vitals "vitals",
     Configuration "configuration",
     Revisions "revisions",
     Probes "probes",
@@ -66,6 +67,7 @@ impl Part {
                 | Slots
                 | Certificates
                 | Disks
+                | Vitals
                 | Configuration
         )
     }
@@ -115,7 +117,14 @@ codes! {
     PrimarySuspect "primary_suspect" Primary =>
         warning("primary {} may have failed", "wait for the verdict of the observers").unknown().writes(Unknown).engine(),
     CommitsBlocked "commits_blocked" Primary => critical("commits on {} wait for a standby", "bring a standby back"),
-    WritesRefused "writes_refused" Primary => critical("{} refuses writes", "remove the cause in the server's message"),
+    Wraparound "wraparound" Primary =>
+        critical("{} refuses writes to avoid transaction id wraparound", "run VACUUM in every database").beyond_engine(),
+    WritesRefused "writes_refused" Primary =>
+        critical("{} refuses writes", "remove the cause in the server's message").beyond_engine(),
+    WritesOverdue "writes_overdue" Primary =>
+        critical("commits on {} do not complete", "see what the sessions of {} wait for").beyond_engine(),
+    SomeWritesRefused "some_writes_refused" Primary =>
+        warning("{} refuses some writes", "remove the cause in the server's message").writes(Partly),
     DatabaseReadOnly "database_read_only" Primary =>
         warning("database {} is read-only", "reset default_transaction_read_only for {}").writes(Partly).engine(),
     ConnectionsFull "connections_full" Primary =>
@@ -148,8 +157,11 @@ codes! {
         warning("two agents report as {}", "stop the clone of {}").data(AtRisk).engine(),
     Partitioned "partitioned" Replication =>
         warning("{} cannot reach the primary", "repair the network from {} to the primary").weakens().engine().failure(),
+    DataCorrupt "data_corrupt" Nodes => warning("{} has damaged pages", "rebuild {}").weakens().incident(),
+    FullSyncLoop "full_sync_loop" Nodes =>
+        warning("the full synchronisation of {} keeps starting over", "raise client-output-buffer-limit on the primary").weakens().engine(),
     RecoveryFailing "recovery_failing" Nodes =>
-        warning("{} fails to recover", "remove the cause in the last error of {}").weakens().engine(),
+        warning("{} fails to recover", "remove that cause on {}; its agent keeps trying").weakens().engine(),
     RecoveryStalled "recovery_stalled" Nodes =>
         warning("the recovery of {} shows no progress", "read the server's and the agent's logs on {}").weakens().engine(),
     ServerDown "server_down" Nodes =>
@@ -192,6 +204,10 @@ codes! {
 
     LockWaits "lock_waits" Primary =>
         warning("sessions on {} wait for a lock", "end the transaction that holds it").after(5).incident(),
+    PoolWaiting "pool_waiting" Vitals =>
+        warning("clients of route {} wait for a connection", "end slow transactions, or raise the pool size of route {}").writes(Partly),
+    WritesUntested "writes_untested" Primary =>
+        warning("no test write has completed on {} lately", "read the agent's log on {} if this lasts").unknown().writes(Unknown).after(5),
     ProtectionReduced "protection_reduced" Replication =>
         warning("commits on {} have less protection than configured", "bring the standbys back").data(AtRisk).engine(),
     DurabilityWarning "durability_warning" Replication =>
@@ -218,6 +234,16 @@ codes! {
         warning("the voters differ from cluster.yaml", "add or remove the voter with quorate node").engine(),
     NotVoting "not_voting" Nodes => info("{} is not a voter", "add {} with quorate node add, or readmit it if it was reinstalled").weakens(),
     DiskLow "disk_low" Disks => warning("{} is low on disk space", "free disk space on {}").engine().alerts(LowDiskSpace),
+    DiskFilling "disk_filling" Disks => warning("the disk of {} is nearly full", "free disk space on {}"),
+    WraparoundNear "wraparound_near" Vitals =>
+        warning("{} is running out of transaction ids", "run VACUUM in every database"),
+    MemoryFilling "memory_filling" Vitals =>
+        warning("Redis on {} is near its maxmemory", "raise maxmemory on every node, or delete keys"),
+    ConnectionsFilling "connections_filling" Vitals =>
+        warning("{} has few free connections", "close idle sessions on {}, or raise max_connections").after(30),
+    Overloaded "overloaded" Vitals => warning("{} is overloaded", "find the expensive queries or processes on {}"),
+    CollationDiffers "collation_differs" Nodes =>
+        warning("{} has other collation versions than its indexes were built with", "give {} the primary's C library and ICU").weakens(),
     ArchiveFailing "archive_failing" Archive =>
         warning("WAL archiving is failing on {}", "repair the archive or archive_command on {}").data(Backups).after(15).incident().failure(),
     ArchiveBacklog "archive_backlog" Archive =>
@@ -293,7 +319,7 @@ codes! {
         warning("probe {} exceeds its latency budget", "check the service behind probe {}").alerts(LatencyBudgetExhausted),
     ChannelFailing "channel_failing" Channels => warning("channel {} cannot deliver", "see quorate notify status").after(30),
     ErrorBudgetExhausted "error_budget_exhausted" ErrorBudget =>
-        warning("the error budget is exhausted", "postpone planned changes").alerts_as(ErrorBudgetExhausted, "cluster"),
+        advice("the error budget is exhausted", "postpone planned changes").alerts_as(ErrorBudgetExhausted, "cluster"),
     NotChecked "not_checked" Agents => warning("{} has not been checked lately", "read the logs if this lasts").unknown(),
     ClusterDegraded "cluster_degraded" Primary => warning("the engine reports another problem", "see quorate why").engine(),
 

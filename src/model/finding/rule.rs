@@ -110,6 +110,11 @@ impl Rule {
         Self { is_engines: true, is_incident: true, ..self }
     }
 
+    /// Test writes may show it while the engine's state is good.
+    pub(super) const fn beyond_engine(self) -> Self {
+        Self { is_engines: false, ..self }
+    }
+
     pub(super) const fn incident(self) -> Self {
         Self { is_incident: true, ..self }
     }

@@ -699,6 +699,8 @@ impl World {
         let witness = here.node.role == Role::Witness;
         let resource = ResourceFacts {
             busy: false,
+            writes: None,
+            corruption: None,
             companion: None,
             no_offset: false,
             unfit: vec![],

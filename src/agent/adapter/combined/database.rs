@@ -11,6 +11,7 @@ use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
 use crate::model::drift::Settings;
+use crate::model::observation::ResourceFacts;
 use crate::model::{Span, Timestamp};
 
 pub(in crate::agent) struct Both {
@@ -45,6 +46,13 @@ impl Database for Both {
 
     fn renewable_until(&self, lease: Span) -> Option<Timestamp> {
         self.postgres.renewable_until(lease)
+    }
+
+    fn add_writes(&self, facts: &mut ResourceFacts) {
+        self.postgres.add_writes(facts);
+        if let Some(redis) = &mut facts.companion {
+            self.redis.add_writes(&mut redis.facts);
+        }
     }
 
     fn foreign_redis(&self) -> Option<String> {

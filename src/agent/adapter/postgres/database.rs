@@ -5,11 +5,13 @@ use futures_util::future::BoxFuture;
 use crate::agent::adapter;
 use crate::agent::adapter::Port;
 use crate::agent::adapter::database::Database;
+use crate::agent::adapter::write_log::WriteLog;
 use crate::agent::fencing::managed_server::{ManagedServer, Server};
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
 use crate::config::agent::{PostgresConfig, ResourceKind};
 use crate::model::drift::Settings;
+use crate::model::observation::ResourceFacts;
 use crate::model::{Span, Timestamp};
 use crate::os;
 
@@ -22,6 +24,7 @@ pub(in crate::agent) struct Postgres {
     /// Set by `prepare`.
     programs: Option<super::Programs>,
     progress: super::Progress,
+    writes: WriteLog,
 }
 
 impl Postgres {
@@ -33,6 +36,7 @@ impl Postgres {
             server: None,
             programs: None,
             progress: Default::default(),
+            writes: Default::default(),
         })
     }
 }
@@ -97,7 +101,12 @@ impl Database for Postgres {
             me,
         };
         let progress = self.progress.clone();
-        os::on_own_thread("database", move || super::run_sharing(setup, port, progress))
+        let writes = self.writes.clone();
+        os::on_own_thread("database", move || super::run_sharing(setup, port, progress, writes))
+    }
+
+    fn add_writes(&self, facts: &mut ResourceFacts) {
+        facts.writes = self.writes.record(os::now());
     }
 
     fn renewable_until(&self, lease: Span) -> Option<Timestamp> {

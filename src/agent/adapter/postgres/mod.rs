@@ -13,6 +13,7 @@
 pub(in crate::agent) mod activity;
 pub mod archive;
 pub mod backup;
+pub(in crate::agent) mod corruption;
 pub(super) mod database;
 pub(crate) mod files;
 pub mod lifecycle;
@@ -21,11 +22,13 @@ mod monitor;
 mod parts;
 pub(crate) mod passfile;
 pub mod rebuild;
+pub(in crate::agent) mod remedies;
 pub mod replication;
 mod secrets;
 pub mod session;
 pub mod settings;
 pub mod sql;
+pub(in crate::agent) mod vitals;
 
 // Paths of earlier releases.
 #[doc(hidden)]
@@ -57,6 +60,7 @@ use self::session::Session;
 use self::sql::LookError;
 use super::background::{Checkpointing, Proving};
 use super::{Asked, ONE_WRITER, Port, Rest, Seen};
+use crate::agent::adapter::write_log::WriteLog;
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::machine::{Goal, Manner, Resource};
 use crate::config::agent::{PostgresConfig, Route};
@@ -152,10 +156,10 @@ struct Driver {
 
 /// Runs the adapter until the runtime shuts down. The server keeps running; only a goal stops it.
 pub async fn run(setup: Setup, port: Port) {
-    run_sharing(setup, port, Progress::default()).await;
+    run_sharing(setup, port, Progress::default(), WriteLog::default()).await;
 }
 
-async fn run_sharing(setup: Setup, mut port: Port, progress: Progress) {
+async fn run_sharing(setup: Setup, mut port: Port, progress: Progress, writes: WriteLog) {
     let kind = "postgres".to_owned();
     let mut driver = Driver {
         facts: ResourceFacts { kind, since: os::wall(), ..ResourceFacts::default() },
@@ -175,6 +179,7 @@ async fn run_sharing(setup: Setup, mut port: Port, progress: Progress) {
         backup: port.backup,
     };
     driver.checks.liveness.progress = progress;
+    driver.checks.test_writer.log = writes;
     driver.recall();
     // If the server is already running, ignore what its logs contain so far.
     driver.server.starting.log = driver.log_ends();
@@ -420,6 +425,7 @@ impl Driver {
         let (writes, runs) = (self.resource.writable, self.server.exit.is_some());
         let told = |b: &Blocked| writes || runs && matches!(b, Blocked::ReadOnly { .. });
         self.facts.blocked = self.settings.monitor.blocked.clone().filter(told);
+        self.tend_test_writes();
         self.facts.stalled = self.stalled_standbys();
         self.facts.serving = Some(self.serving());
         let postmaster = self.server.exit.as_ref().map(|(pid, _)| *pid);

@@ -128,6 +128,7 @@ pub(super) struct HealthChecks {
     pub(super) collations: (Option<Timestamp>, String),
     pub(super) certificates: Vec<Certificate>,
     pub(super) writes: monitor::write_proof::Writes,
+    pub(super) test_writer: monitor::test_write::TestWriter,
     /// The installed version, which the next start would run; empty if unknown.
     pub(super) installed: watch::Receiver<String>,
     /// Libraries that functions need and this host lacks.
@@ -168,6 +169,7 @@ impl HealthChecks {
             schedule: PollSchedule::default(),
             collations: (None, String::new()),
             certificates: vec![],
+            test_writer: Default::default(),
             writes: monitor::write_proof::Writes::default(),
             installed: monitor::readiness::watch_installed(&setup.programs),
             libraries: monitor::libraries::watch_libraries(&setup.config, rest),

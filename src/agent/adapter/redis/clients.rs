@@ -13,7 +13,7 @@ use crate::wire::redis::Connection;
 /// `CLIENT LIST` has no limit and blocks the server, so more clients than this are only counted.
 const LISTED_MAX: u64 = 5_000;
 
-async fn connect(config: &RedisConfig) -> Result<Connection, String> {
+pub(super) async fn connect(config: &RedisConfig) -> Result<Connection, String> {
     Connection::unix(&config.socket, &super::login(config)?)
         .await
         .map_err(|why| format!("cannot query Redis: {why}"))

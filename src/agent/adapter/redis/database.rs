@@ -4,12 +4,14 @@ use futures_util::future::BoxFuture;
 
 use crate::agent::adapter::Port;
 use crate::agent::adapter::database::Database;
+use crate::agent::adapter::write_log::WriteLog;
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
 use crate::config::redis::RedisConfig;
 use crate::model::NodeId;
 use crate::model::drift::Settings;
+use crate::model::observation::ResourceFacts;
 use crate::os;
 
 pub(in crate::agent) struct Redis {
@@ -18,11 +20,17 @@ pub(in crate::agent) struct Redis {
     server: Option<ManagedServer>,
     /// Set by `prepare`.
     setup: Option<super::Setup>,
+    writes: WriteLog,
 }
 
 impl Redis {
     pub(in crate::agent) fn of(config: &AgentConfig) -> Option<Self> {
-        Some(Self { config: config.redis.clone()?, server: None, setup: None })
+        Some(Self {
+            config: config.redis.clone()?,
+            server: None,
+            setup: None,
+            writes: WriteLog::default(),
+        })
     }
 
     pub(in crate::agent) fn peers(&self) -> impl Iterator<Item = &NodeId> {
@@ -65,7 +73,12 @@ impl Database for Redis {
 
     fn spawn(&mut self, _config: &AgentConfig, port: Port) -> std::io::Result<()> {
         let setup = self.setup.take().ok_or(std::io::Error::other("Redis is not prepared"))?;
+        self.writes = setup.writes.clone();
         os::on_own_thread("redis", move || super::run(setup, port))
+    }
+
+    fn add_writes(&self, facts: &mut ResourceFacts) {
+        facts.writes = self.writes.record(os::now());
     }
 
     fn add_settings<'a>(&'a self, settings: &'a mut Settings) -> BoxFuture<'a, ()> {

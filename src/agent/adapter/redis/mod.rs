@@ -15,10 +15,12 @@ mod diverged;
 mod fitness;
 mod lineage;
 mod poll;
+mod refusals;
 mod roles;
 mod server;
 pub(crate) mod unmanaged;
 mod users;
+pub(in crate::agent) mod vitals;
 
 pub use server::find_program;
 
@@ -78,6 +80,7 @@ pub struct Setup {
     lease: Span,
     state_dir: PathBuf,
     managed: ManagedServer,
+    writes: super::write_log::WriteLog,
 }
 
 /// The credentials for the local server and for its peers.
@@ -123,6 +126,7 @@ impl Setup {
             lease: agent.cluster.lease,
             state_dir: agent.state_dir.clone(),
             managed: server,
+            writes: Default::default(),
         })
     }
 
@@ -208,6 +212,7 @@ struct Driver {
     lineage: Lineage,
     following: Option<Following>,
     fitness: fitness::Fitness,
+    client_writes: refusals::ClientWrites,
     /// `CLIENT PAUSE` may be in effect.
     paused: bool,
     /// Since when test writes have failed for a cause on this host.
@@ -239,6 +244,7 @@ pub async fn run(setup: Setup, mut port: Port) {
         following: None,
         paused: false,
         fitness: fitness::Fitness::default(),
+        client_writes: Default::default(),
         failing_since: None,
         advanced: os::now(),
         resource,
@@ -452,6 +458,10 @@ impl Driver {
     }
 
     async fn publish(&mut self) {
+        // A switchover's pause is no failure.
+        if !self.resource.writable || self.paused {
+            self.setup.writes.close();
+        }
         (self.facts.disk_free, self.facts.disk_total) = os::disk(&self.setup.config.data_dir);
         let pid = self.process.as_ref().map(|(pid, _)| *pid);
         // The send fails only while the agent is exiting.

@@ -52,6 +52,8 @@ impl Driver {
         self.facts.refuses = limit.map_or(String::new(), |limit| {
             format!("all {limit} connections are in use. {MAXCLIENTS_HINT}")
         });
+        let (refused, has_accepted) = self.client_writes.see(&info);
+        self.setup.writes.note_clients(os::now(), refused, has_accepted);
         self.note_data(&info);
         self.note_role(&info, began);
         self.note_replicas(&info);
@@ -66,6 +68,10 @@ impl Driver {
     fn note_failure(&mut self, error: &Error, began: Timestamp) {
         let is_alive = matches!(error, Error::Refused(_)) && !error.is("BUSY");
         let took = is_alive.then(|| os::now().since(began));
+        if !is_alive && self.resource.writable {
+            // A test write would get no answer either.
+            self.setup.writes.begin(began);
+        }
         self.set_state(match (is_alive, self.resource.writable) {
             (true, true) => ResourceState::Primary,
             _ => ResourceState::Hung,
@@ -156,11 +162,20 @@ impl Driver {
     /// Sets the marker key when that is due. `PING` would succeed while writes are refused.
     pub(super) async fn check_writes(&mut self) -> Done<()> {
         let began = os::now();
-        if self.resource.write_ok.is_some_and(|ok| began.since(ok) < Span(self.setup.lease.0 / 4)) {
+        let interval = Span(self.setup.lease.0 / 4).min(Span::secs(2));
+        if self.resource.write_ok.is_some_and(|ok| began.since(ok) < interval) {
             return Ok(());
         }
         let words = ["SET", &self.setup.marker, &self.facts.position.timeline.to_string()];
+        self.setup.writes.begin(began);
         let result = call_on::<()>(&mut self.connections.writer, &self.setup, &words).await;
+        self.client_writes.note_own(result.is_ok());
+        match &result {
+            Ok(()) => self.setup.writes.complete(os::now()),
+            Err(error) if is_full(error) => self.setup.writes.skip(),
+            Err(Error::Refused(error)) => self.setup.writes.refuse(error.clone()),
+            Err(Error::Unreachable(_)) => {}
+        }
         let error = match &result {
             Ok(()) => None,
             // Only the second connection is refused, which `poll` reports.

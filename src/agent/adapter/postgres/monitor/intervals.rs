@@ -30,8 +30,8 @@ const ASYNCHRONOUS_INTERVAL_MAX: Span = Span::millis(1_500);
 const FAST_POLL_DURATION: Span = Span::secs(3);
 /// This much WAL between two polls means that the server is busy; health checks write far less.
 const WORK_BYTES: u64 = 4 << 10;
-/// WAL per write check (104 bytes), plus a share of the server's background writes.
-const CHECK_BYTES: u64 = 160;
+/// WAL per write check (104 bytes), plus a share of the test writes and the server's background writes.
+const CHECK_BYTES: u64 = 212;
 /// This much additional WAL ends the idle state; the records of a checkpoint do not.
 const IDLE_EXIT_BYTES: u64 = 320;
 /// Time for written WAL to be flushed, received and replayed.

@@ -298,6 +298,11 @@ impl LivenessMonitor {
         signs.since(self.let_in)
     }
 
+    /// A receiver that is notified of each round of checks; `None` unless the server is primary.
+    pub(super) fn rounds_as_primary(&self) -> Option<watch::Receiver<Liveness>> {
+        self.signs.clone().filter(|_| self.since.is_some())
+    }
+
     /// Returns once a primary has passed a health check later than `told`.
     pub(crate) async fn has_written_since(&self, told: Option<Timestamp>) {
         if let Some(mut signs) = self.signs.clone().filter(|_| self.since.is_some())

@@ -6,8 +6,8 @@
 //! `libraries` check whether a standby could take over.
 //!
 //! `WalFingerprints` and `wal_records` read `pg_wal` to verify that it is this node's WAL and to
-//! find where it ends. `write_proof` commits a synchronous test write, and `commit_waits` follows
-//! those of clients. `server_log` and `cancelled_waits` only supply information for operators.
+//! find where it ends. `test_write` measures whether clients can commit, `write_proof` verifies a plan,
+//! and `commit_waits` follows clients' commits. `server_log` and `cancelled_waits` only supply information for operators.
 
 pub(super) mod cancelled_waits;
 pub(super) mod commit_waits;
@@ -18,6 +18,7 @@ pub(super) mod poll;
 pub(super) mod progress;
 pub(super) mod readiness;
 pub(super) mod server_log;
+pub(super) mod test_write;
 pub(super) mod wal_fingerprint;
 pub(super) mod wal_records;
 pub(super) mod write_proof;

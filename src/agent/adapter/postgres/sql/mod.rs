@@ -16,6 +16,7 @@ pub use replay::*;
 pub use settings::*;
 pub use slots::*;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::session::{Row, Session};
@@ -79,6 +80,13 @@ tokio::task_local! {
     static UNBOUNDED: ();
 }
 
+static OWN_TRANSACTIONS: AtomicU64 = AtomicU64::new(0);
+
+/// About how many transactions this process has run, which the server counts with those of its clients.
+pub(super) fn own_transactions() -> u64 {
+    OWN_TRANSACTIONS.load(Ordering::Relaxed)
+}
+
 /// Runs `queries` without their timeouts, for a caller that limits the wait itself.
 pub(super) async fn unbounded<T>(queries: impl Future<Output = T>) -> T {
     UNBOUNDED.scope((), queries).await
@@ -91,6 +99,7 @@ pub(super) async fn unbounded<T>(queries: impl Future<Output = T>) -> T {
 pub async fn bounded<T>(
     query: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<T, LookError> {
+    OWN_TRANSACTIONS.fetch_add(1, Ordering::Relaxed);
     if UNBOUNDED.try_with(|()| ()).is_ok() {
         return Ok(query.await?);
     }

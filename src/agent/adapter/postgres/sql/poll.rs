@@ -179,7 +179,7 @@ const PRIMARY: &str = "\
             AS newest, \
         array_agg(pid ORDER BY query_start) FILTER (WHERE wait_event_type = 'Lock' \
             AND wait_event NOT IN ('advisory', 'virtualxid') \
-            AND query_start < clock_timestamp() - interval '10 s') AS locked, \
+            AND query_start < clock_timestamp() - interval '5 s') AS locked, \
         array_agg(pid) FILTER (WHERE wait_event = 'SyncRep') AS waiters, \
         array_agg(coalesce(backend_xid::text::bigint, \
             (extract(epoch FROM xact_start) * 1000000)::bigint, 0)) \

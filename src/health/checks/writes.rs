@@ -1,0 +1,144 @@
+//! Whether writes complete on a primary that has the lease. The effect comes from its record of test writes,
+//! and the cause is named only where it is known.
+
+use super::{Case, resources};
+use crate::model::finding::{Action, Code, Finding};
+use crate::model::observation::{Blocked, LockWaits, NodeReport, ResourceFacts};
+use crate::model::reason::StateReason;
+use crate::model::text::{counted, shortened};
+use crate::model::writes::{WriteRecord, Writes};
+use crate::model::{NodeId, Span, WallTime};
+
+/// A test write that has waited this long is overdue.
+const OVERDUE: Span = Span::secs(5);
+/// A completed one is evidence for this long.
+const RECENT: Span = Span::secs(10);
+/// The most characters of a server's error in a summary.
+const ERROR_MAX: usize = 160;
+
+pub(super) fn check(case: &Case<'_>, report: &NodeReport) -> Vec<Finding> {
+    let (node, server) = (&report.member.node, &report.resource);
+    let redis = server.companion.as_ref().map(|redis| &redis.facts);
+    let measured = [server].into_iter().chain(redis).filter_map(|own| measured(case, node, own));
+    let mut found = Vec::from_iter(measured);
+    if let Some(blocked) = &server.blocked {
+        let named = of_setting(case, node, blocked);
+        match found.iter_mut().find(|other| other.code == named.code) {
+            // The setting has a remedy, which the server's error does not name.
+            Some(same) if matches!(blocked, Blocked::ReadOnly { .. }) => {
+                *same = Finding { since: same.since, ..named };
+            }
+            Some(_) => {}
+            None => found.push(named),
+        }
+    }
+    found.extend(server.lock_waits.as_ref().map(|waits| locks(node, waits)));
+    found
+}
+
+/// When the last write completed, if those of the primary fail.
+pub(in crate::health) fn failing_since(case: &Case<'_>) -> Option<WallTime> {
+    let report = case.primary()?.get();
+    let redis = report.resource.companion.as_ref().map(|redis| &redis.facts);
+    let records = [&report.resource].into_iter().chain(redis).filter_map(|own| own.writes.as_ref());
+    let failing = records.filter_map(WriteRecord::failing_for).max()?;
+    case.began(failing + case.node(&report.member.node)?.heartbeat_age?)
+}
+
+/// What one server's record shows.
+fn measured(case: &Case<'_>, node: &NodeId, server: &ResourceFacts) -> Option<Finding> {
+    let record = server.writes.as_ref()?;
+    let finding = match (&record.refused, &record.clients, record.waiting) {
+        (Some(error), ..) => refused(case, node, error),
+        (_, Some(clients), _) if clients.of_all.is_some() => refused(case, node, &clients.error),
+        (.., Some(waiting)) if waiting >= OVERDUE => overdue(node, server, waiting),
+        (_, Some(clients), _) => {
+            let found = Code::SomeWritesRefused.about(node);
+            let summary = format!("{node} refuses some writes: {}", clients.error);
+            let found = found.saying(summary);
+            return Some(resources::with_memory_cause(case, node, &clients.error, found));
+        }
+        // Without a free connection no test write is sent.
+        _ if record.completed.is_none_or(|age| age > RECENT) && server.blocked.is_none() => {
+            return Some(Code::WritesUntested.about(node).by(Action::Wait));
+        }
+        _ => return None,
+    };
+    Some(Finding { since: failing_since(case), ..finding })
+}
+
+fn refused(case: &Case<'_>, node: &NodeId, error: &str) -> Finding {
+    let quoted = format!("{node} refuses writes: {error}");
+    let found = Code::WritesRefused.about(node).saying(shortened(&quoted, ERROR_MAX));
+    let found = Finding { detail: quoted.clone(), ..found };
+    match resources::at_wraparound(case, node, error) {
+        Some(wraparound) => Finding { detail: quoted, ..wraparound },
+        None => resources::with_memory_cause(case, node, error, found),
+    }
+}
+
+fn overdue(node: &NodeId, server: &ResourceFacts, waiting: Span) -> Finding {
+    let found = Code::WritesOverdue.about(node);
+    let detail = format!("a test write on {node} has waited {waiting}");
+    let found = match &server.blocked {
+        Some(blocked @ Blocked::Waiting { .. }) => {
+            let found = found.caused_by(Code::CommitsSlow.about(node));
+            return Finding { detail: format!("{detail}; {blocked}"), ..found };
+        }
+        _ if server.busy => found.caused_by(Code::ServerBusy.about(node)),
+        _ => found,
+    };
+    Finding { detail, ..found }
+}
+
+/// What the server's own state says against writes.
+fn of_setting(case: &Case<'_>, node: &NodeId, blocked: &Blocked) -> Finding {
+    let detail = StateReason::Blocked { node: node.clone(), blocked: blocked.clone() };
+    let allow = |found: Finding, database: Option<&String>| {
+        let action = Action::AllowWrites { node: node.clone(), database: database.cloned() };
+        found.remedied("reset default_transaction_read_only").by(action)
+    };
+    match blocked {
+        Blocked::ReadOnly { source } => {
+            let found = Code::WritesRefused
+                .about(node)
+                .saying(format!("{node} refuses writes: default_transaction_read_only is on"))
+                .detailed(detail);
+            match source == Blocked::FOR_ALL_ROLES || source.contains("postgresql.auto.conf") {
+                true => allow(found, None),
+                false if source == "command line" => found,
+                false => found.remedied(format!(
+                    "turn it off in {source}, and run quorate node reload {node}"
+                )),
+            }
+        }
+        Blocked::Rejected { error, .. } => refused(case, node, error),
+        Blocked::Database { database } => {
+            allow(Code::DatabaseReadOnly.about(database).detailed(detail), Some(database))
+        }
+        Blocked::Full { limit } => {
+            let most = resources::commonest_sessions(case, node).unwrap_or_default();
+            let summary = format!(
+                "all {limit} connections of {node} are in use{most}; new clients are refused"
+            );
+            Code::ConnectionsFull.about(node).saying(summary).detailed(detail)
+        }
+        // Behind a bulk write on a slow link all commits wait, and with `remote_apply` only some.
+        Blocked::Waiting { .. } => Code::CommitsSlow.about(node).detailed(detail),
+    }
+}
+
+fn locks(node: &NodeId, LockWaits { sessions, blocker }: &LockWaits) -> Finding {
+    let verb = if *sessions == 1 { "waits" } else { "wait" };
+    let waiting = format!("{} {verb}", counted(*sessions as usize, "session"));
+    let found = Code::LockWaits.about(node).writes(Writes::Partly);
+    match blocker {
+        Some((pid, what)) => found
+            .saying(format!("{waiting} for a lock of pid {pid} ({what})"))
+            .remedied(format!("end that session on {node}"))
+            .by(Action::TerminateSession { node: node.clone(), pid: *pid }),
+        None => found
+            .saying(format!("{waiting} for a lock, perhaps of a prepared transaction"))
+            .remedied("find it in pg_prepared_xacts, and commit it or roll it back"),
+    }
+}

@@ -171,7 +171,11 @@ impl Ranking<'_> {
         let data_first = self.policy.constraints.data_first
             || !fetches
             || self.cluster.accept_estimated_loss.is_some();
+        let has_defects =
+            table.iter().any(|(c, _)| self.defects(from, &c.node) != Default::default());
+        let defects_first = has_defects && self.lose_nothing(table.iter().map(|(c, _)| c));
         let key = |(candidate, node): &(Candidate, &Node)| {
+            let defects = has_defects.then(|| self.defects(from, &node.node_id));
             let report = self.nodes[&node.node_id].report.as_ref();
             let position = report.map(|r| place_in_log(r.resource.position));
             let first = position.filter(|_| data_first);
@@ -188,7 +192,7 @@ impl Ranking<'_> {
             );
             (
                 before,
-                Reverse(first),
+                (defects.filter(|_| defects_first), Reverse(first), defects),
                 Reverse(self.redis().stranded_redis(from, &node.node_id)),
                 from.map(|from| self.uncopied(from, &node.node_id).len()),
                 places,

@@ -11,6 +11,7 @@
 pub mod candidates;
 mod companion;
 pub(super) mod constraints;
+mod defects;
 mod former_primary;
 pub(super) mod loss;
 #[cfg(test)]

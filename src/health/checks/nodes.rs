@@ -5,7 +5,7 @@ use crate::health::answers::{Answers, Fresh, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::reason::NodeReason;
-use crate::model::text::counted;
+use crate::model::text::{counted, shortened};
 use crate::model::topology::Role;
 use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{Span, freshness};
@@ -205,7 +205,9 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
                 && report.vote.voters > 0;
             let stranger = (is_stranger && !report.cannot_save())
                 .then(|| Code::NotVoting.about(id).by(Action::Recover));
-            server(case, node, report).into_iter().chain(stranger)
+            let server = super::resources::full_sync_loop(case, node, report)
+                .or_else(|| server(case, node, report));
+            server.into_iter().chain(stranger).chain(defects(case, report))
         });
         if let Some(drained) = &node.drained {
             let detail = format!("{id} is drained by {}: {}", drained.by, drained.reason);
@@ -215,12 +217,46 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
     }
 }
 
+/// What makes a running server give wrong results.
+fn defects(case: &Case<'_>, report: &NodeReport) -> impl Iterator<Item = Finding> + use<> {
+    let (id, server) = (&report.member.node, &report.resource);
+    let is_primary = case.view.primary.as_ref() == Some(id);
+    let damaged = server.corruption.as_ref().map(|what| {
+        let found = Code::DataCorrupt.about(id).saying(format!("{id} is damaged: {what}"));
+        let is_sound = |primary: Fresh<&NodeReport>| primary.get().resource.corruption.is_none();
+        match case.primary().map(is_sound) {
+            _ if is_primary => {
+                found.remedied(format!("switch over to a sound standby, then rebuild {id}"))
+            }
+            Some(true) => found.by(Action::Rebuild { node: id.clone() }),
+            _ => found.remedied(format!("rebuild {id} once there is a sound primary")),
+        }
+    });
+    let differ = server.serving.as_ref().map(|serving| &serving.collations);
+    let collations = differ.filter(|differ| !differ.is_empty()).map(|differ| {
+        let found = Code::CollationDiffers.about(id);
+        let detail = format!("{}: {differ}", found.summary);
+        match is_primary {
+            true => found.remedied("run REINDEX, then ALTER DATABASE … REFRESH COLLATION VERSION"),
+            false => found,
+        }
+        .detailed(detail)
+    });
+    damaged.into_iter().chain(collations)
+}
+
 fn was_just_demoted(case: &Case<'_>, node: &NodeView) -> bool {
     case.view.run.as_ref().is_some_and(|run| {
         run.body.kind.is_planned()
             && run.body.demoted() == Some(&node.node)
             && run.ended.is_some_and(|at| at.until(case.view.made) < REJOINS_WITHIN)
     })
+}
+
+/// A failed start in short. PostgreSQL names a wrong line before the error that ends it.
+fn gist(error: &str) -> String {
+    let message = ["LOG:", "FATAL:", "PANIC:"].iter().find_map(|level| error.split_once(level));
+    shortened(message.map_or(error, |(_, message)| message).trim(), 160)
 }
 
 /// What the node's verdict says about its server. Other parts have the reasons that are left out.
@@ -234,9 +270,12 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         let summary =
             format!("{id} has failed to recover {}", counted(setback.times as usize, "time"));
         let detail = format!("{summary}; the last error: {}", setback.what);
-        return Some(
-            Code::RecoveryFailing.about(id).saying(summary).because(&setback.what).detailed(detail),
-        );
+        let found = Code::RecoveryFailing.about(id).saying(&summary).because(&setback.what);
+        let found = match found.summary == summary {
+            true => found.saying(format!("{id} cannot start: {}", gist(&setback.what))),
+            false => found,
+        };
+        return Some(found.detailed(detail));
     }
     let finding = match own_reason(node) {
         NodeReason::TwoAgents
@@ -244,7 +283,10 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         | NodeReason::HeldUp { .. }
         | NodeReason::WouldRefuse { .. }
         | NodeReason::Unreadable { .. } => return None,
-        NodeReason::TurnsAway { .. } if server.blocked.is_some() && report.holding.is_some() => {
+        NodeReason::TurnsAway { .. }
+            if server.blocked.is_some() && report.holding.is_some()
+                || server.writes.as_ref().is_some_and(|writes| writes.refused.is_some()) =>
+        {
             return None;
         }
         NodeReason::Comes { .. } if case.still_for(node) >= RECOVERY_STILL_MAX => {

@@ -1,0 +1,102 @@
+//! The known defects of a standby. They rule no candidate out, but a sounder one of equal assessed loss
+//! comes first. What is unknown is no defect.
+
+use crate::engine::handlers::Ranking;
+use crate::model::NodeId;
+use crate::model::plan::Candidate;
+
+/// The lesser is the better successor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Defects {
+    is_corrupt: bool,
+    sorts_differently: bool,
+    /// The access rules, settings and libraries that it lacks.
+    others: usize,
+}
+
+impl Ranking<'_> {
+    pub(super) fn defects(&self, from: Option<&NodeId>, node: &NodeId) -> Defects {
+        let server = |node| self.evidence().report(node).map(|report| &report.resource);
+        let Some(own) = server(node).filter(|_| self.plane.decides_as_0_13) else {
+            return Defects::default();
+        };
+        let lacks = from.map_or(0, |from| self.limits().successor_lacks(from, node).len());
+        Defects {
+            is_corrupt: own.corruption.is_some(),
+            sorts_differently: own.serving.as_ref().is_some_and(|own| !own.collations.is_empty()),
+            others: lacks + self.missing_settings(from, node).len(),
+        }
+    }
+
+    /// The primary's settings and preloaded libraries that a standby lacks.
+    fn missing_settings(&self, from: Option<&NodeId>, node: &NodeId) -> Vec<String> {
+        let serving = |node| self.evidence().report(node)?.resource.serving.as_ref();
+        let (Some(own), theirs) = (serving(node), from.and_then(serving)) else { return vec![] };
+        let libraries = Some(own.preloads_less(theirs)).filter(|names| !names.is_empty());
+        let mut missing = own.offers_less(theirs);
+        missing.extend(libraries.map(|names| format!("{names} in shared_preload_libraries")));
+        missing
+    }
+
+    /// For a plan: the defects that its other warnings leave out, of its target and of the standbys that it
+    /// passes over.
+    pub(crate) fn defect_warnings(&self, from: &NodeId, to: &NodeId) -> Vec<String> {
+        let mut lines = vec![];
+        let standbys = self.cluster.voting_data_nodes().map(|node| &node.node_id);
+        for node in standbys.filter(|node| *node != from && self.plane.decides_as_0_13) {
+            let Some(own) = self.evidence().report(node).map(|own| &own.resource) else { continue };
+            lines.extend(own.corruption.as_ref().map(|what| format!("{node} is damaged: {what}")));
+            let missing = self.missing_settings(Some(from), node).join("; ");
+            lines.extend((!missing.is_empty()).then(|| format!("{node} lacks {missing}")));
+            if node != to {
+                let differs = self.defects(Some(from), node).sorts_differently;
+                lines.extend(differs.then(|| format!("{node} has other collation versions")));
+                lines.extend(self.limits().successor_lacks(from, node));
+            }
+        }
+        lines
+    }
+
+    /// Whether every eligible candidate would end up with every commit, whichever has more WAL now.
+    pub(super) fn lose_nothing<'c>(&self, candidates: impl Iterator<Item = &'c Candidate>) -> bool {
+        let eligible = candidates.filter(|candidate| candidate.eligible);
+        self.evidence().database().fetches
+            && eligible
+                .filter_map(|candidate| self.evidence().report(&candidate.node))
+                .all(|report| self.loss_without_nodes(&[], &report.member).within(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::engine::tests::{World, stepped_down};
+    use crate::model::Lsn;
+    use crate::model::observation::NodeReport;
+    use crate::model::topology::Strategy;
+
+    /// The plan after n1 has failed, where n2 has the higher priority and a little more WAL.
+    fn plan_after(change: fn(&mut NodeReport)) -> crate::model::plan::Plan {
+        let mut world = World::steady(Strategy::Manual);
+        world.engine.cluster.nodes[1].priority += 1;
+        for _ in 0..10 {
+            let mut reports = ["n1", "n2", "n3"].map(stepped_down);
+            reports[1].resource.position.lsn = Lsn(reports[1].resource.position.lsn.0 + 10);
+            change(&mut reports[1]);
+            reports.into_iter().for_each(|report| world.receive(report));
+            world.pass(100);
+        }
+        world.engine.view().plan.clone().unwrap()
+    }
+
+    #[test]
+    fn a_sound_standby_comes_before_a_preferred_one_with_a_defect() {
+        assert_eq!(plan_after(|_| {}).to.node.as_str(), "n2");
+        let plan = plan_after(|n2| n2.resource.corruption = Some("a page".into()));
+        assert_eq!(plan.to.node.as_str(), "n3");
+        assert!(plan.blast_radius.contains(&"n2 is damaged: a page".to_owned()));
+        assert!(plan.candidates.iter().all(|candidate| candidate.eligible));
+        let plan =
+            plan_after(|n2| n2.resource.serving.get_or_insert_default().collations = "shop".into());
+        assert_eq!(plan.to.node.as_str(), "n3");
+    }
+}

@@ -53,6 +53,7 @@ mod plan_output;
 mod regions;
 mod release;
 mod reload;
+mod remedy;
 mod replay;
 mod report;
 mod resilience;
@@ -69,6 +70,8 @@ mod store;
 mod submission;
 mod token;
 mod why;
+#[cfg(test)]
+mod workload_tests;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

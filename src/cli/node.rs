@@ -79,6 +79,8 @@ enum What {
     Activity(super::inspect::ActivityArguments),
     /// Show the end of the log of a node's server or agent.
     Log(super::inspect::LogArguments),
+    #[command(flatten)]
+    Remedy(super::remedy::Command),
 }
 
 #[derive(Debug, Args)]
@@ -204,6 +206,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             super::runtime()?.block_on(super::inspect::activity(arguments))
         }
         What::Log(arguments) => super::runtime()?.block_on(super::inspect::log(arguments)),
+        What::Remedy(command) => super::remedy::run(command),
         What::Add(one) => change(one, NodeChange::Add),
         What::Remove(one) => change(one, NodeChange::Remove),
         What::Readmit(one) => change(one, NodeChange::Readmit),

@@ -110,6 +110,8 @@ pub(super) fn print_result(run: &RunView, view: &view::ClusterView) {
         say!("{outcome}: {consequence}");
     } else if let Some(result) = run.diversion_result() {
         say!("{outcome}: {result}");
+    } else if let Some(repair) = run.body.repair() {
+        say!("{outcome}: {}", output::text(&repair.result()));
     } else if run.body.kind == PlanKind::Settings {
         say!("{outcome}: the settings are in effect, and the primary was not interrupted");
     } else if run.interrupted {

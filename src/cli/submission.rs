@@ -165,10 +165,12 @@ pub(super) async fn propose(
     wanted: Proposal,
 ) -> Result<std::result::Result<(Plan, Digest), Outcome>> {
     let is_recent = wanted.maintenance.is_some() || wanted.divert.is_some();
+    let repairs = wanted.maintenance.as_ref().is_some_and(|wanted| wanted.repair.is_some());
     let request = CallRequest::Order(PersonOrder::Propose(wanted));
     match IdentityArguments::call(client, request).await? {
         CallReply::Plan { plan, digest }
-            if is_recent && plan.maintenance.is_none() && plan.diversion.is_none() =>
+            if is_recent && plan.maintenance.is_none() && plan.diversion.is_none()
+                || repairs && plan.repair().is_none() =>
         {
             withdraw(client, digest).await;
             Ok(Err(refused(&NotDone::new(
@@ -264,7 +266,7 @@ pub(super) async fn confirm_and_run(
     }
 }
 
-fn prompt(question: &str) -> Result<String> {
+pub(super) fn prompt(question: &str) -> Result<String> {
     print!("{question} (Enter alone cancels): ");
     std::io::stdout().flush()?;
     let mut line = String::new();

@@ -253,20 +253,44 @@ pub struct Intervention {
 }
 
 /// There is no cancel: cancelling a commit that waits for a standby acknowledges it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Remedy {
     Terminate(SessionId),
     ResumeReplay,
+    /// Undo a read-only default of this database, or else of the server.
+    AllowWrites(Option<String>),
+    Reload,
+    ClearCorruption,
+}
+
+impl Remedy {
+    /// What this release's agents announce. An agent closes its stream on a remedy above its level.
+    pub(crate) const NEWEST_LEVEL: u32 = 2;
+
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::Terminate(_) | Self::ResumeReplay => 1,
+            Self::AllowWrites(_) | Self::Reload | Self::ClearCorruption => 2,
+        }
+    }
 }
 
 impl Intervention {
     pub(crate) fn words(&self) -> String {
-        match self.remedy {
+        match &self.remedy {
             Remedy::Terminate(session) => {
                 format!("the termination of session {} on {}", session.pid, self.node)
             }
             Remedy::ResumeReplay => format!("the resumption of replay on {}", self.node),
+            Remedy::AllowWrites(None) => {
+                format!("the end of the read-only default on {}", self.node)
+            }
+            Remedy::AllowWrites(Some(name)) => {
+                format!("the end of the read-only default of database {name}")
+            }
+            Remedy::Reload => format!("a reload of the server on {}", self.node),
+            Remedy::ClearCorruption => format!("the clearing of the known damage on {}", self.node),
         }
     }
 }

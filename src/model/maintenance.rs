@@ -1,9 +1,10 @@
-//! Rolling restarts, and changes of PostgreSQL's settings on every node.
+//! Rolling restarts, changes of PostgreSQL's settings on every node, and repairs of one.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::plan::{Plan, Proposal};
 use super::words::joined;
 use super::{Digest, NodeId, WallTime, conf};
 
@@ -96,11 +97,55 @@ pub struct Maintenance {
     /// older agent would compute another digest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) running: BTreeMap<String, String>,
+    /// A plan with a repair changes no setting and restarts nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) repair: Option<Repair>,
+}
+
+/// A remedy on one node that cannot be undone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Repair {
+    pub(crate) node: NodeId,
+    pub(crate) task: Task,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Task {
+    DropSlot(String),
+    Rebuild,
+}
+
+impl Repair {
+    pub(crate) fn proposal(self) -> Proposal {
+        let maintenance = Maintenance { repair: Some(self), ..Maintenance::default() };
+        Proposal { maintenance: Some(Box::new(maintenance)), ..Proposal::default() }
+    }
+
+    /// What has happened once its plan has ended well.
+    pub(crate) fn result(&self) -> String {
+        match &self.task {
+            Task::DropSlot(name) => format!("slot {name} on {} is dropped", self.node),
+            Task::Rebuild => {
+                format!("{} has begun its new copy; `quorate status` follows it", self.node)
+            }
+        }
+    }
+}
+
+impl Plan {
+    pub(crate) fn repair(&self) -> Option<&Repair> {
+        self.maintenance.as_ref()?.repair.as_ref()
+    }
 }
 
 impl std::fmt::Display for Maintenance {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.changes.len() {
+            _ if let Some(Repair { node, task }) = &self.repair => match task {
+                Task::DropSlot(name) => write!(f, "removal of slot {name} on {node}"),
+                Task::Rebuild => write!(f, "rebuild of {node}"),
+            },
             0 => f.write_str("rolling restart"),
             1 | 2 => write!(f, "change of {}", joined(self.changes.keys(), " and ")),
             count => write!(f, "change of {count} settings"),

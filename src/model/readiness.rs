@@ -196,6 +196,11 @@ pub struct Slot {
 }
 
 impl Slot {
+    /// Whether quorate offers to drop it. The names of its own slots and of its links' have this prefix.
+    pub(crate) fn may_be_dropped(&self) -> bool {
+        !self.active && !self.carried && !self.name.starts_with("quorate_")
+    }
+
     /// Whether the slot looks abandoned: it is inactive, and it retains WAL or has lost it.
     pub fn is_left(&self) -> bool {
         !self.active && !self.carried && (self.lost || self.holds >= ABANDONED_SLOT_BYTES_MIN)

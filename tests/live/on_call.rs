@@ -86,7 +86,7 @@ fn next_leads_to_a_blocker_a_paused_replay_and_a_failing_archive() {
     console.keys(&["2"]);
 
     cluster.ok(&standbys[0], "SELECT pg_wal_replay_pause()");
-    console.open(&format!("pg_wal_replay_resume() on {}", standbys[0]));
+    console.open(&format!("resume replay on {}", standbys[0]));
     console.fill_in("Resume replay on", "paused by mistake");
     cluster.until_sql(&standbys[0], "SELECT pg_is_wal_replay_paused()", "f");
 

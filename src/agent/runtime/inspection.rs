@@ -136,7 +136,7 @@ async fn inspect(config: &AgentConfig, inquiry: Inquiry) -> Result<Inspection, S
 
 pub(super) async fn intervene(config: Arc<AgentConfig>, remedy: Remedy) -> Intervened {
     let work = async move || match postgres(&config) {
-        Ok(postgres) => activity::intervene(postgres, remedy).await,
+        Ok(postgres) => activity::intervene(postgres, &config.state_dir, remedy).await,
         Err(why) => Intervened::Refused(why.into()),
     };
     apart(&SERVER, work).await.unwrap_or_else(|| Intervened::Unknown(too_slow()))

@@ -144,6 +144,7 @@ actions! {
     RunCommand "run-command" "run" "start the step's command on the plane's host: run-command REASON";
     ApproveCommand "approve-command" "approve" "approve the step's command: approve-command REASON";
     RejectCommand "reject-command" "reject" "reject the step's command: reject-command REASON";
+    Remedy "remedy" "remedy" "apply the remedy of a node's worst finding: remedy [NODE]";
 }
 
 impl Action {
@@ -167,6 +168,7 @@ impl Action {
                 | Action::SetSetting
                 | Action::Terminate
                 | Action::ResumeReplay
+                | Action::Remedy
                 | Action::RunBackup
                 | Action::RunJob
                 | Action::Divert
@@ -207,7 +209,10 @@ impl Action {
     /// Whether the command takes a node name.
     pub fn takes_node(self) -> bool {
         matches!(self, Action::Switchover | Action::FreeReplay | Action::AcceptLoss)
-            || matches!(self, Action::Activity | Action::ServerLog | Action::ResumeReplay)
+            || matches!(
+                self,
+                Action::Activity | Action::ServerLog | Action::ResumeReplay | Action::Remedy
+            )
             || self.of_a_node().is_some()
     }
 
@@ -362,9 +367,11 @@ impl Action {
         let runs = view.run.as_ref().filter(|r| r.outcome.is_none());
         match self {
             Action::Acknowledge | Action::Verify | Action::Hold | Action::Take => None,
-            Action::Terminate | Action::ResumeReplay | Action::Declare | Action::CloseIncident => {
-                None
-            }
+            Action::Terminate
+            | Action::ResumeReplay
+            | Action::Remedy
+            | Action::Declare
+            | Action::CloseIncident => None,
             _ if self.is_guided() || self.is_of_region() => None,
             // The plane decides whether the run can still be stopped.
             Action::Dismiss if runs.is_some() => None,

@@ -116,6 +116,8 @@ impl From<Target> for Intent {
             Target::Activity(node) => Action::Open.on(Subject::Tab(node, Tab::Activity)),
             Target::Log(node) => Action::Open.on(Subject::Tab(node, Tab::Log)),
             Target::ResumeReplay(node) => screen::node::resume_replay(&node),
+            Target::Intervene(asked) => screen::node::intervene(asked),
+            Target::Repair(repair) => screen::node::repair(repair),
             Target::Backups => Action::Backups.into(),
             Target::Jobs => Action::Jobs.into(),
             Target::Resume => Action::Resume.into(),

@@ -64,6 +64,7 @@ impl Action {
             AcceptLoss | Restore => may.has(Permission::Plan) && may.has(Permission::AcceptLoss),
             Acknowledge | Hold | Verify | Drain | Undrain | Restart => may.has(Permission::Operate),
             Terminate | ResumeReplay | RunBackup | RunJob => may.has(Permission::Operate),
+            Remedy => may.has(Permission::Operate) || may.has(Permission::Plan),
             Add | Remove | Readmit => may.has(Permission::Manage),
             Approve | Reject | ApproveCommand | RejectCommand | ApproveEvacuation | CloseReview => {
                 may.has(Permission::Approve)

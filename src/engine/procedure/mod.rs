@@ -5,8 +5,9 @@
 //! new procedure has to answer every question.
 
 mod diversion;
-mod lease_change;
+pub(super) mod lease_change;
 pub(super) mod maintenance;
+mod repair;
 pub(super) mod restore;
 mod supervised;
 mod traffic_shift;
@@ -92,6 +93,7 @@ pub(super) trait Procedure {
 /// What tells the procedures apart, in a request or in a plan.
 struct Features {
     restores: bool,
+    repairs: bool,
     maintains: bool,
     diverts: bool,
     tool: Option<Tool>,
@@ -101,6 +103,7 @@ struct Features {
 fn select(features: Features) -> Box<dyn Procedure> {
     match features {
         Features { restores: true, .. } => Box::new(restore::PointInTimeRestore),
+        Features { repairs: true, .. } => Box::new(repair::NodeRepair),
         Features { maintains: true, .. } => Box::new(maintenance::RollingChange),
         Features { diverts: true, .. } => Box::new(diversion::ClientDiversion),
         Features { tool: Some(tool), .. } => Box::new(supervised::SupervisedSwitchover(tool)),
@@ -113,6 +116,7 @@ fn select(features: Features) -> Box<dyn Procedure> {
 pub(super) fn of(plan: &Plan, tool: Option<Tool>) -> Box<dyn Procedure> {
     select(Features {
         restores: plan.restore.is_some(),
+        repairs: plan.repair().is_some(),
         maintains: plan.maintenance.is_some(),
         diverts: plan.diversion.is_some(),
         tool,
@@ -128,6 +132,7 @@ impl Evidence<'_> {
     pub(super) fn procedure_for(&self, proposal: &Proposal) -> Box<dyn Procedure> {
         select(Features {
             restores: proposal.restore.is_some(),
+            repairs: proposal.maintenance.as_ref().is_some_and(|wanted| wanted.repair.is_some()),
             maintains: proposal.maintenance.is_some(),
             diverts: proposal.divert.is_some(),
             tool: self.supervisor(),

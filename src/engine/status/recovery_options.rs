@@ -5,6 +5,7 @@ use crate::engine::Engine;
 use crate::engine::evidence::detector;
 use crate::engine::handlers::Recovery;
 use crate::engine::planning::plans::{PlanRequest, summary};
+use crate::engine::procedure::lease_change::commits_would_wait;
 use crate::model::command::{HistoryOrder, OverrideOrder, VoterOrder};
 use crate::model::loss::LossAccount;
 use crate::model::observation::{Blocked, NodeReport, ResourceState};
@@ -158,6 +159,11 @@ impl Recovery<'_> {
                 (ask(what.clone()).ok()?, what)
             }
         };
+        let from = plan.demoted().filter(|_| plan.kind.is_planned());
+        if from.and_then(|from| commits_would_wait(&self.planner(), from, &plan.to.node)).is_some()
+        {
+            return None;
+        }
         let pending = self.durable.pending.as_ref();
         let same = |p: &Plan| {
             (p.kind, &p.to, p.accept_unknown_loss)
@@ -481,7 +487,8 @@ impl Recovery<'_> {
         let fails = |n: &NodeId| {
             self.redis().hung_redis(n).is_some() || self.redis().redis_fails_locally(n)
         };
-        if primary.as_ref().is_some_and(|n| unhealthy(n) || fails(n)) || misplaced {
+        let would_help = |n: &NodeId| unhealthy(n) && !self.nodes[n].refuses_writes() || fails(n);
+        if primary.as_ref().is_some_and(would_help) || misplaced {
             options.extend(self.proposed(Proposal::default()));
         }
         let silent: Vec<NodeId> = self

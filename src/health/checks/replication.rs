@@ -79,7 +79,7 @@ fn standby(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Find
         return Some(match held.is_paused {
             true => found
                 .saying(format!("replay on {id} was paused with pg_wal_replay_pause()"))
-                .remedied(format!("run SELECT pg_wal_replay_resume() on {id}"))
+                .remedied(format!("resume replay on {id}"))
                 .by(Action::ResumeReplay { node: id.clone() }),
             false if held.fatal => found.by(Action::Wait),
             false => found,

@@ -112,6 +112,21 @@ pub(crate) enum Action {
         node: NodeId,
         pid: i32,
     },
+    /// Undo a read-only default of the server, or else of this database.
+    AllowWrites {
+        node: NodeId,
+        database: Option<String>,
+    },
+    ReloadServer {
+        node: NodeId,
+    },
+    DropSlot {
+        node: NodeId,
+        slot: String,
+    },
+    Rebuild {
+        node: NodeId,
+    },
     Undrain {
         node: NodeId,
     },
@@ -136,11 +151,18 @@ impl Action {
             Self::Reload => "quorate reload".into(),
             Self::RunBackup => "quorate backup run".into(),
             Self::RunJob { job } => format!("quorate schedule run {job}"),
-            Self::Wait
-            | Self::Recover
-            | Self::ResumeReplay { .. }
-            | Self::TerminateSession { .. }
-            | Self::Manual => return None,
+            Self::ResumeReplay { node } => format!("quorate node resume-replay {node}"),
+            Self::TerminateSession { node, pid } => format!("quorate node terminate {node} {pid}"),
+            Self::AllowWrites { node, database: None } => {
+                format!("quorate node allow-writes {node}")
+            }
+            Self::AllowWrites { node, database: Some(name) } => {
+                format!("quorate node allow-writes {node} --database={}", shell_words::quote(name))
+            }
+            Self::ReloadServer { node } => format!("quorate node reload {node}"),
+            Self::DropSlot { node, slot } => format!("quorate node drop-slot {node} {slot}"),
+            Self::Rebuild { node } => format!("quorate node rebuild {node}"),
+            Self::Wait | Self::Recover | Self::Manual => return None,
         })
     }
 }
@@ -198,6 +220,12 @@ pub struct Assessment {
     /// Since when `engine_state` has been degraded.
     #[serde(skip)]
     pub(crate) degraded_since: Option<WallTime>,
+    /// When the last write completed, while the primary's fail.
+    #[serde(skip)]
+    pub(crate) failing_since: Option<WallTime>,
+    /// The current vitals of each node that has sent them lately.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) vitals: BTreeMap<NodeId, super::vitals::Vitals>,
     /// The subjects that gave no fresh evidence; `None` stands for all of a part's.
     #[serde(skip)]
     pub(crate) unknown: Vec<(Part, Option<String>)>,
@@ -254,6 +282,10 @@ impl ClusterView {
 
     pub(crate) fn finding(&self, code: Code) -> Option<&Finding> {
         self.problems().find(|finding| finding.is(code))
+    }
+
+    pub(crate) fn vitals(&self) -> impl Iterator<Item = (&NodeId, &super::vitals::Vitals)> {
+        self.assessment.iter().flat_map(|found| &found.vitals)
     }
 
     /// A part's worst answer; `None` if it is not configured.

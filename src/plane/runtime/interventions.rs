@@ -1,7 +1,7 @@
-//! Terminating a session and resuming replay. The request is stored before the agent gets it, and is never
+//! Changes inside a server, such as terminating a session. The request is stored before the agent gets it, and is never
 //! sent twice.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::json;
 
@@ -18,8 +18,8 @@ const ANSWER_MAX: Span = Span::secs(4);
 
 #[derive(Default)]
 pub(super) struct Interventions {
-    /// The connected agents that take them.
-    pub(super) supported: BTreeSet<NodeId>,
+    /// The connected agents that take them, each up to a level.
+    pub(super) supported: BTreeMap<NodeId, u32>,
     /// By the number of the request's audit record.
     pending: BTreeMap<u64, Pending>,
 }
@@ -44,7 +44,7 @@ impl Plane {
         };
         let why = match self.agents.get(node) {
             _ if !is_stored => self.trouble.clone(),
-            Some(_) if !self.interventions.supported.contains(node) => {
+            Some(_) if self.interventions.supported.get(node) < Some(&asked.remedy.level()) => {
                 format!("the agent of {node} is too old for this; upgrade it")
             }
             Some(agent) if agent.try_send(ToAgent::Intervene(number, asked.clone())).is_ok() => {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::monitor::server_log;
+use super::remedies::{allow_writes, clear_corruption, reload, resume_replay};
 use super::session::{Row, Session};
 use super::sql::LookError;
 use crate::config::agent::PostgresConfig;
@@ -168,11 +169,20 @@ pub(in crate::agent) fn log_file(config: &PostgresConfig, state_dir: &Path) -> P
         .unwrap_or(own)
 }
 
-pub(in crate::agent) async fn intervene(config: &PostgresConfig, remedy: Remedy) -> Intervened {
+pub(in crate::agent) async fn intervene(
+    config: &PostgresConfig,
+    state_dir: &Path,
+    remedy: Remedy,
+) -> Intervened {
     let outcome = match (connect(config).await, remedy) {
+        (_, Remedy::ClearCorruption) => return clear_corruption(state_dir),
         (Err(error), _) => return Intervened::Refused(failure(error)),
         (Ok(session), Remedy::Terminate(id)) => terminate(&session, id).await,
         (Ok(session), Remedy::ResumeReplay) => resume_replay(&session).await,
+        (Ok(session), Remedy::AllowWrites(database)) => {
+            allow_writes(&session, database.as_deref()).await
+        }
+        (Ok(session), Remedy::Reload) => reload(&session).await,
     };
     outcome.unwrap_or_else(|error| Intervened::Unknown(failure(error)))
 }
@@ -198,17 +208,4 @@ async fn terminate(
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     Ok(Intervened::Unknown(format!("session {pid} was signalled, but has not ended yet")))
-}
-
-async fn resume_replay(session: &Session) -> Result<Intervened, LookError> {
-    // At a recovery target, resuming would promote the server.
-    const OBSTACLE: &str = "SELECT CASE WHEN NOT pg_is_in_recovery() THEN 'it is not a standby' \
-        WHEN NOT pg_is_wal_replay_paused() THEN 'replay is not paused' \
-        WHEN EXISTS (SELECT FROM pg_settings WHERE setting <> '' \
-            AND name ~ '^recovery_target(|_lsn|_name|_time|_xid)$') THEN 'it has a recovery target' END";
-    if let Some(why) = session.query_one(OBSTACLE, &[]).await?.get::<_, Option<String>>(0) {
-        return Ok(Intervened::Refused(why));
-    }
-    session.execute("SELECT pg_wal_replay_resume()").await?;
-    Ok(Intervened::Done("resumed replay".into()))
 }

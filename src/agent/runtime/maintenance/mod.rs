@@ -42,6 +42,8 @@ struct Trial {
     /// The server that ran when the values were written, and that time.
     server: Option<u32>,
     written: WallTime,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_repair: bool,
 }
 
 impl Saved {

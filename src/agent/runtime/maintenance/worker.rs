@@ -8,11 +8,12 @@ use tokio::sync::{mpsc, watch};
 use super::{FILE, Job, Saved, Trial, postgres, validate};
 use crate::agent::adapter::postgres::lifecycle::start::NOT_STARTED;
 use crate::agent::adapter::postgres::settings::{cluster_wide, needed};
+use crate::agent::adapter::postgres::{rebuild, remedies};
 use crate::agent::runtime::inputs::restart_standby;
 use crate::agent::runtime::reload::Reloader;
 use crate::agent::runtime::{Request, Shown, revisions};
 use crate::config::AgentConfig;
-use crate::model::maintenance::{Changes, ClusterSettings, MaintenanceReport, Stage};
+use crate::model::maintenance::{Changes, ClusterSettings, MaintenanceReport, Stage, Task};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::Plan;
 use crate::model::{Digest, Span, Timestamp};
@@ -40,6 +41,8 @@ struct Worker {
     unreadable: Option<String>,
     problem: Option<String>,
     catch_up_at: Timestamp,
+    /// The repair of the last plan that was checked. It is not stored, so a restarted agent never repeats it.
+    repair: Option<(Digest, Task)>,
 }
 
 type Done = Result<(), String>;
@@ -51,8 +54,15 @@ pub(super) async fn run(agent: AgentHandles, mut jobs: mpsc::Receiver<Job>) {
     let (unreadable, mut saved) = (loaded.as_ref().err().cloned(), loaded.unwrap_or_default());
     // A restart of the agent allows another attempt at settings that its server did not start with.
     saved.trial.take_if(|trial| trial.plan.is_none() && !trial.stage.is_open());
-    let mut worker =
-        Worker { agent, config, saved, unreadable, problem: None, catch_up_at: Timestamp(0) };
+    let mut worker = Worker {
+        agent,
+        config,
+        saved,
+        unreadable,
+        problem: None,
+        catch_up_at: Timestamp(0),
+        repair: None,
+    };
     loop {
         worker.publish();
         let interval = if worker.open().is_some() { TRIAL_INTERVAL } else { STEADY_INTERVAL.std() };
@@ -166,13 +176,17 @@ impl Worker {
     fn begin(&mut self, plan: Option<Digest>, changes: Changes, next: ClusterSettings) -> Done {
         self.undo()?;
         let trial = Trial {
-            plan,
+            plan: plan.clone(),
             stage: Stage::Checked,
             changes,
             previous: Changes::new(),
             next,
             server: None,
             written: os::wall(),
+            is_repair: self
+                .repair
+                .as_ref()
+                .is_some_and(|(digest, _)| Some(digest) == plan.as_ref()),
         };
         (self.problem, self.saved.trial) = (None, Some(trial.clone()));
         self.save(trial)
@@ -186,6 +200,11 @@ impl Worker {
         if !wanted.changes.is_empty() {
             next.version = (wanted.base.0.saturating_add(1), plan.made);
             next.values.extend(wanted.changes.clone());
+        }
+        if let Some(repair) =
+            wanted.repair.as_ref().filter(|one| one.node == self.config.node.node_id)
+        {
+            self.repair = Some((plan.digest(), repair.task.clone()));
         }
         self.begin(digest, wanted.changes.clone(), next)?;
         if plan.cluster != self.config.cluster.cluster_id || !is_current {
@@ -208,6 +227,16 @@ impl Worker {
             (self.serving().and_then(|own| own.pids.postmaster), Arc::clone(&self.config));
         match (trial.stage, stage) {
             (_, Stage::Undone) => self.undo(),
+            (Stage::Checked, Stage::Written) if trial.is_repair => {
+                match self.repair.take().filter(|(digest, _)| Some(digest) == plan) {
+                    Some((_, Task::DropSlot(name))) => {
+                        remedies::drop_slot(postgres(&config)?, &name).await?
+                    }
+                    Some((_, Task::Rebuild)) => rebuild::request::make(&config.state_dir).await?,
+                    None => return Err("its agent has restarted during the plan".into()),
+                }
+                self.save(Trial { stage, written: os::wall(), ..trial })
+            }
             (Stage::Checked, Stage::Written) if server.is_some() => {
                 let postgres = postgres(&config).ok().filter(|_| !trial.changes.is_empty());
                 let previous = postgres
@@ -249,6 +278,7 @@ impl Worker {
             self.agent.shown.borrow().report.as_ref().and_then(|own| own.resource.setback.clone());
         if let Some(setback) = setback
             .filter(|found| found.last > trial.written && found.what.starts_with(NOT_STARTED))
+            .filter(|_| !trial.is_repair)
         {
             return Err(setback.what);
         }

@@ -21,6 +21,7 @@ use crate::console::view::list;
 use crate::console::view::page::Page;
 use crate::model::finding::Finding;
 use crate::model::inspection::{Inquiry, Inspection, Intervention, LogSource, Remedy};
+use crate::model::maintenance::{Repair, Task};
 use crate::model::topology::Role;
 use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{DatabaseKind, NodeId, finding};
@@ -123,6 +124,48 @@ pub(crate) fn resume_replay(node: &NodeId) -> Intent {
     )
 }
 
+pub(crate) fn intervene(asked: Intervention) -> Intent {
+    let (title, effect) = match &asked.remedy {
+        Remedy::AllowWrites(database) => (
+            format!("Allow writes to {}", database.as_deref().unwrap_or(asked.node.as_str())),
+            "This resets default_transaction_read_only, which someone may have set on purpose.",
+        ),
+        _ => (
+            format!("Reload the server of {}", asked.node),
+            "It applies every change in its configuration files.",
+        ),
+    };
+    Action::Remedy.asking(title, effect, CallRequest::Intervene(asked))
+}
+
+pub(crate) fn repair(repair: Repair) -> Intent {
+    let title = match &repair.task {
+        Task::DropSlot(name) => format!("Drop slot {name} on {}", repair.node),
+        Task::Rebuild => format!("Rebuild {}", repair.node),
+    };
+    let order = crate::engine::PersonOrder::Propose(repair.proposal());
+    Action::Remedy.asking(title, crate::console::input::form::ONLY_PLANS, CallRequest::Order(order))
+}
+
+/// The remedies of the node's findings that have no command of their own, worst first.
+fn remedies<'a>(view: &'a ClusterView, id: &'a NodeId) -> impl Iterator<Item = Intent> + 'a {
+    view.problems().filter_map(move |finding| {
+        let target = next_step::target_of(view, finding)?;
+        let is_own = match &target {
+            next_step::Target::Intervene(asked) => asked.node == *id,
+            next_step::Target::Repair(repair) => repair.node == *id,
+            _ => false,
+        };
+        is_own.then(|| target.into())
+    })
+}
+
+fn worst_remedy(model: &Model, name: &str) -> Result<Intent, String> {
+    let (id, view) = (meant(model, name)?, model.view().ok_or("no status received yet")?);
+    let found = remedies(view, &id).next();
+    found.ok_or_else(|| format!("no finding of {id} has such a remedy"))
+}
+
 /// The node of this name, or else the one on the screen, or else the primary.
 fn meant(model: &Model, name: &str) -> Result<NodeId, String> {
     let view = model.view().ok_or("no status received yet")?;
@@ -219,6 +262,7 @@ impl Component for NodeScreen {
                     meant(model, argument).map(|node| resume_replay(&node)),
                 ));
             }
+            Action::Remedy => return Some(super::confirm(model, worst_remedy(model, argument))),
             Action::Activity => Tab::Activity,
             Action::ServerLog => Tab::Log,
             Action::NextTab | Action::PreviousTab if model.place() == Screen::Node => {
@@ -291,6 +335,10 @@ pub(crate) fn menu(view: &ClusterView, node: &NodeView) -> Menu {
     items.extend(
         view.findings.iter().any(is_paused).then(|| item("Resume replay…", resume_replay(id))),
     );
+    items.extend(remedies(view, id).filter_map(|intent| match &intent.subject {
+        Subject::Request(request) => Some(item(format!("{}…", request.title), intent.clone())),
+        _ => None,
+    }));
     items.extend(
         view.plan
             .iter()

@@ -18,7 +18,9 @@ use crate::model::view::{Outcome, StepState, Verdict};
 use crate::model::words::{Begun, Moved, PartName, Progress};
 use crate::model::{Span, Timestamp};
 
+pub(super) use plan::STEP_MAX;
 pub(in crate::engine) use progress::undo_trials;
+pub(super) use progress::would_block_commits;
 
 pub(super) struct RollingChange;
 

@@ -11,7 +11,7 @@ use crate::model::plan::{Plan, PlanKind, Step, StepKind};
 use crate::model::words::{Refusal, joined};
 use crate::model::{Member, NodeId, Span};
 
-pub(super) const STEP_MAX: Span = Span::secs(30);
+pub(in crate::engine::procedure) const STEP_MAX: Span = Span::secs(30);
 const RESTART_MAX: Span = Span::secs(300);
 
 pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {

@@ -52,7 +52,10 @@ fn streams(planner: &Planner<'_>, node: &NodeId) -> bool {
     })
 }
 
-pub(super) fn would_block_commits(planner: &Planner<'_>, node: &NodeId) -> bool {
+pub(in crate::engine::procedure) fn would_block_commits(
+    planner: &Planner<'_>,
+    node: &NodeId,
+) -> bool {
     let Some(lease) = planner.evidence().fresh_reports().find_map(|report| report.holding.as_ref())
     else {
         return true;

@@ -66,6 +66,10 @@ impl Driver {
                 self.require_tablespaces()?;
             }
         }
+        // A server that cannot start is not polled.
+        if let Some(upstream) = upstream.filter(|_| files::has_data(&data_dir)) {
+            self.take_rebuild_request(upstream);
+        }
         if std::mem::take(&mut self.upstream.stall.clone_needed)
             && let Some(upstream) = upstream.filter(|u| u.history.is_some())
         {

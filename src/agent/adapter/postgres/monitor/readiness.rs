@@ -19,6 +19,7 @@ use crate::agent::machine::Goal;
 use crate::model::observation::Certificate;
 use crate::model::readiness::Sender;
 use crate::model::readiness::{ArchiveFails, Held, Reach, Serving};
+use crate::model::text::counted;
 use crate::model::{NodeId, Span, Timestamp};
 use crate::os;
 use crate::wire::credentials::certificate_in;
@@ -454,9 +455,12 @@ impl Driver {
                     false,
                 ));
             }
-            let by = format!("{} sessions ({})", holders.len(), who.join("; "));
+            let by = format!("{} ({})", counted(holders.len(), "session"), who.join("; "));
             let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
-            let hint = format!("SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {me}");
+            let hint = match pids[..] {
+                [pid] => format!("SELECT pg_terminate_backend({pid}) on {me}"),
+                _ => format!("SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {me}"),
+            };
             return Ok((by, hint, false));
         }
         let by = format!("recovery_min_apply_delay = {}", poll.delay);

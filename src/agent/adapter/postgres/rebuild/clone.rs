@@ -230,6 +230,7 @@ impl Driver {
         }
         configuration::put_back(&self.setup.config.data_dir, &self.setup.state_dir)?;
         disks.flush()?;
+        super::super::corruption::clear(&self.setup.state_dir)?;
         unfinished::remove(&self.setup)?;
         // The clone is in place. Leftover old data only uses disk space, and the next clone retries
         // the removal.

@@ -12,6 +12,7 @@ pub(super) mod clone;
 pub(super) mod configuration;
 pub(super) mod destinations;
 pub mod diverged_wal;
+pub(in crate::agent) mod request;
 pub(super) mod rewind;
 pub(super) mod unfinished;
 pub mod unreadable_files;

@@ -195,7 +195,7 @@ impl Driver {
                 return false;
             }
         };
-        if self.server.exit.is_none() {
+        if self.take_rebuild_request(upstream) || self.server.exit.is_none() {
             self.upstream.stall.since = None;
             return true;
         }

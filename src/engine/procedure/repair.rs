@@ -1,0 +1,244 @@
+//! A repair that destroys something on one node: dropping a slot, or rebuilding a standby. It is approved as
+//! any plan is, and reaches the agent through the stages of a change of settings.
+
+use super::maintenance::{RollingChange, STEP_MAX, would_block_commits};
+use super::{Ending, Procedure, StepStatus, Verification};
+use crate::engine::Run;
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::{Planner, Runner};
+use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
+use crate::model::maintenance::{Maintenance, Repair, Task};
+use crate::model::observation::ResourceState;
+use crate::model::plan::{Plan, PlanKind, Step, StepKind};
+use crate::model::view::Outcome;
+use crate::model::words::{Begun, Moved, PartName, Refusal};
+use crate::model::{Member, Span, Timestamp};
+
+pub(super) struct NodeRepair;
+
+/// The primary, if the repair may begin now. The agent checks its own part again.
+fn admit(planner: &Planner<'_>, Repair { node, task }: &Repair) -> Result<Member, String> {
+    let primary = planner
+        .evidence()
+        .fresh_reports()
+        .find(|report| report.holding.is_some() && report.resource.state == ResourceState::Primary);
+    let primary = primary.ok_or("this needs a working primary")?;
+    let own = planner.evidence().fresh_reports().find(|report| report.member.node == *node);
+    let own = own.ok_or_else(|| format!("{node} does not report"))?;
+    let serving =
+        own.resource.serving.as_ref().ok_or_else(|| format!("{node} has no PostgreSQL"))?;
+    let source = &primary.member.node;
+    let obstacle = match task {
+        Task::DropSlot(name) => match serving.slots.iter().find(|slot| slot.name == *name) {
+            // Reports leave out the standbys' slots.
+            None if name.starts_with("quorate_") => Some(format!("slot {name} belongs to quorate")),
+            None => Some(format!("{node} has no slot {name}")),
+            Some(slot) if slot.active => Some(format!("slot {name} is in use")),
+            Some(slot) if slot.may_be_dropped() => None,
+            Some(_) => Some(format!("slot {name} belongs to quorate, to a link or to the primary")),
+        },
+        Task::Rebuild if node == source => {
+            Some(format!("{node} is the primary; switch over first"))
+        }
+        Task::Rebuild if primary.resource.corruption.is_some() => {
+            Some(format!("the primary {source} is damaged, so a copy of it would be too"))
+        }
+        Task::Rebuild
+            if primary.resource.writes.as_ref().is_none_or(|writes| {
+                writes.completed.is_none() || writes.failing_for().is_some()
+            }) =>
+        {
+            Some(format!("the primary {source} is not known to complete writes"))
+        }
+        Task::Rebuild if would_block_commits(planner, node) => Some(format!(
+            "commits would wait without {node}, because too few other standbys stream"
+        )),
+        Task::Rebuild => None,
+    };
+    obstacle.map_or(Ok(primary.member.clone()), Err)
+}
+
+fn steps(repair: &Repair) -> Vec<Step> {
+    let step = |kind, action: String, verification: &str| Step {
+        kind,
+        node: repair.node.clone(),
+        action,
+        precondition: "the previous step has succeeded".into(),
+        verification: verification.into(),
+        compensation: if kind == StepKind::Configure { "none is possible" } else { "none needed" }
+            .into(),
+        budget: STEP_MAX,
+    };
+    let (action, result) = match &repair.task {
+        Task::DropSlot(name) => {
+            (format!("drop slot {name}, if it is still inactive"), "the slot is gone")
+        }
+        Task::Rebuild => {
+            (format!("start a new copy of the primary on {}", repair.node), "the agent has begun")
+        }
+    };
+    vec![
+        step(
+            StepKind::Check,
+            format!("check the plan on {}", repair.node),
+            "its agent accepts the signatures",
+        ),
+        step(StepKind::Configure, action, result),
+        step(StepKind::Commit, "record the result".into(), "the agent has stored it"),
+    ]
+}
+
+impl Procedure for NodeRepair {
+    fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
+        let refused = |why| NoPlan::new(Refusal::Maintenance { why });
+        let repair = request.what.maintenance.as_ref().and_then(|wanted| wanted.repair.clone());
+        let repair = repair.ok_or_else(|| refused("the request names no repair".into()))?;
+        let primary = admit(planner, &repair).map_err(refused)?;
+        let constraints = planner.limits().permitted(request, &primary, PlanKind::Settings)?;
+        let node = &repair.node;
+        let (impact, way_back) = match &repair.task {
+            Task::DropSlot(name) => (
+                format!("the consumer of slot {name} loses its position, and has to start over"),
+                "none: a dropped slot cannot be restored",
+            ),
+            Task::Rebuild => (
+                format!(
+                    "the data of {node} is replaced once the copy is complete; its sessions are closed then"
+                ),
+                "the old data stays if the copy fails",
+            ),
+        };
+        Ok(Plan {
+            blast_radius: vec![impact],
+            steps: steps(&repair),
+            way_back: way_back.into(),
+            maintenance: Some(Box::new(Maintenance {
+                nodes: vec![node.clone()],
+                repair: Some(repair),
+                ..Maintenance::default()
+            })),
+            ..in_place(planner, request, &primary, PlanKind::Settings, constraints)
+        })
+    }
+
+    fn summary(&self, plan: &Plan) -> String {
+        plan.title()
+    }
+
+    fn changes(&self, planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
+        RollingChange.changes(planner, plan)
+    }
+
+    fn failed_since(&self, planner: &Planner<'_>, _: &Plan) -> Timestamp {
+        planner.now
+    }
+
+    fn start(&self, _: &mut Runner<'_>, _: &mut DecisionBuilder, _: &Run) {}
+
+    /// The approval may have taken a while, so the conditions are checked until the agent has the plan.
+    fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending> {
+        let repair = run.plan.repair().filter(|_| run.due() == Some(StepKind::Check));
+        match repair.and_then(|repair| admit(planner, repair).err()) {
+            Some(why) => Some(Ending::new(crate::engine::rules::OVERTAKEN, Outcome::Aborted, why)),
+            None => RollingChange.superseded(planner, run),
+        }
+    }
+
+    fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
+        RollingChange.step_status(planner, run, kind)
+    }
+
+    fn replay_left(&self, _: &Planner<'_>, _: &Run) -> Option<u64> {
+        None
+    }
+
+    fn send_commands(
+        &self,
+        runner: &mut Runner<'_>,
+        decision: &mut DecisionBuilder,
+        run: &mut Run,
+        kind: StepKind,
+    ) {
+        RollingChange.send_commands(runner, decision, run, kind);
+    }
+
+    fn outcome_of_failure(&self, planner: &Planner<'_>, run: &Run, kind: StepKind) -> Outcome {
+        RollingChange.outcome_of_failure(planner, run, kind)
+    }
+
+    fn outcome_of_timeout(&self, kind: StepKind) -> Outcome {
+        RollingChange.outcome_of_timeout(kind)
+    }
+
+    fn aborts_on_refusal(&self, planner: &Planner<'_>, run: &Run) -> bool {
+        RollingChange.aborts_on_refusal(planner, run)
+    }
+
+    fn irreversible_action(&self, planner: &Planner<'_>, run: &Run) -> Option<Begun> {
+        RollingChange.irreversible_action(planner, run)
+    }
+
+    fn has_interrupted(&self, _: &Planner<'_>, _: &Run) -> bool {
+        false
+    }
+
+    fn acting_time(&self, planner: &Planner<'_>, run: &Run) -> Span {
+        planner.now.since(run.since)
+    }
+
+    /// The steps have the agent's evidence. A repair is needed when something is wrong, so the rest of the
+    /// cluster is not judged.
+    fn verify(&self, _: &Planner<'_>, run: &Run) -> Result<Verification, String> {
+        let parts = vec![(PartName::Loss, true, run.plan.loss.to_string())];
+        Ok(Verification { outage: Span::ZERO, loss: Some(run.plan.loss.clone()), parts })
+    }
+
+    fn finish(&self, _: &mut Runner<'_>, _: &mut DecisionBuilder, _: &Run, _: &Ending) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{World, report};
+    use crate::model::observation::NodeReport;
+    use crate::model::readiness::Slot;
+    use crate::model::topology::Strategy;
+    use crate::model::writes::WriteRecord;
+
+    fn refusal(node: &str, task: Task, change: fn(&mut NodeReport)) -> String {
+        let mut world = World::steady(Strategy::Manual);
+        let mut reports = ["n1", "n2", "n3"].map(report);
+        let slot = |name: &str, active| {
+            let slot = serde_json::json!({"name": name, "logical": false, "active": active, "holds": 0, "carried": false});
+            serde_json::from_value::<Slot>(slot).unwrap()
+        };
+        for report in &mut reports {
+            report.resource.serving.get_or_insert_default().slots =
+                vec![slot("old", false), slot("used", true), slot("quorate_n2", false)];
+        }
+        let writes = WriteRecord { completed: Some(Span::ZERO), ..WriteRecord::default() };
+        reports[0].resource.writes = Some(writes);
+        change(&mut reports[0]);
+        reports.into_iter().for_each(|report| world.receive(report));
+        let repair = Repair { node: node.into(), task };
+        admit(&world.engine.planner(), &repair).err().unwrap_or_default()
+    }
+
+    #[test]
+    fn only_an_inactive_slot_of_a_user_is_dropped() {
+        let drop = |name: &str| refusal("n1", Task::DropSlot(name.into()), |_| {});
+        assert_eq!(drop("old"), "");
+        assert!(drop("used").contains("in use") && drop("other").contains("no slot"));
+        assert!(drop("quorate_n2").contains("belongs to quorate"));
+    }
+
+    #[test]
+    fn a_rebuild_needs_a_sound_writable_primary_that_does_without_the_standby() {
+        let rebuild = |change| refusal("n2", Task::Rebuild, change);
+        assert_eq!(rebuild(|_| {}), "");
+        assert!(refusal("n1", Task::Rebuild, |_| {}).contains("is the primary"));
+        assert!(rebuild(|n1| n1.resource.corruption = Some("a page".into())).contains("damaged"));
+        assert!(rebuild(|n1| n1.resource.writes = None).contains("complete writes"));
+        assert!(rebuild(|n1| n1.resource.standbys.truncate(1)).contains("commits would wait"));
+    }
+}

@@ -85,9 +85,10 @@ impl Answers {
     }
 
     /// The findings, each part's answer before them, and what is unknown. Nothing counts as explained
-    /// unless there is a problem to explain it.
+    /// unless a finding degrades the cluster or a plan runs: a hold explains nothing.
     pub(super) fn finish(mut self) -> (Vec<Finding>, BTreeMap<Cow<'static, str>, Answer>, Unknown) {
-        let is_explained = self.findings.iter().any(Finding::is_problem);
+        let is_explained =
+            self.findings.iter().any(|one| one.degrades() || one.is(Code::PlanRunning));
         if let Some((part, subject)) = self.unknown.first().filter(|_| !is_explained) {
             self.add(*part, Code::NotChecked.about(subject.as_deref().unwrap_or(part.word())));
         }

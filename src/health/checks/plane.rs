@@ -119,7 +119,10 @@ pub(super) fn channels(case: &Case<'_>, answers: &mut Answers) {
             ChannelState::Failing | ChannelState::Suspended => {
                 let error = channel.failures.last().map_or("", |failure| &failure.error);
                 let found = Code::ChannelFailing.about(name).because(error);
-                Some(Finding { detail: format!("channel {name} cannot deliver: {error}"), ..found })
+                let found =
+                    Finding { detail: format!("channel {name} cannot deliver: {error}"), ..found };
+                // No operator misses an alert because traces are lost.
+                Some(if channel.kind == "otlp" { found.into_advice() } else { found })
             }
         });
     }

@@ -4,7 +4,7 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::model::ClusterId;
-use crate::model::finding::{Answer, Code, Part};
+use crate::model::finding::{Answer, Code, Finding, Part};
 use crate::model::view::{ClusterState, ClusterView, Verdict};
 
 pub(in crate::plane) fn has_quorum(view: &ClusterView) -> bool {
@@ -52,11 +52,15 @@ pub(super) fn check(path: &str, view: Option<&ClusterView>) -> Option<(StatusCod
                 Some(Answer::Good | Answer::Advice) => "pass",
             }
         };
+        let is_spent = |one: &Finding| one.is(Code::ErrorBudgetExhausted) && one.silenced.is_none();
         checks.extend([
             ("cluster", word(view.state == ClusterState::Healthy)),
             ("audit_log", of(Part::Audit)),
             ("backup", of(Part::Backups)),
-            ("error_budget", of(Part::ErrorBudget)),
+            (
+                "error_budget",
+                if view.findings.iter().any(is_spent) { "fail" } else { of(Part::ErrorBudget) },
+            ),
         ]);
     }
     let passed = checks.iter().all(|(_, result)| *result != "fail");

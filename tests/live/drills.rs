@@ -97,7 +97,7 @@ fn a_newcomer_plays_a_drill_beside_the_war_room_and_an_auditor_verifies_it() {
     room.wait("HEALTHY · inc-1 resolved");
 
     let auditor = Terminal::start(100, 30, &format!("{PROGRAM} console --identity {lab}/auditor"));
-    auditor.wait("approved by scripted-approver");
+    auditor.wait("scripted-approver (");
     auditor.keys(&["9"]);
     auditor.wait("step 1 of");
     assert_eq!(place.run("incident take inc-1").status.code(), Some(3));

@@ -308,8 +308,10 @@ fn of_incident(incident: &Incident, now: WallTime) -> Vec<String> {
 fn of_change(change: &RoleChange) -> Vec<String> {
     let from = change.from.as_ref().map(|from| format!("{from} → ")).unwrap_or_default();
     let outcome = change.outcome.map_or("running", |outcome| outcome.word());
-    let mut who =
-        format!("requested by {}", change.proposed_by.as_ref().unwrap_or(&change.requested_by));
+    let mut who = match change.proposed_by.as_ref().filter(|by| **by != change.requested_by) {
+        Some(policy) => format!("proposed by {policy}, requested by {}", change.requested_by),
+        None => format!("requested by {}", change.requested_by),
+    };
     let with_reason =
         |name: &String, reason: Option<&String>| match reason.filter(|reason| !reason.is_empty()) {
             Some(reason) => format!("{name} (“{reason}”)"),

@@ -70,7 +70,9 @@ impl Component for WarRoomScreen {
 
 fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
     let (now, width) = (view.made + model.since(), usize::from(area.width));
-    let recent = |i: &&Incident| i.resolved.is_none_or(|at| at.until(now) < SHOWN_FOR);
+    // The clock of a resolved incident says nothing about a problem that came after it.
+    let is_calm = view.writes() == Writes::Yes;
+    let recent = |i: &&Incident| i.resolved.is_none_or(|at| is_calm && at.until(now) < SHOWN_FOR);
     let shown = view.incidents.recent.first().filter(recent);
     let state = if model.is_old() { ClusterState::Unknown } else { view.state };
     let writes = if model.is_old() { Writes::Unknown } else { view.writes() };

@@ -8,7 +8,6 @@ use super::files::FileArguments;
 use super::identity::IdentityArguments;
 use super::output::{self, Format, say};
 use super::{Outcome, clusters};
-use crate::access::permissions::Permissions;
 use crate::engine::evidence::certificates;
 use crate::model::Span;
 use crate::model::finding::{Answer, Finding};
@@ -46,6 +45,18 @@ struct Status<'a> {
     #[serde(flatten)]
     view: &'a ClusterView,
     writes: Writes,
+    next: Next,
+}
+
+/// The NEXT line, and the command that takes that step.
+#[derive(serde::Serialize)]
+struct Next {
+    text: String,
+    command: Option<String>,
+}
+
+fn next(view: &ClusterView) -> next_step::NextStep {
+    next_step::of_cluster(view, User::ANY, Span::ZERO)
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -71,7 +82,14 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     match arguments.output {
         None if arguments.check => say!("{}", line(&view)),
         asked => match Format::or_default(asked) {
-            Format::Json => output::json(&Status { view: &view, writes: view.writes() }),
+            Format::Json => {
+                let next_step::NextStep { text, shell: command, .. } = next(&view);
+                output::json(&Status {
+                    view: &view,
+                    writes: view.writes(),
+                    next: Next { text, command },
+                })
+            }
             Format::Table => table(&view, warm.is_none()),
         },
     }
@@ -155,7 +173,7 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
     if view.simulated && from_plane {
         say!("{SIMULATED}");
     }
-    let next = next_step::of_cluster(view, User { name: "", may: Permissions::ALL }, Span::ZERO);
+    let next = next(view);
     for line in answers::lines(view, Span::ZERO).into_iter().chain([next.line()]) {
         output::labelled(line.label.word(), INDENTS.0, &line.said.to_string());
     }

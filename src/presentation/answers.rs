@@ -300,6 +300,8 @@ fn risk(view: &ClusterView) -> (Ink, String) {
         }
         _ => (Ink::Unknown, "Unknown until more nodes report".into()),
     };
+    let can_fail_over_without_loss = (view.phase.ways_out.iter())
+        .any(|option| matches!(option.loss, Some(LossAccount::None { .. })));
     let no_spare = || (Ink::Warn, "No node to spare for another failure".into());
     let host = death.host.as_ref();
     match &death.then {
@@ -335,6 +337,9 @@ fn risk(view: &ClusterView) -> (Ink, String) {
                 format!("No loss if {node} fails, but its host's loss needs an operator"),
             ),
         },
+        _ if failed && can_fail_over_without_loss => {
+            (Ink::Good, "Safe: a failover loses no commit".into())
+        }
         _ if failed => kept(),
         Then::NoQuorum { .. } => no_spare(),
         Then::HeldBack { .. } if death.fatal_host.is_some() => no_spare(),

@@ -33,6 +33,7 @@ pub mod phases;
 pub mod recovery_options;
 pub mod recovery_reasons;
 pub mod region;
+pub(crate) mod role_change;
 pub mod runbook;
 pub mod summary;
 mod text;

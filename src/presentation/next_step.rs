@@ -3,10 +3,12 @@
 use super::answers::sentence;
 use super::headline::{Label, Line, Mark};
 use super::text::{Ink, SPARE, Said};
-use super::{headline, recovery_options};
+use super::{recovery_options, role_change};
 use crate::access::permissions::{Permission, Permissions};
 use crate::model::approval::RequestView;
 use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::inspection::{Intervention, Remedy};
+use crate::model::maintenance::{Repair, Task};
 use crate::model::plan::{Plan, PlanKind};
 use crate::model::recovery::{Act, Ground, WayOut};
 use crate::model::runbook::{Awaits, RunbookRun, StepType};
@@ -18,6 +20,11 @@ use crate::model::{NodeId, Span};
 pub(crate) struct User<'a> {
     pub(crate) name: &'a str,
     pub(crate) may: Permissions,
+}
+
+impl User<'_> {
+    /// An operator who may do everything, for a reader that knows no user.
+    pub(crate) const ANY: Self = Self { name: "", may: Permissions::ALL };
 }
 
 /// The screen or form in which a step is taken.
@@ -36,6 +43,9 @@ pub(crate) enum Target {
     Activity(NodeId),
     Log(NodeId),
     ResumeReplay(NodeId),
+    /// Without a reason yet.
+    Intervene(Intervention),
+    Repair(Repair),
     Backups,
     Jobs,
     Resume,
@@ -117,11 +127,13 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
         Some(_) => {
             let has_plan = run.current.as_ref().is_some_and(|current| current.plan.is_some());
             let restores = |outage: &Finding| {
-                outage.action == Action::Recover && (has_plan || is_response(view, run, outage))
+                outage.action == Action::Recover && (has_plan || addresses(view, run, outage))
             };
             follows_the_plan(run) && outage.is_none_or(restores)
         }
-        None => outage.is_none_or(|outage| is_response(view, run, outage)),
+        None => {
+            worst.filter(|worst| worst.degrades()).is_none_or(|worst| addresses(view, run, worst))
+        }
     };
     if let Some(run) = open.filter(leads) {
         let next = of_run(view, run, user);
@@ -148,9 +160,10 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
             Some(Target::Runbook(None)),
         );
     }
-    if let Some(plan) =
-        view.plan.as_ref().filter(|_| outage.is_none_or(|one| one.action == Action::Recover))
-    {
+    let helps = |plan: &&Plan| {
+        outage.is_none_or(|one| one.action == Action::Recover) || plan.repair().is_some()
+    };
+    if let Some(plan) = view.plan.as_ref().filter(helps) {
         return of_plan(view, plan, user).in_shell(Some("quorate approvals".into()));
     }
     let suggested = view.runbooks.suggested().next();
@@ -168,7 +181,7 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
             if !matches!(view.phase.phase, Phase::Steady | Phase::Stabilising)
                 && view.phase.ways_out.iter().all(|option| option.act == Act::Wait) =>
         {
-            let text = headline::next(view, since).to_string();
+            let text = role_change::next(view, since).to_string();
             return NextStep::note(sentence(view, text.split("; ").next().unwrap_or_default()));
         }
         (Some(finding), _) => of_finding(view, finding, user),
@@ -177,8 +190,9 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
         }
         (None, _) => NextStep::note("Nothing to do"),
     };
-    // Manual work leads to the suggested runbook.
-    match suggested.filter(|_| next.is_yours && next.command.is_none()) {
+    // Manual work leads to the suggested runbook, unless that is about another problem.
+    let fits = worst.is_none_or(|worst| may_have_runbook(view, worst));
+    match suggested.filter(|_| fits && next.is_yours && next.command.is_none()) {
         Some(runbook) => NextStep {
             command: Some(Target::Runbook(Some(runbook.id.clone()))),
             shell: next.shell.or(Some(format!("quorate runbook start {}", runbook.id))),
@@ -188,15 +202,32 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
     }
 }
 
-/// Whether a run deals with this outage: it began after it, or its runbook is meant for it.
-fn is_response(view: &ClusterView, run: &RunbookRun, outage: &Finding) -> bool {
+/// Whether a finding is about the roles of the nodes, which most runbooks deal with.
+fn concerns_roles(finding: &Finding) -> bool {
+    let parts = [Part::Agents, Part::Nodes, Part::Members, Part::Replication, Part::Successors];
+    matches!(finding.action, Action::Recover | Action::Wait)
+        || finding.is(Code::NoPlane)
+        || parts.iter().any(|part| finding.part == part.word())
+}
+
+/// Whether a suggested runbook can be meant for this finding, and not only for a lesser one.
+fn may_have_runbook(view: &ClusterView, finding: &Finding) -> bool {
+    concerns_roles(finding)
+        || [Part::Routes, Part::Links].iter().any(|part| finding.part == part.word())
+        || view.problems().filter(|one| one.degrades()).count() <= 1
+}
+
+/// Whether a run deals with this finding: its runbook is meant for it, or it changes roles.
+fn addresses(view: &ClusterView, run: &RunbookRun, finding: &Finding) -> bool {
     let mut runbooks = view.runbooks.available.iter();
+    let is_suggested = runbooks.any(|runbook| runbook.id == run.runbook && runbook.suggested);
     // An outage may have had another cause at first.
     let began = view.incidents.open().and_then(|open| open.outages_of_applications().last());
     let began = began.filter(|last| last.until.is_none()).map(|last| last.from);
-    runbooks.any(|runbook| runbook.id == run.runbook && runbook.suggested)
-        || view.drill.is_some()
-        || outage.since.into_iter().chain(began).any(|since| since <= run.started)
+    let is_response = finding.since.into_iter().chain(began).any(|since| since <= run.started);
+    view.drill.is_some()
+        || is_suggested && may_have_runbook(view, finding)
+        || concerns_roles(finding) && (is_response || !finding.stops_writes())
 }
 
 /// The remedy of a finding.
@@ -208,6 +239,7 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
             return note.in_shell(finding.action.command());
         }
         Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
+        Action::DropSlot { .. } | Action::Rebuild { .. } => user.may.has(Permission::Plan),
         _ => user.may.has(Permission::Operate),
     };
     NextStep::task(may, &finding.remedy, target_of(view, finding))
@@ -226,7 +258,15 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         .and_then(|one| one.report.as_ref());
     let cannot_archive =
         report.and_then(|report| report.backup.as_ref()?.unwritable.as_ref()).is_some();
+    let intervene =
+        |node, remedy| Target::Intervene(Intervention { node, remedy, reason: String::new() });
     Some(match finding.action.clone() {
+        Action::AllowWrites { node, database } => intervene(node, Remedy::AllowWrites(database)),
+        Action::ReloadServer { node } => intervene(node, Remedy::Reload),
+        Action::DropSlot { node, slot } => {
+            Target::Repair(Repair { node, task: Task::DropSlot(slot) })
+        }
+        Action::Rebuild { node } => Target::Repair(Repair { node, task: Task::Rebuild }),
         Action::RestartServer { node } => Target::Restart(node),
         Action::Undrain { node } => Target::Undrain(node),
         Action::ResumeReplay { node } => Target::ResumeReplay(node),
@@ -239,13 +279,23 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
             Code::Flapping,
             Code::ServerUnhealthy,
             Code::LagUnknown,
+            Code::RecoveryFailing,
             Code::RecoveryStalled,
             Code::ReplayStalled,
         ]) =>
         {
             Target::Log(node?)
         }
-        _ if is(&[Code::ConnectionsFull, Code::LockWaits, Code::ReplayBlocked]) => {
+        _ if is(&[
+            Code::ConnectionsFull,
+            Code::ConnectionsFilling,
+            Code::LockWaits,
+            Code::Overloaded,
+            Code::ReplayBlocked,
+            Code::ServerBusy,
+            Code::WritesOverdue,
+        ]) =>
+        {
             Target::Activity(node?)
         }
         // A fault of the repository shows in the log of the server that archives.
@@ -273,7 +323,7 @@ pub(crate) fn title(plan: &Plan) -> String {
     match plan.kind {
         _ if plan.rollout.is_some() || !plan.shares.is_empty() => "change of the shares".into(),
         _ if let Some(maintenance) = &plan.maintenance => maintenance.to_string(),
-        PlanKind::Diversion => plan.title(),
+        PlanKind::Diversion | PlanKind::Restore => plan.title(),
         PlanKind::Resume => format!("resumption of {}", plan.to.node),
         kind => format!("{} to {}", kind.word(), plan.to.node),
     }

@@ -141,13 +141,12 @@ impl Component for ClusterScreen {
             page.foot = page.foot.then(2, " · ").say(Ink::Muted, format!("failover {last}"));
         }
         page.keys = vec![Action::Open, Action::ReadAll, Action::Why];
-        let sentences = crate::presentation::headline::of(view, model.since()).into_iter();
-        let sentences = sentences.map(|line| {
-            Said::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.for_reader().said)
-        });
+        let last_change = crate::presentation::role_change::last_change(view, model.since())
+            .map(|line| Said::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.said));
         let findings =
             view.findings.iter().map(|one| Said::text(format!("{}: {}", one.code, one.detail)));
-        page.detail = sentences
+        page.detail = last_change
+            .into_iter()
             .chain(findings)
             .chain(options.into_iter().map(|option| option.what))
             .collect();

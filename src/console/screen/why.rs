@@ -80,10 +80,10 @@ impl Component for WhyScreen {
     }
 
     fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
-        let mut lines = headline::of(view, model.since());
+        let mut lines = crate::presentation::answers::lines(view, model.since());
         let answer = outlook::answer(&view.outlook.answer);
         if !answer.is_empty() {
-            lines[0].said = answer;
+            lines.insert(0, headline::Line::quiet("why", answer));
         }
         lines
     }

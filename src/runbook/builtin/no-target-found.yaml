@@ -1,7 +1,7 @@
 id: no-target-found
 title: No failover target
 description: The primary has failed, and no standby may be promoted. Find the check that blocks it.
-when: "!cluster.writable && quorum.reached && !failover.possible"
+when: "!cluster.writable && !cluster.refuses_writes && quorum.reached && !failover.possible"
 contacts: [database on-call, database lead]
 escalation: Page the database lead before you relax a constraint or accept data loss.
 resolved: {when: cluster.writable, goto: verify}

@@ -1,7 +1,7 @@
 id: primary-failure
 title: Primary failure
 description: The primary has failed and clients cannot write. Assess, fail over, verify.
-when: "!cluster.writable && quorum.reached && failover.possible"
+when: "!cluster.writable && !cluster.refuses_writes && quorum.reached && failover.possible"
 engines: [postgres, postgres+redis]
 contacts: [database on-call, database lead]
 escalation: Page the database lead after 10 minutes without writes.

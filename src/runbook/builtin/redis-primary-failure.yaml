@@ -3,6 +3,7 @@ title: Redis primary failure
 description: The Redis primary has failed. Decide whether to accept the loss of its last writes.
 when: >-
   cluster.engine == 'redis' && cluster.supervisor == 'none' && !cluster.writable && quorum.reached
+  && !cluster.refuses_writes
 engines: [redis]
 contacts: [database on-call, application owner]
 escalation: Page the application owner after 10 minutes without writes.

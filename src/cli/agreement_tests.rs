@@ -28,7 +28,8 @@ use crate::model::record::ChainVerdict;
 use crate::model::route::{RouteReport, Written};
 use crate::model::supervised::{self, Server};
 use crate::model::view::{ClusterState, ClusterView, Verdict};
-use crate::model::writes::Writes;
+use crate::model::vitals::{Vital, Vitals};
+use crate::model::writes::{WriteRecord, Writes};
 use crate::model::{Epoch, Lsn, NodeId, Span, Timestamp, WallTime};
 use crate::presentation::answers;
 use crate::presentation::next_step::{self, User};
@@ -60,9 +61,11 @@ const STEP: Span = Span::millis(500);
 
 /// Everything that a plane is told, all of it good at first.
 #[derive(Clone)]
-struct Evidence {
+pub(super) struct Evidence {
     /// The nodes that report, or else the members that their tool lists.
-    reports: Vec<NodeReport>,
+    pub(super) reports: Vec<NodeReport>,
+    /// Those of the first node.
+    pub(super) vitals: Option<Vitals>,
     members: Option<Vec<Server>>,
     /// `None` once the plane has stopped gathering them.
     facts: Option<Facts>,
@@ -78,6 +81,8 @@ fn parsed<T: serde::de::DeserializeOwned>(value: serde_json::Value) -> T {
 
 fn good_report(node: &str) -> NodeReport {
     let mut report = report(node);
+    let writes = WriteRecord { completed: Some(Span::ZERO), ..WriteRecord::default() };
+    report.resource.writes = report.holding.is_some().then_some(writes);
     let offers = Some(vec!["archive_mode = on, with a command".into()]);
     report.resource.serving = Some(Serving { offers, ..Serving::default() });
     report.revision = Some(parsed(json!({"number": 1, "digest": "d"})));
@@ -100,7 +105,7 @@ fn good_report(node: &str) -> NodeReport {
 }
 
 impl Evidence {
-    fn good(is_supervised: bool) -> Self {
+    pub(super) fn good(is_supervised: bool) -> Self {
         let member = |name| Server {
             node: NodeId::new(name),
             verdict: Verdict::Healthy,
@@ -115,6 +120,7 @@ impl Evidence {
                 .into_iter()
                 .filter(|_| !is_supervised)
                 .collect(),
+            vitals: (!is_supervised).then(Vitals::default),
             members: is_supervised.then(|| ["n1", "n2", "n3"].map(member).into()),
             facts: Some(Facts {
                 chain: ChainVerdict::Verified { to: 1 },
@@ -136,29 +142,29 @@ impl Evidence {
         }
     }
 
-    fn node(&mut self, number: usize) -> &mut NodeReport {
+    pub(super) fn node(&mut self, number: usize) -> &mut NodeReport {
         &mut self.reports[number - 1]
     }
 
-    fn serving(&mut self, number: usize) -> &mut Serving {
+    pub(super) fn serving(&mut self, number: usize) -> &mut Serving {
         self.node(number).resource.serving.as_mut().unwrap()
     }
 
-    fn facts(&mut self) -> &mut Facts {
+    pub(super) fn facts(&mut self) -> &mut Facts {
         self.facts.as_mut().unwrap()
     }
 }
 
 /// A controller, with a plane's periodic work.
 #[derive(Clone)]
-struct Plane {
-    controller: Controller,
-    now: Timestamp,
+pub(super) struct Plane {
+    pub(super) controller: Controller,
+    pub(super) now: Timestamp,
     sequence: u64,
 }
 
 impl Plane {
-    fn start(is_supervised: bool, policy: &str) -> Self {
+    pub(super) fn start(is_supervised: bool, policy: &str) -> Self {
         let cluster = format!("{CLUSTER}{}", if is_supervised { SUPERVISED } else { MANAGED });
         let cluster = config::cluster::parse("cluster".as_ref(), &cluster).unwrap();
         let policy =
@@ -187,11 +193,11 @@ impl Plane {
         plane
     }
 
-    fn wall(&self) -> WallTime {
+    pub(super) fn wall(&self) -> WallTime {
         WallTime(0) + self.now.since(Timestamp(0))
     }
 
-    fn step(&mut self, evidence: &Evidence) -> ClusterView {
+    pub(super) fn step(&mut self, evidence: &Evidence) -> ClusterView {
         let end = self.now + STEP;
         while self.now < end {
             self.now = self.controller.next_wakeup().clamp(self.now + Span(100), end + Span(100));
@@ -202,6 +208,9 @@ impl Plane {
         for report in &evidence.reports {
             let report = NodeReport { sequence: self.sequence, sent: wall, ..report.clone() };
             _ = controller.input(now, wall, Input::Report(report.into()));
+        }
+        if let Some(vitals) = evidence.vitals.clone() {
+            controller.show_vitals("n1".into(), wall, vitals);
         }
         if let Some(servers) = evidence.members.clone() {
             let seen = supervised::Observation {
@@ -233,9 +242,16 @@ impl Plane {
         controller.assess()
     }
 
-    fn pass(&mut self, evidence: &Evidence, time: Span) -> ClusterView {
+    pub(super) fn pass(&mut self, evidence: &Evidence, time: Span) -> ClusterView {
         (1..time.0 / STEP.0).for_each(|_| _ = self.step(evidence));
         self.step(evidence)
+    }
+
+    pub(super) fn hold(&mut self) {
+        let order =
+            crate::engine::PersonOrder::Hold { lasts: Some(Span::secs(600)), reason: "r".into() };
+        _ = self.controller.input(self.now, self.wall(), Input::Person { who: "a".into(), order });
+        assert!(self.controller.view().automation_off.is_some());
     }
 
     #[track_caller]
@@ -350,6 +366,11 @@ fn faults(part: Part) -> (Change, Change, Code) {
             },
             Code::DiskLow,
         ),
+        Part::Vitals => (
+            |e| e.vitals = None,
+            |e| e.vitals.as_mut().unwrap().set(Vital::MultixactAge, Some(2_000_000_000)),
+            Code::WraparoundNear,
+        ),
         Part::Configuration => (
             |e| e.facts().uncompared = vec!["n2".into()],
             |e| e.facts().drift = Some("fsync differs".into()),
@@ -442,7 +463,7 @@ fn raised(view: &ClusterView) -> Vec<(EventKind, String)> {
 
 /// Compares every reader with the worst finding.
 #[track_caller]
-fn assert_agreement(plane: &Plane, view: &ClusterView) {
+pub(super) fn assert_agreement(plane: &Plane, view: &ClusterView) {
     let worst = view.problems().next().filter(|worst| worst.degrades());
     let (is_well, context) = (worst.is_none(), format!("{:#?}", view.findings));
     assert_eq!(view.state, worst.map_or(ClusterState::Healthy, |worst| worst.state()), "{context}");
@@ -509,7 +530,11 @@ fn no_part_stays_good_when_it_is_silent_or_fails_and_all_readers_agree() {
         let is_supervised = part == Part::Members;
         let (good, (silence, fail, code)) = (Evidence::good(is_supervised), faults(part));
         let answer = |view: &ClusterView| view.answer(part).unwrap();
-        for (change, expected) in [(silence, Answer::Unknown), (fail, Answer::Bad)] {
+        // A spent error budget is only advice, and has its own test.
+        let cases = [(silence, Answer::Unknown), (fail, Answer::Bad)];
+        for (change, expected) in
+            cases.into_iter().take(if part == Part::ErrorBudget { 1 } else { 2 })
+        {
             let (mut plane, mut changed) =
                 (planes[usize::from(is_supervised)].clone(), good.clone());
             let view = plane.step(&good);
@@ -574,6 +599,18 @@ fn a_finding_outlasts_its_nodes_silence_and_only_shows_during_its_grace() {
     );
     assert_eq!((now.answer, now.since), (Answer::Unknown, before.since));
     assert!(alerts::conditions(&silent, raised(&late)).iter().all(|one| one.problem.is_some()));
+}
+
+#[test]
+fn a_spent_error_budget_and_lost_traces_alert_without_degrading_the_cluster() {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    faults(Part::ErrorBudget).1(&mut evidence);
+    faults(Part::Channels).1(&mut evidence);
+    evidence.facts().channels[0].kind = "otlp".into();
+    let view = plane.pass(&evidence, Span::secs(40));
+    assert_eq!(view.state, ClusterState::Healthy);
+    let kinds = Vec::from_iter(raised(&view).into_iter().map(|(kind, _)| kind));
+    assert_eq!(kinds, [EventKind::Finding, EventKind::ErrorBudgetExhausted]);
 }
 
 #[test]

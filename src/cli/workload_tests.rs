@@ -1,0 +1,221 @@
+//! What the status says when the lease is fine and the applications' work is not.
+
+use super::agreement_tests::{Evidence, Plane, assert_agreement};
+use crate::model::Span;
+use crate::model::finding::{Action, Code};
+use crate::model::observation::{Blocked, LockWaits, Room};
+use crate::model::view::{ClusterState, ClusterView};
+use crate::model::vitals::{Vital, Vitals};
+use crate::model::writes::{Refusals, WriteRecord, Writes};
+use crate::presentation::next_step::{self, User};
+use crate::runbook::Variables;
+
+fn after(seconds: u64, change: impl FnOnce(&mut Evidence)) -> ClusterView {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    change(&mut evidence);
+    let view = plane.pass(&evidence, Span::secs(seconds));
+    // An alert follows its finding with a delay.
+    let later = plane.pass(&evidence, Span::secs(25));
+    assert_agreement(&plane, &later);
+    view
+}
+
+fn record(evidence: &mut Evidence) -> &mut WriteRecord {
+    evidence.node(1).resource.writes.as_mut().unwrap()
+}
+
+fn vitals(evidence: &mut Evidence) -> &mut Vitals {
+    evidence.vitals.as_mut().unwrap()
+}
+
+fn worst(view: &ClusterView) -> (&str, Writes) {
+    (view.problems().next().map_or("", |worst| &worst.code), view.writes())
+}
+
+fn next(view: &ClusterView) -> next_step::NextStep {
+    next_step::of_cluster(view, User::ANY, Span::ZERO)
+}
+
+#[test]
+fn writes_are_possible_only_after_a_recent_success_and_without_evidence_against() {
+    let refusals = |of_all| Some(Refusals { error: "OOM".into(), of_all });
+    let good = WriteRecord { completed: Some(Span::secs(1)), ..WriteRecord::default() };
+    for (changed, expected) in [
+        (WriteRecord { waiting: Some(Span::secs(1)), ..good.clone() }, ("", Writes::Yes)),
+        (WriteRecord { completed: None, ..good.clone() }, ("writes_untested", Writes::Unknown)),
+        (
+            WriteRecord { completed: Some(Span::secs(11)), ..good.clone() },
+            ("writes_untested", Writes::Unknown),
+        ),
+        (
+            WriteRecord { waiting: Some(Span::secs(5)), ..good.clone() },
+            ("writes_overdue", Writes::No),
+        ),
+        (
+            WriteRecord { refused: Some("odd".into()), ..good.clone() },
+            ("writes_refused", Writes::No),
+        ),
+        (
+            WriteRecord { clients: refusals(None), ..good.clone() },
+            ("some_writes_refused", Writes::Partly),
+        ),
+        (
+            WriteRecord { clients: refusals(Some(Span::secs(4))), ..good.clone() },
+            ("writes_refused", Writes::No),
+        ),
+    ] {
+        assert_eq!(worst(&after(6, |e| *record(e) = changed)), expected);
+    }
+}
+
+#[test]
+fn an_unknown_refusal_is_quoted_and_its_outage_begins_with_the_last_write() {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    record(&mut evidence).refused = Some("out of widgets".into());
+    evidence.node(1).resource.refuses = "write check: out of widgets".into();
+    for half_seconds in 4..24 {
+        record(&mut evidence).completed = Some(Span::millis(500 * half_seconds));
+        plane.step(&evidence);
+        _ = plane.controller.observe(plane.now, plane.wall(), &[]);
+    }
+    let view = plane.controller.view();
+    assert_eq!(view.findings[0].summary, "n1 refuses writes: out of widgets");
+    let moves = |option: &crate::model::recovery::WayOut| {
+        matches!(option.act, crate::model::recovery::Act::Propose(_))
+    };
+    assert!(!view.phase.ways_out.iter().any(moves), "{:?}", view.phase.ways_out);
+    let incident = plane.controller.open_incident().unwrap();
+    assert_eq!(incident.title, view.findings[0].summary);
+    assert_eq!(incident.application_outage(plane.wall()).as_millis() / 500, 23);
+}
+
+#[test]
+fn wraparound_warns_long_before_it_refuses_writes() {
+    let aged = |age, refused: Option<&str>| {
+        after(2, |e| {
+            vitals(e).set(Vital::TransactionAge, Some(age));
+            vitals(e).name(Vital::TransactionAge, Some("shop".into()));
+            record(e).refused = refused.map(Into::into);
+        })
+    };
+    assert_eq!(worst(&aged(400_000_000, None)), ("", Writes::Yes));
+    assert_eq!(worst(&aged(1_600_000_000, None)), ("wraparound_near", Writes::Yes));
+    let stopped = aged(2_144_483_647, Some("Datenbank nimmt keine Befehle an"));
+    assert_eq!(worst(&stopped), ("wraparound", Writes::No));
+    assert_eq!(next(&stopped).text, "You: run VACUUM in every database, beginning with shop");
+}
+
+#[test]
+fn a_lock_queue_ranks_before_a_lost_standby() {
+    let view = after(16, |e| {
+        let blocker = Some((7, "report".into()));
+        e.node(1).resource.lock_waits = Some(LockWaits { sessions: 12, blocker });
+        e.reports.remove(1);
+    });
+    assert_eq!(worst(&view), ("lock_waits", Writes::Partly));
+    assert_eq!(next(&view).shell.unwrap(), "quorate node terminate n1 7");
+}
+
+#[test]
+fn a_read_only_default_has_its_own_remedy_and_no_failover_runbook() {
+    let source = "/data/postgresql.auto.conf:3".into();
+    let view = after(2, |e| e.node(1).resource.blocked = Some(Blocked::ReadOnly { source }));
+    assert_eq!(next(&view).shell.unwrap(), "quorate node allow-writes n1");
+    let variables = Variables::of(&view, &Default::default(), None);
+    assert_eq!(variables.describe("cluster", "refuses_writes"), "true");
+}
+
+#[test]
+fn a_filling_disk_names_its_figure_and_the_slot_that_fills_it() {
+    let filled = |used: u64, name: &str| {
+        after(2, |e| {
+            let room =
+                Room { what: "data".into(), path: "/data".into(), free: 1 << 40, total: 2 << 40 };
+            e.node(1).rooms = vec![room];
+            let slot = serde_json::json!({"name": name, "logical": false, "active": false, "holds": 0, "carried": false});
+            e.serving(1).slots = vec![serde_json::from_value(slot).unwrap()];
+            vitals(e).set_each(Vital::UsedBytes, [("/data".into(), used << 30)]);
+            vitals(e).set_each(Vital::FreeBytes, [("/data".into(), (100 - used) << 30)]);
+            vitals(e).set_each(Vital::SlotWal, [(name.into(), 40 << 30)]);
+        })
+    };
+    assert_eq!(filled(89, "old").state, ClusterState::Healthy);
+    let view = filled(95, "old");
+    assert_eq!(view.findings[0].summary, "the disk of n1 is 95% full: slot old retains 40 GiB");
+    assert_eq!(next(&view).shell.unwrap(), "quorate node drop-slot n1 old");
+    let own = &filled(95, "quorate_n2").findings[0];
+    assert_eq!((&*own.summary, &own.action), ("the disk of n1 is 95% full", &Action::Manual));
+}
+
+#[test]
+fn a_full_redis_warns_unless_it_evicts() {
+    let full = |policy: &str| {
+        let view = after(2, |e| {
+            vitals(e).set(Vital::RedisMemory, Some(99 << 20));
+            vitals(e).set(Vital::RedisMemoryLimit, Some(100 << 20));
+            vitals(e).name(Vital::RedisMemoryLimit, Some(policy.into()));
+        });
+        view.finding(Code::MemoryFilling).map(|found| found.summary.clone())
+    };
+    assert_eq!(full("noeviction").unwrap(), "Redis on n1 is 99% full: maxmemory is 100 MiB");
+    assert_eq!(full("allkeys-lru"), None);
+}
+
+#[test]
+fn a_full_sync_loop_is_the_replicas_that_never_links() {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    (1..=3).for_each(|number| evidence.node(number).resource.kind = "redis".into());
+    evidence.node(3).resource.receiving_from = None;
+    let looping = [0, 1, 2, 3, 4].map(|syncs| {
+        vitals(&mut evidence).set(Vital::RedisFullSyncs, Some(syncs));
+        let view = plane.pass(&evidence, Span::secs(10));
+        let found = view.problems().filter(|one| one.is(Code::FullSyncLoop));
+        Vec::from_iter(found.map(|one| one.subject.clone()))
+    });
+    assert!(looping[1].is_empty());
+    assert_eq!(looping[4], ["n3"]);
+}
+
+#[test]
+fn only_sustained_overload_is_a_finding() {
+    let loaded = |seconds, tasks| {
+        after(seconds, |e| vitals(e).set(Vital::CpuQueue, Some(tasks)))
+            .finding(Code::Overloaded)
+            .is_some()
+    };
+    assert_eq!([loaded(25, 50), loaded(40, 4), loaded(40, 50)], [false, false, true]);
+}
+
+#[test]
+fn vitals_reach_conditions_and_metrics_only_while_they_are_fresh() {
+    let view = after(2, |e| vitals(e).set(Vital::TestWrite, Some(1_500)));
+    let variables = Variables::of(&view, &Default::default(), None);
+    assert_eq!(variables.describe("vitals", "test_write_us"), "n1 1500");
+    assert_eq!(variables.describe("vitals", "commits_per_second"), "n1 unknown");
+    let (_, metrics) = crate::plane::answers_for(&view);
+    assert!(
+        metrics.contains("quorate_vital_test_write_seconds{cluster=\"c\",node=\"n1\"} 0.0015\n")
+    );
+    assert_eq!(after(40, |e| e.vitals = None).vitals().count(), 0);
+}
+
+#[test]
+fn a_damaged_standby_is_rebuilt_only_from_a_sound_primary() {
+    let damaged = |nodes: &[usize]| {
+        let view = after(2, |e| {
+            nodes.iter().for_each(|n| e.node(*n).resource.corruption = Some("a page".into()))
+        });
+        Vec::from_iter(view.problems().filter_map(|one| one.action.command()))
+    };
+    assert_eq!(damaged(&[2]), ["quorate node rebuild n2"]);
+    assert!(damaged(&[1, 2]).is_empty());
+}
+
+#[test]
+fn a_hold_does_not_explain_a_part_that_never_reports() {
+    let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+    plane.hold();
+    assert_eq!(plane.pass(&evidence, Span::secs(2)).state, ClusterState::Healthy);
+    evidence.facts().uncompared = vec!["n2".into()];
+    assert_eq!(worst(&plane.pass(&evidence, Span::secs(2))).0, "not_checked");
+}

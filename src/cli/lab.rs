@@ -160,6 +160,14 @@ enum Command {
         #[arg(long, value_name = "REGION", requires = "region", conflicts_with = "node")]
         from: Option<String>,
     },
+    /// Stage an ordinary incident inside a node's server.
+    Stage {
+        /// The incident.
+        #[arg(value_enum)]
+        incident: crate::lab::incidents::Incident,
+        /// Name of the node.
+        node: String,
+    },
     /// Undo a partition, freeze or kill.
     ///
     /// Restores the node's network, resumes frozen processes and restarts a dead agent.
@@ -396,6 +404,11 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             open()?.cut_region(&region, from.as_deref())?
         }
         Command::Cut { node, .. } => open()?.cut(&node.unwrap_or_default())?,
+        Command::Stage { incident, node } => {
+            let lab = open()?;
+            let staging = lab.stage(incident, &node, || say!("The incident has begun on {node}."));
+            super::runtime()?.block_on(staging).map_err(color_eyre::eyre::Error::msg)?
+        }
         Command::Heal { region: Some(region), .. } => open()?.heal_region(&region)?,
         Command::Heal { node, .. } => match &*node.unwrap_or_default() {
             "plane" => Lab::open(&dir)?.start_plane()?,

@@ -439,7 +439,7 @@ impl Lab {
         )))
     }
 
-    fn data_dir(&self, node: &str) -> PathBuf {
+    pub(super) fn data_dir(&self, node: &str) -> PathBuf {
         self.dir.join(node).join("data")
     }
     /// The directories that the node's server runs in, even if its data directory was renamed.

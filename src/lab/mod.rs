@@ -3,7 +3,8 @@
 //! `Lab::create` writes certificates and configuration from `Options` (`layout`), then starts the
 //! agents, the plane and a proxy (`net`) that carries the traffic between nodes and can partition
 //! them. `State` is saved in `lab.json`, so that later commands can inject faults. `load` writes to
-//! a `Target` and counts lost rows; `measure` repeats a fault under that load.
+//! a `Target` and counts lost rows; `measure` repeats a fault under that load, and `incidents`
+//! stages trouble inside the servers.
 //!
 //! Every process is the real program. The lab deliberately has no access to an agent or a plane
 //! that production lacks.
@@ -16,6 +17,7 @@ mod baseline;
 mod client;
 mod cluster;
 mod engine;
+pub(crate) mod incidents;
 mod layout;
 pub mod load;
 pub mod measure;

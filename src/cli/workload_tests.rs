@@ -63,6 +63,10 @@ fn writes_are_possible_only_after_a_recent_success_and_without_evidence_against(
             WriteRecord { clients: refusals(Some(Span::secs(4))), ..good.clone() },
             ("writes_refused", Writes::No),
         ),
+        (
+            WriteRecord { client_error: Some("nextval: reached".into()), ..good.clone() },
+            ("clients_failing", Writes::Partly),
+        ),
     ] {
         assert_eq!(worst(&after(6, |e| *record(e) = changed)), expected);
     }

@@ -105,8 +105,10 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
 
 /// A finding may risk writes although its code seldom does, as when a lost region had the primary.
 fn silence(findings: &mut [Finding], silences: &[Silence]) {
-    // Lock waits stay in the answer about writes.
-    let may_be_silenced = |one: &&mut Finding| !one.effect.is_vital() || one.is(Code::LockWaits);
+    // These two may be usual for an application. They stay in the answer about writes.
+    let may_be_silenced = |one: &&mut Finding| {
+        !one.effect.is_vital() || one.is(Code::LockWaits) || one.is(Code::ClientsFailing)
+    };
     for finding in findings.iter_mut().filter(may_be_silenced) {
         let is_its = |one: &&Silence| one.code == finding.code && one.subject == finding.subject;
         if let Some(silence) = silences.iter().find(is_its) {

@@ -23,6 +23,9 @@ pub struct WriteRecord {
     pub(crate) refused: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) clients: Option<Refusals>,
+    /// Another error that clients keep getting for their writes or logins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) client_error: Option<String>,
 }
 
 /// Clients' writes that the server has refused lately, by its own count.

@@ -276,6 +276,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         _ if is(&[
             Code::ArchiveFailing,
             Code::ArchiveBacklog,
+            Code::ClientsFailing,
             Code::Flapping,
             Code::ServerUnhealthy,
             Code::LagUnknown,

@@ -93,6 +93,7 @@ impl WriteLog {
             latency: times.latency,
             waiting: times.pending.map(|at| now.since(at)),
             refused: times.refused.clone(),
+            client_error: None,
             clients: clients.map(|known| Refusals {
                 error: known.error.clone(),
                 of_all: (known.last.since(known.since) >= ACCEPTED_FOR)

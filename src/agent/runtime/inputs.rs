@@ -199,7 +199,7 @@ impl Agent {
         .unwrap_or_else(|| self.machine.complaint().to_owned());
         let mut resource = self.facts.clone();
         self.database.add_writes(&mut resource);
-        resource.corruption = self.vitals.corruption();
+        self.vitals.add_to(&mut resource);
         let report = NodeReport {
             member: self.setup.me.clone(),
             process: self.process,

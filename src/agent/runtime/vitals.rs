@@ -10,7 +10,7 @@ use super::Shown;
 use crate::agent::adapter::{postgres, redis};
 use crate::agent::routing::pgbouncer;
 use crate::config::AgentConfig;
-use crate::model::observation::{Blocked, NodeReport, ResourceState};
+use crate::model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
 use crate::model::vitals::{INTERVAL, Vital, Vitals};
 use crate::os::{self, FolderId, load};
 use crate::wire::{self, proto::Envelope};
@@ -19,6 +19,7 @@ use crate::wire::{self, proto::Envelope};
 struct Collected {
     vitals: Option<Vitals>,
     corruption: Option<String>,
+    client_error: Option<String>,
 }
 
 #[derive(Clone)]
@@ -31,13 +32,18 @@ impl Collector {
     ) -> std::io::Result<Self> {
         // The first report must not offer a damaged standby as a sound one.
         let corruption = postgres::corruption::known(&running.borrow().state_dir, None);
-        let (out, collected) = watch::channel(Collected { vitals: None, corruption });
+        let (out, collected) = watch::channel(Collected { corruption, ..Collected::default() });
         os::on_own_thread("vitals", move || collect(running, shown, out))?;
         Ok(Self(collected))
     }
 
-    pub(super) fn corruption(&self) -> Option<String> {
-        self.0.borrow().corruption.clone()
+    /// Adds what the collector knows to a report.
+    pub(super) fn add_to(&self, facts: &mut ResourceFacts) {
+        let collected = self.0.borrow();
+        facts.corruption.clone_from(&collected.corruption);
+        if let Some(writes) = &mut facts.writes {
+            writes.client_error.clone_from(&collected.client_error);
+        }
     }
 
     /// Sends each new set to the plane, until its stream ends.
@@ -61,6 +67,7 @@ async fn collect(
 ) {
     let _ = shown.wait_for(|shown| shown.report.is_some()).await;
     let mut reader = postgres::vitals::Reader::default();
+    let mut errors = ClientErrors::default();
     let mut ticks = tokio::time::interval(INTERVAL.std());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !out.is_closed() {
@@ -85,7 +92,36 @@ async fn collect(
         };
         let _ = timeout(INTERVAL.std() / 2, others).await;
         let corruption = postgres::corruption::known(&config.state_dir, damage);
-        out.send_replace(Collected { vitals: Some(vitals), corruption });
+        let client_error = errors.lasting(&config, server, &vitals);
+        out.send_replace(Collected { vitals: Some(vitals), corruption, client_error });
+    }
+}
+
+#[derive(Default)]
+struct ClientErrors {
+    postgres: postgres::client_errors::LoggedErrors,
+    redis: redis::vitals::Denials,
+}
+
+impl ClientErrors {
+    fn lasting(
+        &mut self,
+        config: &AgentConfig,
+        server: &ResourceFacts,
+        vitals: &Vitals,
+    ) -> Option<String> {
+        // What a standby or a read-only primary refused must not count once that has ended.
+        let is_read_only = matches!(server.blocked, Some(Blocked::Database { .. }));
+        if is_read_only || server.writes.as_ref().is_none_or(|writes| writes.refused.is_some()) {
+            *self = Self::default();
+            return None;
+        }
+        let logged =
+            config.postgres.as_ref().zip(vitals.get(Vital::Commits)).and_then(|(own, rate)| {
+                let log = postgres::activity::log_file(own, &config.state_dir);
+                self.postgres.read(log, rate.saturating_mul(INTERVAL.std().as_secs()))
+            });
+        logged.or(self.redis.see(vitals))
     }
 }
 

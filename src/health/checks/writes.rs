@@ -7,7 +7,7 @@ use crate::model::observation::{Blocked, LockWaits, NodeReport, ResourceFacts};
 use crate::model::reason::StateReason;
 use crate::model::text::{counted, shortened};
 use crate::model::writes::{WriteRecord, Writes};
-use crate::model::{NodeId, Span, WallTime};
+use crate::model::{NodeId, Span, WallTime, client_errors};
 
 /// A test write that has waited this long is overdue.
 const OVERDUE: Span = Span::secs(5);
@@ -33,6 +33,14 @@ pub(super) fn check(case: &Case<'_>, report: &NodeReport) -> Vec<Finding> {
         }
     }
     found.extend(server.lock_waits.as_ref().map(|waits| locks(node, waits)));
+    if let Some(error) = server.writes.as_ref().and_then(|writes| writes.client_error.as_ref()) {
+        let failing = Code::ClientsFailing.about(node).writes(Writes::Partly);
+        let failing = failing.saying(format!("clients of {node} fail: {error}"));
+        found.push(match client_errors::remedy(error) {
+            Some(remedy) => failing.remedied(remedy),
+            None => failing,
+        });
+    }
     found
 }
 

@@ -204,6 +204,8 @@ codes! {
 
     LockWaits "lock_waits" Primary =>
         warning("sessions on {} wait for a lock", "end the transaction that holds it").after(5).incident(),
+    ClientsFailing "clients_failing" Primary =>
+        warning("clients of {} keep getting an error", "read the server's log on {}").incident(),
     PoolWaiting "pool_waiting" Vitals =>
         warning("clients of route {} wait for a connection", "end slow transactions, or raise the pool size of route {}").writes(Partly),
     WritesUntested "writes_untested" Primary =>

@@ -13,6 +13,7 @@
 pub(in crate::agent) mod activity;
 pub mod archive;
 pub mod backup;
+pub(in crate::agent) mod client_errors;
 pub(in crate::agent) mod corruption;
 pub(super) mod database;
 pub(crate) mod files;

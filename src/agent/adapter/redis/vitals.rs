@@ -1,7 +1,8 @@
 //! Reads Redis's vitals.
 
 use crate::config::redis::RedisConfig;
-use crate::model::vitals::{Vital, Vitals};
+use crate::model::client_errors::Repeats;
+use crate::model::vitals::{INTERVAL, Vital, Vitals};
 use crate::wire::redis::Info;
 
 pub(in crate::agent) async fn read(config: &RedisConfig, vitals: &mut Vitals) -> Option<()> {
@@ -32,4 +33,23 @@ fn add(info: &Info, vitals: &mut Vitals) {
     vitals.set(Vital::RedisMemoryLimit, info.number("maxmemory").filter(|limit| *limit > 0));
     vitals.name(Vital::RedisMemoryLimit, Some(info.text("maxmemory_policy").into()));
     vitals.set_each(Vital::RedisErrors, info.errors().map(|(kind, count)| (kind.into(), count)));
+}
+
+/// Finds the error with which the server keeps denying clients access.
+#[derive(Default)]
+pub(in crate::agent) struct Denials {
+    before: Option<Vitals>,
+    repeats: Repeats,
+}
+
+impl Denials {
+    pub(in crate::agent) fn see(&mut self, now: &Vitals) -> Option<String> {
+        let commands = now.get(Vital::RedisCommands)?.saturating_mul(INTERVAL.std().as_secs());
+        let before = self.before.replace(now.clone())?;
+        let new = now.each(Vital::RedisErrors).map(|(code, count)| {
+            let earlier = before.of(Vital::RedisErrors, code).unwrap_or(0);
+            (format!("{code} from Redis"), count.saturating_sub(earlier))
+        });
+        self.repeats.see(new.collect(), commands)
+    }
 }

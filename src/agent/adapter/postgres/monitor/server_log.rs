@@ -206,7 +206,7 @@ fn copy_newest(from: &Path, to: &Path, mut most: u64) -> std::io::Result<()> {
 
 /// Converts a `jsonlog` or `csvlog` line to the text format, without the client's statement; `None`
 /// for any other line. Each line is parsed alone, because the tail of a file can start anywhere.
-fn as_text(line: &str) -> Option<String> {
+pub(crate) fn as_text(line: &str) -> Option<String> {
     if let Ok(entry) = serde_json::from_str::<serde_json::Value>(line) {
         let (severity, message) = (entry["error_severity"].as_str()?, entry["message"].as_str()?);
         return Some(format!("[{}] {severity}:  {}", entry["pid"], message.replace('\n', " ")));

@@ -1,0 +1,179 @@
+//! Errors that clients keep getting while the test writes complete, such as that of an exhausted sequence.
+
+use std::collections::{BTreeMap, VecDeque};
+
+/// An error counts once it has come this often within `INTERVALS`, in more than one of them.
+const REPEATED: u64 = 5;
+const INTERVALS: usize = 6;
+/// Stands for any other error, because its text may have a row's values.
+pub(crate) const OTHER: &str = "see the server's log for the error";
+
+/// A kind of error whose message names objects, and no data.
+struct Kind {
+    phrases: &'static [&'static str],
+    /// The percentage of all transactions from which it counts. A healthy application has some errors.
+    least_percent: u64,
+    remedy: &'static str,
+}
+
+const KINDS: &[Kind] = &[
+    Kind {
+        phrases: &["nextval: reached"],
+        least_percent: 0,
+        remedy: "change that sequence and its column to bigint, or raise its limit",
+    },
+    Kind {
+        phrases: &["integer out of range", "smallint out of range"],
+        least_percent: 1,
+        remedy: "change the column to bigint; the server's log has the statement",
+    },
+    Kind {
+        phrases: &["cannot execute "],
+        least_percent: 1,
+        remedy: "reset default_transaction_read_only for their role, and reconnect them",
+    },
+    Kind {
+        phrases: &[
+            "could not extend file",
+            "could not open file",
+            "could not write to file",
+            "could not read block",
+        ],
+        least_percent: 0,
+        remedy: "check the space, the permissions and the disk of that file",
+    },
+    Kind {
+        phrases: &["out of shared memory"],
+        least_percent: 0,
+        remedy: "end the transaction with the most locks, or raise max_locks_per_transaction",
+    },
+    Kind {
+        phrases: &["out of memory"],
+        least_percent: 0,
+        remedy: "find what uses the host's memory",
+    },
+    Kind {
+        phrases: &["cannot update table ", "cannot delete from table "],
+        least_percent: 0,
+        remedy: "give that table a replica identity, or take it out of the publication",
+    },
+    Kind {
+        phrases: &["no partition of relation "],
+        least_percent: 0,
+        remedy: "create the missing partition",
+    },
+    Kind {
+        phrases: &["too many connections for "],
+        least_percent: 0,
+        remedy: "close its idle sessions, or raise its CONNECTION LIMIT",
+    },
+    Kind {
+        phrases: &["password authentication failed", "WRONGPASS", "NOAUTH"],
+        least_percent: 10,
+        remedy: "give the clients the current password, or make theirs valid again",
+    },
+    Kind {
+        phrases: &["no pg_hba.conf entry", "pg_hba.conf rejects"],
+        least_percent: 10,
+        remedy: "admit them in pg_hba.conf, and reload the server",
+    },
+    Kind {
+        phrases: &["permission denied for ", "new row violates row-level security", "NOPERM"],
+        least_percent: 10,
+        remedy: "grant them that privilege",
+    },
+    Kind {
+        phrases: &["relation \"", "column \"", "database \"", "role \"", "cached plan must not"],
+        least_percent: 10,
+        remedy: "undo the change to that object, or deploy clients that expect it",
+    },
+    Kind {
+        phrases: &["canceling statement due to ", "deadlock detected"],
+        least_percent: 10,
+        remedy: "see what their sessions wait for, and check their timeouts",
+    },
+    Kind {
+        phrases: &[
+            "duplicate key value violates",
+            "null value in column",
+            "new row for relation",
+            OTHER,
+        ],
+        least_percent: 50,
+        remedy: "read the server's log, and undo the last change to the schema or the clients",
+    },
+];
+
+fn kind(error: &str) -> Option<&'static Kind> {
+    KINDS.iter().find(|kind| kind.phrases.iter().any(|phrase| error.starts_with(phrase)))
+}
+
+/// The error if every user may read it, and otherwise [`OTHER`].
+pub(crate) fn quotable(error: &str) -> &str {
+    kind(error).map_or(OTHER, |_| error)
+}
+
+pub(crate) fn remedy(error: &str) -> Option<&'static str> {
+    kind(error).map(|kind| kind.remedy)
+}
+
+/// How often each error came in one interval.
+pub(crate) type Counts = BTreeMap<String, u64>;
+
+/// Tells an error that lasts from one that a single client provoked.
+#[derive(Debug, Default)]
+pub(crate) struct Repeats {
+    /// Newest first.
+    recent: VecDeque<Counts>,
+    lasting: Option<String>,
+}
+
+impl Repeats {
+    /// Takes in one interval, and returns the error that lasts.
+    pub(crate) fn see(&mut self, mut errors: Counts, successes: u64) -> Option<String> {
+        errors.retain(|error, count| {
+            let share = super::vitals::percent(*count, successes.saturating_add(*count));
+            *count > 0 && kind(error).is_some_and(|kind| share >= kind.least_percent)
+        });
+        self.recent.push_front(errors);
+        self.recent.truncate(INTERVALS);
+        let counts = |error: &String| {
+            Vec::from_iter(self.recent.iter().map(|all| all.get(error).copied().unwrap_or(0)))
+        };
+        // The more frequent it was, the sooner its absence means that it has ended.
+        self.lasting.take_if(|error| {
+            let counts = counts(error);
+            let quiet = counts.iter().take_while(|count| **count == 0).count() as u64;
+            counts.iter().max().is_none_or(|most| *most == 0 || quiet * most >= 2 * REPEATED)
+        });
+        let repeated = self.recent[0].iter().filter(|(error, now)| {
+            let all: u64 = counts(error).iter().sum();
+            all >= REPEATED && all > **now
+        });
+        let commonest = repeated.max_by_key(|(_, count)| **count).map(|(error, _)| error.clone());
+        self.lasting = self.lasting.take().or(commonest);
+        self.lasting.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lasts(error: &str, successes: u64, counts: &[u64]) -> String {
+        let mut repeats = Repeats::default();
+        let see = |count: &u64| repeats.see([(quotable(error).into(), *count)].into(), successes);
+        counts.iter().map(see).map(|found| if found.is_some() { '#' } else { '.' }).collect()
+    }
+
+    #[test]
+    fn an_error_counts_while_it_keeps_coming() {
+        let sequence = "nextval: reached maximum value";
+        assert_eq!(lasts(sequence, 9_000, &[3, 50, 2, 0]), ".##.");
+        assert_eq!(lasts(sequence, 0, &[500, 0, 0]), "...", "one burst");
+        assert_eq!(lasts(sequence, 0, &[2, 1, 2, 0, 1, 0]), "..####", "a slow client");
+        assert_eq!(lasts("duplicate key value violates", 200, &[50, 50]), "..");
+        assert_eq!(lasts("invalid input: \"a secret\"", 10, &[50, 50]), ".#");
+        assert_eq!(quotable("invalid input: \"a secret\""), OTHER);
+    }
+}

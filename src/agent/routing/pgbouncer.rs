@@ -349,3 +349,12 @@ pub(super) async fn resume(pooler: &Pooler) -> Result<(), String> {
     };
     timeout(COMMAND_MAX.std(), all).await.map_err(|_| "PgBouncer does not answer")?
 }
+
+/// Has each server connection replaced once its client releases it.
+pub(in crate::agent) async fn reconnect(pooler: &Pooler) -> Result<(), String> {
+    let admin = Postgres::connect(&pooler.admin).await?;
+    for name in pooler.databases.keys() {
+        admin.rows(&command("RECONNECT", name)).await?;
+    }
+    Ok(())
+}

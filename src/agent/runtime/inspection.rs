@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::agent::adapter::postgres::{activity, without_secrets};
 use crate::agent::adapter::redis::clients;
+use crate::agent::routing::pgbouncer;
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::config::rbac::Privilege;
@@ -135,11 +136,29 @@ async fn inspect(config: &AgentConfig, inquiry: Inquiry) -> Result<Inspection, S
 }
 
 pub(super) async fn intervene(config: Arc<AgentConfig>, remedy: Remedy) -> Intervened {
+    let reconnects = matches!(remedy, Remedy::AllowWrites(_)).then(|| Arc::clone(&config));
     let work = async move || match postgres(&config) {
         Ok(postgres) => activity::intervene(postgres, &config.state_dir, remedy).await,
         Err(why) => Intervened::Refused(why.into()),
     };
-    apart(&SERVER, work).await.unwrap_or_else(|| Intervened::Unknown(too_slow()))
+    match (apart(&SERVER, work).await, reconnects) {
+        (Some(Intervened::Done(done)), Some(config)) => {
+            Intervened::Done(done + &reconnect_poolers(&config).await)
+        }
+        (outcome, _) => outcome.unwrap_or_else(|| Intervened::Unknown(too_slow())),
+    }
+}
+
+/// A session keeps the defaults of its role and database, and a pooler keeps its sessions. Returns a clause
+/// for each pooler that this agent has had reconnect.
+async fn reconnect_poolers(config: &AgentConfig) -> String {
+    let me = &config.node.node_id;
+    let own = config.cluster.routes.iter().filter(|route| route.updaters(me).contains(me));
+    let all = own.map(|route| async move {
+        timeout(WORK_MAX / 3, pgbouncer::reconnect(route.pooler()?)).await.ok()?.ok()?;
+        Some(format!("; PgBouncer ({}) reconnects", route.name))
+    });
+    futures_util::future::join_all(Vec::from_iter(all)).await.into_iter().flatten().collect()
 }
 
 fn rotated(path: &Path, filter: &str) -> std::io::Result<LogTail> {

@@ -223,3 +223,13 @@ fn a_hold_does_not_explain_a_part_that_never_reports() {
     evidence.facts().uncompared = vec!["n2".into()];
     assert_eq!(worst(&plane.pass(&evidence, Span::secs(2))).0, "not_checked");
 }
+
+#[test]
+fn a_volume_without_space_for_a_segment_ranks_before_the_standby_that_it_stops() {
+    let view = after(16, |e| {
+        e.node(2).rooms =
+            vec![Room { what: "wal".into(), path: "/wal".into(), free: 9 << 20, total: 1 << 30 }];
+        e.node(2).resource.receiving_from = None;
+    });
+    assert_eq!(next(&view).text, "You: free disk space on n2");
+}

@@ -8,7 +8,7 @@ use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::observation::{Certificate, NodeReport, ResourceState, Room};
 use crate::model::readiness::Serving;
 use crate::model::reason::{Amiss, Chore, NodeReason};
-use crate::model::view::NodeView;
+use crate::model::view::{NodeView, Verdict};
 use crate::model::writes::Writes;
 use crate::model::{DatabaseKind, NodeId, Span, freshness, revision};
 
@@ -213,7 +213,9 @@ pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
         answers.judge((Part::Disks, Some(id)), case.report(node), |report| {
             let is_full =
                 |disk: &Room| disk.what != "state" && disk.total > 0 && disk.free < FULL_BELOW;
-            let is_full = report.rooms.iter().any(is_full);
+            // PostgreSQL removes the segment that did not fit, which leaves some space.
+            let is_full = report.rooms.iter().any(is_full)
+                || node.verdict != Verdict::Healthy && disk_space::is_database_full(report);
             let filling = super::resources::disk(case, report);
             if !is_full && disk_space::enough(report, least) {
                 return filling;

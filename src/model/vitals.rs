@@ -9,6 +9,8 @@ use super::Span;
 
 /// How often an agent collects them.
 pub(crate) const INTERVAL: Span = Span::secs(5);
+/// From this latency of the test write, the subject of `RedisCommands` is the slowest command.
+pub(crate) const SLOW_REPLY_US: u64 = 100_000;
 /// The most values of one vital, such as slots or volumes.
 const LABELS_MAX: usize = 16;
 

@@ -93,7 +93,7 @@ impl Connection {
             Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
             None => ConnectionAddr::Tcp(host, port),
         };
-        Self::open(address, login, login.tls.as_ref()).await
+        Self::open(address, login, login.tls.as_ref(), REPLY_MAX).await
     }
 
     /// Connects to a Unix socket.
@@ -103,7 +103,7 @@ impl Connection {
     pub async fn unix(socket: &Path, login: &Login) -> Result<Self, Error> {
         let opened = async {
             let mut opened =
-                Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None).await?;
+                Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None, REPLY_MAX).await?;
             match opened.call::<()>(&["PING"]).await {
                 Err(error @ Error::Unreachable(_)) => Err(error),
                 // The server closes such a connection.
@@ -119,10 +119,20 @@ impl Connection {
         }
     }
 
+    /// Connects to a Unix socket, and waits this long for each reply.
+    pub(crate) async fn patient(
+        socket: &Path,
+        login: &Login,
+        limit: Duration,
+    ) -> Result<Self, Error> {
+        Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None, limit).await
+    }
+
     async fn open(
         to: ConnectionAddr,
         login: &Login,
         tls: Option<&ClientTls>,
+        limit: Duration,
     ) -> Result<Self, Error> {
         let mut settings = redis::RedisConnectionInfo::default().set_skip_set_lib_name();
         if let Some(user) = &login.user {
@@ -138,8 +148,8 @@ impl Connection {
             None => redis::Client::open(info)?,
         };
         let limits = redis::AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(REPLY_MAX))
-            .set_response_timeout(Some(REPLY_MAX));
+            .set_connection_timeout(Some(limit))
+            .set_response_timeout(Some(limit));
         Ok(Self(client.get_multiplexed_async_connection_with_config(&limits).await?))
     }
 

@@ -151,6 +151,10 @@ impl<'a> RedisChecks<'a> {
     pub(crate) fn redis_warnings(self, primary: &NodeId) -> impl Iterator<Item = Concern> {
         self.evidence().fresh_reports().filter_map(move |report| {
             let (node, redis) = (&report.member.node, report.resource.companion.as_ref()?);
+            if redis.facts.busy {
+                let text = format!("Redis on {node} is busy with {}", redis.facts.refuses);
+                return Some(Code::ServerBusy.concern(node, text));
+            }
             if !redis.facts.refuses.is_empty() {
                 let text =
                     format!("Redis on {node} rejects new connections: {}", redis.facts.refuses);

@@ -321,7 +321,7 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
             .because(&server.trouble),
         NodeReason::Hangs { .. } => Code::ServerHung.about(id),
         NodeReason::TurnsAway { said } if server.busy => {
-            let busy = Code::ServerBusy.about(id).because(said);
+            let busy = super::resources::busy(id, server).because(said);
             return Some(if report.holding.is_some() {
                 busy.writes(crate::model::writes::Writes::Unknown)
             } else {

@@ -5,11 +5,11 @@ use super::Case;
 use crate::health::answers::{Answers, Fresh, Missing};
 use crate::health::trends::Trend;
 use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::observation::{Blocked, NodeReport, ResourceState};
+use crate::model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
 use crate::model::readiness::Slot;
 use crate::model::text::counted;
 use crate::model::view::{NodeView, Verdict};
-use crate::model::vitals::{INTERVAL, Vital, percent};
+use crate::model::vitals::{INTERVAL, SLOW_REPLY_US, Vital, percent};
 use crate::model::{NodeId, Span, freshness};
 
 /// A resource warns at this percentage, and from the lower one if it will run out soon.
@@ -228,8 +228,27 @@ fn connections(report: &NodeReport, trend: &Trend) -> Option<Finding> {
     })
 }
 
+fn busy_redis(code: Code, node: &NodeId, cause: &str) -> Finding {
+    code.about(node)
+        .saying(format!("Redis on {node} is busy with {cause}"))
+        .remedied("stop the clients that send them; a failover would only move them")
+}
+
+/// A server that answers late.
+pub(super) fn busy(node: &NodeId, server: &ResourceFacts) -> Finding {
+    match server.redis().filter(|redis| redis.busy) {
+        Some(redis) => busy_redis(Code::ServerBusy, node, &redis.refuses),
+        None => Code::ServerBusy.about(node),
+    }
+}
+
 fn overload(node: &NodeId, trend: &Trend) -> Option<Finding> {
     let stays = |vital, least| trend.least(vital, "", SUSTAINED) >= Some(least);
+    if let Some(command) = trend.now.subject(Vital::RedisCommands)
+        && trend.least(Vital::TestWrite, "", INTERVAL + INTERVAL) >= Some(SLOW_REPLY_US)
+    {
+        return Some(busy_redis(Code::Overloaded, node, &format!("slow commands: {command}")));
+    }
     let (summary, remedy) = if stays(Vital::CpuQueue, RUNNABLE_MAX) {
         let active = trend.now.of(Vital::Sessions, "active").filter(|count| *count > 0);
         let active =

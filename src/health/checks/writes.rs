@@ -93,7 +93,7 @@ fn overdue(node: &NodeId, server: &ResourceFacts, waiting: Span) -> Finding {
             let found = found.caused_by(Code::CommitsSlow.about(node));
             return Finding { detail: format!("{detail}; {blocked}"), ..found };
         }
-        _ if server.busy => found.caused_by(Code::ServerBusy.about(node)),
+        _ if server.busy => found.caused_by(resources::busy(node, server)),
         _ => found,
     };
     Finding { detail, ..found }

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use redis::Value;
 
 use crate::config::redis::RedisConfig;
-use crate::model::WallTime;
 use crate::model::inspection::{CHARS_MAX, Clients, ROWS_MAX, RedisClient, SlowCommand};
 use crate::model::text::shortened;
+use crate::model::{Span, WallTime};
 use crate::wire::redis::Connection;
 
 /// `CLIENT LIST` has no limit and blocks the server, so more clients than this are only counted.
@@ -50,6 +50,16 @@ fn client(line: &str) -> RedisClient {
         idle_s: number("idle="),
         command: text("cmd="),
     }
+}
+
+pub(super) const RECENT_SLOW: &[&str] = &["SLOWLOG", "GET", "8"];
+
+/// The name of the slowest command of the last minute. Its arguments are clients' data.
+pub(super) fn slowest(log: &[Value]) -> Option<String> {
+    let is_recent = |one: &SlowCommand| one.at.until(crate::os::wall()) < Span::secs(60);
+    let slowest =
+        log.iter().filter_map(slow_command).filter(is_recent).max_by_key(|one| one.duration_us)?;
+    slowest.command.split(' ').next().map(str::to_uppercase)
 }
 
 fn slow_command(entry: &Value) -> Option<SlowCommand> {

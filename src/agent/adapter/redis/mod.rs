@@ -9,6 +9,7 @@
 //! data that a full synchronisation would overwrite. `fitness` checks the server's own configuration.
 //! `unmanaged` deals with a server before its adoption and after its release.
 
+mod busy;
 pub(in crate::agent) mod clients;
 pub(super) mod database;
 mod diverged;
@@ -212,6 +213,7 @@ struct Driver {
     lineage: Lineage,
     following: Option<Following>,
     fitness: fitness::Fitness,
+    busy: busy::Busy,
     client_writes: refusals::ClientWrites,
     /// `CLIENT PAUSE` may be in effect.
     paused: bool,
@@ -244,6 +246,7 @@ pub async fn run(setup: Setup, mut port: Port) {
         following: None,
         paused: false,
         fitness: fitness::Fitness::default(),
+        busy: Default::default(),
         client_writes: Default::default(),
         failing_since: None,
         advanced: os::now(),
@@ -461,6 +464,14 @@ impl Driver {
         // A switchover's pause is no failure.
         if !self.resource.writable || self.paused {
             self.setup.writes.close();
+            self.busy = Default::default();
+        }
+        self.busy.check(&self.setup, self.facts.position.timeline).await;
+        let cause =
+            self.busy.cause(os::now()).filter(|_| self.facts.state == ResourceState::Primary);
+        self.facts.busy = cause.is_some();
+        if let Some(cause) = cause {
+            self.facts.refuses = cause;
         }
         (self.facts.disk_free, self.facts.disk_total) = os::disk(&self.setup.config.data_dir);
         let pid = self.process.as_ref().map(|(pid, _)| *pid);

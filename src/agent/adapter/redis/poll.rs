@@ -41,6 +41,7 @@ impl Driver {
                 return Err(explain(&error));
             }
         };
+        self.busy.note_answer(os::now());
         // A full disk must not stop the checks. Losing this update only loses a position.
         if self.update_lineage(|lineage| lineage.observe(&info)).is_err() {
             self.lineage.observe(&info);
@@ -67,17 +68,27 @@ impl Driver {
     /// An error reply is a sign of life: the server may be serving other clients.
     fn note_failure(&mut self, error: &Error, began: Timestamp) {
         let is_alive = matches!(error, Error::Refused(_)) && !error.is("BUSY");
-        let took = is_alive.then(|| os::now().since(began));
         if !is_alive && self.resource.writable {
             // A test write would get no answer either.
             self.setup.writes.begin(began);
         }
+        let is_alive = is_alive || self.is_only_busy(error);
         self.set_state(match (is_alive, self.resource.writable) {
             (true, true) => ResourceState::Primary,
             _ => ResourceState::Hung,
         });
+        let took = is_alive.then(|| os::now().since(began));
         self.facts.check = CheckTimes { live: took, ready: took, deep: None };
         self.facts.refuses = if is_alive { explain(error) } else { String::new() };
+    }
+
+    /// Whether a primary has not replied because it is running other commands.
+    fn is_only_busy(&mut self, error: &Error) -> bool {
+        let is_late = self.resource.writable && matches!(error, Error::Unreachable(_));
+        let state =
+            self.process.as_ref().filter(|_| is_late).and_then(|(pid, _)| os::state_of(*pid));
+        self.busy.note_late(os::now(), state);
+        self.busy.cause(os::now()).is_some()
     }
 
     fn note_data(&mut self, info: &Info) {
@@ -176,6 +187,8 @@ impl Driver {
             Err(Error::Refused(error)) => self.setup.writes.refuse(error.clone()),
             Err(Error::Unreachable(_)) => {}
         }
+        let result =
+            result.or_else(|error| if self.is_only_busy(&error) { Ok(()) } else { Err(error) });
         let error = match &result {
             Ok(()) => None,
             // Only the second connection is refused, which `poll` reports.

@@ -2,13 +2,17 @@
 
 use crate::config::redis::RedisConfig;
 use crate::model::client_errors::Repeats;
-use crate::model::vitals::{INTERVAL, Vital, Vitals};
+use crate::model::vitals::{INTERVAL, SLOW_REPLY_US, Vital, Vitals};
 use crate::wire::redis::Info;
 
 pub(in crate::agent) async fn read(config: &RedisConfig, vitals: &mut Vitals) -> Option<()> {
     let mut server = super::clients::connect(config).await.ok()?;
     let info = server.info().await.ok()?;
     add(&info, vitals);
+    if vitals.get(Vital::TestWrite) >= Some(SLOW_REPLY_US) {
+        let log: Vec<redis::Value> = server.call(super::clients::RECENT_SLOW).await.ok()?;
+        vitals.name(Vital::RedisCommands, super::clients::slowest(&log));
+    }
     if info.is_primary() && info.number("sync_full") > Some(0) {
         let asked = ["CONFIG", "GET", "client-output-buffer-limit"];
         let (_, limits): (String, String) = server.call(&asked).await.ok()?;

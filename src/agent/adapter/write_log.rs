@@ -80,6 +80,11 @@ impl WriteLog {
         });
     }
 
+    /// Ends the refusals with this error, because its cause is gone.
+    pub(super) fn forget_clients(&self, error: &str) {
+        self.update(|times| _ = times.clients.take_if(|known| known.error == error));
+    }
+
     pub(super) fn close(&self) {
         *self.lock() = None;
     }

@@ -55,6 +55,9 @@ impl Driver {
         });
         let (refused, has_accepted) = self.client_writes.see(&info);
         self.setup.writes.note_clients(os::now(), refused, has_accepted);
+        if refused.is_none() && super::refusals::has_free_memory(&info) {
+            self.setup.writes.forget_clients("OOM");
+        }
         self.note_data(&info);
         self.note_role(&info, began);
         self.note_replicas(&info);

@@ -35,6 +35,12 @@ impl ClientWrites {
     }
 }
 
+/// Whether the server is well below `maxmemory`, or has none.
+pub(super) fn has_free_memory(info: &Info) -> bool {
+    let both = info.number("used_memory").zip(info.number("maxmemory"));
+    both.is_some_and(|(used, limit)| limit == 0 || used < limit / 4 * 3)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -233,3 +233,15 @@ fn a_volume_without_space_for_a_segment_ranks_before_the_standby_that_it_stops()
     });
     assert_eq!(next(&view).text, "You: free disk space on n2");
 }
+
+#[test]
+fn a_waiting_pool_names_the_idle_transactions() {
+    let view = after(2, |e| {
+        vitals(e).set_each(Vital::PoolWait, [("main".into(), 9_000)]);
+        vitals(e).set_each(Vital::PoolWaiting, [("main".into(), 30)]);
+        vitals(e)
+            .set_each(Vital::Sessions, [("active".into(), 1), ("idle in transaction".into(), 19)]);
+    });
+    assert!(view.findings[0].summary.ends_with("19 sessions idle in a transaction"));
+    assert_eq!(next(&view).command, Some(next_step::Target::Activity("n1".into())));
+}

@@ -299,6 +299,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         {
             Target::Activity(node?)
         }
+        _ if finding.is(Code::PoolWaiting) => Target::Activity(view.primary.clone()?),
         // A fault of the repository shows in the log of the server that archives.
         _ if cannot_archive
             || [Part::Archive, Part::Backups].iter().any(|part| finding.part == part.word()) =>

@@ -288,8 +288,20 @@ fn pool(case: &Case<'_>, trend: &Trend) -> Option<Finding> {
     let clients = counted(trend.now.of(Vital::PoolWaiting, route)? as usize, "client");
     (Span::millis(wait) >= POOL_WAIT_MAX && case.outage.is_none() && !is_changing).then(|| {
         let summary = format!("route {route} has {clients} waiting, for up to {} s", wait / 1_000);
-        Code::PoolWaiting.about(route).saying(summary)
+        let found = Code::PoolWaiting.about(route).saying(summary);
+        with_idle_transactions(case, &found).unwrap_or(found)
     })
+}
+
+/// Names the sessions that hold a pool's connections without using them.
+fn with_idle_transactions(case: &Case<'_>, found: &Finding) -> Option<Finding> {
+    let primary = case.view.primary.as_ref()?;
+    let now = &case.vitals(primary)?.now;
+    let idle = now.of(Vital::Sessions, "idle in transaction")?;
+    (idle > now.of(Vital::Sessions, "active")?).then_some(())?;
+    let sessions = counted(idle as usize, "session");
+    let summary = format!("{}: {sessions} idle in a transaction", found.summary);
+    Some(found.clone().saying(summary).remedied(format!("end the idle transactions on {primary}")))
 }
 
 /// A Redis replica whose full synchronisations keep starting over.

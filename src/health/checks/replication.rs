@@ -82,7 +82,12 @@ fn standby(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Find
                 .remedied(format!("resume replay on {id}"))
                 .by(Action::ResumeReplay { node: id.clone() }),
             false if held.fatal => found.by(Action::Wait),
-            false => found,
+            false => match server.lock_waits.as_ref().and_then(|waits| waits.blocker.as_ref()) {
+                Some((pid, _)) => found
+                    .remedied(format!("end session {pid} on {id}"))
+                    .by(Action::TerminateSession { node: id.clone(), pid: *pid }),
+                None => found,
+            },
         });
     }
     if is_partitioned(case, node) {

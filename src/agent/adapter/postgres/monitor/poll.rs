@@ -75,7 +75,7 @@ impl Driver {
         self.facts.receiving_from =
             self.upstream.following.as_ref().filter(|_| streams).map(|u| u.node.clone());
         self.facts.standbys.clear();
-        self.facts.lock_waits = None;
+        self.facts.lock_waits.clone_from(&self.upstream.replay_block.wait);
         // Streaming is covered by the lag check. A detached standby that knows its end of WAL is
         // ready for promotion.
         let ready = poll.streaming || poll.received.is_some() || poll.exhausted;

@@ -17,6 +17,7 @@ use crate::agent::adapter::postgres::sql::StandbyLook;
 use crate::agent::adapter::postgres::{Done, Driver, rebuild, settings, sql};
 use crate::agent::machine::Goal;
 use crate::model::observation::Certificate;
+use crate::model::observation::LockWaits;
 use crate::model::readiness::Sender;
 use crate::model::readiness::{ArchiveFails, Held, Reach, Serving};
 use crate::model::text::counted;
@@ -67,6 +68,8 @@ pub(crate) struct ReplayBlock {
     /// `recovery_min_apply_delay`; empty: none.
     pub(crate) delay: String,
     restarted: Option<Timestamp>,
+    /// Replay as the one waiter, and the first session that it waits for.
+    pub(crate) wait: Option<LockWaits>,
 }
 
 impl ReplayBlock {
@@ -426,6 +429,7 @@ impl Driver {
         poll: &StandbyLook,
     ) -> Result<(String, String, bool), crate::agent::adapter::postgres::Failed> {
         let me = self.setup.me.clone();
+        self.upstream.replay_block.wait = None;
         if poll.paused {
             let control = Control::read(&self.setup.programs, &self.setup.config.data_dir).await?;
             let here = sql::numbers(self.client().await?, &DEMANDED).await?;
@@ -456,6 +460,8 @@ impl Driver {
                 ));
             }
             let by = format!("{} ({})", counted(holders.len(), "session"), who.join("; "));
+            let blocker = holders.first().map(|first| (first.pid, first.who.clone()));
+            self.upstream.replay_block.wait = Some(LockWaits { sessions: 1, blocker });
             let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
             let hint = match pids[..] {
                 [pid] => format!("SELECT pg_terminate_backend({pid}) on {me}"),

@@ -10,6 +10,7 @@
 
 pub mod approval;
 pub mod backup;
+pub(crate) mod charts;
 pub(crate) mod client_errors;
 pub mod command;
 pub(crate) mod conf;

@@ -149,6 +149,14 @@ impl Vitals {
         self.each(vital).max_by_key(|(_, value)| *value)
     }
 
+    /// How full the fullest volume is.
+    pub(crate) fn disk_percent(&self) -> Option<u64> {
+        let of = |(path, used): (&str, u64)| {
+            Some(percent(used, used.saturating_add(self.of(Vital::FreeBytes, path)?)))
+        };
+        self.each(Vital::UsedBytes).filter_map(of).max()
+    }
+
     pub(crate) fn subject(&self, vital: Vital) -> Option<&str> {
         self.subjects.get(vital.key()).map(String::as_str)
     }

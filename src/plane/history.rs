@@ -110,6 +110,16 @@ impl Reader {
                         .map_err(|e| format!("the journal of inc-{number} cannot be read: {e}"))?;
                 CallReply::Journal { lines, next }
             }
+            HistoryRequest::Charts { incident, offset } => {
+                let number = incident
+                    .as_deref()
+                    .and_then(Incident::number_of)
+                    .ok_or("there is no such incident")?;
+                let (lines, next) =
+                    recorder::charts_page(&self.state_dir, store.keys(), number, offset)
+                        .map_err(|e| format!("the charts of inc-{number} cannot be read: {e}"))?;
+                CallReply::Journal { lines, next }
+            }
         })
     }
 }

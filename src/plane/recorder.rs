@@ -3,6 +3,7 @@
 //!
 //! The journal is a series of segments, each beginning with a checkpoint. A recording is copied from
 //! the store, and begins one segment early, so that it includes the moments before its incident was opened.
+//! A second file has the samples of its charts.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
@@ -10,6 +11,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
+use crate::model::charts::{Sample, Samples};
+use crate::model::view::ClusterView;
 use crate::store::{Keys, Location, Sqlite};
 
 /// A recording stops at this size.
@@ -19,11 +22,18 @@ const PAGE_BYTES: usize = 1 << 20;
 /// Lines that are copied at a time.
 const BATCH_LINES: usize = 100;
 
+/// The samples from before an incident that are kept with it: five minutes.
+const LEAD_SAMPLES: usize = 60;
+
 /// Held while a recording is extended, or replaced by one with another key.
 static WRITING: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 fn path(state_dir: &Path, incident: u64) -> PathBuf {
     state_dir.join("incidents").join(format!("inc-{incident}.journal"))
+}
+
+fn charts_path(state_dir: &Path, incident: u64) -> PathBuf {
+    path(state_dir, incident).with_extension("charts")
 }
 
 /// Decides which lines belong to which incident. A thread copies them while the incident is open.
@@ -35,11 +45,48 @@ pub(super) struct Recorder {
     segments: Option<[i64; 2]>,
     /// The incident being recorded, and the queue of ids for its thread.
     recording: Option<(u64, mpsc::Sender<Range<i64>>)>,
+    samples: Samples,
+    /// The same for the samples.
+    charting: Option<(u64, mpsc::Sender<Sample>)>,
 }
 
 impl Recorder {
     pub(super) fn new(state_dir: PathBuf, resumed: Option<u64>) -> Self {
-        Self { state_dir, resumed, segments: None, recording: None }
+        Self {
+            state_dir,
+            resumed,
+            segments: None,
+            recording: None,
+            samples: Samples::default(),
+            charting: None,
+        }
+    }
+
+    /// Takes a sample if one is due, and keeps it with the open incident. Never waits.
+    pub(super) fn sample(&mut self, store: &Sqlite, view: &ClusterView, incident: Option<u64>) {
+        let mut new = usize::from(self.samples.note(view));
+        self.charting.take_if(|(of, _)| Some(*of) != incident);
+        let Some(number) = incident else { return };
+        let (_, queue) = self.charting.get_or_insert_with(|| {
+            new = LEAD_SAMPLES;
+            let (queue, waiting) = mpsc::channel::<Sample>();
+            let keys = store.keys().clone();
+            let path = charts_path(&self.state_dir, number);
+            let is_resumed = self.resumed == incident;
+            std::thread::spawn(move || {
+                let all =
+                    |()| waiting.iter().try_for_each(|one| append(&path, &keys, &[one.line()]));
+                if let Err(why) = prepare(&path, is_resumed).and_then(all) {
+                    tracing::warn!("the charts of inc-{number} stop here: {why}");
+                }
+            });
+            (number, queue)
+        });
+        self.samples.0.iter().rev().take(new).rev().for_each(|sample| _ = queue.send(*sample));
+    }
+
+    pub(super) fn recent_samples(&self) -> String {
+        self.samples.0.iter().map(|sample| sample.line() + "\n").collect()
     }
 
     /// Takes the lines that `store` has just written, and the incident that is open. Never waits.
@@ -82,7 +129,7 @@ fn prepare(path: &Path, is_resumed: bool) -> std::io::Result<()> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     // A store that was restored from a backup uses the numbers of lost incidents again.
     if !is_resumed && path.exists() {
-        std::fs::rename(path, path.with_extension(format!("lost-{}", crate::os::wall().0)))?;
+        std::fs::rename(path, path.with_added_extension(format!("lost-{}", crate::os::wall().0)))?;
     }
     let file = File::options().create(true).read(true).append(true).open(path)?;
     let (mut reader, mut line, mut whole) = (BufReader::new(&file), vec![], 0);
@@ -106,15 +153,19 @@ fn copy(
             if lines.len() < batch.count() {
                 return Err(Error::other("the store no longer has the next lines"));
             }
-            let _writing = WRITING.lock();
-            let mut file = File::options().append(true).open(path)?;
-            let text: std::io::Result<String> =
-                lines.iter().map(|line| stored(store.keys(), line)).collect();
-            file.write_all(text?.as_bytes())?;
-            if file.stream_position()? >= FILE_MAX {
-                return Err(Error::other(format!("it has reached {} MiB", FILE_MAX >> 20)));
-            }
+            append(path, store.keys(), &lines)?;
         }
+    }
+    Ok(())
+}
+
+fn append(path: &Path, keys: &Keys, lines: &[String]) -> std::io::Result<()> {
+    let _writing = WRITING.lock();
+    let mut file = File::options().append(true).open(path)?;
+    let text: std::io::Result<String> = lines.iter().map(|line| stored(keys, line)).collect();
+    file.write_all(text?.as_bytes())?;
+    if file.stream_position()? >= FILE_MAX {
+        return Err(std::io::Error::other(format!("it has reached {} MiB", FILE_MAX >> 20)));
     }
     Ok(())
 }
@@ -150,7 +201,22 @@ pub(super) fn page(
     incident: u64,
     offset: u64,
 ) -> std::io::Result<(String, Option<u64>)> {
-    let mut file = BufReader::new(File::open(path(state_dir, incident))?);
+    page_of(&path(state_dir, incident), keys, offset)
+}
+
+/// The same for its samples. An incident of an earlier release has none.
+pub(super) fn charts_page(
+    state_dir: &Path,
+    keys: &Keys,
+    incident: u64,
+    offset: u64,
+) -> std::io::Result<(String, Option<u64>)> {
+    let path = charts_path(state_dir, incident);
+    if path.try_exists()? { page_of(&path, keys, offset) } else { Ok(Default::default()) }
+}
+
+fn page_of(path: &Path, keys: &Keys, offset: u64) -> std::io::Result<(String, Option<u64>)> {
+    let mut file = BufReader::new(File::open(path)?);
     file.seek(SeekFrom::Start(offset))?;
     let (mut lines, mut line) = (String::new(), vec![]);
     while lines.len() < PAGE_BYTES {

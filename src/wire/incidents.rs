@@ -90,9 +90,19 @@ impl Client {
     /// # Errors
     /// [`ReadError`].
     pub async fn journal(&self, incident: &str) -> Result<String, ReadError> {
+        self.pages(|offset| HistoryRequest::Journal { incident: incident.into(), offset }).await
+    }
+
+    /// The samples of an incident, or else of the last minutes, as JSON lines.
+    pub(crate) async fn charts(&self, incident: Option<&str>) -> Result<String, ReadError> {
+        self.pages(|offset| HistoryRequest::Charts { incident: incident.map(Into::into), offset })
+            .await
+    }
+
+    async fn pages(&self, request: impl Fn(u64) -> HistoryRequest) -> Result<String, ReadError> {
         let (mut text, mut next) = (String::new(), Some(0));
         while let Some(offset) = next {
-            match self.past(HistoryRequest::Journal { incident: incident.into(), offset }).await? {
+            match self.past(request(offset)).await? {
                 CallReply::Journal { lines, next: more } => {
                     text += &lines;
                     next = more;

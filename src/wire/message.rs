@@ -313,6 +313,13 @@ pub enum HistoryRequest {
         /// 0, or `next` of the previous reply.
         offset: u64,
     },
+    /// The samples of the console's charts. The reply is a page of JSON lines, as for `Journal`.
+    Charts {
+        /// The incident's id; `None` for the last minutes.
+        incident: Option<String>,
+        /// 0, or `next` of the previous reply.
+        offset: u64,
+    },
 }
 
 impl CallRequest {

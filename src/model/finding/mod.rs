@@ -288,6 +288,10 @@ impl ClusterView {
         self.assessment.iter().flat_map(|found| &found.vitals)
     }
 
+    pub(crate) fn primary_vitals(&self) -> Option<&super::vitals::Vitals> {
+        self.assessment.as_ref()?.vitals.get(self.primary.as_ref()?)
+    }
+
     /// A part's worst answer; `None` if it is not configured.
     pub(crate) fn answer(&self, part: Part) -> Option<Answer> {
         self.assessment.as_ref()?.parts.get(part.word()).copied()

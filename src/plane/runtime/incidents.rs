@@ -8,7 +8,7 @@ use crate::model::history::{Configuration, RoleHolder, WorkflowSummary};
 use crate::model::incident::Incident;
 use crate::model::view::{ClusterView, Phase};
 use crate::os;
-use crate::wire::message::HistoryRequest;
+use crate::wire::message::{CallReply, HistoryRequest};
 
 /// While the cluster is steady, the journal gets a checkpoint this often, from which an incident's
 /// recording can begin.
@@ -26,6 +26,7 @@ impl Plane {
         if !decision.is_empty() {
             self.settle(decision);
         }
+        self.recorder.sample(self.store.local(), view, self.open_incident());
         let steady = view.phase.phase == Phase::Steady;
         if steady && now.since(self.checkpointed) >= CHECKPOINT_INTERVAL {
             self.checkpointed = now;
@@ -35,11 +36,19 @@ impl Plane {
 
     /// Hands over journal lines that have been stored.
     pub(super) fn record_journal(&mut self, lines: &[String]) {
-        let open = self.controller.open_incident().and_then(|open| Incident::number_of(&open.id));
-        self.recorder.record(self.store.local(), lines, open);
+        self.recorder.record(self.store.local(), lines, self.open_incident());
+    }
+
+    fn open_incident(&self) -> Option<u64> {
+        Incident::number_of(&self.controller.open_incident()?.id)
     }
 
     pub(super) fn ask_historian(&self, request: HistoryRequest, caller: Caller) {
+        if let HistoryRequest::Charts { incident: None, .. } = request {
+            let _ = caller
+                .send(Ok(CallReply::Journal { lines: self.recorder.recent_samples(), next: None }));
+            return;
+        }
         let open = self.controller.open_incident().cloned();
         self.historian.ask(request, open, |reply| _ = caller.send(Ok(reply)));
     }

@@ -90,9 +90,15 @@ impl Screen {
         Screen::Config,
         Screen::Incidents,
     ];
-    /// The name shown in the title bar.
+    /// Its name in the help.
     pub fn name(self) -> &'static str {
-        self.component().name()
+        match self {
+            Screen::Plan => "plan",
+            Screen::Run => "run",
+            Screen::Approvals => "approvals",
+            Screen::Why => "why",
+            _ => self.component().name(),
+        }
     }
 }
 
@@ -301,8 +307,8 @@ pub struct Model {
     pub wanted: Option<String>,
     /// The recent lag of each node, in bytes.
     pub lags: BTreeMap<(ClusterId, NodeId), Trace>,
-    /// The recent write throughput of each cluster.
-    pub(super) writes: BTreeMap<ClusterId, super::state::throughput::Throughput>,
+    /// The recent figures of each cluster.
+    pub(super) charts: super::state::charts::Charts,
     /// The recent φ × 1000 of each node's heartbeat.
     pub phis: BTreeMap<(ClusterId, NodeId), Trace>,
     /// The frozen view, and how many views have arrived since.
@@ -379,7 +385,7 @@ impl Model {
             doors: vec![Door::new(who, access)],
             clusters: BTreeMap::new(),
             lags: BTreeMap::new(),
-            writes: BTreeMap::new(),
+            charts: Default::default(),
             phis: BTreeMap::new(),
             cluster: None,
             settled: false,

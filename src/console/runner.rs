@@ -21,12 +21,14 @@ use super::model::{Access, Door, Model, Screen};
 use super::output::paint::Paint;
 use super::output::ticker::Ticker;
 use super::output::{clipboard, export, keyboard, terminal};
+use super::state::charts::Stretch;
 use super::theme::background::{Ground, Taken};
 use super::theme::reload::Watched;
 use super::theme::{Depth, Theme};
 use super::update::update;
 use super::{saved, view};
 use crate::config::Identity;
+use crate::model::charts::Samples;
 use crate::model::drill::{DrillInput, DrillProgress};
 use crate::model::seal::Filter;
 use crate::model::view::{ClusterState, ClusterView, Phase};
@@ -139,6 +141,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     let size = terminal::size();
     let (events, mut inbox) = mpsc::channel(256);
     let (discoveries, mut discovered) = mpsc::channel(8);
+    let (samples, mut sampled) = mpsc::channel(8);
     let mut model = Model::new(String::new(), Access::ReadOnly, theme, keymap, size);
     model.moment = moment();
     model.glyphs = match (options.ascii, view::Glyphs::by_name(&settings.glyphs)) {
@@ -237,6 +240,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
             },
             Some(event) = inbox.recv() => Some(event),
             Some((identity, clusters)) = discovered.recv() => { runner.add_clusters(&identity, clusters); None }
+            Some((stretch, found)) = sampled.recv() => { runner.model.on_samples(stretch, found); Some(Event::Tick) }
             step = next_step(&mut starting) => match step {
                 Some(Ok(Step::Said(text))) => Some(Event::Progress(text)),
                 Some(Ok(Step::Ready(identity))) => { runner.connect(vec![*identity]); None }
@@ -268,6 +272,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
                 }
                 runner.act(command);
             }
+            runner.fetch_samples(&samples);
         }
         // Redraw at once after a key. Other events are batched into the next frame.
         if dirty && (typed && keys.as_ref().is_empty() || drawn.elapsed() >= frame) {
@@ -458,6 +463,17 @@ impl Runner {
     fn way(&self, cluster: Option<&ClusterId>) -> Option<&PlaneConnection> {
         let seen = cluster.map_or(self.model.seen(), |id| self.model.clusters.get(id));
         self.connections.get(seen.map_or(0, |seen| seen.door))
+    }
+
+    fn fetch_samples(&mut self, out: &mpsc::Sender<(Stretch, Result<Samples, String>)>) {
+        if let Some((stretch, way)) = self.model.missing_samples().zip(self.way(None)) {
+            let reader = way.reader.clone();
+            let out = out.clone();
+            tokio::spawn(async move {
+                let found = reader.samples(stretch.1.as_deref()).await;
+                out.send((stretch, found)).await
+            });
+        }
     }
 
     fn escape(&mut self) {

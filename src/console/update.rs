@@ -153,6 +153,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
     model.replay.take_if(|_| model.frozen.is_none());
     commands.extend(model.request_reading());
     commands.extend(model.component().after_event(model));
+    model.follow_remedy(&commands);
     commands
 }
 

@@ -58,6 +58,16 @@ fn without_hint(message: &str) -> (&str, Option<&str>) {
 }
 
 impl Finding {
+    /// What the detail adds to the summary and the remedy; empty if nothing.
+    pub(crate) fn evidence(&self) -> &str {
+        let fact = without_hint(&self.detail).0;
+        let of_subject = fact.strip_prefix(&self.subject).and_then(|rest| rest.strip_prefix(": "));
+        fact.strip_prefix(&self.summary)
+            .or(of_subject)
+            .unwrap_or(fact)
+            .trim_start_matches([':', ';', ',', ' '])
+    }
+
     /// Replaces the summary, and the detail unless it has its own.
     pub(super) fn saying(mut self, summary: impl Into<String>) -> Self {
         let summary = summary.into();

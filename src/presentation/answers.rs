@@ -92,7 +92,7 @@ pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
 }
 
 /// `text` with a capital letter, unless it begins with a name.
-pub(super) fn sentence(view: &ClusterView, text: &str) -> String {
+pub(crate) fn sentence(view: &ClusterView, text: &str) -> String {
     let names = view.nodes.iter().flat_map(|node| [node.node.as_str(), node.region()]);
     let first_word = text.split([' ', ':', ',', '\'']).next().unwrap_or_default();
     let is_name =

@@ -1,4 +1,4 @@
-//! Formats an approval request for the Approvals screen and `quorate approvals`.
+//! Formats an approval request for the Change screen and `quorate approvals`.
 
 use super::text::{Ink, Said};
 use super::{number, recovery_options};
@@ -33,12 +33,6 @@ pub fn card(
     if !expected.reason().is_empty() {
         loss = loss.say(Ink::Text, format!(": {}", expected.reason()));
     }
-    let tolerated = match plan.accept_unknown_loss {
-        true => Said::new().say(Ink::Bad, "any amount: the plan accepts unknown data loss"),
-        false if let Some(limits) = plan.accept_estimated_loss => Said::new()
-            .say(Ink::Bad, format!("an unknown loss, at an estimated lag of up to {limits}")),
-        false => Said::text(format!("at most {}", number::bytes(plan.max_loss_bytes))),
-    };
     let simulation = match simulation.filter(|simulation| simulation.plan == digest) {
         Some(result) if result.read_only > 0 => Said::new().say(Ink::Bad, result.summary()),
         Some(result) => Said::text(result.summary()),
@@ -58,7 +52,7 @@ pub fn card(
     rows.extend([
         ("requested", Said::text(format!("by {requester}: {}", request.reason))),
         ("data loss", loss),
-        ("tolerated", tolerated),
+        ("tolerated", tolerated(plan)),
         ("simulation", simulation),
         ("expires", Said::text(format!("in {left}, at {}", request.expires.clock()))),
         ("digest", Said::new().say(Ink::Muted, digest.as_str())),
@@ -66,8 +60,18 @@ pub fn card(
     rows
 }
 
+/// The most data that the plan may lose.
+pub(crate) fn tolerated(plan: &Plan) -> Said {
+    match plan.accept_unknown_loss {
+        true => Said::new().say(Ink::Bad, "any amount: the plan accepts unknown data loss"),
+        false if let Some(limits) = plan.accept_estimated_loss => Said::new()
+            .say(Ink::Bad, format!("an unknown loss, at an estimated lag of up to {limits}")),
+        false => Said::text(format!("at most {}", number::bytes(plan.max_loss_bytes))),
+    }
+}
+
 /// What the plan changes that its title does not say. It is taken from the fields that the agents act on.
-fn effects(plan: &Plan) -> Vec<String> {
+pub(crate) fn effects(plan: &Plan) -> Vec<String> {
     let mut lines = vec![];
     if let Some(wanted) = &plan.maintenance {
         lines.extend(wanted.changes.iter().map(|(name, value)| {

@@ -23,6 +23,14 @@ pub(crate) fn is_routine(record: &Record) -> bool {
     }
 }
 
+/// Whether a user changed something in the cluster.
+pub(crate) fn is_operators_change(record: &Record) -> bool {
+    use rules::*;
+    let of_nodes = [EXECUTED, VOTERS_CHANGE, OVERRIDDEN, DRAINED, UNDRAINED, RESTARTED];
+    of_nodes.contains(&record.rule)
+        || [HELD, RECONFIGURED, INTERVENTION, RUNBOOK_COMMAND].contains(&record.rule)
+}
+
 fn ends_crisis(record: &Record) -> bool {
     record.data["from"] == "CRITICAL"
         && matches!(record.data["to"].as_str(), Some("HEALTHY" | "DEGRADED"))

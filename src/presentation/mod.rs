@@ -17,6 +17,7 @@ pub(crate) mod activity;
 pub(crate) mod answers;
 pub mod applications;
 pub mod approval;
+pub(crate) mod cards;
 pub mod channels;
 pub mod check;
 pub mod drill;
@@ -38,6 +39,7 @@ pub mod runbook;
 pub mod summary;
 mod text;
 pub mod votes;
+pub(crate) mod write_path;
 
 // Paths of earlier releases.
 #[doc(hidden)]

@@ -46,6 +46,7 @@ pub(crate) enum Target {
     /// Without a reason yet.
     Intervene(Intervention),
     Repair(Repair),
+    EndHold,
     Backups,
     Jobs,
     Resume,
@@ -211,7 +212,7 @@ fn concerns_roles(finding: &Finding) -> bool {
 }
 
 /// Whether a suggested runbook can be meant for this finding, and not only for a lesser one.
-fn may_have_runbook(view: &ClusterView, finding: &Finding) -> bool {
+pub(super) fn may_have_runbook(view: &ClusterView, finding: &Finding) -> bool {
     concerns_roles(finding)
         || [Part::Routes, Part::Links].iter().any(|part| finding.part == part.word())
         || view.problems().filter(|one| one.degrades()).count() <= 1
@@ -270,6 +271,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         Action::RestartServer { node } => Target::Restart(node),
         Action::Undrain { node } => Target::Undrain(node),
         Action::ResumeReplay { node } => Target::ResumeReplay(node),
+        Action::EndHold => Target::EndHold,
         Action::RunBackup => Target::Backups,
         Action::RunJob { .. } => Target::Jobs,
         Action::TerminateSession { node, pid } => Target::Blocker(node, pid),

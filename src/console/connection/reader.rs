@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use crate::config::Identity;
 use crate::console::event::{Found, Reading};
 use crate::engine::journal;
+use crate::model::charts::Samples;
 use crate::model::revision::RevisionQuery;
 use crate::runbook::{Library, Runbook};
 use crate::sim::recording;
@@ -37,6 +38,11 @@ impl Reader {
             self.agents.lock().await.take();
         }
         found.map(Box::new).map_err(|error| error.to_string())
+    }
+
+    pub(crate) async fn samples(&self, incident: Option<&str>) -> Result<Samples, String> {
+        let plane = Client::of(&self.identity).map_err(|error| error.to_string())?;
+        Samples::parse(&plane.charts(incident).await.map_err(|error| error.to_string())?)
     }
 
     async fn agents(&self) -> Result<Agents> {

@@ -46,12 +46,12 @@ actions! {
     Later "later" "history" "select the next audit record";
     NextTrouble "next-trouble" "next problem" "open the next unhealthy cluster";
     PreviousTrouble "previous-trouble" "problem" "open the previous unhealthy cluster";
-    Why "why" "why" "explain the current state, with every check";
+    Why "why" "why" "show every problem in full, and the checks of a failover";
     WhatIf "what-if" "what-if" "simulate the loss of a node or region (resilience)";
     Fleet "fleet" "fleet" "list all clusters, those that need action first";
-    Cluster "cluster" "cluster" "show the cluster: state, nodes and recovery options";
-    Plan "plan" "plan" "show the pending plan: data loss, steps and candidates";
-    Run "run" "run" "show the current or last run: steps, times, verification";
+    Cluster "cluster" "cluster" "show the cluster: write path, problems and charts";
+    Plan "plan" "plan" "show the pending, running or last change";
+    Run "run" "run" "show the running or last change, even if one is pending";
     Audit "audit" "audit" "show the audit log (history); filter or export it";
     Log "log" "messages" "show the console's last 50 messages";
     Settings "settings" "settings" "change the theme, keymap, glyphs or time zone";
@@ -73,7 +73,7 @@ actions! {
     Remove "remove" "remove" "remove a node from the voters: remove NODE";
     Readmit "readmit" "readmit" "readmit a reinstalled node: readmit NODE";
     Verify "verify" "verify" "verify the cluster with a test write, and read it back";
-    Approvals "approvals" "approvals" "show the plan awaiting approval, and break-glass reviews";
+    Approvals "approvals" "approvals" "show the pending change, and break-glass reviews";
     Region "region" "region" "show a region's health and its evacuation: region [NAME]";
     Runbook "runbook" "runbook" "show the open run or list the runbooks: runbook [ID]";
     Drill "drill" "drill" "show the drill: question, objectives, score and debrief";
@@ -123,8 +123,8 @@ actions! {
     Restore "restore" "restore" "plan a restore from the backups: restore TIME REASON";
     SetSetting "set-setting" "set" "plan a change of PostgreSQL settings: set-setting NAME=VALUE… -- REASON";
     ResetSetting "reset-setting" "reset" "plan the reset of a PostgreSQL setting: reset-setting NAME… -- REASON";
-    NextTab "next-tab" "tab" "show the node's next tab";
-    PreviousTab "previous-tab" "tab" "show the node's previous tab";
+    NextTab "next-tab" "tab" "go to the next tab, or part of the write path";
+    PreviousTab "previous-tab" "tab" "go to the previous tab, or part of the write path";
     Activity "activity" "activity" "show sessions, locks and queries: activity [NODE]";
     ServerLog "server-log" "log" "follow the log of a server: server-log [NODE]";
     Terminate "terminate" "terminate" "terminate the session selected in a node's activity";
@@ -145,6 +145,9 @@ actions! {
     ApproveCommand "approve-command" "approve" "approve the step's command: approve-command REASON";
     RejectCommand "reject-command" "reject" "reject the step's command: reject-command REASON";
     Remedy "remedy" "remedy" "apply the remedy of a node's worst finding: remedy [NODE]";
+    NextStep "next-step" "next step" "open what NEXT says, wherever the cursor is";
+    Nodes "nodes" "nodes" "switch between the write path and the table of nodes";
+    Stage "stage" "break it" "stage an incident in the demo's lab";
 }
 
 impl Action {
@@ -330,6 +333,12 @@ impl Action {
                     .is_none_or(|drill| !drill.report.ending.is_empty()) =>
             {
                 Some("this console is not playing a drill".into())
+            }
+            Action::NextStep if matches!(model.place(), Screen::WarRoom | Screen::Simulation) => {
+                Some(format!("leave the {} first", model.place().name()))
+            }
+            Action::NextStep if model.place() == Screen::Fleet && model.clusters.len() > 1 => {
+                Some("open a cluster first".into())
             }
             Action::Period if model.place() != Screen::Auditor => {
                 Some("only the auditor screen has a period".into())

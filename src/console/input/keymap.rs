@@ -210,8 +210,14 @@ impl Keymap {
                 problems.push(format!("{} must have a key", needed.name()));
             }
         }
-        // A keymap that does not mention the tabs gets the arrow keys for them, if those are free.
-        for (key, action) in [("Left", Action::PreviousTab), ("Right", Action::NextTab)] {
+        // A keymap that does not mention these gets their usual keys, if those are free.
+        for (key, action) in [
+            ("Left", Action::PreviousTab),
+            ("Right", Action::NextTab),
+            ("a", Action::NextStep),
+            ("v", Action::Nodes),
+            ("b", Action::Stage),
+        ] {
             if let Ok(key) = sequence(key)
                 && !keys.contains_key(action.name())
                 && keymap.find(&key) == Found::Nothing

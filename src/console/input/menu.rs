@@ -60,7 +60,7 @@ pub(crate) fn open(model: &mut Model, is_of_cluster: bool) {
     let menu = match (panel, key.as_deref()) {
         _ if is_of_cluster => None,
         // Several screens have these panels.
-        ("nodes" | "candidates", Some(name)) if let Some(node) = node(name) => {
+        ("nodes", Some(name)) if let Some(node) = node(name) => {
             Some(screen::node::menu(view, node))
         }
         ("applications", Some(name)) => Some(Menu::new(name, of_route(name))),

@@ -3,14 +3,12 @@
 use tui_input::Input;
 
 use super::command::Action;
-use super::intent::{Intent, Subject};
+use super::intent::Subject;
 use super::permissions::NEXT;
 use super::{form, menu};
 use crate::console::event::Command;
 use crate::console::model::{Model, Overlay, Screen};
 use crate::console::{screen, view};
-use crate::presentation::next_step::Target;
-use crate::presentation::recovery_options;
 
 /// Goes to a screen.
 pub(crate) fn to(model: &mut Model, screen: Screen) {
@@ -20,9 +18,9 @@ pub(crate) fn to(model: &mut Model, screen: Screen) {
         model.before = model.screen;
         model.screen = screen;
         // These screens open with the focus on their next step.
-        model
-            .focus
-            .retain(|of, _| !matches!(of, Screen::Runbook | Screen::Plan | Screen::Approvals));
+        model.focus.retain(|of, _| {
+            !matches!(of, Screen::Runbook | Screen::Plan | Screen::Approvals | Screen::Run)
+        });
     }
 }
 
@@ -47,6 +45,7 @@ pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Comm
         }
         Action::ReadAll => model.overlay = Some(Overlay::ReadAll { scroll: 0 }),
         Action::Open => return open(model),
+        Action::NextStep => return open_next_step(model),
         Action::Back => back(model),
         Action::Filter => {
             let now = model.filters.get(&model.place()).cloned().unwrap_or_default();
@@ -108,10 +107,26 @@ pub(crate) fn selection(model: &Model) -> Option<(&'static str, Option<String>)>
     view::page(model).focused(model).map(|panel| (panel.id, panel.selected(model)))
 }
 
+/// Opens what the NEXT line says. From a screen without that line, it goes to the cluster first.
+fn open_next_step(model: &mut Model) -> Vec<Command> {
+    if model.next_step().is_none() {
+        to(model, Screen::Cluster);
+    }
+    let Some(next) = model.next_step() else { return vec![] };
+    let Some(target) = next.command else {
+        model.tell("NEXT has nothing to open in the console", true);
+        return vec![];
+    };
+    if matches!(model.place(), Screen::Cluster | Screen::Why) {
+        model.open_remedy(model.view().and_then(|view| view.problems().next().cloned()));
+    }
+    form::open(model, &target.into())
+}
+
 /// Handles Enter: opens the selected item. This never changes production.
 fn open(model: &mut Model) -> Vec<Command> {
-    if let Some(command) = model.focused_command() {
-        return form::open(model, &command);
+    if model.focused_command().is_some() {
+        return open_next_step(model);
     }
     let Some((panel, key)) = selection(model) else { return vec![] };
     if let Some(commands) = model.component().open(model, (panel, key.as_deref())) {
@@ -123,15 +138,15 @@ fn open(model: &mut Model) -> Vec<Command> {
     };
     // Several screens have these panels.
     match panel {
-        "nodes" | "candidates" | "applications" => menu::open(model, false),
+        "nodes" | "applications" => menu::open(model, false),
         "clusters" => {
             choose_cluster(model, crate::model::ClusterId::new(&key));
             to(model, Screen::Cluster);
         }
-        "runbook" | "runbooks" | "runs" => {
+        "runbooks" | "runs" => {
             return form::open(model, &Action::Runbook.on(Subject::Runbook(key)));
         }
-        "facts" | "refusals" | "changes" => {
+        "facts" | "changes" => {
             // In a list of several clusters, the key is `cluster/number`.
             let key = match key.rsplit_once('/') {
                 Some((cluster, number)) => {
@@ -144,28 +159,18 @@ fn open(model: &mut Model) -> Vec<Command> {
             model.selected.insert((Screen::Audit, "records"), key);
             to(model, Screen::Audit);
         }
-        "problems" if let Some(intent) = view::problems::remedy(model, &key) => {
+        view::cards::ID if let Some((problem, intent)) = view::cards::remedy(model, &key) => {
+            model.open_remedy(problem);
             return form::open(model, &intent);
         }
-        "ways" => {
-            if let Some(command) = recovery_command(model, &key) {
-                return form::open(model, &command);
-            }
-            let waits = model.view().is_some_and(|v| v.plan.is_some());
-            to(model, if waits { Screen::Plan } else { Screen::Why });
+        view::cards::ID if model.place() != Screen::Why => {
+            model.selected.insert((Screen::Why, view::cards::ID), key);
+            model.focus.insert(Screen::Why, view::cards::ID);
+            to(model, Screen::Why);
         }
         _ => model.overlay = Some(Overlay::ReadAll { scroll: 0 }),
     }
     vec![]
-}
-
-/// The command of a recovery option. `None` if it has no console command, or acts on the pending plan.
-fn recovery_command(model: &Model, name: &str) -> Option<Intent> {
-    let view = model.view()?;
-    let at =
-        recovery_options::ways(view, &model.door().plane).iter().position(|w| w.name == name)?;
-    let target = recovery_options::target(view, &view.phase.ways_out.get(at)?.act)?;
-    (!matches!(target, Target::Execute | Target::Dismiss)).then(|| target.into())
 }
 
 /// On a screen with a next step, and among failures, the arrow keys go on from the end of one list to the next
@@ -191,7 +196,8 @@ fn crossed(model: &Model, down: bool) -> Option<&'static str> {
     let is_list = |panel: &&view::Panel<'_>| panel.count() > 0;
     match (at, down) {
         (None, true) if focused.is_none() => {
-            page.panels.iter().find(is_list).or(page.panels.first()).map(|panel| panel.id)
+            let cards = page.panels.iter().find(|panel| panel.id == view::cards::ID);
+            cards.or(page.panels.iter().find(is_list)).or(page.panels.first()).map(|panel| panel.id)
         }
         (Some(at), true) => page.panels[at + 1..].iter().find(is_list).map(|panel| panel.id),
         (Some(at), false) => {
@@ -208,8 +214,17 @@ pub(crate) fn moved(model: &mut Model, action: Action) {
         && let Some(focus) = crossed(model, action == Action::Next)
     {
         model.focus.insert(place, focus);
-        return;
+        // A list without a selection gets one, so that the cursor shows.
+        if selection(model).is_none_or(|(_, key)| key.is_some()) {
+            return;
+        }
     }
+    step(model, action);
+}
+
+/// The same without leaving the panel.
+pub(crate) fn step(model: &mut Model, action: Action) {
+    let place = model.place();
     let by: isize = match action {
         Action::Next => 1,
         Action::Previous => -1,

@@ -177,13 +177,10 @@ fn words(buffer: &Buffer, looks: &[CellStyle], y: u16, out: &mut String) {
             continue;
         }
         let symbol = buffer[(u16::try_from(x).unwrap_or(0), y)].symbol();
-        let braille = symbol
-            .chars()
-            .next()
-            .and_then(|c| u8::try_from(u32::from(c).checked_sub(0x2800)?).ok());
-        // Fonts draw braille wider than a cell, so its dots are drawn as shapes.
-        let symbol = if braille.is_some() { " " } else { symbol };
-        shapes.extend(braille.map(|bits| dots(bits, (x, y), &look.ink)));
+        // Fonts leave seams between bars, so they are drawn as shapes.
+        let eighths = ('▁'..='█').position(|bar| symbol.starts_with(bar));
+        let symbol = if eighths.is_some() { " " } else { symbol };
+        shapes.extend(eighths.map(|at| bar(at + 1, (x, y), &look.ink)));
         if symbol.trim().is_empty() || begun.is_some_and(|b| b != look) {
             close(&mut places, &mut word, begun);
             begun = None;
@@ -208,19 +205,10 @@ fn words(buffer: &Buffer, looks: &[CellStyle], y: u16, out: &mut String) {
     out.push_str(&shapes);
 }
 
-/// The dots of one braille cell, as a path.
-fn dots(bits: u8, (x, y): (usize, u16), ink: &str) -> String {
-    const PLACES: [(usize, u16); 8] =
-        [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1), (1, 2), (0, 3), (1, 3)];
-    let set = PLACES.iter().enumerate().filter(|(bit, _)| bits & 1 << bit != 0);
-    let dot = |(_, (column, row)): (usize, &(usize, u16))| {
-        format!(
-            "M{} {}h2v2h-2z",
-            11 + x * usize::from(CELL.0) + column * 4,
-            12 + y * CELL.1 + row * 4
-        )
-    };
-    format!("<path fill=\"{ink}\" d=\"{}\"/>\n", set.map(dot).collect::<String>())
+fn bar(eighths: usize, (x, y): (usize, u16), ink: &str) -> String {
+    let (width, height) = (usize::from(CELL.0), usize::from(CELL.1) * eighths / 8);
+    let (left, bottom) = (10 + x * width, 10 + (y + 1) * CELL.1);
+    format!("<path fill=\"{ink}\" d=\"M{left} {bottom}h{width}v-{height}h-{width}z\"/>\n")
 }
 
 fn rgb(colour: Color) -> Option<(u8, u8, u8)> {

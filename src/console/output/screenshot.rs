@@ -89,6 +89,12 @@ pub async fn still(
             update(&mut model, moment(), Event::Read(reading, found));
         }
     }
+    if let Some((stretch, identity)) =
+        model.missing_samples().zip(identities.get(model.door_number()))
+    {
+        let found = Reader::new(identity.clone().into()).samples(stretch.1.as_deref()).await;
+        model.on_samples(stretch, found);
+    }
     update(&mut model, moment(), Event::Tick);
     let mut terminal =
         Terminal::new(TestBackend::new(size.0, size.1)).map_err(|e| e.to_string())?;

@@ -4,10 +4,10 @@
 //! selection and runs menus and forms. A new screen needs a variant of `Screen`, and an `Action` that
 //! opens it.
 
-pub(super) mod approvals;
 pub(super) mod audit;
 pub(super) mod auditor;
 pub(super) mod backups;
+pub(super) mod change;
 pub(super) mod cluster;
 pub(super) mod config;
 pub(super) mod drill;
@@ -19,9 +19,7 @@ mod listing;
 pub(super) mod messages;
 pub(super) mod node;
 pub(super) mod notifications;
-pub(super) mod plan;
 pub(super) mod region;
-pub(super) mod run;
 pub(super) mod runbook;
 pub(super) mod runbooks;
 pub(super) mod schedules;
@@ -29,7 +27,6 @@ pub(super) mod settings;
 pub(super) mod simulation;
 pub(super) mod war_room;
 pub(super) mod what_if;
-pub(super) mod why;
 
 use std::collections::BTreeMap;
 
@@ -54,6 +51,7 @@ use crate::presentation::next_step::NextStep;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct States {
     pub(crate) fleet: fleet::roster::Roster,
+    pub(crate) cluster: cluster::State,
     pub(crate) node: node::State,
     /// The last run that a plane reported for each cluster. Agents do not report runs.
     pub(crate) run: BTreeMap<ClusterId, RunView>,
@@ -192,18 +190,16 @@ impl Screen {
     pub(crate) fn component(self) -> &'static dyn Component {
         match self {
             Screen::Log => &messages::MessagesScreen,
-            Screen::Approvals => &approvals::ApprovalsScreen,
             Screen::Audit => &audit::AuditScreen,
             Screen::Auditor => &auditor::AuditorScreen,
-            Screen::Cluster => &cluster::ClusterScreen,
+            Screen::Cluster | Screen::Why => &cluster::ClusterScreen,
             Screen::Drill => &drill::DrillScreen,
             Screen::Fleet => &fleet::FleetScreen,
             Screen::Incident => &incident::IncidentScreen,
             Screen::Node => &node::NodeScreen,
             Screen::Notifications => &notifications::NotificationsScreen,
-            Screen::Plan => &plan::PlanScreen,
+            Screen::Plan | Screen::Approvals | Screen::Run => &change::ChangeScreen,
             Screen::Region => &region::RegionScreen,
-            Screen::Run => &run::RunScreen,
             Screen::Runbook => &runbook::RunbookScreen,
             Screen::Schedules => &schedules::Jobs,
             Screen::Settings => &settings::SettingsScreen,
@@ -214,7 +210,6 @@ impl Screen {
             Screen::Links => &links::Links,
             Screen::Config => &config::Config,
             Screen::Incidents => &incidents::Incidents,
-            Screen::Why => &why::WhyScreen,
             Screen::Runbooks => &runbooks::RunbooksScreen,
         }
     }

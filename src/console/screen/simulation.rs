@@ -1,4 +1,4 @@
-//! The Simulation screen plays a recorded failure on the war room's map. The simulated views never leave this
+//! The Simulation screen plays a recorded failure on the write path. The simulated views never leave this
 //! module, so no other screen or command can take one for the cluster's.
 
 use std::collections::BTreeSet;
@@ -149,13 +149,13 @@ fn panels(model: &Model, title: &str) -> Option<Vec<Panel<'static>>> {
             .flat_map(|(label, text)| parts::labelled(model, label, Ink::Muted, text, 12, width)),
     );
     facts.resize(facts.len().max(3), Line::default());
-    let mut map =
-        view::map::lines(model, &step.view, width, (usize::from(model.size.1) / 4).clamp(6, 14));
-    match step.has_plane {
-        true => map.extend(super::war_room::track(model, &step.view, width)),
-        // The quorum is unknown.
-        false => _ = map.pop(),
-    }
+    let map = super::war_room::picture(
+        model,
+        &step.view,
+        width,
+        usize::from(model.size.1) / 3,
+        step.has_plane,
+    );
     let events = steps.iter().rev().flat_map(|step| {
         step.events.iter().rev().map(move |record| {
             let (mark, ink, text) = events::event(record);

@@ -1,5 +1,5 @@
 //! The War room screen, for a shared screen: the state and the outage clock in large type, the summary's
-//! four answers, and a map. It has no selection, and no command that changes anything.
+//! four answers, and the write path. It has no selection, and no command that changes anything.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::console::view;
 use crate::console::view::page::Page;
 use crate::console::view::{Glyphs, parts, piece};
 use crate::model::incident::Incident;
-use crate::model::view::{ClusterState, ClusterView, Phase};
+use crate::model::view::{ClusterState, ClusterView};
 use crate::model::writes::Writes;
 use crate::model::{Span, WallTime};
 use crate::presentation::next_step::User;
@@ -115,23 +115,9 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
         lines.extend(rows);
     }
     lines.extend(roomy.then(Line::default));
-    let is_decided =
-        !matches!(view.phase.phase, Phase::Deciding | Phase::NeedsPerson) || view.primary.is_none();
-    let follows = view.phase.phase != Phase::Steady && is_decided && !model.is_old();
-    let mut left = usize::from(area.height - top).saturating_sub(lines.len() + 2);
+    let left = usize::from(area.height - top).saturating_sub(lines.len() + 2);
     if left >= 4 && !model.is_old() {
-        let map = view::map::lines(
-            model,
-            view,
-            width,
-            left.saturating_sub(if follows { 2 } else { 0 }).clamp(4, 16),
-        );
-        left -= map.len();
-        lines.extend(map);
-    }
-    if follows && left >= 2 {
-        lines.extend((left > 4).then(Line::default));
-        lines.extend(track(model, view, width));
+        lines.extend(picture(model, view, width, left.min(13), true));
     }
     lines.push(Line::from(match &model.told {
         Some(told) => {
@@ -150,11 +136,26 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
     );
 }
 
-/// The phases of a role change, centred like the map.
-pub(super) fn track(model: &Model, view: &ClusterView, width: usize) -> Vec<Line<'static>> {
-    let margin = piece(model, Ink::Text, " ".repeat(width.saturating_sub(74) / 2));
-    let track = super::cluster::ladder(model, view, width).into_iter().take(2);
-    track.map(|line| Line::from([vec![margin.clone()], line.spans].concat())).collect()
+/// The write path in at most `height` lines, with the quorum and the phases if a plane knows them.
+pub(super) fn picture(
+    model: &Model,
+    view: &ClusterView,
+    width: usize,
+    height: usize,
+    has_plane: bool,
+) -> Vec<Line<'static>> {
+    let mut lines = view::write_path::Picture::of(model, view, width, height - 2).lines;
+    let (ink, quorum) = view::node_table::quorum(model, view);
+    let phases = view.supervisor.is_none().then(|| view::states::phases(model, view));
+    let below = [Line::from(piece(model, ink, format!(" {quorum}")))].into_iter().chain(phases);
+    let margin = piece(model, Ink::Text, " ".repeat(width.saturating_sub(78) / 2));
+    lines.extend(
+        below
+            .filter(|_| has_plane)
+            .map(|line| Line::from([vec![margin.clone()], line.spans].concat())),
+    );
+    lines.truncate(height);
+    lines
 }
 
 /// Draws the state at the left and the clock at the right, and returns the rows taken.

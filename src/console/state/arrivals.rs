@@ -120,7 +120,7 @@ fn note_traces(model: &mut Model, seen: &Seen) {
         model.lags.remove(&key);
         model.phis.remove(&key);
     }
-    model.writes.entry(cluster.clone()).or_default().note(seen.at, &seen.view);
+    model.charts.note(&seen.view);
     for node in &seen.view.nodes {
         let key = (cluster.clone(), node.node.clone());
         let begin = || Trace::begin(&node.lag_history, seen.at);
@@ -140,11 +140,11 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
         model.awaited = None;
     }
     match reply {
-        Ok(CallReply::Plan { digest, .. }) => {
+        Ok(CallReply::Plan { .. }) => {
             if here {
                 navigation::to(model, Screen::Plan);
             }
-            model.tell(format!("plan {} is pending, not started", digest.short()), false);
+            model.tell("the plan is pending, not started", false);
         }
         Ok(CallReply::Runbook(run)) => {
             if here {
@@ -184,7 +184,15 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
         Ok(CallReply::Incident(Some(incident))) => {
             model.tell(format!("recorded in {}", incident.id), false);
         }
-        Ok(CallReply::Intervened(Intervened::Done(what))) => model.tell(what, false),
+        Ok(CallReply::Intervened(Intervened::Done(what))) => {
+            // The problem's card shows whether it worked.
+            let attempt = model.screens.cluster.attempt.as_ref();
+            if here && attempt.is_some_and(|one| matches!(one.stage, super::remedies::Stage::Sent))
+            {
+                navigation::to(model, Screen::Cluster);
+            }
+            model.tell(what, false)
+        }
         Ok(CallReply::Intervened(Intervened::Refused(why))) => {
             refused(model, NotDone::new("node", why), here)
         }

@@ -1,228 +1,227 @@
-//! Charts of the standbys' replay lag over the last ten minutes or the last day, with the policy's lag
-//! limit, and of the write throughput. ratatui draws the chart; this module adds gaps and a
-//! square-root scale, which keeps lags of a few pages and of megabytes both visible.
+//! Charts as bands of bars over one time axis. An unknown value is a gap, and zero is the lowest bar.
 
-use ratatui::buffer::Buffer;
-use ratatui::layout::Rect;
-use ratatui::symbols::Marker;
-use ratatui::text::{Line, Span as Text};
-use ratatui::widgets::{Axis, Chart, Dataset, GraphType, Widget as _};
+use ratatui::text::Line;
 
 use super::super::model::Model;
-use super::super::theme::Role;
-use super::glyph::Glyphs;
-use super::page::Panel;
-use super::parts;
-use crate::console::state::history::{SECONDS, Trace};
-use crate::model::NodeId;
+use super::page::{Panel, left, right};
+use super::{parts, piece};
+use crate::engine::rules;
+use crate::model::charts::{STEP_MS, Sample, column};
+use crate::model::topology::Role;
 use crate::model::view::ClusterView;
-use crate::presentation::{Ink, number};
+use crate::model::{DatabaseKind, NodeId, Span};
+use crate::presentation::{Ink, events, number};
 
-/// Minimum terminal height, in rows, for showing a chart.
-const ROWS: u16 = 40;
-/// Minimum top of the scale, in bytes.
-const LEAST: u64 = 64 << 10;
+/// From this terminal height on, charts are shown beside other content.
+pub(crate) const ROWS: u16 = 38;
+/// The width of the labels at the left, and of the scales at the right.
+const LABEL: usize = 11;
+const SCALE: usize = 9;
 
-fn height(model: &Model) -> u16 {
-    (model.size.1 - ROWS).div_ceil(2).clamp(7, 14)
+/// Something that is charted.
+#[derive(Clone, Copy)]
+pub(crate) struct Figure {
+    pub(crate) name: &'static str,
+    pub(crate) value: fn(&Sample) -> Option<u64>,
+    pub(crate) text: fn(u64) -> String,
+    /// The lowest top of the scale. An idle cluster's noise stays within one bar, and is not redrawn.
+    least: u64,
+    least_if_busy: u64,
 }
 
-fn root(bytes: u64) -> f64 {
-    (bytes as f64).sqrt()
+const fn count(name: &'static str, value: fn(&Sample) -> Option<u64>, least: u64) -> Figure {
+    Figure { name, value, text: number::count, least, least_if_busy: least / 2 }
 }
 
-/// The colours of the standbys in one plot. With more standbys, those with the highest peaks are shown.
-const SERIES: [Ink; 5] = [Ink::Key, Ink::Strong, Ink::Unreal, Ink::Unknown, Ink::Muted];
+const fn share(name: &'static str, value: fn(&Sample) -> Option<u64>) -> Figure {
+    Figure { name, value, text: |percent| format!("{percent}%"), least: 100, least_if_busy: 100 }
+}
 
-/// Points as (x, bytes), and their colour.
-type Series = (Vec<(f64, u64)>, Role);
+pub(crate) const LATENCY: Figure = Figure {
+    name: "latency",
+    value: |one| one.latency_us,
+    text: |us| number::span(Span::millis(us.div_ceil(1_000))),
+    least: 100_000,
+    least_if_busy: 2_000,
+};
+pub(crate) const LAG: Figure = Figure {
+    name: "lag",
+    value: |one| one.lag_bytes,
+    text: |lag| parts::lag(lag, u64::MAX),
+    least: 1 << 18,
+    least_if_busy: 1 << 10,
+};
+pub(crate) const SESSIONS: Figure = count("sessions", |one| one.sessions, 10);
+pub(crate) const LOCKS: Figure = count("waiting", |one| one.lock_waiting, 10);
+pub(crate) const POOL: Figure = count("waiting", |one| one.pool_waiting, 10);
+pub(crate) const CPU: Figure = share("cpu wait", |one| one.cpu_percent);
+pub(crate) const DISK: Figure = share("disk", |one| one.disk_percent);
+pub(crate) const MEMORY: Figure = share("memory", |one| one.memory_percent);
 
-/// The ten-minute chart of every standby, or of `only` that one, with the primary's write throughput
-/// beside it.
-pub(crate) fn lag<'a>(
-    model: &'a Model,
-    view: &ClusterView,
-    only: Option<&str>,
-    width: usize,
-) -> Option<Panel<'a>> {
-    if model.size.1 < ROWS || width < 70 {
-        return None;
-    }
-    let end = model.charts_end();
-    let standbys = view.nodes.iter().map(|n| &n.node).filter(|n| view.primary.as_ref() != Some(n));
-    let all =
-        standbys.filter_map(|n| Some((n, model.lags.get(&(view.cluster.clone(), n.clone()))?)));
-    let all = all.filter(|(_, lag)| lag.peak().is_some());
-    let mut all: Vec<_> = all.collect();
-    if let Some(at) = all.iter().position(|(node, _)| Some(node.as_str()) == only) {
-        all = vec![all.swap_remove(at)];
-    }
-    if all.len() > SERIES.len() {
-        all.select_nth_unstable_by_key(SERIES.len(), |(_, lag)| std::cmp::Reverse(lag.peak()));
-        all.truncate(SERIES.len());
-    }
-    let lag = all.first()?.1;
-    let traces: Vec<_> =
-        all.iter().zip(SERIES).map(|((_, trace), ink)| (*trace, Role::from(ink))).collect();
-    // Scroll by whole cells, so that a steady chart is not redrawn every other second.
-    let step = (SECONDS / width).max(1);
-    let ahead = usize::try_from(lag.second(end)).map_or(0, |now| step - 1 - now % step);
-    let point = move |(ago, bytes)| Some(((SECONDS - 1).checked_sub(ago + ahead)? as f64, bytes));
-    let (limit, writes) = (view.rpo_bytes, model.writes.get(&view.cluster)?);
-    let lines = move || {
-        let chart = |traces: &[(&Trace, Role)], limit, width| {
-            let series = |(trace, role): &(&Trace, Role)| {
-                (trace.samples(end).filter_map(point).collect(), *role)
-            };
-            let series: Vec<Series> = traces.iter().map(series).collect();
-            draw(model, &series, (SECONDS - 1) as f64, "10 min ago", limit, width)
-        };
-        let right = width * 2 / 5;
-        let halves = chart(&traces, limit, width - right).into_iter().zip(chart(
-            &[(&writes.trace, Role::Chart)],
-            0,
-            right - 2,
-        ));
-        let join = |(left, right): (Line<'static>, Line<'static>)| {
-            Line::from([left.spans, vec![Text::raw("  ")], right.spans].concat())
-        };
-        halves.map(join).collect()
-    };
-    let rate =
-        writes.rate.map_or("unknown".into(), |rate| format!("{}/s", parts::lag(rate, u64::MAX)));
-    let panel = Panel::later("lag", "REPLICATION LAG", height(model), lines);
-    let primary = view.nodes.iter().find(|node| view.primary.as_ref() == Some(&node.node));
-    let senders = primary.and_then(|node| crate::presentation::nodes::current(node, model.since()));
-    let legend = |panel: Panel<'a>, ((node, _), ink): (&(&NodeId, _), Ink)| {
-        let own = senders
-            .and_then(|report| report.resource.standbys.iter().find(|one| one.node == **node));
-        let time = own.and_then(|own| own.replay_lag).map(|lag| format!(" {}", number::since(lag)));
-        let name = super::page::fit(node.as_str(), 12);
-        panel.fact(ink, format!("{} {name}{}  ", model.glyphs.full(), time.unwrap_or_default()))
-    };
-    Some(
-        all.iter()
-            .zip(SERIES)
-            .fold(panel, legend)
-            .fact(
-                Ink::Strong,
-                if view.engine.capabilities().durable_writes { "WAL WRITTEN " } else { "WRITTEN " },
-            )
-            .fact(Ink::Muted, rate)
-            .whole(),
+pub(crate) fn rate(view: &ClusterView) -> Figure {
+    count(
+        if view.engine == DatabaseKind::Redis { "ops/s" } else { "commits/s" },
+        |one| one.rate,
+        50,
     )
 }
 
-/// The chart of the last day, as far back as the plane has data.
-pub(crate) fn day(
+struct Band {
+    figure: Figure,
+    values: Vec<Option<u64>>,
+}
+
+impl Figure {
+    /// `None` if no value of the last `cells` intervals is known.
+    fn band(self, model: &Model, view: &ClusterView, cells: usize) -> Option<Band> {
+        let values = model.samples()?.series(view.made, cells, self.value);
+        values.iter().any(Option::is_some).then_some(Band { figure: self, values })
+    }
+
+    /// The recent values in one line.
+    pub(crate) fn trend(self, model: &Model, view: &ClusterView, cells: usize) -> Option<String> {
+        self.band(model, view, cells)?.bars(model, 1).pop()
+    }
+}
+
+impl Band {
+    /// It only doubles or halves, so that the scale seldom changes.
+    fn top(&self) -> u64 {
+        let peak =
+            self.values.iter().flatten().max().map_or(0, |peak| peak.div_ceil(self.figure.least));
+        self.figure.least.saturating_mul(peak.next_power_of_two())
+    }
+
+    fn bars(&self, model: &Model, rows: usize) -> Vec<String> {
+        let glyphs = model.glyphs.bars();
+        let top = u128::from(self.top());
+        // The top eighth stays free, which separates the bands.
+        let eighths = |value: u64| match value <= self.figure.least / 16 {
+            true => 1,
+            false => (u128::from(value) * (rows as u128 * 8 - 1)).div_ceil(top) as usize,
+        };
+        let heights = Vec::from_iter(self.values.iter().map(|value| value.map_or(0, eighths)));
+        let cell = |height: usize| height.checked_sub(1).map_or(' ', |at| glyphs[at.min(7)]);
+        let row = |row: usize| {
+            heights.iter().map(|height| cell(height.saturating_sub(row * 8))).collect()
+        };
+        (0..rows).rev().map(row).collect()
+    }
+
+    fn lines(&self, model: &Model, rows: usize) -> Vec<Line<'static>> {
+        let style = model.theme.style(crate::console::theme::Role::Chart);
+        let line = |(row, bars): (usize, String)| {
+            let name = if row + 1 == rows { self.figure.name } else { "" };
+            let (edge, scale) = if row == 0 {
+                ("┐", (self.figure.text)(self.top()))
+            } else {
+                ("│", String::new())
+            };
+            Line::from(vec![
+                piece(model, Ink::Text, left(&format!(" {name}"), LABEL)),
+                ratatui::text::Span::styled(bars, style),
+                piece(model, Ink::Muted, format!("{edge}{scale}")),
+            ])
+        };
+        self.bars(model, rows).into_iter().enumerate().map(line).collect()
+    }
+}
+
+fn axis(
+    model: &Model,
+    reach: Span,
+    marks: &[(usize, &'static str)],
+    cells: usize,
+) -> Line<'static> {
+    let mut line = Line::from(piece(
+        model,
+        Ink::Muted,
+        right(&format!("-{} ", number::lasting(reach)), LABEL),
+    ));
+    let mut at = 0;
+    for (column, mark) in marks.iter().chain([&(cells, "")]) {
+        line.push_span(piece(model, Ink::Muted, model.glyphs.rest().repeat(column - at)));
+        line.push_span(piece(model, Ink::Warn, *mark));
+        at = column + 1;
+    }
+    let is_past = model.frozen.is_some() || model.is_old();
+    line.push_span(piece(model, Ink::Muted, if is_past { "┘then" } else { "┘now" }));
+    line
+}
+
+/// Commits, latency, lag and sessions, with role changes and operators' actions on the axis.
+pub(crate) fn panel<'a>(
+    model: &'a Model,
+    view: &'a ClusterView,
+    width: usize,
+) -> Option<Panel<'a>> {
+    let cells = width.checked_sub(LABEL + SCALE)?;
+    let figures = [rate(view), LATENCY, LAG, SESSIONS];
+    // A short history is drawn wider, so that it does not leave most of the chart empty.
+    let oldest = model.samples()?.0.front()?.at;
+    let zoom = [8, 4, 2]
+        .into_iter()
+        .find(|zoom| column(oldest, view.made, cells / zoom).is_some())
+        .unwrap_or(1);
+    let steps = cells / zoom;
+    let mut bands =
+        Vec::from_iter(figures.iter().filter_map(|figure| figure.band(model, view, steps)));
+    let margin = cells % zoom;
+    // Under load the chart is redrawn anyway, and small values are worth seeing.
+    let is_busy = model.samples()?.0.iter().rev().take(steps).any(|one| one.rate > Some(10));
+    for band in &mut bands {
+        band.figure.least = if is_busy { band.figure.least_if_busy } else { band.figure.least };
+        let wide = band.values.iter().flat_map(|value| std::iter::repeat_n(*value, zoom));
+        band.values = std::iter::repeat_n(None, margin).chain(wide).collect();
+    }
+    let least = bands.len().checked_sub(1)? + 2;
+    let [role, action] = [model.glyphs.role(Role::Primary), "↑"];
+    let mut marks = Vec::from_iter(view.records.iter().filter_map(|chained| {
+        let record = &chained.record;
+        let is_role_change =
+            [rules::ROLE_TAKEN, rules::VERIFIED, rules::UNPROVED, rules::NOT_ROUTED]
+                .contains(&record.rule)
+                && record.data["rto_ms"] != 0;
+        let mark = if is_role_change {
+            role
+        } else {
+            events::is_operators_change(record).then_some(action)?
+        };
+        Some((margin + column(record.wall, view.made, steps)? * zoom + zoom - 1, mark))
+    }));
+    marks.sort_by_key(|(column, mark)| (*column, *mark != role));
+    marks.dedup_by_key(|(column, _)| *column);
+    let draw = move |height: usize| {
+        let rows = |at: usize| (height + bands.len() - 2 - at) / bands.len();
+        let lines = bands.iter().enumerate().flat_map(|(at, band)| band.lines(model, rows(at)));
+        let reach = Span::millis(steps as u64 * STEP_MS.unsigned_abs());
+        lines.chain([axis(model, reach, &marks, cells)]).collect()
+    };
+    let legend = format!("{role} role change  {action} operator");
+    Some(Panel::filling("charts", "CHARTS", least, draw).fact(Ink::Muted, legend))
+}
+
+/// One node's lag over the last ten minutes, and as far back as the plane has data.
+pub(crate) fn of_node(
     model: &Model,
     view: &ClusterView,
     node: &NodeId,
     width: usize,
-) -> Option<Panel<'static>> {
-    if model.size.1 < ROWS || width < 70 {
-        return None;
-    }
-    let (reaches, worst) = model.screens.node.day.of(&view.cluster, node, width * 2)?;
-    let known = worst.iter().enumerate();
-    let points: Vec<(f64, u64)> = known.filter_map(|(i, lag)| Some((i as f64, (*lag)?))).collect();
-    let last = (worst.len() - 1).max(1) as f64;
-    let from = format!("{} ago", number::lasting(reaches));
-    let lines = draw(model, &[(points.clone(), Role::Chart)], last, &from, view.rpo_bytes, width);
-    let peak = points.iter().map(|(_, bytes)| *bytes).max().unwrap_or(0);
-    Some(
-        Panel::lines("day", "DAILY REPLICATION LAG", lines)
-            .fact(Ink::Muted, format!("peak {}", number::bytes(peak)))
-            .whole(),
-    )
-}
-
-/// Draws series whose x runs from 0 to `last`. `from` labels the start of the x axis.
-fn draw(
-    model: &Model,
-    series: &[Series],
-    last: f64,
-    from: &str,
-    limit: u64,
-    width: usize,
-) -> Vec<Line<'static>> {
-    let peak = series.iter().flat_map(|(points, _)| points).map(|(_, bytes)| *bytes).max();
-    let top = peak.unwrap_or(0).max(limit).max(LEAST);
-    let scaled =
-        |(points, _): &Series| points.iter().map(|(at, bytes)| (*at, root(*bytes))).collect();
-    let scaled: Vec<Vec<(f64, f64)>> = series.iter().map(scaled).collect();
-    let line = [(0.0, root(limit)), (last, root(limit))];
-    let ascii = model.glyphs == Glyphs::Ascii;
-    let marker = match model.glyphs {
-        Glyphs::Full => Marker::Braille,
-        // The Linux console has no braille.
-        Glyphs::Blocks => Marker::HalfBlock,
-        Glyphs::Ascii => Marker::Dot,
+) -> Vec<Panel<'static>> {
+    let cells = width.saturating_sub(LABEL + SCALE).max(1);
+    let trace = model.lags.get(&(view.cluster.clone(), node.clone()));
+    let recent = trace.map(|trace| (Span::secs(600), trace.worst(model.charts_end(), cells)));
+    let day = model.screens.node.day.of(&view.cluster, node, cells);
+    let chart = |id, title: &str, found: Option<(Span, Vec<Option<u64>>)>| {
+        let (reach, values) = found.filter(|_| model.size.1 >= ROWS)?;
+        let peak = number::bytes(*values.iter().flatten().max()?);
+        let axis = axis(model, reach, &[], values.len());
+        let lines = [Band { figure: LAG, values }.lines(model, 4), vec![axis]].concat();
+        let fact = format!("peak {peak} · limit {}", number::bytes(view.rpo_bytes));
+        Some(Panel::lines(id, title, lines).fact(Ink::Muted, fact).whole())
     };
-    // Bars of several series would hide each other.
-    let kind = if series.len() == 1 { GraphType::Bar } else { GraphType::Scatter };
-    let mut sets = vec![];
-    for (points, (_, role)) in scaled.iter().zip(series) {
-        sets.push(
-            Dataset::default()
-                .marker(marker)
-                .graph_type(kind)
-                .style(model.theme.style(*role))
-                .data(points),
-        );
-    }
-    if limit > 0 {
-        sets.push(
-            Dataset::default()
-                .marker(marker)
-                .graph_type(GraphType::Line)
-                .style(model.theme.style(Role::ChartLimit))
-                .data(&line),
-        );
-    }
-    let quiet = model.theme.style(Role::Muted);
-    let label = |bytes: u64| {
-        let words = number::bytes(bytes);
-        Line::styled(
-            if bytes == limit && bytes > 0 { format!("limit {words}") } else { words },
-            quiet,
-        )
-    };
-    let chart = Chart::new(sets)
-        .x_axis(
-            Axis::default()
-                .bounds([0.0, last])
-                .style(quiet)
-                .labels([from, "now"].map(|w| Line::styled(w.to_owned(), quiet))),
-        )
-        .y_axis(Axis::default().bounds([0.0, root(top)]).style(quiet).labels([
-            label(0),
-            label(top / 4),
-            label(top),
-        ]));
-    let height = height(model);
-    let area = Rect::new(0, 0, u16::try_from(width).unwrap_or(u16::MAX), height);
-    let mut buffer = Buffer::empty(area);
-    chart.render(area, &mut buffer);
-    (0..height).map(|y| row(&buffer, y, ascii)).collect()
-}
-
-fn row(buffer: &Buffer, y: u16, ascii: bool) -> Line<'static> {
-    let mut spans: Vec<Text<'static>> = vec![];
-    for x in 0..buffer.area.width {
-        let cell = &buffer[(x, y)];
-        let symbol = match cell.symbol() {
-            "•" | "─" | "│" | "└" if ascii => match cell.symbol() {
-                "•" => "#",
-                "─" => "-",
-                _ => "|",
-            },
-            symbol => symbol,
-        };
-        match spans.last_mut().filter(|last| last.style == cell.style()) {
-            Some(last) => last.content.to_mut().push_str(symbol),
-            None => spans.push(Text::styled(symbol.to_owned(), cell.style())),
-        }
-    }
-    Line::from(spans)
+    chart("lag", "REPLICATION LAG", recent)
+        .into_iter()
+        .chain(chart("day", "DAILY REPLICATION LAG", day))
+        .collect()
 }

@@ -4,7 +4,6 @@
 use crate::model::view::{StepState, Verdict};
 use crate::presentation::Ink;
 use crate::presentation::headline::Mark;
-use crate::presentation::phases::Stop;
 
 /// Which characters the terminal can draw.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -105,14 +104,6 @@ impl Glyphs {
     pub(crate) fn vote(self, on: bool) -> &'static str {
         if on { self.pick("●", "*") } else { self.pick("○", "o") }
     }
-    pub(crate) fn stop(self, stop: Stop) -> &'static str {
-        match stop {
-            Stop::Done => self.pick("●", "*"),
-            Stop::Here => self.pick("◉", "O"),
-            Stop::ToCome => self.pick("○", "o"),
-            Stop::LeftOut => self.pick("·", "."),
-        }
-    }
     pub(crate) fn selected(self) -> &'static str {
         self.pick("▌", ">")
     }
@@ -200,7 +191,9 @@ pub(crate) fn to_ascii(buffer: &mut ratatui::buffer::Buffer) {
             "─" | "·" | "–" | "◇" | "┄" => "-",
             "━" => "#",
             "│" => "|",
-            "├" | "└" => "+",
+            "├" | "└" | "┐" | "┘" | "┬" | "┌" | "┼" | "┤" => "+",
+            "╌" | "░" => ".",
+            "▓" => "#",
             "…" | "≈" => "~",
             "↑" => "^",
             "↓" => "v",

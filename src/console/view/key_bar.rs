@@ -16,15 +16,14 @@ use crate::console::input::prompt::completions;
 use crate::presentation::Ink;
 
 /// The screens in the bar, each with its rank. A narrow bar drops the highest rank first.
-const SCREENS: [(Action, Screen, &str, u8); 8] = [
+const SCREENS: [(Action, Screen, &str, u8); 7] = [
     (Action::Fleet, Screen::Fleet, "Fleet", 3),
     (Action::Cluster, Screen::Cluster, "Cluster", 2),
-    (Action::Plan, Screen::Plan, "Plan", 8),
-    (Action::Run, Screen::Run, "Run", 9),
-    (Action::Approvals, Screen::Approvals, "Approvals", 5),
+    (Action::Plan, Screen::Plan, "Change", 4),
     (Action::Audit, Screen::Audit, "Audit", 6),
     (Action::WarRoom, Screen::WarRoom, "War room", 7),
-    (Action::Runbook, Screen::Runbook, "Runbook", 4),
+    (Action::Runbook, Screen::Runbook, "Runbook", 5),
+    (Action::WhatIf, Screen::WhatIf, "What if", 8),
 ];
 /// The rank of the keys that work on most screens, and that the help lists.
 const COMMON: u8 = 10;
@@ -98,10 +97,15 @@ fn of_page(model: &Model, page: &Page<'_>) -> Vec<Entry> {
             is_current,
         })
     };
-    let place = if model.place() == Screen::Runbooks { Screen::Runbook } else { model.place() };
+    let place = match model.place() {
+        Screen::Runbooks => Screen::Runbook,
+        Screen::Run | Screen::Approvals => Screen::Plan,
+        Screen::Why => Screen::Cluster,
+        other => other,
+    };
     let request = model.view().and_then(|view| view.approvals.request.as_ref());
     let screens = SCREENS.iter().map(|(action, screen, label, rank)| match action {
-        Approvals if request.is_some_and(|request| request.missing() > 0) => {
+        Plan if request.is_some_and(|request| request.missing() > 0) => {
             hint(*action, format!("{label}(1)"), 2, *screen == place)
         }
         _ => hint(
@@ -124,7 +128,10 @@ fn of_page(model: &Model, page: &Page<'_>) -> Vec<Entry> {
             hint(*action, label.into(), rank, false)
         },
     );
-    let always = [Menu, Palette, Help].map(|action| hint(action, action.short().into(), 0, false));
+    // The Cluster screen has the first two in its footer.
+    let always =
+        [Menu, Palette, Help].into_iter().skip(if place == Screen::Cluster { 2 } else { 0 });
+    let always = always.map(|action| hint(action, action.short().into(), 0, false));
     screens.chain(own).chain(always).flatten().collect()
 }
 

@@ -9,6 +9,7 @@
 //! rearranges the screen.
 
 pub(super) mod applications;
+pub(super) mod cards;
 pub(super) mod chart;
 pub(super) mod confirmation;
 pub(super) mod dialogs;
@@ -16,16 +17,13 @@ pub(super) mod events;
 pub(super) mod glyph;
 pub(super) mod key_bar;
 pub(super) mod list;
-pub(super) mod map;
 pub(super) mod node_table;
 pub(super) mod overlay;
 pub(super) mod page;
 pub(super) mod parts;
-pub(super) mod problems;
-pub(super) mod recovery_options;
 pub(super) mod states;
 pub(super) mod supervised;
-pub(super) mod topology;
+pub(super) mod write_path;
 pub(super) mod zones;
 
 use ratatui::Frame;
@@ -148,22 +146,27 @@ fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     key_bar::draw(model, &page, frame, Rect { y: area.bottom() - 1, height: 1, ..area });
 }
 
-/// The page's panels grouped into columns, with the area of each: the main column, then the side
-/// columns.
+/// The page's panels grouped by their borders, with the area of each. The first group has the footer.
 fn sheets<'p, 'a>(page: &'p Page<'a>, area: Rect) -> Vec<(&'p [page::Panel<'a>], Rect)> {
-    let (left, right) = columns(area, page.side.len());
-    let mut sheets = vec![(&page.panels[..], left)];
-    if let Some(right) = right {
-        let second = Rect { x: right.right(), ..right };
-        let has_second = second.right() <= area.right();
-        let here = if has_second { page.side.len().div_ceil(2) } else { page.side.len() };
-        let (first, last) = page.side.split_at(here);
-        sheets.push((first, right));
-        if has_second {
-            sheets.push((last, second));
+    match columns(area, page.side.len()) {
+        (_, None) => vec![(&page.panels[..], area)],
+        (left, Some(right)) if page.is_side_on_top => {
+            let (first, rest) = page.panels.split_at(1);
+            let rows =
+                |all: &[Panel<'_>]| all.iter().map(|panel| panel.len() + 1).sum::<usize>() + 1;
+            let beside = rows(&page.side).min(usize::from(area.height) / 3);
+            let height = u16::try_from(rows(first).max(beside))
+                .unwrap_or(u16::MAX)
+                .min(area.height.saturating_sub(5));
+            let below = Rect { y: area.y + height, height: area.height - height, ..area };
+            vec![
+                (rest, below),
+                (first, Rect { height, ..left }),
+                (&page.side[..], Rect { height, ..right }),
+            ]
         }
+        (left, Some(right)) => vec![(&page.panels[..], left), (&page.side[..], right)],
     }
-    sheets
 }
 
 /// The panel at a screen position, and the key of the selectable row there.
@@ -179,11 +182,13 @@ pub(super) fn pointed(model: &Model, x: u16, y: u16) -> Option<(&'static str, Op
 /// The first row below what a menu or a form is about.
 fn below_subject(model: &Model, page: &Page<'_>, area: Rect) -> u16 {
     let focus = page.focused(model).map(|panel| panel.id);
-    let places = page::insides(&page.panels, focus, columns(area, page.side.len()).0);
+    let sheets = sheets(page, area).into_iter().rev();
+    let places =
+        Vec::from_iter(sheets.flat_map(|(panels, area)| page::insides(panels, focus, area)));
     let named = |id| places.iter().find(|(panel, _)| Some(panel.id) == id);
     let (place, is_of_selection) = match model.place() {
         // An approver has to see the whole plan.
-        Screen::Plan | Screen::Approvals => (places.last(), false),
+        Screen::Plan | Screen::Approvals => return area.bottom(),
         Screen::Runbook => (named(Some("step")), false),
         _ => (named(focus), true),
     };
@@ -199,39 +204,24 @@ pub(super) fn rows_of(model: &Model, page: &Page<'_>, id: &str) -> u16 {
     all.find(|(panel, _)| panel.id == id).map_or(1, |(_, inside)| inside.height.max(1))
 }
 
-/// The areas of the main column and of the first side column, given the number of side panels.
+/// The areas of the main column and of the side column, given the number of side panels.
 fn columns(area: Rect, beside: usize) -> (Rect, Option<Rect>) {
     let side = match area.width {
         0..120 => 0,
         120..160 => 40,
-        160..200 => 52,
-        _ if beside == 1 => 92,
-        // Two side columns.
-        _ => 46,
+        160..200 => 56,
+        _ => 84,
     };
     if side == 0 || beside == 0 {
         return (area, None);
     }
-    let sheets = if area.width < 200 || beside == 1 { 1 } else { 2 };
-    let left = Rect { width: area.width - side * sheets, ..area };
+    let left = Rect { width: area.width - side, ..area };
     (left, Some(Rect { x: left.right(), width: side, ..area }))
 }
 
 /// Inner widths of the main column and of the side column, if there is one.
 pub(super) fn widths(model: &Model) -> (usize, Option<usize>) {
     widths_at(model.size.0, 2)
-}
-
-/// Like `widths`, for a page with a single side panel.
-pub(super) fn widths_with_one_side_panel(model: &Model) -> (usize, Option<usize>) {
-    widths_at(model.size.0, 1)
-}
-
-/// The width that the main column has on this terminal and on every wider one. Tables use it so
-/// that they lose no column when a side panel appears.
-pub(super) fn stable_width(model: &Model) -> usize {
-    let wider = [120, 160, 200].map(|from| widths_at(model.size.0.max(from), 2).0);
-    wider.into_iter().fold(widths(model).0, usize::min)
 }
 
 pub(super) fn widths_at(width: u16, beside: usize) -> (usize, Option<usize>) {

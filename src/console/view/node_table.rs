@@ -113,7 +113,7 @@ fn columns(view: &ClusterView, mut width: usize) -> Vec<Placed> {
 
 fn name_width(view: &ClusterView, width: usize) -> usize {
     let longest = view.nodes.iter().map(|n| n.node.as_str().width()).max().unwrap_or(0);
-    longest.clamp(8, width.saturating_sub(RESERVED).clamp(8, 60))
+    longest.clamp(8, width.saturating_sub(RESERVED).max(width / 4).clamp(8, 60))
 }
 
 fn aligned(text: &str, (_, cells, to_right): (&str, usize, bool)) -> String {
@@ -128,15 +128,11 @@ pub(crate) fn default_node(view: &ClusterView) -> Option<usize> {
 }
 
 pub(crate) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -> Panel<'a> {
-    // Only the names may use width that some wider terminal would not have.
-    let (name, lasting) = (name_width(view, width), super::stable_width(model).min(width));
-    let columns = columns(view, lasting.saturating_sub(MARGIN + name_width(view, lasting)));
+    let name = name_width(view, width);
+    let columns = columns(view, width.saturating_sub(MARGIN + name));
     let heads: String = columns.iter().map(|(_, layout)| aligned(layout.0, *layout)).collect();
     let head = format!("{}{}{heads}", " ".repeat(MARGIN), left("NODE", name));
     let rows = &view.nodes;
-    let (ink, quorum) = quorum(model, view);
-    let state = if model.is_old() { ClusterState::Unknown } else { view.state };
-    let (mark, state_ink) = crate::presentation::headline::state(state);
     Panel::table(
         "nodes",
         "NODES",
@@ -146,20 +142,25 @@ pub(crate) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -
         move |i| row(model, view, &rows[i], name, &columns),
     )
     .head(Line::from(piece(model, Ink::Muted, head)))
-    .fact(state_ink, format!("{} {}", model.glyphs.mark(mark), state.word()))
-    .fact(Ink::Muted, " · ")
-    .fact(ink, quorum)
     .first(default_node(view))
     .least(rows.len().min(9) + 1)
     // On a short terminal, leave a row for the events.
     .before(rows.len().min(if model.size.1 < ROOMY_ROWS { 4 } else { 5 }) + 1)
 }
 
+/// Puts the cluster's state and its quorum beside a panel's title.
+pub(crate) fn with_state<'a>(panel: Panel<'a>, model: &Model, view: &ClusterView) -> Panel<'a> {
+    let (ink, quorum) = quorum(model, view);
+    let state = if model.is_old() { ClusterState::Unknown } else { view.state };
+    let (mark, state_ink) = crate::presentation::headline::state(state);
+    let state = format!("{} {}", model.glyphs.mark(mark), state.word());
+    panel.fact(state_ink, state).fact(Ink::Muted, " · ").fact(ink, quorum)
+}
+
 pub(crate) fn quorum(model: &Model, view: &ClusterView) -> (Ink, String) {
     let (have, word) = votes(view, model.since());
     let dots: String = (0..view.voters).map(|i| model.glyphs.vote(i < have)).collect();
-    let ink = if have >= view.quorum { Ink::Good } else { Ink::Bad };
-
+    let ink = if have >= view.quorum { Ink::Text } else { Ink::Bad };
     (ink, format!("quorum {dots} {have} of {} {word}, {} needed", view.voters, view.quorum))
 }
 

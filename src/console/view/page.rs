@@ -4,7 +4,7 @@
 //! panel to make space for another, or find a row by key.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
+use std::ops::Range;
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::{Position, Rect};
@@ -25,7 +25,7 @@ use crate::presentation::{Ink, Said};
 /// Finds a row's index by its key.
 type Find<'a> = dyn Fn(&str) -> Option<usize> + 'a;
 
-type Draw<'a> = dyn Fn() -> Vec<Line<'static>> + 'a;
+type Draw<'a> = dyn Fn(usize) -> Vec<Line<'static>> + 'a;
 
 /// The content of a panel.
 pub(crate) enum Body<'a> {
@@ -36,8 +36,8 @@ pub(crate) enum Body<'a> {
         /// First line and key of each selectable item, in order.
         marks: Vec<(usize, String)>,
     },
-    /// A known number of lines that are expensive to build, and are built when first shown.
-    Later(usize, OnceCell<Vec<Line<'static>>>, Box<Draw<'a>>),
+    /// A picture of at least this height, which takes the rows that the other panels leave.
+    Filling(usize, Box<Draw<'a>>),
     /// A table of any length. Only visible rows are built.
     Table {
         /// Number of rows.
@@ -68,6 +68,10 @@ pub(crate) struct Panel<'a> {
     first: Option<usize>,
     /// Collapse the panel unless all of it fits, because a part would mislead.
     whole: bool,
+    /// The most lines that it gets before a picture gets the rest.
+    most: usize,
+    /// For each item, the cells of its first line that show the selection; empty if all its lines do.
+    spots: Vec<Range<u16>>,
 }
 
 impl<'a> Panel<'a> {
@@ -78,13 +82,13 @@ impl<'a> Panel<'a> {
     ) -> Self {
         Self::new(id, title.into(), Body::Lines { lines, marks: vec![] })
     }
-    pub(crate) fn later(
+    pub(crate) fn filling(
         id: &'static str,
         title: &str,
-        rows: u16,
-        draw: impl Fn() -> Vec<Line<'static>> + 'a,
+        least: usize,
+        draw: impl Fn(usize) -> Vec<Line<'static>> + 'a,
     ) -> Self {
-        Self::new(id, title.into(), Body::Later(rows.into(), OnceCell::new(), Box::new(draw)))
+        Self::new(id, title.into(), Body::Filling(least, Box::new(draw))).whole().before(0)
     }
     pub(crate) fn marked(
         id: &'static str,
@@ -122,6 +126,8 @@ impl<'a> Panel<'a> {
             before: 1,
             first: None,
             whole: false,
+            most: usize::MAX,
+            spots: vec![],
         }
     }
     /// Adds a note at the right of the title.
@@ -159,6 +165,12 @@ impl<'a> Panel<'a> {
         self.before = u16::try_from(lines).unwrap_or(u16::MAX);
         self
     }
+    pub(crate) fn most(self, most: usize) -> Self {
+        Self { most, ..self }
+    }
+    pub(crate) fn spots(self, spots: Vec<Range<u16>>) -> Self {
+        Self { spots, ..self }
+    }
     /// Sets the row selected by default.
     pub(crate) fn first(mut self, row: Option<usize>) -> Self {
         self.first = row;
@@ -167,7 +179,7 @@ impl<'a> Panel<'a> {
     /// Keeps the items whose text has every word of `filter`. A panel that is no list stays as it is.
     pub(crate) fn filtered(self, filter: &str) -> Self {
         let count = self.count();
-        if count == 0 {
+        if count == 0 || !self.spots.is_empty() {
             return self;
         }
         let (mut lines, mut marks) = (vec![], vec![]);
@@ -188,7 +200,7 @@ impl<'a> Panel<'a> {
     pub(crate) fn len(&self) -> usize {
         let body = match &self.body {
             Body::Lines { lines, .. } => lines.len(),
-            Body::Table { count, .. } | Body::Later(count, ..) => *count,
+            Body::Table { count, .. } | Body::Filling(count, ..) => *count,
         };
         body + usize::from(self.head.is_some())
     }
@@ -196,7 +208,7 @@ impl<'a> Panel<'a> {
     pub(crate) fn count(&self) -> usize {
         match &self.body {
             Body::Lines { marks, .. } => marks.len(),
-            Body::Later(..) => 0,
+            Body::Filling(..) => 0,
             Body::Table { count, .. } => *count,
         }
     }
@@ -205,7 +217,7 @@ impl<'a> Panel<'a> {
         match &self.body {
             Body::Lines { marks, .. } => marks.get(at).map(|(_, key)| key.clone()),
             Body::Table { count, key, .. } => (at < *count).then(|| key(at)),
-            Body::Later(..) => None,
+            Body::Filling(..) => None,
         }
     }
     /// The index of the selected item.
@@ -216,7 +228,7 @@ impl<'a> Panel<'a> {
             Some(name) => match &self.body {
                 Body::Lines { marks, .. } => marks.iter().position(|(_, key)| key == name),
                 Body::Table { find, .. } => find(name),
-                Body::Later(..) => None,
+                Body::Filling(..) => None,
             },
         }
     }
@@ -224,26 +236,26 @@ impl<'a> Panel<'a> {
     pub(crate) fn selected(&self, model: &Model) -> Option<String> {
         self.key(self.at(model)?)
     }
-    fn lines_of(&self, at: usize) -> std::ops::Range<usize> {
+    fn lines_of(&self, at: usize) -> Range<usize> {
         match &self.body {
-            Body::Table { .. } | Body::Later(..) => at..at + 1,
+            Body::Table { .. } | Body::Filling(..) => at..at + 1,
             Body::Lines { lines, marks } => {
                 let from = marks.get(at).map_or(0, |(line, _)| *line);
-                from..marks.get(at + 1).map_or(lines.len(), |(line, _)| *line)
+                from..marks.get(at + 1).map_or(lines.len(), |(line, _)| *line).max(from + 1)
             }
         }
     }
     fn line(&self, at: usize) -> Option<Cow<'_, Line<'static>>> {
         match &self.body {
             Body::Lines { lines, .. } => lines.get(at).map(Cow::Borrowed),
-            Body::Later(_, lines, draw) => lines.get_or_init(draw).get(at).map(Cow::Borrowed),
+            Body::Filling(..) => None,
             Body::Table { count, row, .. } => (at < *count).then(|| Cow::Owned(row(at))),
         }
     }
     /// Whether the item on line `at` continues on the next line.
     fn goes_on(&self, at: usize) -> bool {
         match &self.body {
-            Body::Table { .. } | Body::Later(..) => false,
+            Body::Table { .. } | Body::Filling(..) => false,
             Body::Lines { lines, marks } => {
                 let next = at + 1;
                 !marks.is_empty()
@@ -268,6 +280,8 @@ pub(crate) struct Page<'a> {
     pub(crate) panels: Vec<Panel<'a>>,
     /// The side panels, shown if the terminal is wide enough.
     pub(crate) side: Vec<Panel<'a>>,
+    /// Whether the side panels stand beside the first panel only, and the others have the whole width.
+    pub(crate) is_side_on_top: bool,
     /// The text in the bottom border of the main column.
     pub(crate) foot: Said,
     /// The actions listed in the key bar.
@@ -283,6 +297,7 @@ impl<'a> Page<'a> {
         Self {
             panels,
             side: vec![],
+            is_side_on_top: false,
             foot: Said::new(),
             keys: vec![],
             is_below_focus: false,
@@ -314,10 +329,10 @@ impl<'a> Page<'a> {
 
 /// Distributes `height` lines among the panels, in passes: every title, each panel's `before`
 /// lines, each panel's minimum (the focused panel first in all three), then the remaining content
-/// from the top. Any surplus goes to the last panel. A panel without space is collapsed to its
+/// from the top. Any surplus goes to a picture, or else to the last panel. A panel without space is collapsed to its
 /// title.
 pub(crate) fn arrange(panels: &[Panel<'_>], height: u16, focus: Option<&str>) -> Vec<Option<u16>> {
-    let has = |p: &Panel<'_>| u16::try_from(p.len()).unwrap_or(u16::MAX);
+    let has = |p: &Panel<'_>| u16::try_from(p.len().min(p.most)).unwrap_or(u16::MAX);
     let mut available: Vec<Option<u16>> = vec![None; panels.len()];
     let mut left = height;
     let mut order: Vec<usize> = (0..panels.len()).collect();
@@ -361,8 +376,13 @@ pub(crate) fn arrange(panels: &[Panel<'_>], height: u16, focus: Option<&str>) ->
             left -= more;
         }
     }
-    if let Some(last) = available.iter_mut().rev().flatten().find(|rows| **rows > 0) {
-        *last += left;
+    let is_picture = |panel: &Panel<'_>| matches!(panel.body, Body::Filling(..));
+    for (panel, given) in panels.iter().zip(&mut available).skip(1) {
+        left += u16::from(given.take_if(|rows| *rows == 0 && is_picture(panel)).is_some());
+    }
+    let shown = panels.iter().zip(&mut available).filter(|(_, rows)| **rows > Some(0));
+    if let Some((_, Some(rows))) = shown.max_by_key(|(panel, _)| is_picture(panel)) {
+        *rows += left;
     }
     available
 }
@@ -408,8 +428,11 @@ pub(crate) fn pointed(
     let row = cell.y.checked_sub(inside.y + head).map(usize::from);
     let chosen = panel.at(model).map(|at| panel.lines_of(at));
     let top = top(model, panel, chosen, usize::from(inside.height.saturating_sub(head)));
-    let at = row
-        .and_then(|row| (0..panel.count()).find(|at| panel.lines_of(*at).contains(&(top + row))));
+    let is_across =
+        |at: &usize| panel.spots.get(*at).is_none_or(|spot| spot.contains(&(cell.x - inside.x)));
+    let at = row.and_then(|row| {
+        (0..panel.count()).filter(is_across).find(|at| panel.lines_of(*at).contains(&(top + row)))
+    });
     Some((panel.id, at.and_then(|at| panel.key(at))))
 }
 
@@ -588,6 +611,10 @@ fn body(
     area: Rect,
     buffer: &mut Buffer,
 ) {
+    if let Body::Filling(least, draw) = &panel.body {
+        let lines = draw(usize::from(area.height).max(*least));
+        return lines.iter().zip(area.rows()).for_each(|(line, row)| put(line, row, buffer));
+    }
     let mut area = area;
     if let Some(head) = panel.head.as_ref().filter(|_| area.height > 0) {
         put(head, Rect { height: 1, ..area }, buffer);
@@ -612,54 +639,56 @@ fn body(
         if manner.muted {
             buffer.set_style(place, model.theme.style(Role::Muted));
         }
-        if lit && chosen.as_ref().is_some_and(|lines| lines.contains(&line)) {
-            buffer.set_style(place, model.theme.style(Role::Selected));
-            let mark = if line == chosen.as_ref().map_or(0, |l| l.start) {
-                model.glyphs.selected()
-            } else {
-                " "
-            };
-            buffer.set_string(
-                area.x,
-                y,
-                mark,
-                model.theme.style(Role::Key).patch(model.theme.style(Role::Selected)),
-            );
-        }
+        let Some(lines) = chosen.as_ref().filter(|lines| lit && lines.contains(&line)) else {
+            continue;
+        };
+        let place = match at.and_then(|at| panel.spots.get(at)) {
+            Some(_) if line != lines.start => continue,
+            Some(spot) => Rect { x: place.x + spot.start, width: spot.end - spot.start, ..place }
+                .intersection(place),
+            None => place,
+        };
+        let style = model.theme.style(Role::Selected);
+        buffer.set_style(place, style);
+        let mark = if line == lines.start { model.glyphs.selected() } else { " " };
+        buffer.set_stringn(
+            place.x,
+            y,
+            mark,
+            place.width.into(),
+            model.theme.style(Role::Key).patch(style),
+        );
     }
 }
 
-/// Draws a line as ratatui does, but skips grapheme segmentation and width lookup for ASCII, which
-/// cost a fifth of the frame time. A line that is too long ends with an ellipsis.
+/// Draws a line as ratatui does, but skips grapheme segmentation and width lookup for ASCII, lines and bars,
+/// which cost a fifth of the frame time. A line that is too long ends with an ellipsis.
 fn put(line: &Line<'_>, place: Rect, buffer: &mut Buffer) {
     let mut x = place.x;
     for span in &line.spans {
         let (text, style) = (&*span.content, line.style.patch(span.style));
         let available = usize::from(place.right().saturating_sub(x));
-        if text.len() > available && text.trim_end().width() > available {
+        let is_simple = text.chars().all(|c| matches!(c, ' '..='~' | '─'..='▟'));
+        let cells = |text: &str| if is_simple { text.chars().count() } else { text.width() };
+        if text.len() > available && cells(text.trim_end()) > available {
             buffer.set_stringn(x, place.y, text, available, style);
             buffer.set_string(place.right().saturating_sub(1), place.y, "…", style);
             return;
         }
-        if available == 0 || !text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        if available == 0 || !is_simple {
             x = buffer.set_stringn(x, place.y, text, available, style).0;
             continue;
         }
-        let (from, cells) = (buffer.index_of(x, place.y), text.len().min(available));
-        for (at, cell) in buffer.content[from..from + cells].iter_mut().enumerate() {
-            cell.set_symbol(&text[at..=at]).set_style(style);
+        let from = buffer.index_of(x, place.y);
+        for (letter, cell) in text.chars().zip(&mut buffer.content[from..from + available]) {
+            cell.set_char(letter).set_style(style);
             x += 1;
         }
     }
 }
 
 /// The first visible line: the scroll position, adjusted to keep the selected row in view.
-fn top(
-    model: &Model,
-    panel: &Panel<'_>,
-    chosen: Option<std::ops::Range<usize>>,
-    height: usize,
-) -> usize {
+fn top(model: &Model, panel: &Panel<'_>, chosen: Option<Range<usize>>, height: usize) -> usize {
     let lines = panel.len() - usize::from(panel.head.is_some());
     let last = lines.saturating_sub(height);
     let top = model.scrolled(panel.id).min(last);

@@ -21,16 +21,6 @@ pub(crate) fn said(
     lines(model, sentence.whole(width.saturating_sub(indent + 1)), indent)
 }
 
-/// One line of a sentence, with the clauses that fit; the others are counted.
-pub(crate) fn fitted(
-    model: &Model,
-    sentence: &Said,
-    indent: usize,
-    width: usize,
-) -> Vec<Line<'static>> {
-    lines(model, sentence.fit(width.saturating_sub(indent + 1), 1), indent)
-}
-
 fn lines(model: &Model, lines: Vec<Vec<(Ink, String)>>, indent: usize) -> Vec<Line<'static>> {
     lines
         .into_iter()

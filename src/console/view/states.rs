@@ -1,103 +1,84 @@
-//! The state machines as diagrams: the phases of a role change, a node's health and the cluster's
-//! state. Each is a track of states with the current one in brackets.
+//! The state machines, each as one line of states with the current one in brackets.
 
 use ratatui::text::Line;
-use unicode_width::UnicodeWidthStr as _;
 
 use super::super::model::Model;
 use super::page::Panel;
-use super::{parts, piece};
-use crate::model::NodeId;
-use crate::model::view::{ClusterState, ClusterView, NodeView, Verdict};
-use crate::presentation::phases::Stop;
-use crate::presentation::{Ink, Said, headline};
+use super::piece;
+use crate::model::Span;
+use crate::model::finding::Code;
+use crate::model::view::{ClusterView, NodeView, Phase, Verdict};
+use crate::presentation::phases::{self, Stop};
+use crate::presentation::{Ink, number};
 
-/// Two lines: the track, and the names below it. `here` is the colour of the current state, and
-/// `travelled(i)` tells whether to highlight the track from state `i` to the next.
-pub(crate) fn track(
-    model: &Model,
-    states: &[(&'static str, Stop)],
-    here: Ink,
-    travelled: impl Fn(usize) -> Option<Ink>,
-) -> Vec<Line<'static>> {
-    let is_first = states.first().is_some_and(|(_, stop)| *stop == Stop::Here);
-    let mut track = vec![piece(model, Ink::Text, if is_first { "   " } else { "  " })];
-    let mut words = vec![piece(model, Ink::Text, " ")];
-    for (i, (word, stop)) in states.iter().enumerate() {
-        let (open, close) = if *stop == Stop::Here { (" [", "]") } else { (" ", "") };
-        let (ink, name_ink) = match stop {
-            Stop::Here => (here, Ink::Strong),
-            Stop::Done => (travelled(i).unwrap_or(here), Ink::Muted),
-            Stop::ToCome | Stop::LeftOut => (Ink::Muted, Ink::Muted),
-        };
-        words.push(piece(model, Ink::Strong, open));
-        words.push(piece(model, name_ink, *word));
-        words.push(piece(model, Ink::Strong, close));
-        track.push(piece(model, ink, model.glyphs.stop(*stop)));
-        if let Some((_, next)) = states.get(i + 1) {
-            let brackets = close.len() + usize::from(*next == Stop::Here);
-            let (line, ink) = travelled(i)
-                .map_or((model.glyphs.rest(), Ink::Muted), |ink| (model.glyphs.full(), ink));
-            track.push(piece(model, ink, line.repeat(word.width() + brackets)));
-        }
+/// `here` is the colour of the current state.
+pub(crate) fn track(model: &Model, states: &[(&str, Stop)], here: Ink) -> Line<'static> {
+    let mut line = Line::from(" ");
+    for (at, (word, stop)) in states.iter().enumerate() {
+        let is_travelled = at > 0 && states[at - 1].1 == Stop::Done;
+        line.extend(
+            (at > 0).then(|| piece(model, Ink::Muted, if is_travelled { " ━ " } else { " ─ " })),
+        );
+        line.push_span(match stop {
+            Stop::Here => piece(model, here, format!("[{word}]")),
+            Stop::Done => piece(model, Ink::Text, *word),
+            Stop::ToCome | Stop::LeftOut => piece(model, Ink::Muted, *word),
+        });
     }
-
-    vec![Line::from(track), Line::from(words)]
+    line
 }
 
-/// The health states of a node.
-pub(crate) fn of_node(
-    model: &Model,
-    view: &ClusterView,
-    node: &NodeView,
-    width: usize,
-) -> Panel<'static> {
+/// The phases of a role change, and the time that the current one has left.
+pub(crate) fn phases(model: &Model, view: &ClusterView) -> Line<'static> {
+    if view.finding(Code::NoPlane).is_some() {
+        return piece(model, Ink::Bad, " ✗ control plane ╌╌ no failover").into();
+    }
+    let mut stations = phases::stations(view);
+    // A short phase shows only while it lasts, in place of its neighbour.
+    for (short, usual) in [
+        (Phase::Claiming, Phase::Promoting),
+        (Phase::Routing, Phase::Verifying),
+        (Phase::Stabilising, Phase::Verifying),
+    ] {
+        stations
+            .retain(|(phase, _)| *phase != if view.phase.phase == short { usual } else { short });
+    }
+    let stations =
+        Vec::from_iter(stations.into_iter().map(|(phase, stop)| (phases::word(phase), stop)));
+    let mut line = track(
+        model,
+        &stations,
+        if view.phase.phase == Phase::Steady { Ink::Strong } else { Ink::Warn },
+    );
+    // A timer would go on while the view is stale.
+    let left = view.phase.deadline.filter(|_| !model.is_old());
+    let left = left.map(|left| {
+        format!("  {} left", number::left(Span(left.0.saturating_sub(model.since().0))))
+    });
+    let note = view.automation_off.as_ref().map(|_| "  on hold".into()).or(left);
+    line.extend(note.map(|note| piece(model, Ink::Warn, note)));
+    line
+}
+
+/// The health states of a node, and its last transition.
+pub(crate) fn of_node(model: &Model, view: &ClusterView, node: &NodeView) -> Panel<'static> {
     use Verdict::{Degraded, Failed, Healthy, Suspect, Unknown};
-    let states = [Unknown, Healthy, Degraded, Suspect, Failed].map(Verdict::word);
-    let current = (node.verdict.word(), model.glyphs.verdict(node.verdict).1);
-    let lines = diagram(model, view, Some(&node.node), &states, current, width);
-    Panel::lines("states", "NODE STATE", lines).whole()
-}
-
-/// The states of the cluster.
-pub(crate) fn of_cluster(model: &Model, view: &ClusterView, width: usize) -> Panel<'static> {
-    use ClusterState::{Critical, Degraded, Healthy, Unknown};
-    let states = [Unknown, Healthy, Degraded, Critical].map(ClusterState::word);
-    let current = (view.state.word(), headline::state(view.state).1);
-    Panel::lines("states", "CLUSTER STATE", diagram(model, view, None, &states, current, width))
-        .whole()
-}
-
-/// The track and the last transition of `node`, or of the cluster if that is `None`.
-fn diagram(
-    model: &Model,
-    view: &ClusterView,
-    node: Option<&NodeId>,
-    states: &[&'static str],
-    (current, ink): (&str, Ink),
-    width: usize,
-) -> Vec<Line<'static>> {
-    let kind = if node.is_some() { "verdict" } else { "state" };
-    let index = |word: &str| states.iter().position(|state| *state == word);
+    let stop = |state: Verdict| {
+        (state.word(), if state == node.verdict { Stop::Here } else { Stop::ToCome })
+    };
+    let states = [Unknown, Healthy, Degraded, Suspect, Failed].map(stop);
+    let panel = Panel::lines(
+        "states",
+        "NODE STATE",
+        vec![track(model, &states, model.glyphs.verdict(node.verdict).1)],
+    );
     let mut records = view.records.iter().rev().map(|chained| &chained.record);
-    let last = records
-        .find(|r| r.kind == kind && r.data["node"].as_str() == node.map(NodeId::as_str))
-        .filter(|r| r.data["to"] == current)
-        .and_then(|r| Some((index(r.data["from"].as_str()?)?, r.wall)));
-    let to = index(current).unwrap_or(0);
-    let from = last.map_or(to, |(from, _)| from);
-    let stop = |i| match i {
-        _ if i == to => Stop::Here,
-        _ if i == from => Stop::Done,
-        _ => Stop::ToCome,
-    };
-    let stops: Vec<_> = states.iter().enumerate().map(|(i, word)| (*word, stop(i))).collect();
-    let mut lines =
-        track(model, &stops, ink, |i| (from.min(to)..from.max(to)).contains(&i).then_some(ink));
-    let transition = match last {
-        Some((_, at)) => Said::text(format!("{} → {current} at {}", states[from], model.clock(at))),
-        None => Said::new().say(Ink::Muted, "no transition among the recent events"),
-    };
-    lines.extend(parts::said(model, &transition, 1, width));
-    lines
+    let last = records.find(|one| one.kind == "verdict" && one.data["node"] == node.node.as_str());
+    match last.filter(|one| one.data["to"] == node.verdict.word()) {
+        Some(last) if let Some(from) = last.data["from"].as_str() => panel.fact(
+            Ink::Muted,
+            format!("{from} → {} at {}", node.verdict.word(), model.clock(last.wall)),
+        ),
+        _ => panel,
+    }
 }

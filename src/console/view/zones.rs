@@ -13,10 +13,12 @@ use super::page::{Page, Panel, fit};
 use super::piece;
 use crate::console::input::command::Action;
 use crate::console::input::confirm::STALE;
+use crate::console::input::permissions::NEXT;
 use crate::console::screen;
 use crate::model::Span;
 use crate::model::view::{ClusterState, ClusterView};
 use crate::presentation::headline::{Label, Mark};
+use crate::presentation::next_step::Target;
 use crate::presentation::{Gauge, Ink, Said, answers, headline, number};
 
 /// Width of the summary's label column.
@@ -259,14 +261,15 @@ pub(crate) fn of_cluster(model: &Model, view: &ClusterView) -> Vec<headline::Lin
     lines
 }
 
-/// The user's next step, with the key that opens it while it has the focus.
+/// The user's next step, with the key that opens it.
 pub(crate) fn next(model: &Model) -> Option<headline::Line> {
-    let mut line = model.next_step()?.line();
-    if model.overlay.is_none()
-        && let Some(intent) = model.focused_command()
+    let next = model.next_step()?;
+    let mut line = next.line();
+    let has_focus = model.focus().is_none_or(|focus| focus == NEXT);
+    let keys = super::keys_of(model, if has_focus { Action::Open } else { Action::NextStep });
+    if let Some((target, key)) = next.command.filter(|_| model.overlay.is_none()).zip(keys.first())
     {
-        let when = if intent.action == Action::Done { "\u{a0}when\u{a0}done" } else { "" };
-        let key = super::keys_of(model, Action::Open).into_iter().next().unwrap_or_default();
+        let when = if target == Target::Done { "\u{a0}when\u{a0}done" } else { "" };
         line.said = line.said.then(0, " ").say(Ink::Key, format!("[{key}{when}]"));
     }
     Some(line)

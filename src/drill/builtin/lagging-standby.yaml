@@ -23,5 +23,5 @@ objectives:
     condition: "!has(last_move.kind) && load.lost == 0"
     points: 30
 hints:
-  - Press 2 and compare the LAG column of the standbys.
+  - Press v and compare the LAG column of the standbys.
 pass: 75

@@ -23,5 +23,5 @@ objectives:
   - {title: Restore writes, measure: outage, within: 4m, points: 25}
   - {title: Lose nothing, condition: load.lost == 0, points: 30}
 hints:
-  - Press w and count the voters that are reachable.
+  - Press 2 and count the voters that are reachable.
 pass: 70

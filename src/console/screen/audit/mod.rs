@@ -35,7 +35,7 @@ impl Component for AuditScreen {
     }
 
     fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
-        let (width, side) = view::widths_with_one_side_panel(model);
+        let (width, side) = view::widths(model);
         let records = model.records();
         let count = records.len();
         let chosen = model.chosen("records").and_then(|k| k.parse::<u64>().ok());

@@ -21,7 +21,7 @@ use crate::model::ClusterId;
 use crate::model::view::{ClusterState, ClusterView, NodeView};
 use crate::presentation::headline::Mark;
 use crate::presentation::summary::{Attention, Summary};
-use crate::presentation::{Ink, Said, headline, number, recovery_options};
+use crate::presentation::{Ink, Said, headline, number};
 
 /// Maximum number of clusters in the events panel, and in the list of others that need action.
 const NAMED_MAX: usize = 20;
@@ -391,12 +391,6 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
     }
     let needed = lines.len();
     let mut panels = vec![Panel::lines("cluster", name(model, s), lines).least(needed)];
-    let plane = &model.doors[seen.door].plane;
-    let options =
-        if recovery_options::anything(view) { recovery_options::ways(view, plane) } else { vec![] };
-    if s.attention == Attention::Yours && !options.is_empty() {
-        panels.push(view::recovery_options::options_panel(model, &options, width));
-    }
     let of_node = |node: &NodeView| {
         let (mark, ink) = model.glyphs.verdict(node.verdict);
         let role = node.role.word();

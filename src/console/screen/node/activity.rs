@@ -164,10 +164,17 @@ pub(super) fn offer_blocker(model: &mut Model) {
     else {
         return;
     };
+    // Replay is no session, so only the finding shows what blocks it.
+    let blocks_replay = model.view().into_iter().flat_map(|view| view.problems()).any(|one| {
+        one.is(crate::model::finding::Code::ReplayBlocked)
+            && model.node.as_ref().is_some_and(|node| node.as_str() == one.subject)
+    });
     let row = found
         .sessions
         .iter()
-        .find(|one| one.id.pid == pid && (one.blocks > 0 || found.lacks_blockers()))
+        .find(|one| {
+            one.id.pid == pid && (one.blocks > 0 || blocks_replay || found.lacks_blockers())
+        })
         .map(key);
     model.screens.node.blocker = None;
     let Some(row) = row else {

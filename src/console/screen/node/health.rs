@@ -186,7 +186,7 @@ pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline
 }
 
 pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeView) -> Page<'a> {
-    let (width, side) = view::widths_with_one_side_panel(model);
+    let (width, side) = view::widths(model);
     let mut panels = vec![
         Panel::lines("layers", "HEALTH CHECKS", layers(model, view, node, width))
             .fact(Ink::Muted, location_and_version(node))
@@ -224,11 +224,8 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeVi
         )
         .least(2),
     );
-    panels.push(view::states::of_node(model, view, node, width));
-    if node.lag_bytes.is_some() {
-        panels.extend(view::chart::lag(model, view, Some(node.node.as_str()), width));
-    }
-    panels.extend(view::chart::day(model, view, &node.node, width));
+    panels.push(view::states::of_node(model, view, node));
+    panels.extend(view::chart::of_node(model, view, &node.node, width));
     let of_it = || {
         view.records.iter().rev().filter(|r| headline::names(&r.record.text, node.node.as_str()))
     };

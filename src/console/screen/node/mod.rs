@@ -34,7 +34,7 @@ pub(crate) struct State {
     pub(crate) day: daily_lag::Day,
     tab: Tab,
     /// The pid whose termination is offered once the sessions have arrived.
-    blocker: Option<i32>,
+    pub(crate) blocker: Option<i32>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -151,7 +151,7 @@ pub(super) fn change(model: &mut Model, action: Action, argument: &str) -> Resul
         Action::CloseReview => {
             let review = model.view().and_then(|view| view.approvals.reviews.first());
             let plan = review.ok_or("no break-glass review is open")?.plan.clone();
-            if model.place() != Screen::Approvals {
+            if !matches!(model.place(), Screen::Approvals | Screen::Plan | Screen::Run) {
                 navigation::to(model, Screen::Approvals);
                 return Err("nothing was closed; close it here, after reading it".into());
             }

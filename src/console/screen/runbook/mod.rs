@@ -1,4 +1,4 @@
-//! The Runbook screen, which follows one run, and the offer on the Cluster screen.
+//! The Runbook screen, which follows one run.
 
 pub(crate) mod commands;
 
@@ -97,53 +97,6 @@ pub(crate) fn cluster_line(view: &ClusterView) -> headline::Line {
     }
 }
 
-/// The line on the cluster screen that leads to a runbook, if there is a reason for one.
-pub(crate) fn offer(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'static>> {
-    let key = view::keys_of(model, Action::Runbook).into_iter().next();
-    let key = key.unwrap_or_else(|| ":runbook".into());
-    let press = |text: &str| Said::text("Press ").say(Ink::Key, &key).say(Ink::Text, text);
-    let runbooks = &view.runbooks;
-    let (title, key, sentence) = if let Some(run) = runbooks.joinable().next_back() {
-        let (current, step) = run.at()?;
-        let state = if is_stale(view) { "STALE".into() } else { run.state.word().to_uppercase() };
-        let sentence = press(" to follow ").say(Ink::Strong, &run.title).then(1, ": ");
-        (
-            format!("RUNBOOK {state}"),
-            run.run.to_string(),
-            sentence.say(Ink::Text, format!("step {}, {}", current.number, step.title)),
-        )
-    } else if let Some(runbook) = runbooks.suggested().next() {
-        let others = runbooks.suggested().skip(1).map(|other| other.title.as_str());
-        let others = others.collect::<Vec<_>>().join(", ");
-        let others = (!others.is_empty()).then(|| Said::text(format!("also suggested: {others}")));
-        let sentence = press(" to open ").say(Ink::Strong, &runbook.title);
-        (
-            "SUGGESTED RUNBOOK".into(),
-            runbook.id.clone(),
-            sentence.and(1, "; ", others.unwrap_or_default()),
-        )
-    } else if model.screens.runbook.demo && runbooks.runs.is_empty() {
-        let sentence = press(" for the list, and start ").say(Ink::Strong, "planned-maintenance");
-        let drill =
-            Said::text("New here? Quit and run ").say(Ink::Key, "quorate drill run first-failover");
-        let lines = [sentence, drill]
-            .iter()
-            .flat_map(|sentence| parts::fitted(model, sentence, 1, width))
-            .collect();
-        let panel =
-            Panel::lines("runbook", "TRY A RUNBOOK OR A DRILL", lines).ink(Ink::Warn).least(2);
-        return Some(panel.fact(Ink::Muted, "a scripted approver signs your requests"));
-    } else {
-        return None;
-    };
-    let fact =
-        if model.screens.runbook.demo { "a scripted approver signs your requests" } else { "" };
-    let panel =
-        Panel::marked("runbook", title, parts::fitted(model, &sentence, 1, width), vec![(0, key)])
-            .ink(Ink::Warn);
-    Some(if fact.is_empty() { panel } else { panel.fact(Ink::Muted, fact) })
-}
-
 /// Whether the runs are the last that a plane reported, before it became unreachable.
 fn is_stale(view: &ClusterView) -> bool {
     matches!(view.source, Maker::Agent(_))
@@ -238,12 +191,14 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
             let ink = if have >= view.quorum { Ink::Good } else { Ink::Bad };
             page.side.push(nodes.only_fact(ink, format!("quorum {have} of {}", view.voters)));
             page.side.extend(view::applications::panel(model, view, side));
-            page.side.extend(view.supervisor.is_none().then(|| view::topology::panel(model, view)));
             page.side.push(about);
-            page.panels.extend(view::chart::lag(model, view, None, width));
-            page.panels.push(view::events::panel(model, view, &page.panels, width).before(0));
+            page.side.push(view::events::panel(model, view, &[], side).before(0));
+            page.panels.extend(view::chart::panel(model, view, width));
         }
-        None => page.panels.extend([nodes.before(0).least(4), about.before(0).least(0)]),
+        None => page.panels.extend([
+            view::node_table::with_state(nodes, model, view).before(0).least(4),
+            about.before(0).least(0),
+        ]),
     }
     page.detail = run
         .steps
@@ -258,7 +213,7 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
     }));
     page.detail.extend(details(run, view.made).into_iter().map(|(_, sentence)| sentence));
 
-    page.keys = vec![Action::Open, Action::ReadAll, Action::Approvals, Action::Back];
+    page.keys = vec![Action::Open, Action::ReadAll, Action::Back];
     page.foot = super::cluster::view_age(model, view);
     page
 }
@@ -340,7 +295,7 @@ fn actions(model: &Model) -> Vec<Item> {
             vec![item("Run the command…", Action::RunCommand)]
         }
         Some(Awaits::Approval | Awaits::Execution) => {
-            model.view().map(super::plan::actions).unwrap_or_default()
+            model.view().map(super::change::actions).unwrap_or_default()
         }
         Some(Awaits::Cluster) => vec![],
     };

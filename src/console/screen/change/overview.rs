@@ -1,0 +1,294 @@
+//! What a change does and costs. The first panel has all that a signature authorises, and is laid out before
+//! any other.
+
+use ratatui::text::Line;
+
+use super::{Shown, status};
+use crate::console::model::Model;
+use crate::console::view::page::Panel;
+use crate::console::view::{parts, piece, states};
+use crate::model::approval::RequestView;
+use crate::model::plan::Plan;
+use crate::model::topology::Role;
+use crate::model::view::{ClusterView, Verdict, band};
+use crate::model::words::joined;
+use crate::model::{NodeId, Span};
+use crate::presentation::phases::Stop;
+use crate::presentation::{Ink, Said, answers, approval, number, outlook, recovery_options};
+
+const INDENT: usize = 13;
+
+type Row = (&'static str, Said);
+
+fn lines(model: &Model, rows: impl IntoIterator<Item = Row>, width: usize) -> Vec<Line<'static>> {
+    let mut last = "";
+    let rows = rows.into_iter().filter(|(_, text)| !text.to_string().is_empty());
+    rows.flat_map(|(label, text)| {
+        let label = if std::mem::replace(&mut last, label) == label { "" } else { label };
+        parts::labelled(model, label, Ink::Muted, &text, INDENT, width)
+    })
+    .collect()
+}
+
+fn stages(model: &Model, Shown { request, run, .. }: Shown<'_>) -> Line<'static> {
+    let waiting = request.filter(|request| request.missing() > 0);
+    let approval = waiting.map_or("approval".into(), |one| {
+        format!("approval {} of {}", one.approvals.len(), one.required)
+    });
+    let (here, ink, last) = match run.and_then(|run| run.outcome).map(status::appearance) {
+        Some((_, ink, word)) => (3, ink, word.to_lowercase()),
+        None => (if waiting.is_some() { 1 } else { 2 }, Ink::Warn, "verified".into()),
+    };
+    let execution = if here == 2 && run.is_none() { "ready to execute" } else { "execution" };
+    let stop = |at: usize| {
+        if at == here {
+            Stop::Here
+        } else if at < here {
+            Stop::Done
+        } else {
+            Stop::ToCome
+        }
+    };
+    let words = ["requested", &approval, execution, &last];
+    states::track(model, &Vec::from_iter(words.into_iter().zip((0..).map(stop))), ink)
+}
+
+/// A primary and the nodes that follow it. Only a change that is still to come has today's failures.
+fn roles(model: &Model, view: &ClusterView, primary: Option<&NodeId>, is_current: bool) -> Said {
+    let data = view.nodes.iter().filter(|node| node.role != Role::Witness);
+    let (failed, working): (Vec<_>, Vec<_>) =
+        data.partition(|node| is_current && node.verdict == Verdict::Failed);
+    let others =
+        Vec::from_iter(working.iter().map(|node| &node.node).filter(|id| Some(*id) != primary));
+    let others = match others.len() {
+        0 => " alone".into(),
+        1..=3 => format!(" ─► {}", joined(others, ", ")),
+        count => format!(" ─► {count} nodes"),
+    };
+    let head = match primary {
+        Some(id) if failed.iter().any(|node| node.node == *id) => {
+            Said::new().say(Ink::Bad, format!("✗ {id}"))
+        }
+        Some(id) => {
+            Said::new().say(Ink::Strong, format!("{} {id}", model.glyphs.role(Role::Primary)))
+        }
+        None => return Said::new().say(Ink::Bad, "no primary"),
+    };
+    head.say(Ink::Text, others)
+}
+
+fn pause(view: &ClusterView, Shown { plan, run, .. }: Shown<'_>) -> Row {
+    let simulated = view.outlook.rehearsed.as_ref().filter(|one| one.plan == plan.digest());
+    let text = match (run, simulated) {
+        (Some(run), _) if let Some(took) = run.rto => {
+            // The target applies to the time after the approval.
+            let is_late = run.times.map_or(took, |times| times.act) > view.rto;
+            let target = is_late.then(|| format!(", target {}", number::span(view.rto)));
+            let took = format!("{}{}", view.incidents.at_least(&run.plan), number::span(took));
+            return ("Downtime", Said::text(took).say(Ink::Bad, target.unwrap_or_default()));
+        }
+        (Some(run), _) if run.outcome.is_some() => "not measured".into(),
+        (_, Some(one)) if one.read_only + one.stayed > 0 => {
+            return ("Pause", Said::new().say(Ink::Bad, one.summary()));
+        }
+        (_, Some(one)) => format!("≈ {} (simulated)", number::span(one.outage_p50)),
+        _ if plan.repair().is_some() => "none".into(),
+        _ => "no estimate".into(),
+    };
+    ("Pause", Said::text(text))
+}
+
+fn signers(model: &Model, Shown { plan, request, run }: Shown<'_>) -> [Row; 2] {
+    let authority = run.and_then(|run| run.authority.as_ref());
+    let requester = request.and_then(|one| one.requested_by.as_deref());
+    let requester =
+        requester.or(authority.map(|one| &*one.requested_by)).unwrap_or(&plan.requested_by);
+    let reason = request.map(|one| &one.reason).filter(|reason| **reason != plan.reason);
+    let requested =
+        format!("by {requester}: {}", joined(reason.into_iter().chain([&plan.reason]), "; "));
+    let signed = match (request.filter(|one| one.required > 0), authority) {
+        (Some(request), _) => {
+            let given = request
+                .approvals
+                .iter()
+                .map(|one| (Ink::Good, format!("✓ {} ({}) ", one.by, one.text)));
+            let names = request
+                .eligible
+                .iter()
+                .map(|name| if *name == model.door().who { "you" } else { name });
+            let missing = (request.missing() > 0).then(|| {
+                (Ink::Warn, format!("{} {}", model.glyphs.vote(false), joined(names, " or ")))
+            });
+            given.chain(missing).fold(Said::new(), |all, (ink, text)| all.say(ink, text))
+        }
+        (_, Some(authority)) => {
+            let given = authority.approved_by.iter().map(|name| format!("✓ {name}, "));
+            Said::text(format!("{}executed by {}", String::from_iter(given), authority.executed_by))
+                .say(Ink::Bad, if authority.break_glass { " (break-glass)" } else { "" })
+        }
+        _ => Said::text("no approval required"),
+    };
+    [("Requested", Said::text(requested)), ("Signed", signed)]
+}
+
+/// What the plan allows or changes beyond the roles.
+fn terms(plan: &Plan) -> Vec<Row> {
+    let directed = plan.blast_radius.iter().filter(|_| plan.directed).cloned();
+    let mut rows = Vec::from_iter(
+        approval::effects(plan)
+            .into_iter()
+            .chain(directed)
+            .map(|line| ("Changes", Said::text(line))),
+    );
+    rows.extend(
+        (plan.risks_unknown_loss() || plan.max_loss_bytes > 0)
+            .then(|| ("Tolerated", approval::tolerated(plan))),
+    );
+    rows.extend(plan.transfers.iter().map(|one| ("Transfer", Said::new().say(Ink::Warn, one))));
+    rows.extend(
+        (plan.shed > 0).then(|| {
+            ("Refused", Said::new().say(Ink::Bad, format!("{} units of load", plan.shed)))
+        }),
+    );
+    rows
+}
+
+pub(super) fn panel(
+    model: &Model,
+    view: &ClusterView,
+    shown: Shown<'_>,
+    width: usize,
+) -> Panel<'static> {
+    let Shown { plan, request, run } = shown;
+    let ended = run.and_then(|run| run.ended);
+    let loss = run
+        .and_then(|run| run.rpo.clone())
+        .or_else(|| ended.is_none().then(|| plan.overall_loss()));
+    let cost = [
+        ("Data loss", loss.as_ref().map_or(Said::text("not measured"), recovery_options::loss)),
+        pause(view, shown),
+    ];
+    let mut all = vec![stages(model, shown)];
+    let is_done = run.is_none_or(|run| {
+        run.outcome.is_none() || run.rto.is_some() && view.primary.as_ref() == Some(&plan.to.node)
+    });
+    let change = [
+        (
+            if run.is_some() { "Before" } else { "Now" },
+            roles(model, view, plan.demoted(), ended.is_none()),
+        ),
+        (if is_done { "After" } else { "Planned" }, roles(model, view, Some(&plan.to.node), true)),
+    ];
+    let change =
+        change.into_iter().filter(|_| !plan.kind.keeps_primary() && plan.shares.is_empty());
+    let [change, cost] = [lines(model, change, width), lines(model, cost, width)];
+    let [left, right] =
+        [&change, &cost].map(|half| half.iter().map(Line::width).max().unwrap_or(0));
+    if change.len() == cost.len() && left + right + 2 <= width {
+        all.extend(change.into_iter().zip(cost).map(|(mut line, cost)| {
+            line.push_span(piece(model, Ink::Text, " ".repeat(left + 1 - line.width())));
+            line.extend(cost.spans);
+            line
+        }));
+    } else {
+        all.extend(change.into_iter().chain(cost));
+    }
+    let excluded = loss
+        .iter()
+        .flat_map(|loss| loss.excluded())
+        .map(|text| ("Not counted", Said::new().say(Ink::Warn, text)));
+    let mut rows =
+        Vec::from_iter(terms(plan).into_iter().chain(excluded).chain(signers(model, shown)));
+    rows.extend(
+        recovery_options::instead(view, plan)
+            .filter(|_| run.is_none())
+            .map(|text| ("Instead", text)),
+    );
+    rows.extend(
+        request
+            .filter(|one| has_news(one))
+            .into_iter()
+            .flat_map(approval::changes)
+            .map(|text| ("Since then", text)),
+    );
+    all.extend(lines(model, rows, width));
+    let expires = request
+        .map(|one| view.made.until(one.expires))
+        .or(view.phase.deadline.filter(|_| run.is_none()));
+    let fact = match (ended, expires) {
+        (Some(at), _) => format!("ended {}", model.clock(at)),
+        (_, Some(left)) => {
+            format!("expires in {}", number::lasting(Span(left.0.saturating_sub(model.since().0))))
+        }
+        _ => format!("epoch {}", plan.epoch),
+    };
+    let title = answers::sentence(view, &crate::presentation::next_step::title(plan));
+    let rows = all.len();
+    Panel::lines("request", crate::model::text::visible(&title), all)
+        .fact(Ink::Muted, fact)
+        .least(rows)
+        .before(rows)
+}
+
+/// The evidence: beforehand the impact and the candidates, and afterwards the verification.
+pub(super) fn details(
+    model: &Model,
+    view: &ClusterView,
+    Shown { plan, request, run }: Shown<'_>,
+    width: usize,
+) -> Panel<'static> {
+    if let Some(run) = run.filter(|run| !run.verification.is_empty()) {
+        let mut checks = run.verification.clone();
+        checks.sort_by_key(|(_, has_passed, _)| *has_passed);
+        let fence = run.fence.map(|fence| ("Fence", Said::text(fence.words())));
+        let loss =
+            run.rpo.as_ref().map(|loss| ("Loss basis", Said::text(loss.reason().to_string())));
+        let all = [
+            parts::proofs(model, &checks, width),
+            lines(model, fence.into_iter().chain(loss), width),
+        ]
+        .concat();
+        let fact = format!(
+            "confidence {} of 100, {}",
+            run.confidence,
+            band(run.confidence).replace('_', " ")
+        );
+        return Panel::lines("details", "VERIFICATION", all)
+            .fact(Ink::Muted, fact)
+            .least(8)
+            .before(2);
+    }
+    let stated = approval::effects(plan);
+    let impact = plan.blast_radius.iter().filter(|line| !plan.directed && !stated.contains(line));
+    let mut rows = Vec::from_iter(impact.map(|line| ("Impact", Said::text(line))));
+    rows.extend([
+        ("If it fails", Said::text(&plan.way_back)),
+        ("Loss basis", Said::text(plan.overall_loss().reason().to_string())),
+        ("Fence", Said::text(plan.fencing())),
+    ]);
+    rows.extend(
+        view.outlook
+            .rehearsed
+            .iter()
+            .filter(|_| run.is_none())
+            .map(|one| ("Simulation", outlook::rehearsed(one))),
+    );
+    let drift = request.filter(|one| !has_news(one) && !one.changes.is_empty());
+    rows.extend(drift.into_iter().flat_map(approval::changes).map(|text| ("Since then", text)));
+    let mut all = lines(model, rows, width);
+    all.extend(
+        plan.constraints
+            .iter()
+            .filter(|one| !one.passed)
+            .flat_map(|one| parts::check(model, one, width)),
+    );
+    all.extend(plan.candidates.iter().flat_map(|one| parts::candidate(model, one, width)));
+    Panel::lines("details", "IMPACT AND CANDIDATES", all).least(6).before(2)
+}
+
+/// Whether something that bears on the decision has happened since the request.
+fn has_news(request: &RequestView) -> bool {
+    request.blocked.is_some()
+        || request.replaces.is_some()
+        || request.changes.iter().any(|change| !change.passes)
+}

@@ -1,0 +1,113 @@
+//! The first line of the summary: where the change stands.
+
+use super::Shown;
+use crate::console::model::Model;
+use crate::model::text::counted;
+use crate::model::view::{ClusterView, Maker, Outcome, RunView, StepState};
+use crate::presentation::headline::{Line, Mark};
+use crate::presentation::{Ink, Said, approval};
+
+pub(super) fn line(model: &Model, view: &ClusterView, shown: Option<Shown<'_>>) -> Line {
+    let unknown =
+        |text: &str| Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", Said::text(text));
+    if let Some(plan) = model.awaited(&view.cluster).filter(|_| model.run().is_none()) {
+        return unknown(&format!(
+            "plan {} was submitted but no run is reported yet: it may have started",
+            plan.short()
+        ));
+    }
+    let Some(Shown { plan, request, run }) = shown else {
+        return match view.approvals.reviews.len() {
+            0 => Line::quiet("change", Said::text("No plan is pending")),
+            open => Line::badge(
+                Mark::Yours,
+                Ink::Bad,
+                "REVIEW",
+                Said::text(counted(open, "break-glass review") + " open"),
+            ),
+        };
+    };
+    let what = match plan.maintenance {
+        Some(_) => Said::new().say(Ink::Strong, plan.title()),
+        None => Said::text(format!("{} ", plan.kind.word()))
+            .say(Ink::Strong, plan.nodes(model.glyphs.to())),
+    };
+    match (run, request.filter(|request| request.required > 0)) {
+        (Some(run), _) if let Some(outcome) = run.outcome => ended(view, run, outcome),
+        (Some(_), _) if view.source != Maker::Plane => {
+            unknown("progress unknown: no plane is reachable; the agents continue the run")
+        }
+        (Some(run), _) => {
+            let done = run.steps.iter().filter(|step| step.state == StepState::Done).count();
+            let text = format!(": step {} of {}", run.steps.len().min(done + 1), run.steps.len());
+            Line::badge(Mark::Running, Ink::Warn, "RUNNING", what.say(Ink::Text, text))
+        }
+        (None, Some(request)) if request.missing() == 0 => Line::badge(
+            Mark::Holds,
+            Ink::Good,
+            "READY",
+            what.and(0, ": ", approval::progress(request)),
+        ),
+        (None, Some(request)) => Line::badge(
+            Mark::Yours,
+            Ink::Warn,
+            "APPROVAL",
+            what.and(0, ": ", approval::progress(request)),
+        ),
+        (None, None) => {
+            Line::badge(Mark::Yours, Ink::Warn, "PENDING", what.say(Ink::Text, "; not started"))
+        }
+    }
+}
+
+pub(super) fn appearance(outcome: Outcome) -> (Mark, Ink, &'static str) {
+    match outcome {
+        Outcome::Verified => (Mark::Holds, Ink::Good, "VERIFIED"),
+        Outcome::Unproved => (Mark::Degraded, Ink::Warn, "UNPROVED"),
+        Outcome::NotRouted => (Mark::Critical, Ink::Bad, "UNROUTED"),
+        Outcome::Aborted => (Mark::Critical, Ink::Bad, "ABORTED"),
+        Outcome::RolledBack => (Mark::Degraded, Ink::Warn, "REVERTED"),
+        Outcome::Unknown => (Mark::Unknown, Ink::Unknown, "UNKNOWN"),
+    }
+}
+
+fn ended(view: &ClusterView, run: &RunView, outcome: Outcome) -> Line {
+    let (mark, ink, word) = appearance(outcome);
+    let sentence = match outcome {
+        _ if let Some(result) = run.diversion_result() => Said::text(result)
+            .then(1, if run.why.is_empty() { "" } else { ": " })
+            .say(Ink::Text, &run.why),
+        _ if let Some(consequence) = run.unfinished_maintenance() => {
+            Said::text(format!("{}; {consequence}", run.why))
+        }
+        Outcome::Verified
+            if let Some(problem) = crate::model::words::slot_problem(&run.verification) =>
+        {
+            Said::text(format!("{} is primary; ", run.body.to.node)).say(Ink::Warn, problem)
+        }
+        Outcome::Verified => Said::new().say(Ink::Strong, run.body.to.node.as_str()).say(
+            Ink::Text,
+            match view.simulated {
+                true => " is primary of a simulated database",
+                false => " is primary; a test write was read back",
+            },
+        ),
+        Outcome::Unproved => {
+            Said::text("the primary changed, but verification is incomplete: see below")
+        }
+        Outcome::NotRouted => {
+            Said::text(format!("promoted, not routed: clients may not reach {}", run.body.to.node))
+        }
+        Outcome::Aborted if run.interrupted => Said::text(&run.why),
+        Outcome::Aborted if run.why.is_empty() => Said::text("the primary did not change"),
+        Outcome::Aborted => {
+            Said::text("the primary did not change").then(0, ": ").say(Ink::Text, &run.why)
+        }
+        Outcome::RolledBack => {
+            let from = run.body.demoted().map_or("no node", |n| n.as_str());
+            Said::text(format!("rolled back: {from} is primary again"))
+        }
+        Outcome::Unknown => Said::text("outcome unknown: an operator must investigate"),
+    };
+    Line::badge(mark, ink, word, sentence)
+}

@@ -1,0 +1,278 @@
+//! One card for each problem, worst first. The selected one is open, and so are more where there is space.
+//!
+//! An item's key is its card's, and for a remedy also a line break and the remedy's.
+
+use ratatui::text::Line;
+use unicode_width::UnicodeWidthStr as _;
+
+use super::super::model::{Model, Screen};
+use super::page::{Panel, beginning, left};
+use super::{chart, parts, piece};
+use crate::console::input::intent::Intent;
+use crate::console::state::remedies::Stage;
+use crate::model::charts::Sample;
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::text::counted;
+use crate::model::view::ClusterView;
+use crate::presentation::cards::{self, Choice};
+use crate::presentation::{Ink, Said, answers, check, events, number, outlook};
+
+pub(crate) const ID: &str = "problems";
+/// Where a card's text begins.
+const INDENT: usize = 13;
+const TREND_CELLS: usize = 12;
+
+fn key(finding: Option<&Finding>) -> String {
+    finding.map_or("options".into(), |one| format!("{} {}", one.code, one.subject))
+}
+
+/// In a drill with a runbook, the remedy would give the answer away.
+fn choices(model: &Model, view: &ClusterView, finding: Option<&Finding>) -> Vec<Choice> {
+    let is_hidden = view.drill.as_ref().is_some_and(|drill| !drill.runbook.is_empty());
+    if is_hidden { vec![] } else { cards::choices(view, finding, &model.door().plane) }
+}
+
+/// The problem of an item, and what Enter on it opens.
+pub(crate) fn remedy(model: &Model, item: &str) -> Option<(Option<Finding>, Intent)> {
+    let view = model.view()?;
+    let (card, chosen) = item.split_once('\n').unwrap_or((item, ""));
+    let finding = view.findings.iter().map(Some).chain([None]).find(|one| key(*one) == card)?;
+    let choice = choices(model, view, finding)
+        .into_iter()
+        .find(|one| chosen.is_empty() || one.key == chosen)?;
+    Some((finding.cloned(), choice.target?.into()))
+}
+
+/// The figure that shows a problem's course.
+fn figure(view: &ClusterView, finding: &Finding) -> Option<chart::Figure> {
+    use Code::*;
+    let is_primary = view.primary.as_ref().is_some_and(|node| node.as_str() == finding.subject);
+    Some(match Code::named(&finding.code)? {
+        LockWaits => chart::LOCKS,
+        PoolWaiting => chart::POOL,
+        DiskFull | DiskLow | DiskFilling if is_primary => chart::DISK,
+        ConnectionsFull | ConnectionsFilling if is_primary => chart::SESSIONS,
+        MemoryFilling | WritesRefused | SomeWritesRefused
+            if Sample::of(view).memory_percent >= Some(90) =>
+        {
+            chart::MEMORY
+        }
+        Overloaded | ServerBusy | WritesOverdue | CommitsSlow if is_primary => chart::LATENCY,
+        code if code.part() == Part::Replication => chart::LAG,
+        _ if finding.stops_writes() => chart::rate(view),
+        _ => return None,
+    })
+}
+
+struct Cards<'a> {
+    model: &'a Model,
+    view: &'a ClusterView,
+    width: usize,
+    /// Nothing is shortened, and every card is open.
+    is_full: bool,
+    lines: Vec<Line<'static>>,
+    marks: Vec<(usize, String)>,
+}
+
+impl Cards<'_> {
+    fn row(&mut self, label: &str, text: &Said) {
+        self.lines.extend(parts::labelled(
+            self.model,
+            &format!("  {label}"),
+            Ink::Muted,
+            text,
+            INDENT,
+            self.width,
+        ));
+    }
+
+    fn short_row(&mut self, label: &str, text: &str) {
+        let cells = if self.is_full { usize::MAX } else { self.width - INDENT - 1 };
+        self.row(label, &Said::text(beginning(text, cells)));
+    }
+
+    fn title(&mut self, key: String, (mark, ink): (&str, Ink), text: &str, age: &str) {
+        self.marks.push((self.lines.len(), key));
+        let cells = self.width - age.width() - 5;
+        let title = format!(" {mark:1} {} ", left(&beginning(text, cells), cells));
+        self.lines.push(Line::from(vec![
+            piece(self.model, ink, title),
+            piece(self.model, Ink::Muted, age),
+        ]));
+    }
+
+    fn problem(&mut self, finding: &Finding, is_open: bool) {
+        let Self { model, view, .. } = *self;
+        let (mark, ink) = answers::weight(finding);
+        let age = finding
+            .since
+            .filter(|_| finding.is_problem())
+            .map(|at| number::lasting(at.until(view.made)));
+        let title = answers::sentence(view, &finding.summary);
+        self.title(
+            key(Some(finding)),
+            (model.glyphs.mark(mark), ink),
+            &title,
+            &age.unwrap_or_default(),
+        );
+        if !is_open {
+            return;
+        }
+        if finding.is_problem() {
+            self.row("Effect", &cards::effect(finding));
+        }
+        finding.silenced.iter().for_each(|reason| self.short_row("Silenced", reason));
+        match model
+            .attempt(view)
+            .filter(|one| key(Some(&one.problem)) == key(Some(finding)))
+            .map(|one| &one.stage)
+        {
+            Some(Stage::Sent) => self.short_row("Result", "Waiting for the reply"),
+            Some(Stage::Answered(reply)) => {
+                let since = number::lasting(model.moment.now.since(reply.at));
+                let (ink, text) = match reply.bad {
+                    true => (Ink::Bad, reply.text.clone()),
+                    false => (Ink::Warn, format!("Not solved yet, {since} after the request")),
+                };
+                self.row("Result", &Said::new().say(ink, text));
+            }
+            _ => {}
+        }
+        self.choices(Some(finding));
+        // On a short terminal the other problems come first, until the cursor is here.
+        let is_crowded =
+            model.size.1 < super::ROOMY_ROWS && self.lines.len() + view.problems().count() > 6;
+        if self.is_full || !is_crowded || model.focus() == Some(ID) {
+            self.evidence(finding);
+        }
+    }
+
+    fn evidence(&mut self, finding: &Finding) {
+        let Self { model, view, .. } = *self;
+        let trend = figure(view, finding).and_then(|figure| {
+            let now = (figure.value)(&Sample::of(view)).map_or("unknown".into(), figure.text);
+            Some(format!(
+                "{} {} {now}",
+                figure.name,
+                figure.trend(model, view, TREND_CELLS)?.trim_start().replace(' ', "\u{a0}")
+            ))
+        });
+        let detail = if self.is_full { &finding.detail } else { finding.evidence() };
+        let detail = (!detail.is_empty()).then(|| detail.to_owned());
+        let text = crate::model::words::joined(trend.into_iter().chain(detail), " · ");
+        if !text.is_empty() {
+            self.short_row("Evidence", &text);
+        }
+        let blocks =
+            !self.is_full && (finding.action == Action::Recover || finding.is(Code::NoSuccessor));
+        for failed in view.outlook.constraints.iter().filter(|one| blocks && !one.passed).take(2) {
+            self.short_row("Blocked", &format!("{}: {}", failed.name, check::found(failed)));
+        }
+        match cards::before(view, finding).filter(|_| finding.degrades()) {
+            Some(Ok(record)) => self.short_row(
+                "Before",
+                &format!("{} {}", model.clock(record.wall), events::event(record).2),
+            ),
+            Some(Err(none)) => self.row("Before", &Said::new().say(Ink::Muted, none)),
+            None => {}
+        }
+    }
+
+    /// One in brackets opens with Enter.
+    fn choices(&mut self, finding: Option<&Finding>) {
+        let model = self.model;
+        for (at, choice) in choices(model, self.view, finding).into_iter().enumerate() {
+            let item = format!("{}\n{}", key(finding), choice.key);
+            let is_selected = model.chosen(ID) == Some(&item);
+            self.marks.push((self.lines.len(), item));
+            let text = match choice
+                .target
+                .is_some_and(|to| Intent::from(to).action.unavailable(model).is_none())
+            {
+                true => Said::new().say(Ink::Key, format!("[{}]", choice.label)),
+                false => {
+                    Said::new().say(if at == 0 { Ink::Strong } else { Ink::Text }, choice.label)
+                }
+            };
+            self.row(if at == 0 { "Fix" } else { "Or" }, &text.and(0, " · ", choice.cost));
+            if (is_selected || self.is_full) && !choice.about.is_empty() {
+                self.row("", &choice.about);
+            }
+        }
+    }
+
+    /// Every check that a role change would face now.
+    fn failover(&mut self) {
+        let Self { model, view, width, .. } = *self;
+        self.title("failover".into(), ("", Ink::Strong), "A role change now", "");
+        let texts = [
+            ("Why", outlook::answer(&view.outlook.answer)),
+            ("Outlook", outlook::at_length(&view.outlook, view.made)),
+        ];
+        texts
+            .iter()
+            .filter(|(_, text)| !text.is_empty())
+            .for_each(|(label, text)| self.row(label, text));
+        let checks = view
+            .outlook
+            .constraints
+            .iter()
+            .map(|one| (one.passed, one.name.to_string(), parts::check(model, one, width)));
+        let nodes =
+            view.outlook.candidates.iter().map(|one| {
+                (one.eligible, one.node.to_string(), parts::candidate(model, one, width))
+            });
+        let mut all = Vec::from_iter(checks.chain(nodes));
+        all.sort_by_key(|(passes, ..)| *passes);
+        for (_, name, lines) in all {
+            self.marks.push((self.lines.len(), format!("failover\n{name}")));
+            self.lines.extend(lines);
+        }
+        for refusal in view.records.iter().rev().filter(|one| one.record.kind == "refusal").take(3)
+        {
+            self.marks.push((self.lines.len(), format!("failover\n{}", refusal.number)));
+            self.short_row(
+                "Refused",
+                &format!("{} {}", model.clock(refusal.record.wall), refusal.record.text),
+            );
+        }
+    }
+}
+
+/// `None` if there is nothing but advice, which only the full list has.
+pub(crate) fn panel(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'static>> {
+    let is_full = model.place() == Screen::Why;
+    let mut cards = Cards { model, view, width, is_full, lines: vec![], marks: vec![] };
+    if let Some(attempt) = model.attempt(view).filter(|_| !model.is_old())
+        && let Stage::Solved(at) = attempt.stage
+    {
+        let text = format!("Solved: {}", attempt.problem.summary);
+        cards.title("solved".into(), model.glyphs.held(true), &text, &model.clock(at));
+    }
+    let shown =
+        view.findings.iter().filter(|one| is_full || one.is_problem() || one.silenced.is_some());
+    let chosen = model.chosen(ID).and_then(|item| item.lines().next());
+    let chosen = shown.clone().position(|one| Some(&*key(Some(one))) == chosen).unwrap_or(0);
+    for (at, finding) in shown.enumerate() {
+        let has_space = at < 2 && model.size.1 >= chart::ROWS && finding.degrades();
+        cards.problem(finding, is_full || has_space || at == chosen);
+    }
+    let count = view.problems().count();
+    if count == 0 && !choices(model, view, None).is_empty() {
+        cards.title(key(None), ("", Ink::Strong), "Waiting for an operator", "");
+        cards.choices(None);
+    }
+    if is_full {
+        cards.failover();
+    }
+    let Cards { lines, marks, .. } = cards;
+    let spots = vec![0..width as u16; marks.len()];
+    let fact = if count == 0 { "none".into() } else { counted(count, "problem") };
+    (!marks.is_empty()).then(|| {
+        Panel::marked(ID, "PROBLEMS", lines, marks)
+            .spots(spots)
+            .fact(Ink::Muted, fact)
+            .before(5)
+            .least(9)
+    })
+}

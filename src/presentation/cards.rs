@@ -1,0 +1,159 @@
+//! What a problem's card says: its effect, the change before it, and its remedy with the alternatives.
+
+use super::answers::sentence;
+use super::next_step::{self, Target};
+use super::{Ink, Said, events, recovery_options};
+use crate::engine::rules;
+use crate::model::Span;
+use crate::model::finding::{Action, DataEffect, FailoverEffect, Finding};
+use crate::model::record::Record;
+use crate::model::recovery::Act;
+use crate::model::view::{ClusterView, Maker};
+use crate::model::writes::Writes;
+
+/// How far back a change may be to blame.
+const BEFORE: Span = Span::secs(3_600);
+
+/// A remedy, or an alternative to it.
+#[derive(Default)]
+pub(crate) struct Choice {
+    /// It stays the same while the figures in the label change.
+    pub(crate) key: String,
+    pub(crate) label: String,
+    /// Its data loss and downtime.
+    pub(crate) cost: Said,
+    /// What it involves, with its command if the console cannot carry it out.
+    pub(crate) about: Said,
+    pub(crate) target: Option<Target>,
+}
+
+fn choice(key: &str, label: String, target: Option<Target>) -> Choice {
+    Choice { key: key.into(), label, target, ..Choice::default() }
+}
+
+pub(crate) fn effect(finding: &Finding) -> Said {
+    let effect = finding.effect;
+    let writes = match effect.writes {
+        Writes::Yes => (Ink::Text, "None on writes"),
+        Writes::Partly => (Ink::Warn, "Some writes wait or fail"),
+        Writes::Unknown => (Ink::Unknown, "Writes may fail"),
+        Writes::No => (Ink::Bad, "All writes fail"),
+    };
+    let data = match effect.data {
+        DataEffect::None => "",
+        DataEffect::Backups => ". A restore may lack commits",
+        DataEffect::AtRisk => ". Commits could be lost",
+    };
+    let failover = match effect.failover {
+        FailoverEffect::None => "",
+        FailoverEffect::Weakened => ". A failover has fewer good choices",
+        FailoverEffect::Blocked => ". There is no automatic failover",
+    };
+    Said::new().say(writes.0, writes.1).say(Ink::Warn, data).say(Ink::Text, failover)
+}
+
+/// The last audited change before a problem began, or else what is known about there being none.
+pub(crate) fn before<'a>(
+    view: &'a ClusterView,
+    finding: &Finding,
+) -> Option<Result<&'a Record, &'static str>> {
+    // A problem is dated by the last evidence before it.
+    let began = finding.since.filter(|_| view.source == Maker::Plane)? + Span::secs(1);
+    let records = view.records.iter().rev().map(|chained| &chained.record);
+    let mut within = records.filter(|one| one.wall <= began && one.wall.until(began) < BEFORE);
+    let oldest = view.records.first()?;
+    let is_covered = oldest.number <= 1 || oldest.record.wall.until(began) >= BEFORE;
+    let none = if is_covered {
+        "No audited change in the hour before"
+    } else {
+        "None among the recent events"
+    };
+    Some(
+        within
+            .find(|one| events::is_operators_change(one) || one.rule == rules::PLAN_RUNS)
+            .ok_or(none),
+    )
+}
+
+/// The engine's recovery options, best first. The findings have the manual fixes.
+fn recoveries(view: &ClusterView, plane: &str, is_outage: bool) -> Vec<Choice> {
+    let all = view.phase.ways_out.iter().zip(recovery_options::ways(view, plane));
+    let all = all.filter(|(option, _)| match option.act {
+        Act::Mend { .. } => false,
+        Act::Wait | Act::Start { .. } | Act::StartPlane => is_outage,
+        _ => true,
+    });
+    all.map(|(option, way)| {
+        let awaits_approval = matches!(option.act, Act::Execute { .. })
+            && view.approvals.request.as_ref().is_some_and(|request| request.missing() > 0);
+        let target = if awaits_approval {
+            Some(Target::Approve)
+        } else {
+            recovery_options::target(view, &option.act)
+        };
+        let back = if target.is_some() || option.act == Act::Wait { way.back } else { Said::new() };
+        let costs =
+            [("loss ", way.loss), ("back ", back)].into_iter().filter(|(_, cost)| !cost.is_empty());
+        let cost = costs.fold(Said::new(), |all, (name, cost)| {
+            all.and(0, ", ", Said::new().say(Ink::Muted, name).and(0, "", cost))
+        });
+        let command = way
+            .command
+            .filter(|_| target.is_none())
+            .map(|command| Said::new().say(Ink::Key, command));
+        let label = match (&option.act, &view.plan) {
+            (Act::Execute { .. }, Some(plan)) => format!(
+                "{} the {}",
+                if awaits_approval { "Approve" } else { "Execute" },
+                next_step::title(plan)
+            ),
+            _ => sentence(view, &way.short),
+        };
+        Choice {
+            key: way.name,
+            label,
+            cost,
+            about: way.what.and(0, ": ", command.unwrap_or_default()),
+            target,
+        }
+    })
+    .collect()
+}
+
+/// The remedy of a finding, and then the alternatives. Those of the whole cluster go to its worst problem,
+/// or to `None` if it has none.
+pub(crate) fn choices(view: &ClusterView, finding: Option<&Finding>, plane: &str) -> Vec<Choice> {
+    let is_worst = finding == view.problems().next();
+    let recovers = finding.is_some_and(|one| one.action == Action::Recover);
+    let is_running = view.run.as_ref().is_some_and(|run| run.outcome.is_none());
+    let mut all = if is_worst || recovers { recoveries(view, plane, recovers) } else { vec![] };
+    match finding.filter(|_| !recovers || all.is_empty()) {
+        Some(_) if recovers && is_running => {
+            all.push(choice("run", "Wait for the running plan".into(), None))
+        }
+        Some(finding) => {
+            let target = next_step::target_of(view, finding);
+            let look = match &target {
+                Some(Target::Blocker(node, _)) => {
+                    Some(("Show the sessions", Target::Activity(node.clone())))
+                }
+                Some(Target::Restart(node)) => Some(("Read the log", Target::Log(node.clone()))),
+                _ => None,
+            };
+            all.insert(0, choice("remedy", sentence(view, &finding.remedy), target));
+            all.extend(look.map(|(label, target)| choice("look", label.into(), Some(target))));
+        }
+        None => {}
+    }
+    let meant = view.problems().find(|one| next_step::may_have_runbook(view, one));
+    if let Some(run) = view.runbooks.joinable().next_back().filter(|_| is_worst) {
+        let target = Target::Runbook(Some(run.run.to_string()));
+        all.push(choice("runbook", format!("Continue the runbook “{}”", run.title), Some(target)));
+    } else if finding == meant {
+        all.extend(view.runbooks.suggested().take(2).map(|runbook| {
+            let target = Target::Runbook(Some(runbook.id.clone()));
+            choice(&runbook.id, format!("Follow the runbook “{}”", runbook.title), Some(target))
+        }));
+    }
+    all
+}

@@ -169,12 +169,16 @@ pub(super) fn alone(arguments: &DemoArguments) -> Result<Outcome> {
     let strategy = if arguments.manual { Strategy::Manual } else { Strategy::Automatic };
     let lab_options = crate::lab::Options { strategy, simulated, ..crate::lab::Options::default() };
     let (steps, inbox) = mpsc::channel(32);
+    let (stage, incidents) = mpsc::channel(4);
     let decision = {
         let directory = directory.clone();
-        std::thread::spawn(move || super::demo::run(&directory, lab_options, &program, &steps))
+        std::thread::spawn(move || {
+            super::demo::run(&directory, lab_options, &program, &steps, incidents)
+        })
     };
-    let left =
-        runtime()?.block_on(console::run(Source::Starting(inbox), options)).map_err(|e| eyre!(e));
+    let left = runtime()?
+        .block_on(console::run_with_lab(Source::Starting(inbox), options, Some(stage)))
+        .map_err(|e| eyre!(e));
     // If the user quits early, wait for the lab's startup so that it can be shut down.
     let lab = decision
         .join()

@@ -1,16 +1,19 @@
-//! The demo behind `quorate` without a command: a lab that requires one approval, and the scripted
-//! identity that gives it.
+//! The demo behind `quorate` without a command: a lab that requires one approval, the scripted
+//! identity that gives it, a light write load, and the incidents that the console asks for.
 
 use std::path::Path;
 use std::time::Duration;
 
 use color_eyre::Result;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 
 use super::approvals::Listing;
 use crate::config::Identity;
 use crate::console::Step;
 use crate::lab::approver::ScriptedApprover;
+use crate::lab::background_load::BackgroundLoad;
+use crate::lab::incidents::Incident;
 use crate::lab::{Lab, Options, measure};
 
 /// The console opens after this long even if the cluster is not healthy, and shows why.
@@ -18,6 +21,7 @@ const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
 /// The scripted approver waits this long, so that the user sees the request waiting.
 const READING_TIME: Duration = Duration::from_secs(4);
 const POLL: Duration = Duration::from_millis(250);
+const WRITE_PAUSE: Duration = Duration::from_millis(20);
 
 type Steps = mpsc::Sender<Result<Step, String>>;
 
@@ -28,6 +32,7 @@ pub(super) fn run(
     options: Options,
     program: &Path,
     steps: &Steps,
+    incidents: mpsc::Receiver<Incident>,
 ) -> Option<Lab> {
     // The console may have closed already; the lab is still shut down.
     let progress = |text: &str| _ = steps.blocking_send(Ok(Step::Said(text.to_owned())));
@@ -45,7 +50,7 @@ pub(super) fn run(
         super::runtime()?.block_on(async {
             tokio::select! {
                 () = steps.closed() => Ok(()),
-                failed = serve(&lab, steps) => failed,
+                failed = serve(&lab, steps, incidents) => failed,
             }
         })
     };
@@ -55,14 +60,25 @@ pub(super) fn run(
     Some(lab)
 }
 
-async fn serve(lab: &Lab, steps: &Steps) -> Result<()> {
+async fn serve(lab: &Lab, steps: &Steps, mut incidents: mpsc::Receiver<Incident>) -> Result<()> {
     let mut approver = ScriptedApprover::new(lab, READING_TIME)?;
     let client = approver.client().clone();
     let _ = measure::until(&client, HEALTHY_WITHIN, "a healthy cluster", measure::is_calm).await;
     let operator = Identity::read(&lab.identity("operator"))?;
     let _ = steps.send(Ok(Step::Ready(Box::new(operator)))).await;
+    // The console shows why a cluster takes no writes.
+    let _load = BackgroundLoad::paced(lab.target(), WRITE_PAUSE).await;
+    let stage = async |incident| {
+        let view = measure::picture(&client).await.map_err(|error| error.0)?;
+        lab.stage_anywhere(incident, view.primary.ok_or("there is no primary")?.as_str()).await
+    };
+    let mut staging = FuturesUnordered::new();
     loop {
-        tokio::time::sleep(POLL).await;
+        tokio::select! {
+            () = tokio::time::sleep(POLL) => {}
+            Some(incident) = incidents.recv() => staging.push(stage(incident)),
+            Some(Err(why)) = staging.next() => drop(steps.send(Err(format!("not staged: {why}"))).await),
+        }
         let listing = Listing::fetch(&client).await.ok();
         approver.consider(listing.and_then(|listing| listing.approvals.request).as_ref()).await;
     }

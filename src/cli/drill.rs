@@ -117,14 +117,22 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     })
 }
 
+/// The built-in drills, with a new choice for the random one.
+fn built_in(
+    library: &Library,
+) -> impl Iterator<Item = (&'static str, Result<Drill, crate::config::Problem>)> {
+    let number = getrandom::u32().unwrap_or_default() as usize;
+    drill::built_in(library).chain([(drill::random::ID, drill::random::drill(library, number))])
+}
+
 fn find(name: &str, library: &Library) -> Result<Drill> {
-    if let Some((_, drill)) = drill::built_in(library).find(|(id, _)| *id == name) {
+    if let Some((_, drill)) = built_in(library).find(|(id, _)| *id == name) {
         return Ok(drill?);
     }
     if name.contains(['/', '.']) || Path::new(name).exists() {
         return Ok(Drill::read(Path::new(name), library)?);
     }
-    let near = nearest(name, drill::built_in(library).map(|(id, _)| id));
+    let near = nearest(name, built_in(library).map(|(id, _)| id));
     let hint =
         near.map_or("`quorate drill list` shows them".into(), |id| format!("did you mean {id:?}?"));
     Err(eyre!("there is no drill or file {name:?}; {hint}"))
@@ -134,15 +142,14 @@ fn summary(drill: &Drill) -> serde_json::Value {
     let objective = |o: &drill::Objective| serde_json::json!({"title": o.title, "points": o.points, "within_ms": o.within.map(|w| w.as_millis())});
     serde_json::json!({
         "id": drill.id, "title": drill.title, "hypothesis": drill.hypothesis, "briefing": drill.briefing,
-        "runbook": drill.runbook.id, "duration_ms": drill.duration.as_millis(), "pass": drill.pass,
+        "runbook": drill.exercised(), "duration_ms": drill.duration.as_millis(), "pass": drill.pass,
         "objectives": drill.objectives.iter().map(objective).collect::<Vec<_>>(),
     })
 }
 
 fn list(library: &Library, format: Format) -> Result<Outcome> {
-    let drills = drill::built_in(library).map(|(_, drill)| drill).collect::<Result<Vec<_>, _>>()?;
-    let row =
-        |d: &Drill| [d.id.clone(), number::span(d.duration), d.runbook.id.clone(), d.title.clone()];
+    let drills = built_in(library).map(|(_, drill)| drill).collect::<Result<Vec<_>, _>>()?;
+    let row = |d: &Drill| [d.id.clone(), number::span(d.duration), d.exercised(), d.title.clone()];
     match format {
         Format::Json => output::json(&drills.iter().map(summary).collect::<Vec<_>>()),
         Format::Table => {
@@ -160,7 +167,10 @@ fn show(drill: &Drill, source: bool, format: Format) -> Outcome {
     } else {
         say!("{}: {}\n\n{}\n\n{}\n", drill.id, drill.title, drill.hypothesis, drill.briefing);
         let limit = number::span(drill.duration);
-        say!("Runbook {}, at most {limit}, {} points to pass.\n", drill.runbook.id, drill.pass);
+        let runbook = drill
+            .incident()
+            .map_or(format!("Runbook {}", drill.runbook.id), |_| "No runbook".into());
+        say!("{runbook}, at most {limit}, {} points to pass.\n", drill.pass);
         let row = |o: &drill::Objective| {
             [o.title.clone(), o.within.map(number::span).unwrap_or_default(), o.points.to_string()]
         };
@@ -200,6 +210,9 @@ fn play(
         runbooks,
         identity: (!in_lab).then(|| operator.identity()).transpose()?,
     };
+    if setup.simulated && drill.incident().is_some() {
+        return Err(eyre!("this drill needs real PostgreSQL; first-failover also runs simulated"));
+    }
     let elsewhere = if in_lab { elsewhere(&setup) } else { vec![] };
     let mut runner = Runner::claim(setup, &drill)?;
     let played = match auto {

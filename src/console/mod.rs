@@ -36,4 +36,5 @@ pub use {
 mod tests;
 
 pub use output::screenshot::still;
+pub(crate) use runner::run_with_lab;
 pub use runner::{Options, Source, Step, run};

@@ -28,6 +28,7 @@ use super::theme::{Depth, Theme};
 use super::update::update;
 use super::{saved, view};
 use crate::config::Identity;
+use crate::lab::incidents::Incident;
 use crate::model::charts::Samples;
 use crate::model::drill::{DrillInput, DrillProgress};
 use crate::model::seal::Filter;
@@ -121,6 +122,15 @@ struct Runner {
 /// # Errors
 /// If the theme or keymap is invalid, or there is no terminal.
 pub async fn run(source: Source, options: Options) -> Result<(), String> {
+    run_with_lab(source, options, None).await
+}
+
+/// The same, with the means to stage incidents in a lab that this process has started.
+pub(crate) async fn run_with_lab(
+    source: Source,
+    options: Options,
+    lab: Option<mpsc::Sender<Incident>>,
+) -> Result<(), String> {
     let depth =
         Depth::of(env("NO_COLOR").as_deref(), env("COLORTERM").as_deref(), env("TERM").as_deref());
     // With NO_COLOR, crossterm would also drop bold and reverse, which mark the selection. The
@@ -144,6 +154,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     let (samples, mut sampled) = mpsc::channel(8);
     let mut model = Model::new(String::new(), Access::ReadOnly, theme, keymap, size);
     model.moment = moment();
+    model.screens.demo = lab.as_ref().map(|_| Default::default());
     model.glyphs = match (options.ascii, view::Glyphs::by_name(&settings.glyphs)) {
         (true, _) => view::Glyphs::Ascii,
         (false, Some(kept)) => kept,
@@ -187,10 +198,7 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
     let mut starting = None;
     match source {
         Source::Identities(identities) => runner.connect(identities),
-        Source::Starting(steps) => {
-            runner.model.screens.runbook.demo = true;
-            starting = Some(steps);
-        }
+        Source::Starting(steps) => starting = Some(steps),
         Source::Views(address, views) => runner.follow(address, views),
         Source::Drill(steps, inputs) => (starting, runner.drill) = (Some(steps), Some(inputs)),
     }
@@ -273,6 +281,14 @@ pub async fn run(source: Source, options: Options) -> Result<(), String> {
                 runner.act(command);
             }
             runner.fetch_samples(&samples);
+            let chosen = runner.model.screens.demo.as_mut().and_then(|demo| demo.chosen.take());
+            if lab
+                .as_ref()
+                .zip(chosen)
+                .is_some_and(|(lab, incident)| lab.try_send(incident).is_err())
+            {
+                runner.model.tell("the lab is busy; try again", true);
+            }
         }
         // Redraw at once after a key. Other events are batched into the next frame.
         if dirty && (typed && keys.as_ref().is_empty() || drawn.elapsed() >= frame) {

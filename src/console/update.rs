@@ -299,6 +299,7 @@ fn on_page(model: &mut Model, key: &KeyEvent) -> Vec<Command> {
     let begun = !keys.is_empty();
     keys.push(key);
     match model.keymap.find(&keys) {
+        Found::Action(Action::Stage) if model.screens.demo.is_none() => vec![],
         Found::Action(action) => act(model, action, ""),
         Found::Prefix => {
             model.prefix = Some((keys, since));

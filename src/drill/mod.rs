@@ -5,6 +5,7 @@
 //!   keeps the score and writes the debrief. It is the only holder of future faults and answers.
 //! - [`Runner`] does the I/O. It builds the lab, runs the write load, injects the faults after
 //!   writing each to the [`faults`] journal, reports to the control plane and heals at the end.
+//! - `random` has an incident of the lab in place of faults and a runbook.
 //! - `script` plays the participant in `--auto` mode.
 //!
 //! A drill has no authority of its own: participants and scripts send ordinary requests.
@@ -14,6 +15,7 @@ mod definition;
 pub mod faults;
 mod parse;
 mod penalties;
+pub(crate) mod random;
 mod runner;
 mod score;
 mod script;

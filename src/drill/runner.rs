@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 
 use super::definition::{Drill, Fault, Place};
 use super::faults::{self, Journal};
-use super::script;
 use super::session::{Effect, Ending, Measured, Session};
+use super::{random, script};
 use crate::access::ApprovalKey;
 use crate::config::Identity;
 use crate::lab::approver::ScriptedApprover;
@@ -175,8 +175,7 @@ impl Runner {
         };
         let lead = drill.first_fault().unwrap_or_default();
         let skipped = Span(if self.setup.auto { lead.0.saturating_sub(SCRIPT_LEAD.0) } else { 0 });
-        let (id, title, runbook) =
-            (drill.id.clone(), drill.title.clone(), drill.runbook.id.clone());
+        let (id, title, runbook) = (drill.id.clone(), drill.title.clone(), drill.exercised());
         report(
             &client,
             DrillRequest::Start { drill: id, title, runbook, lasts: lead + drill.duration },
@@ -185,6 +184,13 @@ impl Runner {
         self.journal.started = true;
         self.journal.save()?;
         let view = measure::picture(&client).await?;
+        // Dropping the set closes the incident's sessions.
+        let mut staging = tokio::task::JoinSet::new();
+        if let Some((incident, primary)) = drill.incident().zip(view.primary.clone()) {
+            let lab = Lab::open(&self.setup.dir)?;
+            staging.spawn(async move { lab.stage_anywhere(incident, primary.as_str()).await });
+        }
+        let mut remedied = None;
         let mut session = Session::new(drill, &identity.name, self.setup.auto, view);
         let (started, mut participant_left) = (Instant::now(), false);
         while session.ending().is_none() {
@@ -212,10 +218,25 @@ impl Runner {
             if let Some(key) = key.as_ref().filter(|_| is_fresh && session.ending().is_none()) {
                 if let Some((.., answer)) = session.question() {
                     session.input(DrillInput::Pick(answer + 1));
+                } else if session.drill().incident().is_some() {
+                    if let Some(words) = random::remedy(session.view())
+                        .filter(|words| remedied.as_ref() != Some(words))
+                    {
+                        let mut command = tokio::process::Command::new(&self.setup.program);
+                        command.args(&words).arg("--identity").arg(self.setup.dir.join("operator"));
+                        remedied = command
+                            .output()
+                            .await
+                            .is_ok_and(|done| done.status.success())
+                            .then_some(words);
+                    }
                 } else if let Some(request) = script::next(&session, &identity.name, key) {
                     // The next view shows whether it worked, and the debrief lists refusals.
                     let _ = client.call(&request).await;
                 }
+            }
+            if let Some(Ok(Err(why))) = staging.try_join_next() {
+                session.end(Ending::Aborted(format!("the incident was not staged: {why}")));
             }
             if faults::end_request(&self.setup.dir).exists() {
                 session.end(Ending::Aborted("`quorate drill end` was run".into()));
@@ -238,7 +259,10 @@ impl Runner {
             let _ = client.call(&CallRequest::Runbook(abort)).await;
         }
         let mut left = self.journal.heal(None);
-        let view = if participant_left && lab.is_some() && !self.setup.keep {
+        let view = if session.drill().incident().is_some() {
+            // Only the participant ends such an incident.
+            measure::picture(&client).await.ok().filter(|_| !participant_left)
+        } else if participant_left && lab.is_some() && !self.setup.keep {
             // The lab is about to be removed, so there is nothing to wait for.
             None
         } else {

@@ -87,7 +87,7 @@ impl Session {
             drill: drill.id.clone(),
             title: drill.title.clone(),
             hypothesis: drill.hypothesis.clone(),
-            runbook: drill.runbook.id.clone(),
+            runbook: drill.exercised(),
             participant: participant.to_owned(),
             scripted,
             simulated: view.simulated,
@@ -164,7 +164,7 @@ impl Session {
         let ending = match self.run.as_ref().map(|run| run.state) {
             Some(RunState::Aborted) => Some(Ending::Aborted("the runbook run was aborted".into())),
             Some(RunState::Completed) => Some(Ending::Completed),
-            _ if last_step => Some(Ending::Completed),
+            _ if last_step || self.has_ended_incident() => Some(Ending::Completed),
             _ if self.clock() >= Some(self.drill.duration) => Some(Ending::TimeUp),
             _ => self.drill.abort_when.as_ref().filter(|c| c.holds(&values) == Some(true)).map(
                 |condition| Ending::Aborted(format!("abort_when held: {}", condition.source())),
@@ -172,6 +172,13 @@ impl Session {
         };
         if let Some(ending) = ending {
             self.end(ending);
+            return vec![];
+        }
+        if let Some(incident) = self.drill.incident() {
+            if !self.ready && self.view.state != ClusterState::Healthy {
+                self.ready = true;
+                self.injected(incident.title().into());
+            }
             return vec![];
         }
         let mut effects = vec![];
@@ -190,9 +197,15 @@ impl Session {
         effects
     }
 
+    fn has_ended_incident(&self) -> bool {
+        self.drill.incident().is_some()
+            && !self.answers.is_empty()
+            && self.view.state == ClusterState::Healthy
+    }
+
     fn see(&mut self, view: ClusterView) {
         let is_own =
-            |run: &&RunbookRun| run.run > self.before.1 && run.runbook == self.drill.runbook.id;
+            |run: &&RunbookRun| run.run > self.before.1 && run.runbook == self.report.runbook;
         self.run = view.runbooks.runs.iter().rev().find(is_own).cloned().or(self.run.take());
         let clock = self.clock();
         let steps = self.run.iter().flat_map(|run| &run.steps);
@@ -373,6 +386,7 @@ impl Session {
             _ if self.began.is_none() => "Read the briefing. A fault is coming".into(),
             _ if !self.ready => "A fault was injected; watch the cluster".into(),
             _ if question.is_some() => "Look at :cluster, then answer the :drill question".into(),
+            _ if self.drill.incident().is_some() => "Follow NEXT".into(),
             (_, None) => "Choose the runbook that fits".into(),
             (_, Some(Awaits::Approval)) => "Wait for the approver".into(),
             (_, Some(_)) => "Follow the runbook".into(),
@@ -398,6 +412,9 @@ impl Session {
         let report = self.scored(Some((&evaluator(view, load), outage)));
         let mut failures = vec![];
         let ending = match &self.ending {
+            Some(Ending::Completed) if self.drill.incident().is_some() => {
+                "the incident was ended".into()
+            }
             Some(Ending::Completed) => "the runbook was followed to the end of the drill".into(),
             Some(Ending::Aborted(why)) => {
                 failures.push("it was aborted".into());
@@ -421,7 +438,10 @@ impl Session {
         ] {
             failures.extend(fails.then_some(why));
         }
-        let debrief = debrief::steps(&self.drill, self.run.as_ref(), &self.ended);
+        let debrief = match self.drill.incident() {
+            Some(_) => vec![],
+            None => debrief::steps(&self.drill, self.run.as_ref(), &self.ended),
+        };
         DrillReport { ending, passed: failures.is_empty(), failures, load, left, debrief, ..report }
     }
 }

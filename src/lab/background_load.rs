@@ -1,4 +1,4 @@
-//! A gentle write load that runs for the length of a drill, and can be watched meanwhile.
+//! A gentle write load that runs for the length of a drill or the demo, and can be watched meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -30,10 +30,14 @@ impl BackgroundLoad {
     /// # Errors
     /// If no node accepts writes.
     pub async fn start(target: Target) -> Result<Self, LabError> {
+        Self::paced(target, PAUSE).await
+    }
+
+    pub(crate) async fn paced(target: Target, pause: Duration) -> Result<Self, LabError> {
         target.prepare(Duration::from_secs(20)).await.map_err(LabError)?;
         let (stop, acknowledged) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
         let (stopped, count) = (Arc::clone(&stop), Arc::clone(&acknowledged));
-        let task = tokio::spawn(async move { load::paced(&target, stopped, count, PAUSE).await });
+        let task = tokio::spawn(async move { load::paced(&target, stopped, count, pause).await });
         Ok(Self { stop, acknowledged, task, last: (0, Instant::now()), longest: Duration::ZERO })
     }
 

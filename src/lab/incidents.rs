@@ -12,6 +12,8 @@ use crate::wire::redis::{Connection, Login};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Incident {
+    /// Kill the server.
+    Crash,
     /// Turn on default_transaction_read_only.
     ReadOnly,
     /// Create a slot that has no consumer, and write 160 MiB of WAL.
@@ -30,6 +32,39 @@ pub(crate) enum Incident {
     CorruptPage,
     /// Fill Redis up to a maxmemory that evicts nothing.
     FullRedis,
+}
+
+impl Incident {
+    /// Those that a lab of PostgreSQL can have. The first five end without a shell.
+    pub(crate) const OF_POSTGRES: [Self; 9] = {
+        use Incident::*;
+        [
+            LockQueue,
+            Crash,
+            ReadOnly,
+            ReplayConflict,
+            CorruptPage,
+            AbandonedSlot,
+            QueryStorm,
+            WrongSetting,
+            Wraparound,
+        ]
+    };
+
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Self::Crash => "The primary crashes",
+            Self::ReadOnly => "A setting makes the primary read-only",
+            Self::AbandonedSlot => "An abandoned slot retains WAL (shows after a minute)",
+            Self::WrongSetting => "A misspelt setting stops a standby (needs a shell)",
+            Self::ReplayConflict => "A query holds up a standby",
+            Self::LockQueue => "An idle transaction blocks inserts",
+            Self::QueryStorm => "Expensive queries use every CPU (needs psql)",
+            Self::Wraparound => "Transaction ids run out (needs psql)",
+            Self::CorruptPage => "A page checksum fails",
+            Self::FullRedis => "Redis reaches maxmemory",
+        }
+    }
 }
 
 type Staged<T = ()> = Result<T, String>;
@@ -88,6 +123,17 @@ impl Session {
 }
 
 impl Lab {
+    /// Stages an incident on the primary, or on a standby if that is where it happens.
+    pub(crate) async fn stage_anywhere(&self, incident: Incident, primary: &str) -> Staged {
+        use Incident::{CorruptPage, ReplayConflict, WrongSetting};
+        let is_of_standby = matches!(incident, CorruptPage | ReplayConflict | WrongSetting);
+        let node = self
+            .nodes()
+            .find(|node| (*node != primary) == is_of_standby)
+            .ok_or("the lab has no such node")?;
+        self.stage(incident, node, || ()).await
+    }
+
     /// Stages an incident on a node, and calls `staged` once it has begun. One that needs open sessions
     /// returns when they have been ended.
     pub(crate) async fn stage(
@@ -96,6 +142,9 @@ impl Lab {
         node: &str,
         staged: impl FnOnce(),
     ) -> Staged {
+        if incident == Incident::Crash {
+            return self.kill(node, What::Postgres).map(|_| staged()).map_err(|error| error.0);
+        }
         let nodes = self.status();
         let own = nodes.iter().find(|one| one.node_id == node).ok_or("the lab has no such node")?;
         if incident == Incident::FullRedis {
@@ -165,7 +214,7 @@ impl Lab {
                 holder.ended().await;
                 return Ok(());
             }
-            Incident::FullRedis => {}
+            Incident::Crash | Incident::FullRedis => {}
         }
         staged();
         Ok(())
@@ -173,7 +222,9 @@ impl Lab {
 
     async fn damage_page(&self, node: &str, here: &Session, primary: &Session) -> Staged {
         let create = "CREATE TABLE damaged WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 5000)";
-        primary.run(&[create, "VACUUM FREEZE damaged", "CHECKPOINT"]).await?;
+        primary
+            .run(&["DROP TABLE IF EXISTS damaged", create, "VACUUM FREEZE damaged", "CHECKPOINT"])
+            .await?;
         let end = primary.run(&["SELECT pg_current_wal_lsn()"]).await?;
         here.until(&format!(
             "SELECT coalesce(pg_last_wal_replay_lsn() >= '{end}' OR NOT pg_is_in_recovery(), true)"

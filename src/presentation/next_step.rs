@@ -62,6 +62,7 @@ pub(crate) enum Target {
     ApproveCommand,
     Menu,
     Pick,
+    Stage,
 }
 
 /// What has to happen next.

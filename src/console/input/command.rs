@@ -305,7 +305,10 @@ impl Action {
 
     /// Whether the help and the prompt list the command. A read-only user is offered no change.
     pub(crate) fn is_offered(self, model: &Model) -> bool {
-        !self.is_mutating() || model.door().access != Access::ReadOnly
+        match self {
+            Action::Stage => model.screens.demo.is_some(),
+            _ => !self.is_mutating() || model.door().access != Access::ReadOnly,
+        }
     }
 
     /// Why the command is unavailable now; `None` if it is available.
@@ -339,6 +342,9 @@ impl Action {
             }
             Action::NextStep if model.place() == Screen::Fleet && model.clusters.len() > 1 => {
                 Some("open a cluster first".into())
+            }
+            Action::Stage if model.screens.demo.is_none() => {
+                Some("only the demo has a lab to break".into())
             }
             Action::Period if model.place() != Screen::Auditor => {
                 Some("only the auditor screen has a period".into())

@@ -133,6 +133,7 @@ impl From<Target> for Intent {
             Target::RunCommand => Action::RunCommand.into(),
             Target::ApproveCommand => Action::ApproveCommand.into(),
             Target::Menu => Action::Menu.into(),
+            Target::Stage => Action::Stage.into(),
             Target::Pick => Action::Pick.into(),
         }
     }

@@ -9,6 +9,7 @@
 pub mod command;
 pub mod confirm;
 pub mod confirm_removal;
+pub(super) mod demo;
 pub mod evacuation;
 pub(super) mod form;
 pub(super) mod intent;

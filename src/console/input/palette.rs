@@ -54,6 +54,7 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
                 return vec![Command::Change(Change::Dismiss(digest))];
             }
         }
+        Action::Stage => super::demo::stage(model, argument.parse().ok()),
         Action::Menu => super::menu::open(model, argument == "cluster"),
         Action::SetSetting | Action::ResetSetting => {
             return super::settings::request(model, argument, action == Action::ResetSetting);

@@ -46,8 +46,9 @@ impl Component for ClusterScreen {
         }
         let is_tall = model.size.1 >= chart::ROWS;
         let has_space = is_tall || view.problems().all(|one| !one.degrades());
-        let shows_table =
-            model.screens.cluster.shows_table || view.nodes.len() > write_path::NODES_MAX;
+        let shows_table = model.screens.cluster.shows_table
+            || !model.filter().is_empty()
+            || view.nodes.len() > write_path::NODES_MAX;
         if shows_table {
             page.panels.push(node_table::with_state(
                 node_table::panel(model, view, width),
@@ -71,8 +72,12 @@ impl Component for ClusterScreen {
         );
         page.panels.extend(has_space.then(|| chart::panel(model, view, width)).flatten());
         let events = view::events::panel(model, view, &page.panels, width);
-        page.panels
-            .push(events.least(2).most(usize::from(model.size.1) / if is_tall { 6 } else { 10 }));
+        page.panels.push(
+            events
+                .least(2)
+                .before(has_space.into())
+                .most(usize::from(model.size.1) / if is_tall { 6 } else { 10 }),
+        );
         let last_change = crate::presentation::role_change::last_change(view, model.since())
             .map(|line| Said::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.said));
         let findings =
@@ -113,8 +118,18 @@ impl Component for ClusterScreen {
     }
 
     fn next_step(&self, model: &Model, view: &ClusterView) -> Option<NextStep> {
+        let is_idle = view.problems().next().is_none()
+            && view.plan.is_none()
+            && view.runbooks.joinable().next().is_none()
+            && model.frozen.is_none();
         Some(match model.screens.drill.as_ref().and_then(|drill| drill.question.as_ref()) {
             Some(_) => NextStep::yours("answer the drill's question", Some(Target::Pick)),
+            None if super::drill::hides_cause(model) => {
+                NextStep::yours("watch the cluster; a question is coming", None)
+            }
+            None if model.screens.demo.is_some() && is_idle => {
+                NextStep::yours("break this lab, and see what quorate does", Some(Target::Stage))
+            }
             None => next_step::of_cluster(view, model.user(), model.since()),
         })
     }
@@ -184,8 +199,9 @@ pub(crate) fn view_age(model: &Model, view: &ClusterView) -> Said {
 /// The keys that the bar has no space for, then the epoch and the policy.
 fn foot(model: &Model, view: &ClusterView) -> Said {
     let mut foot = Said::new();
-    for action in [Action::Nodes, Action::Why, Action::Menu, Action::Palette] {
-        if let Some(key) = view::keys_of(model, action).first() {
+    for action in [Action::Stage, Action::Nodes, Action::Why, Action::Menu, Action::Palette] {
+        if let Some(key) = view::keys_of(model, action).first().filter(|_| action.is_offered(model))
+        {
             foot = foot.and(
                 0,
                 " · ",

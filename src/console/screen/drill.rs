@@ -11,7 +11,7 @@ use crate::console::model::{Model, Screen};
 use crate::console::view;
 use crate::console::view::page::{Page, Panel, left, right};
 use crate::console::view::{parts, piece};
-use crate::model::drill::{DrillInput, DrillProgress, DrillReport};
+use crate::model::drill::{DrillInput, DrillProgress, DrillReport, ObjectiveState};
 use crate::model::view::ClusterView;
 use crate::presentation::drill::{clock, columns, load, mark, score};
 use crate::presentation::headline::Mark;
@@ -256,7 +256,13 @@ fn debrief(model: &Model, report: &DrillReport, width: usize) -> Panel<'static> 
         "deviation",
     );
     Panel::lines("debrief", "DEBRIEF", lines)
-        .fact(Ink::Muted, format!("{deviations} from {}", report.runbook))
+        .fact(
+            Ink::Muted,
+            match &*report.runbook {
+                "" => report.ending.clone(),
+                id => format!("{deviations} from {id}"),
+            },
+        )
         .least(6)
 }
 
@@ -276,16 +282,44 @@ fn play(model: &mut Model, action: Action, argument: &str) -> Done {
         Action::CueDone => DrillInput::CueDone,
         _ => DrillInput::End,
     };
-    navigation::to(model, Screen::Drill);
+    // The answer uncovers the cause.
+    let uncovers = action == Action::Pick && hides_cause(model);
+    navigation::to(model, if uncovers { Screen::Cluster } else { Screen::Drill });
     Ok(Some(Command::Drill(input)))
 }
 
 /// Opens the Drill screen for the briefing and for the debrief, and never in between.
 pub(crate) fn on_drill(model: &mut Model, progress: DrillProgress) {
     let ends = !progress.report.ending.is_empty();
-    if (ends || model.screens.drill.is_none()) && model.overlay.is_none() {
+    let has_briefing = model.screens.drill.is_none() && !progress.report.runbook.is_empty();
+    if (ends || has_briefing) && model.overlay.is_none() {
         navigation::to(model, Screen::Drill);
         model.focus.extend(ends.then_some((Screen::Drill, "debrief")));
     }
     model.screens.drill = Some(progress);
+}
+
+/// Whether the participant of a drill without a runbook has yet to name the cause.
+pub(crate) fn hides_cause(model: &Model) -> bool {
+    model.screens.drill.as_ref().is_some_and(|DrillProgress { report, .. }| {
+        report.runbook.is_empty()
+            && report.objectives.first().is_some_and(|one| one.state == ObjectiveState::Open)
+    })
+}
+
+/// Takes quorate's diagnosis out of a view, for every screen at once. The symptoms stay.
+pub(crate) fn hide_cause(view: &mut ClusterView) {
+    const HIDDEN: &str = "hidden until you have answered";
+    for finding in view.findings.iter_mut().filter(|one| one.is_problem()) {
+        finding.action = crate::model::finding::Action::Manual;
+        for text in [&mut finding.summary, &mut finding.detail, &mut finding.remedy] {
+            *text = HIDDEN.into();
+        }
+    }
+    view.why = HIDDEN.into();
+    view.phase.ways_out.clear();
+    view.incidents.recent.iter_mut().for_each(|incident| incident.title = HIDDEN.into());
+    let started = view.drill.as_ref().map(|drill| drill.started);
+    view.records.retain(|one| started.is_none_or(|at| one.record.wall <= at));
+    view.outlook.answer = Default::default();
 }

@@ -59,6 +59,8 @@ pub(crate) struct States {
     pub(crate) runbook: runbook::commands::RunbookInput,
     /// The drill that this console is playing.
     pub(crate) drill: Option<DrillProgress>,
+    /// `None` unless this console has started the lab that it shows.
+    pub(crate) demo: Option<super::input::demo::Demo>,
     pub(crate) war_room: war_room::State,
     pub(crate) simulation: Option<simulation::Playback>,
     pub(crate) auditor: auditor::Period,

@@ -9,6 +9,7 @@ use crate::console::event::{CallFailed, Command};
 use crate::console::input::command::Action;
 use crate::console::input::navigation;
 use crate::console::model::{Model, Overlay, Screen, Seen, Verified};
+use crate::console::screen::drill;
 use crate::console::settings::Bell;
 use crate::model::inspection::Intervened;
 use crate::model::view::{ClusterState, Maker, NodeView};
@@ -24,6 +25,9 @@ pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
     }
     if seen.view.assessment.is_none() {
         seen.view = Arc::new(seen.view.assessed().into_owned());
+    }
+    if drill::hides_cause(model) {
+        drill::hide_cause(Arc::make_mut(&mut seen.view));
     }
     let before = model.clusters.get(&seen.view.cluster).is_some_and(|s| calls(&s.view));
     let rings = calls(&seen.view) && !before && model.settings.bell == Bell::NeedsMe;

@@ -18,8 +18,6 @@ use crate::model::{Digest, Timestamp, WallTime};
 pub(crate) struct RunbookInput {
     /// The number of the run on the Runbook screen.
     pub(crate) run: Option<u64>,
-    /// This is the demo, whose first screen says how to start a runbook.
-    pub(crate) demo: bool,
     /// The step that was shown when the prompt, menu or form opened.
     step: Option<StepRef>,
     /// The step on the screen, and when it appeared or Enter was last pressed on it.

@@ -1,0 +1,34 @@
+//! The demo's key, which stages an incident in its lab.
+
+use super::command::Action;
+use super::intent::Subject;
+use super::menu::{Menu, item};
+use super::navigation;
+use crate::console::model::{Model, Overlay, Screen};
+use crate::lab::incidents::Incident;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Demo {
+    /// The incident that the runner is to pass to the lab.
+    pub(crate) chosen: Option<Incident>,
+}
+
+/// Stages the incident with this number, or else offers them.
+pub(super) fn stage(model: &mut Model, number: Option<usize>) {
+    navigation::to(model, Screen::Cluster);
+    model.focus.remove(&Screen::Cluster);
+    let is_simulated = model.view().is_some_and(|view| view.simulated);
+    let mut all =
+        (1..).zip(if is_simulated { &[Incident::Crash][..] } else { &Incident::OF_POSTGRES });
+    let items = all
+        .clone()
+        .map(|(own, one)| item(one.title(), Action::Stage.on(Subject::Option(own))))
+        .collect();
+    match all.find(|(own, _)| Some(*own) == number).zip(model.screens.demo.as_mut()) {
+        Some(((_, incident), demo)) => {
+            demo.chosen = Some(*incident);
+            model.tell("it shows within about ten seconds; then follow NEXT", false);
+        }
+        None => model.overlay = Some(Overlay::Menu(Box::new(Menu::new("Break this lab", items)))),
+    }
+}

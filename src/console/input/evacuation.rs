@@ -82,6 +82,10 @@ impl Model {
     }
 }
 
+pub(super) fn request(model: &mut Model, action: Action, region: &str, reason: &str) -> Done {
+    show(model, region).and_then(|()| change(model, action, region, reason))
+}
+
 /// Carries out `action` if it is one of these commands; `None` if it is not.
 pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Option<Done> {
     Some(match action {
@@ -93,9 +97,7 @@ pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Option<D
                     "add the region and a reason, as in :{} REGION TEXT",
                     action.name()
                 )),
-                (_, reason) => {
-                    show(model, region).and_then(|()| change(model, action, region, reason))
-                }
+                (_, reason) => request(model, action, region, reason),
             }
         }
         _ => return None,

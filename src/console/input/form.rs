@@ -1,12 +1,12 @@
-//! Forms. A form collects the arguments of one command, and then runs it as if it had been typed, so both
-//! ways have the same checks.
+//! Forms. A form collects the values of one request, and sends it.
 
 use crossterm::event::{KeyCode, KeyEvent};
 use tui_input::Input;
 
 use super::command::Action;
 use super::intent::{Intent, Subject};
-use super::palette::{TOGETHER, act};
+use super::palette::{TOGETHER, act, report};
+use super::request::{self, Values};
 use super::{line, menu, navigation, prompt};
 use crate::console::event::{Change, Command};
 use crate::console::model::{Model, Overlay, Screen};
@@ -55,6 +55,8 @@ pub(crate) enum Kind {
     Settings,
     SettingName,
     Choice(Vec<String>),
+    /// A runbook's parameter, with its choices unless it is text.
+    Parameter(Vec<String>),
     /// `no` or `yes`, for a command without arguments.
     Consent,
 }
@@ -76,29 +78,37 @@ impl Field {
     /// The values that the arrow keys choose from; empty for text.
     pub(crate) fn choices(&self) -> Vec<&str> {
         match &self.kind {
-            Kind::Choice(values) => values.iter().map(String::as_str).collect(),
+            Kind::Choice(values) | Kind::Parameter(values) => {
+                values.iter().map(String::as_str).collect()
+            }
             Kind::Consent => vec!["no", "yes"],
             _ => vec![],
         }
     }
 
-    fn problem(&self, now: WallTime) -> Option<String> {
+    /// Stores its value, or says what is wrong with it.
+    fn read(&self, into: &mut Values, now: WallTime) -> Result<(), String> {
         match (&self.kind, self.value()) {
-            (Kind::Optional, _) => None,
             (Kind::Settings | Kind::SettingName, text) => {
-                super::settings::parse(text, self.kind == Kind::SettingName).err()
+                into.changes = Some(super::settings::parse(text, self.kind == Kind::SettingName)?);
             }
-            (_, "") => Some(format!("{} is empty", self.label)),
-            (Kind::Consent, "no") => Some("choose yes with the arrow keys, or press Esc".into()),
+            (kind, "") if *kind != Kind::Optional => {
+                return Err(format!("{} is empty", self.label));
+            }
+            (Kind::Optional | Kind::Required, text) => into.reason = text.into(),
+            (Kind::Choice(_), name) => into.subject = name.into(),
+            (Kind::Parameter(_), text) => _ = into.params.insert(self.label.clone(), text.into()),
+            (Kind::Consent, "no") => {
+                return Err("choose yes with the arrow keys, or press Esc".into());
+            }
+            (Kind::Consent, _) => {}
             (Kind::Duration, text) => {
-                let is_valid = text.parse::<f64>().is_err()
-                    && crate::model::time::parse_duration(text).is_ok();
-                (!is_valid || text.contains(' '))
-                    .then(|| "expected a duration, such as 30m or 2h".into())
+                into.lasts =
+                    Some(request::duration(text).ok_or("expected a duration, such as 30m or 2h")?)
             }
-            (Kind::Time, text) => restore_time(&text.replacen(' ', "T", 1), now).err(),
-            _ => None,
+            (Kind::Time, text) => into.time = Some(restore_time(&text.replacen(' ', "T", 1), now)?),
         }
+        Ok(())
     }
 }
 
@@ -114,7 +124,8 @@ pub(super) fn restore_time(text: &str, now: WallTime) -> Result<WallTime, String
     }
 }
 
-/// Opens whatever leads to `intent`: a screen, a list, a form or a confirmation. It sends no change.
+/// Opens whatever leads to `intent`: a screen, a list, a form or a confirmation. It changes no database, though it
+/// starts a runbook that has no parameters, and answers its question.
 pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
     let Some(seen) = model.shown().cloned() else { return vec![] };
     let (action, subject) = (intent.action, &intent.subject);
@@ -132,6 +143,7 @@ pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
         Action::Answer | Action::Pick if *subject == Subject::None => {
             menu::open_question(model, action)
         }
+        Action::Answer => return act(model, action, &subject.word()),
         Action::Execute | Action::BreakGlass => return act(model, action, ""),
         _ if !action.is_mutating() && action != Action::EndDrill => {
             return act(model, action, &subject.word());
@@ -145,6 +157,9 @@ pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
                 screen::runbook::commands::pin(model);
             }
             let (title, effect, fields) = describe(model, &seen.view, intent);
+            if action == Action::Start && fields.is_empty() {
+                return act(model, action, &subject.word());
+            }
             let (intent, hint, last_enter) = (intent.clone(), String::new(), model.moment.now);
             let form =
                 Form { intent, title, effect, fields, at: 0, hint, is_edited: false, last_enter };
@@ -254,14 +269,6 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
             )
         }
         Done => (format!("Finish {step}"), "The run goes on to the next step.", vec![note()]),
-        Answer if let Subject::Option(number) = subject => {
-            let option = at.and_then(|(current, _)| current.options.get(number - 1));
-            (
-                format!("Answer “{}”", option.map_or(given, String::as_str)),
-                "The answer is recorded.",
-                vec![note()],
-            )
-        }
         RunCommand => (
             format!("Run {step}"),
             "This runs the command above on the plane's host now.",
@@ -280,14 +287,8 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
         ),
         Request => {
             let current = at.map(|(current, _)| current);
-            let restores = current
-                .and_then(|c| c.stages.first())
-                .is_some_and(|s| s.detail.starts_with("restore"));
-            let fields = restores
-                .then(time)
-                .into_iter()
-                .chain([field("Reason", Kind::Optional, "")])
-                .collect();
+            let restores = current.is_some_and(screen::runbook::commands::restores);
+            let fields = Vec::from_iter(restores.then(time));
             match current.and_then(|current| current.command.as_ref()) {
                 Some(command) => {
                     return (format!("Run {step}"), format!("This runs `{command}` now."), fields);
@@ -341,12 +342,9 @@ fn long_list_of_changes(view: &ClusterView) -> Option<usize> {
 }
 
 fn parameters(model: &Model, runbook: &RunbookSummary) -> Vec<Field> {
-    let one = |param: &crate::model::runbook::ParamSummary| match (
-        param.is_node,
-        param.default.as_deref(),
-    ) {
-        (true, default) => choice(&param.name, prompt::ranked_nodes(model), default.or(Some(""))),
-        (false, default) => field(&param.name, Kind::Required, default.unwrap_or_default()),
+    let one = |param: &crate::model::runbook::ParamSummary| {
+        let choices = if param.is_node { prompt::ranked_nodes(model) } else { vec![] };
+        field(&param.name, Kind::Parameter(choices), param.default.as_deref().unwrap_or_default())
     };
     // An older plane names only the parameters without a default.
     let required = runbook.required.iter().filter(|_| runbook.params.is_empty());
@@ -354,7 +352,7 @@ fn parameters(model: &Model, runbook: &RunbookSummary) -> Vec<Field> {
         .params
         .iter()
         .map(one)
-        .chain(required.map(|name| field(name, Kind::Required, "")))
+        .chain(required.map(|name| field(name, Kind::Parameter(vec![]), "")))
         .collect()
 }
 
@@ -368,35 +366,34 @@ impl Form {
         }
     }
 
-    fn argument(&self) -> String {
-        let values =
-            self.fields.iter().filter(|field| field.kind != Kind::Consent).map(|field| match self
-                .intent
-                .action
-            {
-                Action::Start => format!("{}={}", field.label, shell_words::quote(field.value())),
-                _ if matches!(field.kind, Kind::Settings | Kind::SettingName) => {
-                    format!("{} --", field.value())
-                }
-                _ if field.kind == Kind::Time => field.value().replacen(' ', "T", 1),
-                _ => field.value().to_owned(),
-            });
-        std::iter::once(self.intent.subject.word())
-            .chain(values)
-            .collect::<Vec<_>>()
-            .join(" ")
-            .trim()
-            .to_owned()
+    fn send(self, model: &mut Model, values: Values) -> Vec<Command> {
+        let Intent { action, subject } = self.intent;
+        // The plane takes the time of a runbook's restore as the reason of its request.
+        let text = values.time.map_or(values.reason.clone(), WallTime::rfc3339);
+        let done = match subject {
+            Subject::Request(mut request) => {
+                request.text().into_iter().for_each(|(_, place)| place.clone_from(&text));
+                Some(screen::send(model, action, Change::Call(request.call.into())))
+            }
+            _ => request::send(model, action, values),
+        };
+        match done {
+            Some(done) => report(model, action, done),
+            // The other commands take one text.
+            None => act(model, action, &text),
+        }
     }
 
-    /// Handles Enter, and returns whether to send the form. An untouched form is sent only from its button.
-    fn enter(&mut self, model: &Model) -> bool {
+    /// Handles Enter, and returns the values if the form is to be sent. An untouched form is sent only from its button.
+    fn enter(&mut self, model: &Model) -> Option<Values> {
+        let mut values = Values { subject: self.intent.subject.word(), ..Values::default() };
         let gap = if self.fields.is_empty() { FIRST_REPEAT } else { REPEAT_GAP };
         let is_held = model.moment.now.since(self.last_enter) < gap;
         self.last_enter = model.moment.now;
         let checked = self.fields.iter().take(self.at + 1).enumerate();
-        if let Some((at, why)) =
-            checked.filter_map(|(at, field)| Some((at, field.problem(model.moment.wall)?))).next()
+        if let Some((at, why)) = checked
+            .filter_map(|(at, field)| Some((at, field.read(&mut values, model.moment.wall).err()?)))
+            .next()
         {
             (self.at, self.hint) = (at, why);
         } else if self.at + usize::from(self.is_edited) < self.fields.len() {
@@ -408,24 +405,18 @@ impl Form {
         } else if let Some(why) = self.intent.action.unavailable(model) {
             self.hint = why;
         } else {
-            return true;
+            return Some(values);
         }
-        false
+        None
     }
 }
 
 pub(crate) fn on_key(model: &mut Model, key: &KeyEvent, mut form: Box<Form>) -> Vec<Command> {
     form.hint.clear();
-    if key.code == KeyCode::Enter && form.enter(model) {
-        let (text, Intent { action, subject }) = (form.argument(), form.intent);
-        let Subject::Request(mut request) = subject else { return act(model, action, &text) };
-        if let Some((_, place)) = request.text() {
-            *place = text;
-        }
-        return screen::send(model, action, Change::Call(request.call.into()))
-            .into_iter()
-            .flatten()
-            .collect();
+    if key.code == KeyCode::Enter
+        && let Some(values) = form.enter(model)
+    {
+        return form.send(model, values);
     }
     match (key.code, form.fields.get(form.at).map(Field::choices)) {
         (KeyCode::Enter, _) => {}

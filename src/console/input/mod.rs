@@ -3,7 +3,7 @@
 //! `Action` (in `command`) names everything that a user can ask for. A `Keymap` maps key presses to
 //! actions, `prompt` parses typed ones, and `menu` and `form` build them. `palette` dispatches each action:
 //! the screens handle their own, `navigation` those that only affect the console,
-//! and the rest become requests to the plane. Executing a plan first opens a `Confirm` dialog, and
+//! and `request` sends the rest to the plane. Executing a plan first opens a `Confirm` dialog, and
 //! removing a voter opens a `Sure` dialog. `permissions` decides what this user is offered.
 
 pub mod command;
@@ -20,4 +20,5 @@ pub(super) mod navigation;
 pub(super) mod palette;
 pub(super) mod permissions;
 pub(super) mod prompt;
+mod request;
 mod settings;

@@ -2,16 +2,11 @@
 
 use super::command::Action;
 use super::confirm::Confirm;
-use super::confirm_removal::Sure;
 use super::navigation;
+use super::request::{self, NO_REASON, Values};
 use crate::console::event::{Change, Command};
 use crate::console::model::{Model, Overlay, Screen};
-use crate::console::screen;
-use crate::model::plan::Proposal;
-use crate::model::restore::RestoreRequest;
-use crate::model::view::ClusterView;
-use crate::model::{NodeId, Span};
-use crate::wire::node_changes::NodeChange;
+use crate::console::screen::{self, Done};
 
 /// The message for an Enter that arrived in one burst with the preceding text.
 pub(crate) const TOGETHER: &str = "Enter arrived together with the text: press Enter again";
@@ -22,18 +17,16 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
         model.tell(format!("{}: {why}", action.name()), true);
         return vec![];
     }
-    if let Some(done) = screen::act(model, action, argument) {
-        let done = done.inspect_err(|why| model.tell(format!("{}: {why}", action.name()), true));
-        return done.into_iter().flatten().collect();
+    let done = screen::act(model, action, argument).or_else(|| {
+        match Values::parse(action, argument, model.moment.wall) {
+            Ok(values) => request::send(model, action, values),
+            Err(why) => Some(Err(why)),
+        }
+    });
+    if let Some(done) = done {
+        return report(model, action, done);
     }
     match action {
-        Action::Switchover
-        | Action::FreeReplay
-        | Action::AcceptLoss
-        | Action::Failback
-        | Action::Resume => {
-            return propose(model, argument, action);
-        }
         Action::Execute | Action::BreakGlass => {
             if model.place() != Screen::Runbook {
                 navigation::to(model, Screen::Plan);
@@ -41,7 +34,9 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
             match model.seen().map(|seen| Confirm::open(&seen.view, model.moment.now)) {
                 Some(Ok(mut confirm)) => {
                     confirm.break_glass = action == Action::BreakGlass;
-                    confirm.give_reason(argument);
+                    let own =
+                        own_reason(model).filter(|_| argument.is_empty() && !confirm.break_glass);
+                    confirm.give_reason(own.unwrap_or(argument));
                     model.overlay = Some(Overlay::Confirm(Box::new(confirm)));
                 }
                 Some(Err(why)) => model.tell(why, true),
@@ -56,29 +51,6 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
         }
         Action::Stage => super::demo::stage(model, argument.parse().ok()),
         Action::Menu => super::menu::open(model, argument == "cluster"),
-        Action::SetSetting | Action::ResetSetting => {
-            return super::settings::request(model, argument, action == Action::ResetSetting);
-        }
-        Action::Restore => {
-            let (time, reason) = argument.split_once(' ').unwrap_or((argument, ""));
-            match super::form::restore_time(time, model.moment.wall) {
-                Err(why) => model.tell(format!("restore: {why}"), true),
-                Ok(_) if reason.trim().is_empty() => {
-                    model.tell("restore: add a reason after the time", true)
-                }
-                Ok(to_time) => {
-                    let restore = Proposal::restore(
-                        RestoreRequest { to_time, to_latest: false, timeline: None },
-                        None,
-                    );
-                    model.calling = Some(model.moment.now);
-                    return vec![Command::Change(Change::Propose(Proposal {
-                        reason: reason.trim().into(),
-                        ..restore
-                    }))];
-                }
-            }
-        }
         Action::Acknowledge if argument.is_empty() => {
             model
                 .tell("acknowledge: add a reason for the audit log, as in :acknowledge TEXT", true);
@@ -87,105 +59,24 @@ pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
             model.calling = Some(model.moment.now);
             return vec![Command::Change(Change::Acknowledge(argument.to_owned()))];
         }
-        Action::Hold => {
-            let (first, words) = argument.split_once(' ').unwrap_or((argument, ""));
-            let lasts = match crate::model::time::parse_duration(first) {
-                _ if first == "end" => None,
-                // In ":hold 2 hours", the number alone would be seconds.
-                Ok(lasts) if !words.trim().is_empty() && first.parse::<f64>().is_err() => {
-                    Some(Span::from(lasts))
-                }
-                _ => {
-                    model.tell(
-                        "hold: add a duration and a reason, as in :hold 2h network \
-                                maintenance",
-                        true,
-                    );
-                    return vec![];
-                }
-            };
-            let reason = if words.is_empty() { "hold ended" } else { words.trim() };
-            (model.calling, model.asked) = (Some(model.moment.now), Some(action));
-            return vec![Command::Change(Change::Hold(lasts, reason.to_owned()))];
-        }
         Action::Verify => {
             model.calling = Some(model.moment.now);
             return vec![Command::Change(Change::Verify)];
         }
-        other => {
-            return match other.of_a_node() {
-                Some(change) => change_node(model, argument, other, change),
-                None => navigation::act(model, other, argument),
-            };
-        }
+        other => return navigation::act(model, other, argument),
     }
     vec![]
 }
 
-/// Requests a node change. `argument` is the node's name, then an optional reason.
-fn change_node(
-    model: &mut Model,
-    argument: &str,
-    action: Action,
-    change: NodeChange,
-) -> Vec<Command> {
-    let (node, words) = argument.split_once(' ').unwrap_or((argument, ""));
-    let known = |v: &ClusterView| v.nodes.iter().any(|n| n.node.as_str() == node);
-    if !model.view().is_some_and(known) {
-        let why = match node {
-            "" => format!("{0}: add a node name, as in :{0} NODE [REASON]", action.name()),
-            _ => format!("unknown node {node}; no request was sent"),
-        };
-        model.tell(why, true);
-        return vec![];
-    }
-    let reason = match words.trim() {
-        "" => "requested in the console".to_owned(),
-        words => words.to_owned(),
-    };
-    let node = NodeId::new(node);
-    if change == NodeChange::Remove
-        && let Some(view) = model.view()
-    {
-        if view.primary.as_ref() == Some(&node) {
-            model.tell(format!("{node} is the primary: switch over first"), true);
-            return vec![];
-        }
-        let sure = Sure::ask(view, node, reason, model.moment.now);
-        model.overlay = Some(Overlay::Sure(Box::new(sure)));
-        return vec![];
-    }
-    model.calling = Some(model.moment.now);
-    vec![Command::Change(Change::Node(change, node, reason))]
+pub(super) fn report(model: &mut Model, action: Action, done: Done) -> Vec<Command> {
+    let done = done.inspect_err(|why| model.tell(format!("{}: {why}", action.name()), true));
+    done.into_iter().flatten().collect()
 }
 
-/// Requests a plan. `argument` is a node name, if the command takes one, then a reason.
-fn propose(model: &mut Model, argument: &str, action: Action) -> Vec<Command> {
-    let takes_a_node =
-        matches!(action, Action::Switchover | Action::FreeReplay | Action::AcceptLoss);
-    let (node, words) = if takes_a_node {
-        argument.split_once(' ').unwrap_or((argument, ""))
-    } else {
-        ("", argument)
-    };
-    let to = (!node.is_empty()).then(|| NodeId::new(node));
-    if let Some(to) = &to
-        && let Some(view) = model.view()
-        && !view.nodes.iter().any(|n| n.node == *to)
-    {
-        model.tell(format!("there is no node {to} in {}; no request was sent", view.name), true);
-        return vec![];
-    }
-    let words = words.trim();
-    let reason = if words.is_empty() { "requested in the console" } else { words };
-    model.calling = Some(model.moment.now);
-    vec![Command::Change(Change::Propose(Proposal {
-        to,
-        reason: reason.to_owned(),
-        accept_unknown_loss: action == Action::AcceptLoss,
-        free_replay: action == Action::FreeReplay,
-        failback: action == Action::Failback,
-        resume: action == Action::Resume,
-        ..Proposal::default()
-    }))]
+/// The reason that this user gave for requesting the pending plan, which need not be typed again.
+fn own_reason(model: &Model) -> Option<&str> {
+    let request = model.view()?.approvals.request.as_ref()?;
+    let is_own = request.requested_by.as_ref() == Some(&model.door().who)
+        && model.place() != Screen::Runbook;
+    Some(&*request.reason).filter(|reason| is_own && *reason != NO_REASON)
 }

@@ -278,6 +278,7 @@ fn refused(model: &mut Model, why: NotDone, here: bool) {
 
 pub(crate) fn on_changed(model: &mut Model, ended: Changed, here: bool) {
     model.calling = None;
+    model.asked = None;
     match ended {
         Changed::Done(words) => model.tell(words, false),
         Changed::Refused(why) => refused(model, why, here),

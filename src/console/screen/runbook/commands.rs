@@ -10,7 +10,9 @@ use crate::console::input::{form, navigation};
 use crate::console::model::{Model, Screen};
 use crate::console::screen;
 use crate::console::screen::Done;
-use crate::model::runbook::{RunbookRequest, RunbookRun, StepInput, StepRef};
+use crate::model::runbook::{
+    CurrentStep, RunbookRequest, RunbookRun, StepInput, StepRef, StepType,
+};
 use crate::model::{Digest, Timestamp, WallTime};
 
 /// The console's own state for runbooks and approvals.
@@ -95,14 +97,19 @@ pub(super) fn note_shown(model: &mut Model) {
     }
 }
 
-/// Enter on a task finishes it at once. `None` if it is no task, or if its check calls for the form and a note.
+/// Enter finishes a task, or requests a step's plan, at once. `None` if the step calls for a form.
 pub(super) fn finish_task(model: &mut Model) -> Option<Done> {
-    let check = &model.runbook_run()?.current.as_ref()?.check;
-    if model.focused_command()?.action != Action::Done
-        || check.as_ref().is_some_and(|check| check.holds != Some(true))
-    {
-        return None;
-    }
+    let (current, step) = model.runbook_run()?.at()?;
+    let action = model.focused_command()?.action;
+    let input = match action {
+        Action::Done if current.check.as_ref().is_none_or(|check| check.holds == Some(true)) => {
+            StepInput::Done { note: String::new() }
+        }
+        Action::Request if step.kind == StepType::Move && !restores(current) => {
+            StepInput::Request { reason: String::new() }
+        }
+        _ => return None,
+    };
     let (at, since) = model.screens.runbook.shown.as_mut()?;
     // A held key, or one meant for the previous step, finishes nothing.
     if model.moment.now.since(std::mem::replace(since, model.moment.now)) < form::FIRST_REPEAT
@@ -111,9 +118,13 @@ pub(super) fn finish_task(model: &mut Model) -> Option<Done> {
         model.tell("that was too quick; read the step, then press Enter", true);
         return Some(Ok(None));
     }
-    let request =
-        RunbookRequest::Step { at: at.clone(), input: StepInput::Done { note: String::new() } };
-    Some(screen::send(model, Action::Done, Change::Runbook(request)))
+    let request = RunbookRequest::Step { at: at.clone(), input };
+    Some(screen::send(model, action, Change::Runbook(request)))
+}
+
+/// Whether the step's request needs a time.
+pub(crate) fn restores(step: &CurrentStep) -> bool {
+    step.stages.first().is_some_and(|stage| stage.detail.starts_with("restore"))
 }
 
 /// The request of a runbook or approval command.

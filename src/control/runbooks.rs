@@ -185,10 +185,11 @@ impl Controller {
             let refusal = match kind.filter(|kind| !self.runs.accepts(run, *kind)) {
                 Some(kind) => {
                     self.admit(who, &request, transaction.wall)?;
-                    let why = format!(
-                        "the plan would be a {}, which this step does not mean",
-                        kind.word()
-                    );
+                    let why = match &self.engine.view().primary {
+                        Some(primary) if kind.is_planned() => format!("{primary} is running"),
+                        _ => "there is no working primary".into(),
+                    };
+                    let why = format!("{why}, and this step makes no {}", kind.word());
                     NotDone::new("plan", why).into()
                 }
                 None => match self.submit(transaction, who, &request) {

@@ -175,6 +175,16 @@ impl DomainLoss {
     pub(crate) const COLUMNS: [&str; 5] =
         ["IF THIS IS LOST", "WRITES RETURN", "DOWNTIME", "DATA LOSS", "HINT"];
 
+    /// Its kind and name, but not `node node-1`.
+    fn title(&self) -> String {
+        let kind = self.kind.word();
+        if self.kind == Domain::Node && self.name.starts_with(kind) {
+            self.name.clone()
+        } else {
+            format!("{kind} {}", self.name)
+        }
+    }
+
     pub(crate) fn cells(&self, hint: String) -> [String; 5] {
         let writes = match self.writes {
             Returns::Automatic if self.is_survived().is_none() => "automatic?",
@@ -192,7 +202,7 @@ impl DomainLoss {
             Lost::Unknown => "unknown",
             Lost::All => "all",
         };
-        [format!("{} {}", self.kind.word(), self.name), writes.into(), downtime, lost.into(), hint]
+        [self.title(), writes.into(), downtime, lost.into(), hint]
     }
 
     /// The outcome in one clause.
@@ -232,7 +242,7 @@ impl DomainLoss {
 
     /// The domain and its outcome.
     pub(crate) fn sentence(&self) -> String {
-        format!("if {} {} is lost, {}", self.kind.word(), self.name, self.outcome())
+        format!("if {} is lost, {}", self.title(), self.outcome())
     }
 
     /// Adds the planes, etcd and the routes.

@@ -114,10 +114,13 @@ impl Filter {
 
 impl std::fmt::Display for Filter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let also: Vec<String> = self.also.iter().map(ToString::to_string).collect();
+        let range = self.records.map(|(first, last)| {
+            if first == last { first.to_string() } else { format!("{first} to {last}") }
+        });
+        let numbers =
+            Vec::from_iter(range.into_iter().chain(self.also.iter().map(ToString::to_string)));
         let parts = [
-            self.records.map(|(first, last)| format!("records {first} to {last}")),
-            (!also.is_empty()).then(|| format!("also {}", also.join(" "))),
+            (!numbers.is_empty()).then(|| format!("records {}", numbers.join(", "))),
             self.from.map(|from| format!("from {}", from.seconds())),
             self.to.map(|to| format!("before {}", to.seconds())),
             self.actor.as_ref().map(|actor| format!("actor {actor}")),

@@ -343,6 +343,9 @@ fn risk(view: &ClusterView) -> (Ink, String) {
         _ if failed => kept(),
         Then::NoQuorum { .. } => no_spare(),
         Then::HeldBack { .. } if death.fatal_host.is_some() => no_spare(),
+        Then::HeldBack { .. } if view.automation_off.is_some() => {
+            (Ink::Warn, "On hold: no automatic failover".into())
+        }
         Then::HeldBack { check } => {
             (Ink::Warn, format!("No automatic failover now ({})", check.name))
         }

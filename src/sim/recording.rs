@@ -33,6 +33,7 @@ pub enum Failure {
 impl Failure {
     pub(crate) fn title(&self) -> String {
         match self {
+            Self::Loss(Domain::Node, name) => format!("{name} is lost"),
             Self::Loss(kind, name) => format!("{} {name} is lost", kind.word()),
             Self::Scenario(name) => name.replace('_', " "),
         }

@@ -78,7 +78,12 @@ fn outcome(
     Recording { outcome, assessed, runbook, has_operator, steps }: &Recording,
 ) -> Vec<(&'static str, Said)> {
     let say = |ink, text: String| Said::new().say(ink, text);
-    let (real, gap) = (assessed.as_ref(), number::span(outcome.outage));
+    let real = assessed.as_ref();
+    // The list's figure stands unless this run contradicts it.
+    let listed = real
+        .and_then(|real| real.downtime_ms)
+        .filter(|ms| *ms > 0 && ms.abs_diff(outcome.outage.as_millis()) <= 2_000);
+    let gap = number::span(listed.map_or(outcome.outage, Span::millis));
     let changes = steps
         .iter()
         .flat_map(|step| &step.events)
@@ -159,6 +164,12 @@ fn panels(model: &Model, title: &str) -> Option<Vec<Panel<'static>>> {
     let events = steps.iter().rev().flat_map(|step| {
         step.events.iter().rev().map(move |record| {
             let (mark, ink, text) = events::event(record);
+            // OUTAGE has the one figure.
+            let text = if record.rule == crate::engine::rules::VERIFIED {
+                "The role change succeeded".into()
+            } else {
+                text
+            };
             Line::from(vec![
                 piece(model, Ink::Muted, right(&clock(step), 9)),
                 piece(

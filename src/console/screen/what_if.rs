@@ -9,6 +9,7 @@ use crate::console::model::Model;
 use crate::console::view::list;
 use crate::console::view::list::List;
 use crate::console::view::page::Page;
+use crate::model::protection::Domain;
 use crate::model::resilience::{DomainLoss, Lost};
 use crate::model::view::ClusterView;
 use crate::presentation::headline::Mark;
@@ -46,6 +47,8 @@ impl Component for WhatIfScreen {
 
     fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         let mut widest_first = Vec::from_iter(&view.losses);
+        // The node's own row says the same.
+        widest_first.retain(|loss| loss.kind != Domain::Site || loss.nodes.len() > 1);
         widest_first.sort_by_key(|loss| std::cmp::Reverse(loss.kind));
         let first = (list::width(model) / 4).max(22);
         let list = List {

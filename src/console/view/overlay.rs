@@ -357,7 +357,7 @@ fn read_rows(height: u16) -> usize {
 pub(crate) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![];
     if model.view().is_some() {
-        for line in super::zones::about(model) {
+        for line in super::zones::cut_short(model) {
             lines.extend(parts::labelled(
                 model,
                 line.label.word(),
@@ -367,7 +367,6 @@ pub(crate) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> Vec<Line<'
                 width,
             ));
         }
-        lines.push(Line::default());
     }
     for sentence in &page.detail {
         lines.extend(parts::said(model, sentence, 1, width));

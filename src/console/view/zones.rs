@@ -180,12 +180,9 @@ pub(crate) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
     let want = if area.height >= 30 { 5 } else { 4 };
     let lines = about(model);
     let least: Vec<usize> = lines.iter().map(|l| l.said.least(width)).collect();
-    // Further sentences are shown only if they all fit. The next step and the tabs always are.
-    let always = lines
-        .iter()
-        .rposition(|line| matches!(line.label.word(), "NEXT" | "tabs"))
-        .map_or(0, |at| at + 1)
-        .max(3);
+    // Further sentences are shown only if they all fit. The next step always is.
+    let always =
+        lines.iter().rposition(|line| line.label.word() == "NEXT").map_or(0, |at| at + 1).max(3);
     let mut shown = lines.len().min(want).max(always.min(lines.len()));
     while shown > always && least[..shown].iter().sum::<usize>() > want {
         shown -= 1;
@@ -213,6 +210,20 @@ pub(crate) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
     drawn
 }
 
+/// The sentences that the summary has no space to show in full.
+pub(crate) fn cut_short(model: &Model) -> Vec<headline::Line> {
+    let width = model.size.0.max(super::SIZE_MIN.0);
+    let rows = summary_lines(model, Rect::new(0, 0, width, model.size.1));
+    let mut lines = about(model);
+    lines.retain(|line| {
+        line.said
+            .whole((width - LABEL).into())
+            .iter()
+            .any(|own| rows.iter().all(|(_, row)| row != own))
+    });
+    lines
+}
+
 /// The summary sentences of the current screen.
 pub(crate) fn about(model: &Model) -> Vec<headline::Line> {
     let Some(view) = model.view() else { return connecting(model) };
@@ -225,7 +236,9 @@ pub(crate) fn about(model: &Model) -> Vec<headline::Line> {
     }
     if let Some(replay) = &model.replay {
         lines.insert(0, screen::incident::replay_line(model, replay));
-    } else if let (Some((seen, missed)), Some(line)) = (&model.frozen, lines.first_mut()) {
+    } else if let (Some((seen, missed)), Some(line)) =
+        (&model.frozen, lines.iter_mut().find(|line| line.label.word() != "tabs"))
+    {
         line.label = Label::Badge(Mark::Unknown, Ink::Unknown, "FROZEN".into());
         let words = std::mem::take(&mut line.said);
         line.said = frozen(model, seen, *missed).then(1, " · was: ").and(1, "", words);

@@ -27,9 +27,11 @@ fn table<'a>(model: &'a Model, found: &'a Activity) -> (Panel<'a>, Option<&'a Ba
         widths: &widths,
         none: "No sessions.",
     };
+    // quorate's own sessions matter only in a lock queue.
+    let is_own = |one: &Backend| one.protected.is_some() && one.application.starts_with("quorate");
     list.show(
         model,
-        &found.sessions,
+        found.sessions.iter().filter(|one| !is_own(one) || one.blocks > 0 || one.depth > 0),
         |one| key(one),
         |one| {
             let ink = match (one.depth, one.blocks) {

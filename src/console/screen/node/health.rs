@@ -17,7 +17,7 @@ use crate::presentation::headline::Mark;
 use crate::presentation::{Gauge, Ink, Said, headline, nodes, number};
 
 /// The node's location and PostgreSQL version.
-pub(crate) fn location_and_version(node: &NodeView) -> String {
+fn location_and_version(node: &NodeView) -> String {
     let version = node.report.as_ref().map(|r| r.resource.version.as_str()).unwrap_or_default();
     if version.is_empty() { node.place.clone() } else { format!("{} · {version}", node.place) }
 }
@@ -124,7 +124,7 @@ pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
 }
 
 /// A node as its headings describe it. Its verdict covers neither its archive nor a Redis beside PostgreSQL.
-pub(crate) fn with_problem<'a>(view: &ClusterView, node: &'a NodeView) -> Cow<'a, NodeView> {
+fn with_problem<'a>(view: &ClusterView, node: &'a NodeView) -> Cow<'a, NodeView> {
     match view.problems().find(|one| one.subject == node.node.as_str() && one.degrades()) {
         Some(problem) if node.verdict == Verdict::Healthy => {
             let why = if node.why.is_empty() { &problem.summary } else { &node.why }.clone();
@@ -188,7 +188,7 @@ pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline
 pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeView) -> Page<'a> {
     let (width, side) = view::widths(model);
     let mut panels = vec![
-        Panel::lines("layers", "HEALTH CHECKS", layers(model, view, node, width))
+        Panel::lines("layers", "HEALTH CHECKS", layers(model, node, width))
             .fact(Ink::Muted, location_and_version(node))
             .least(4),
     ];
@@ -251,7 +251,7 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeVi
     page
 }
 
-fn layers(model: &Model, view: &ClusterView, node: &NodeView, width: usize) -> Vec<Line<'static>> {
+fn layers(model: &Model, node: &NodeView, width: usize) -> Vec<Line<'static>> {
     let head =
         format!(" {:<8}{:>9}{:>9}{:>9}{:>9}  OF LIMIT", "CHECK", "P50", "P95", "P99", "LIMIT");
     let mut lines = vec![Line::from(piece(model, Ink::Muted, head))];
@@ -273,7 +273,6 @@ fn layers(model: &Model, view: &ClusterView, node: &NodeView, width: usize) -> V
         pieces.extend(parts::gauge(model, ink, Gauge::of(layer.p99.0, layer.limit.0, 12)));
         lines.push(Line::from(pieces));
     }
-    lines.extend(phi(model, view, node, width));
     let mut score = Said::new()
         .say(Ink::Muted, "health score ")
         .say(Ink::Text, format!("{} of 1000", health.score));
@@ -367,30 +366,6 @@ fn voter_states(
         lines.splice(1..2, more);
     }
     (head, lines)
-}
-
-/// The phi value (how unusual the time since the last heartbeat is) against the policy's limits.
-fn phi(model: &Model, view: &ClusterView, node: &NodeView, width: usize) -> Option<Line<'static>> {
-    let (suspect, failed) = view.phi_limits?;
-    let trace = model.phis.get(&(view.cluster.clone(), node.node.clone()))?;
-    let (now, limits) = (
-        number::phi(node.phi_milli),
-        format!(" · suspect {} · failed {} · 10 min ", suspect / 1_000, failed / 1_000),
-    );
-    let ink = match node.phi_milli {
-        phi if phi >= failed => Ink::Bad,
-        phi if phi >= suspect => Ink::Warn,
-        _ => Ink::Text,
-    };
-    let available = width.saturating_sub(10 + now.width() + limits.width()).min(60);
-    let bars =
-        parts::sparkline(model, &trace.worst(model.charts_end(), available), suspect, available);
-    Some(Line::from(vec![
-        piece(model, Ink::Text, format!(" {}", left("phi", 8))),
-        piece(model, ink, now),
-        piece(model, Ink::Muted, limits),
-        piece(model, ink, bars),
-    ]))
 }
 
 fn database(state: Option<&ResourceState>) -> (Ink, &'static str) {

@@ -27,7 +27,7 @@ use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{DatabaseKind, NodeId, finding};
 use crate::presentation::{Ink, Said, headline, next_step};
 use crate::wire::CallRequest;
-pub(crate) use health::{in_words, location_and_version, with_problem};
+pub(crate) use health::in_words;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
@@ -232,7 +232,7 @@ impl Component for NodeScreen {
         });
         let keys = [Action::PreviousTab, Action::NextTab]
             .map(|action| view::keys_of(model, action).concat());
-        lines.push(headline::Line::quiet("tabs", bar.say(Ink::Key, keys.concat())));
+        lines.insert(0, headline::Line::quiet("tabs", bar.say(Ink::Key, keys.concat())));
         lines
     }
 

@@ -123,14 +123,14 @@ fn summary_lines(model: &Model, view: &ClusterView, run: &RunbookRun) -> Vec<hea
         _ => (Mark::Yours, Ink::Warn, "TO DO"),
     };
     let position = Said::text(format!("Step {} of {}: ", current.number, run.steps.len()));
-    let waiting = match is_stale(view) {
-        true => "a control plane; this is the last known step".into(),
-        false => waiting_for(current, view.made + model.since()),
-    };
-    let mut lines = vec![
-        headline::Line::badge(mark, ink, word, position.say(Ink::Strong, &step.title)),
-        headline::Line::quiet("waiting for", Said::text(waiting)),
-    ];
+    let mut position = position.say(Ink::Strong, &step.title);
+    // NEXT says what any other step waits for.
+    if current.awaits == Awaits::Cluster && !is_stale(view) {
+        position = position
+            .then(1, "; waiting for ")
+            .say(Ink::Text, waiting_for(current, view.made + model.since()));
+    }
+    let mut lines = vec![headline::Line::badge(mark, ink, word, position)];
     lines.extend(view::zones::next(model).into_iter().chain([cluster_line(view)]));
     lines
 }
@@ -221,7 +221,8 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
 fn steps(model: &Model, run: &RunbookRun, width: usize) -> Panel<'static> {
     let (mut lines, mut marks) = (vec![], vec![]);
     let clock = model.clock_cells(run.started);
-    for (number, step) in (1..).zip(&run.steps) {
+    for (number, step) in (1..).zip(&run.steps).filter(|(_, step)| step.state != Progress::NotTaken)
+    {
         marks.push((lines.len(), step.id.clone()));
         let (mark, ink) = mark(step.state);
         let ended = step.result.as_ref().filter(|_| step.state != Progress::Active);
@@ -242,7 +243,7 @@ fn steps(model: &Model, run: &RunbookRun, width: usize) -> Panel<'static> {
             lines.extend(parts::said(model, &Said::new().say(Ink::Muted, &result.text), 8, width));
         }
     }
-    let current = run.current.as_ref().map(|current| current.number - 1);
+    let current = run.at().and_then(|(_, step)| marks.iter().position(|(_, id)| *id == step.id));
     Panel::marked("steps", visible(&run.title).to_uppercase(), lines, marks)
         .first(current.or(Some(0)))
         .fact(Ink::Muted, format!("run {} · {}", run.run, run.participants.join(", ")))

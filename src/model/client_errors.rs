@@ -85,7 +85,7 @@ const KINDS: &[Kind] = &[
     Kind {
         phrases: &["relation \"", "column \"", "database \"", "role \"", "cached plan must not"],
         least_percent: 10,
-        remedy: "undo the change to that object, or deploy clients that expect it",
+        remedy: "undo the change to that object; if it was dropped, see quorate restore",
     },
     Kind {
         phrases: &["canceling statement due to ", "deadlock detected"],
@@ -93,12 +93,12 @@ const KINDS: &[Kind] = &[
         remedy: "see what their sessions wait for, and check their timeouts",
     },
     Kind {
-        phrases: &[
-            "duplicate key value violates",
-            "null value in column",
-            "new row for relation",
-            OTHER,
-        ],
+        phrases: &["duplicate key value violates"],
+        least_percent: 50,
+        remedy: "if a sequence gives that key, move it past the highest with setval",
+    },
+    Kind {
+        phrases: &["null value in column", "new row for relation", OTHER],
         least_percent: 50,
         remedy: "read the server's log, and undo the last change to the schema or the clients",
     },

@@ -283,8 +283,9 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         | NodeReason::HeldUp { .. }
         | NodeReason::WouldRefuse { .. }
         | NodeReason::Unreadable { .. } => return None,
-        NodeReason::TurnsAway { .. }
-            if server.blocked.is_some() && report.holding.is_some()
+        NodeReason::TurnsAway { said }
+            if (server.blocked.is_some() || said.contains("maxclients"))
+                && report.holding.is_some()
                 || server.writes.as_ref().is_some_and(|writes| writes.refused.is_some()) =>
         {
             return None;

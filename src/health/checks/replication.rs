@@ -102,6 +102,19 @@ fn standby(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Find
             "" | "not streaming" => {
                 found.saying(format!("{role} {id} is not streaming, perhaps a stuck WAL receiver"))
             }
+            // A restart does not help a server that cannot write its WAL.
+            cause
+                if ["\"pg_wal/", "could not write to"]
+                    .iter()
+                    .any(|words| cause.contains(words)) =>
+            {
+                Code::NotStreaming
+                    .about(id)
+                    .saying(format!("{role} {id} cannot write its WAL"))
+                    .because(cause)
+                    .detailed(format!("{id}: {cause}"))
+                    .remedied(format!("make pg_wal writable on {id}"))
+            }
             cause => found.quoting(&format!("{role} {id} is not streaming: {cause}")),
         });
     }

@@ -32,6 +32,11 @@ pub(super) fn check(case: &Case<'_>, report: &NodeReport) -> Vec<Finding> {
             None => found.push(named),
         }
     }
+    // The test write has its connection already.
+    if let Some(full) = server.redis().filter(|redis| redis.refuses.contains("maxclients")) {
+        let summary = format!("Redis on {node} has reached maxclients; new clients are refused");
+        found.push(Code::ConnectionsFull.about(node).saying(summary).detailed(&full.refuses));
+    }
     found.extend(server.lock_waits.as_ref().map(|waits| locks(node, waits)));
     if let Some(error) = server.writes.as_ref().and_then(|writes| writes.client_error.as_ref()) {
         let failing = Code::ClientsFailing.about(node).writes(Writes::Partly);

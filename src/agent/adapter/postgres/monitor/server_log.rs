@@ -222,7 +222,11 @@ pub(crate) fn as_text(line: &str) -> Option<String> {
 
 /// The WAL receiver's last error, recognized by the wording in `walreceiver.c`.
 fn receivers(log: &str) -> &str {
-    let its = |line: &&str| line.contains("the primary") || line.contains("WAL stream");
+    let its = |line: &&str| {
+        ["the primary", "WAL stream", "\"pg_wal/", "write to WAL segment", "write to log segment"]
+            .iter()
+            .any(|words| line.contains(words))
+    };
     let mut message = log.lines().rev().filter(its);
     message
         .find_map(|line| ["FATAL:", "ERROR:"].iter().find_map(|grave| line.split_once(grave)))
@@ -467,6 +471,8 @@ mod tests {
         let message = "could not start WAL streaming: ERROR:  slot \"s\" does not exist";
         assert_eq!(receivers(&[refused, slot].concat()), message);
         assert_eq!(receivers(other), "");
+        let local = "could not create file \"pg_wal/xlogtemp.9\": Permission denied";
+        assert_eq!(receivers(&format!("t [9] FATAL:  {local}")), local);
     }
 
     #[test]

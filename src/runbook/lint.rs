@@ -121,6 +121,8 @@ enum Shape {
 impl Shape {
     fn type_name(&self) -> Option<&'static str> {
         Some(match self {
+            // `health` is a number for a node, and a word for the cluster.
+            Shape::Field(variable, field) if !enumeration(variable, field).is_empty() => "a string",
             Shape::Field(variable, _) if variable == "params" => "a string",
             Shape::Field(_, field) if FLAGS.contains(&field.as_str()) => "a boolean",
             Shape::Field(_, field) if is_number(field) => "a number",

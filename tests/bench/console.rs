@@ -14,6 +14,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use pty::Pty;
+use quorate::lab::background_load::BackgroundLoad;
 use quorate::lab::{Lab, Options};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
@@ -154,6 +155,15 @@ fn main() {
         terminal.write("\x03");
         terminal.left();
     }
+    let writer = tokio::runtime::Runtime::new().unwrap();
+    let load = writer.block_on(BackgroundLoad::start(lab.target())).unwrap();
+    for (name, size) in sizes {
+        let mut terminal = Pty::start(size, home.path(), PROGRAM, &console);
+        terminal.wait("● HEALTHY");
+        untouched(&format!("{name}, under writes"), &terminal);
+        keys(&format!("{name}, under writes"), &mut terminal);
+    }
+    println!("{} writes were acknowledged", writer.block_on(load.stop(true)).acknowledged);
     // A plane normally has its own host, so here it runs at a lower priority.
     let mut plane = tokio::runtime::Builder::new_multi_thread();
     plane.enable_all().on_thread_start(|| _ = rustix::process::nice(19));
@@ -164,7 +174,7 @@ fn main() {
         let visits = (0..100).map(|_| {
             let begun = Instant::now();
             let mut terminal = Pty::start(size, home.path(), PROGRAM, &console);
-            terminal.wait("NODES");
+            terminal.wait("WRITE PATH");
             let (shown, pressed) = (begun.elapsed(), Instant::now());
             terminal.write("q");
             terminal.left();

@@ -161,7 +161,7 @@ fn an_operator_fails_over_from_the_console() {
     terminal.wait("✗ CRITICAL");
 
     terminal.keys(&["3"]);
-    terminal.wait("DATA LOSS   ✓ none (proved)");
+    terminal.wait("Data loss   none (proved)");
 
     terminal.command("execute a test");
     terminal.wait("Type the name of the node");
@@ -175,8 +175,8 @@ fn an_operator_fails_over_from_the_console() {
 
     terminal.execute("node-1 crashed", "node-1");
     terminal.wait("VERIFIED");
-    terminal.wait("measured    downtime ");
-    terminal.wait("loss none (proved) · fence:");
+    terminal.wait("Downtime    ");
+    terminal.wait("Data loss   none (proved)");
 
     terminal.keys(&["6"]);
     terminal.wait("✓ INTACT");
@@ -215,13 +215,9 @@ fn two_users_fail_over_with_arrows_enter_and_their_reasons() {
     operator.wait("another user executes it [⏎]");
     operator.wait("Primary node-1 is down, and fenced");
 
-    operator.keys(&["Down"]);
-    operator.wait("▌Press 8 to open Primary failure");
-    operator.enter();
-    operator.read("Starting a runbook changes nothing");
+    operator.choose("Or        [Follow the runbook “Primary failure”]");
     operator.read("do step 1, “Read the alert” [⏎ when done]");
-    operator.open("request the plan of step 3, “Fail over”");
-    operator.fill_in("Request step 3", "node-1 is down");
+    operator.read("request the plan of step 3, “Fail over” [⏎]");
     operator.wait(&format!("Waiting for second to approve the failover to {to}"));
 
     second.open("another user executes it");
@@ -231,10 +227,23 @@ fn two_users_fail_over_with_arrows_enter_and_their_reasons() {
     operator.open(&format!("You: execute the failover to {to}"));
     operator.confirm("approved by second", "node-1");
     operator.open("run step 7, “Verify with a test write”");
-    operator.fill_in("Run step 7", "after the failover");
+    operator.read("Run step 7");
     operator.wait("Check the application”");
     second.keys(&["Escape"]);
     second.wait(&format!("Applications can write to {to}"));
     load.reach(200);
     crate::nothing_lost(&load.end(&cluster));
+}
+
+#[test]
+fn a_newcomer_breaks_the_demo_and_fixes_it_by_following_next() {
+    let demo = Terminal::start(80, 24, env!("CARGO_BIN_EXE_quorate"));
+    crate::fencing::comes_true("the workload", 90, || demo.screen().contains(" commits/s"));
+    demo.open("and see what quorate does");
+    demo.choose("An idle transaction blocks inserts");
+    demo.wait("12 lock waits");
+    demo.keys(&["a"]);
+    demo.fill_in("Terminate session", "it blocks the inserts");
+    demo.wait("✓ Solved: 12 sessions wait");
+    demo.keys(&["q"]);
 }

@@ -1,4 +1,4 @@
-//! Drills on real PostgreSQL: one in a terminal, the six built-in ones with a script, and one whose
+//! Drills on real PostgreSQL: one in a terminal, the built-in ones with a script, and one whose
 //! runner is killed.
 
 use std::path::PathBuf;
@@ -83,10 +83,10 @@ fn a_newcomer_plays_a_drill_beside_the_war_room_and_an_auditor_verifies_it() {
     player.command("start primary-failure");
     player.wait("Step 1 of 13");
     player.command("done");
-    player.wait("to request the plan");
+    player.wait("You: request the plan");
     room.wait("step 3 of 13: Fail over");
     player.command("request");
-    player.wait("to execute the plan");
+    player.wait("You: execute the failover");
     player.execute("practice", "node-1");
     player.wait("Step 7 of 13");
     player.command("request");
@@ -100,6 +100,11 @@ fn a_newcomer_plays_a_drill_beside_the_war_room_and_an_auditor_verifies_it() {
     auditor.wait("scripted-approver (");
     auditor.keys(&["9"]);
     auditor.wait("step 1 of");
+    assert!(
+        std::fs::read_to_string(place.lab().join("plane/state/incidents/inc-1.charts"))
+            .unwrap()
+            .contains("lag_bytes")
+    );
     assert_eq!(place.run("incident take inc-1").status.code(), Some(3));
     let incident = place.json("incident show");
     assert_eq!(
@@ -146,6 +151,7 @@ with_a_script! {
     primary_host_lost_passes "primary-host-lost"
     network_partition_passes "network-partition"
     lagging_standby_passes "lagging-standby"
+    a_random_incident_is_ended "random"
     lost_quorum_passes "lost-quorum"
     region_lost_passes "region-lost"
     a_drill_passes_on_simulated_databases "primary-host-lost --simulated"

@@ -95,6 +95,8 @@ fn real_services_are_probed_and_a_runbook_waits_for_them() {
         24,
         &format!("{} console --identity {}", env!("CARGO_BIN_EXE_quorate"), identity.display()),
     );
+    console.wait("WRITE PATH");
+    console.keys(&["v"]);
     console.wait("7.5 is above 5");
 
     cluster.runs(&["runbook", "start", "smoke"]);

@@ -59,7 +59,7 @@ fn an_operator_walks_a_runbook_to_an_approved_failover_across_a_plane_crash() {
     let load = cluster.load();
     cluster.lab().kill("node-1", What::Host).unwrap();
 
-    operator.wait("Press 8 to open Primary failure");
+    operator.wait("Follow the runbook “Primary failure”");
     cluster.until("the policy's plan", 60, |view| view.plan.is_some());
     operator.keys(&["8"]);
     operator.wait("WHEN TO USE IT");
@@ -88,10 +88,10 @@ fn an_operator_walks_a_runbook_to_an_approved_failover_across_a_plane_crash() {
     });
     operator.wait("  live");
     operator.keys(&["8"]);
-    operator.wait("an operator to execute the plan");
+    operator.wait("You: execute the failover");
     operator.execute("confirmed with the DBA", "node-1");
     operator.wait("Verify with a test write");
-    operator.wait("an operator to send the command");
+    operator.wait("You: run step 7");
     operator.command("request");
     operator.wait("Check the application");
     load.reach(200);

@@ -42,7 +42,7 @@ fn the_maintenance_runbook_switches_patroni_over_with_an_approval() {
     let url = format!("http://{}", cluster.lab().http_address("node-1").unwrap());
     let console = Terminal::start(80, 24, &format!("{PROGRAM} attach patroni {url}"));
     console.wait(&format!("Applications can write to {old}"));
-    console.wait("sync standby");
+    console.wait("─ sync ");
 
     let load = cluster.load();
     let id = "planned-maintenance";
@@ -220,6 +220,7 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
     console.wait("Shard 1 (slots 0-5460) is down");
     console.wait("Applications cannot write");
     console.wait("10923 of 16384");
+    console.keys(&["v"]);
     console.wait("s!");
 
     servers.remove(0);

@@ -92,9 +92,9 @@ fn the_first_command_asks_nothing() {
         terminal.wait("apt-get install postgresql");
     }
     terminal.keys(&["2"]);
-    terminal.wait("start planned-maintenance");
+    terminal.wait("You: break this lab");
     terminal.command("switchover node-2");
-    terminal.wait("DATA LOSS   ✓ none (proved)");
+    terminal.wait("Data loss   none (proved)");
     terminal.wait("approved by scripted-approver");
     terminal.execute("trying it", "node-1");
     terminal.wait("VERIFIED");

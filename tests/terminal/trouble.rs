@@ -183,11 +183,11 @@ fn a_run_whose_plane_is_killed_is_unknown_until_a_plane_reports_the_outcome() {
     // The run waits for the lost host's lease to expire.
     lab.kill("node-1", What::Host).unwrap();
     terminal.write("4");
-    terminal.wait("STEP fence");
+    terminal.wait("▸ fence");
     lab.kill_plane().unwrap();
     let screen = terminal.wait("? UNKNOWN");
     assert!(!screen.contains("VERIFIED"), "{screen}");
-    assert!(!screen.contains("continues automatically"), "{screen}");
+    assert!(!screen.contains("RUNNING"), "{screen}");
     lab.start_plane().unwrap();
     terminal.wait("VERIFIED");
 }

@@ -458,7 +458,7 @@ fn very_large_and_empty_lists_are_drawn() {
             fixtures::node(&format!("pg-{i}"), crate::model::topology::Role::Secondary, "eu/a")
         })
         .collect();
-    let shown = text(&at((80, 24), &[view.clone()], Screen::Cluster));
+    let shown = text(&table((80, 30), view.clone()));
     assert!((0..9).all(|i| shown.contains(&format!("pg-{i}"))), "{shown}");
     view.nodes.clear();
     for screen in Screen::ALL {
@@ -522,7 +522,7 @@ fn a_tiny_terminal_shows_a_notice() {
 /// A stale view is shown as UNKNOWN with a dashed border, and its ages keep counting.
 #[test]
 fn a_stale_view_is_clearly_marked() {
-    let mut m = at((80, 24), &[fixtures::pay_ledger()], Screen::Cluster);
+    let mut m = table((80, 24), fixtures::pay_ledger());
     feed(&mut m, 42_000, Event::Tick);
     let shown = text(&m);
     assert!(shown.contains("? UNKNOWN") && shown.contains("STALE 42 s"), "{shown}");

@@ -73,11 +73,10 @@ pub(super) fn with_runbook(steps_done: Option<usize>) -> ClusterView {
 }
 
 #[test]
-fn the_cluster_screen_offers_a_runbook_and_enter_only_opens_its_form() {
+fn the_cluster_screen_offers_a_runbook_and_one_without_parameters_starts_at_once() {
     let mut m = model((80, 24), &[with_runbook(None)]);
-    assert!(text(&m).contains("Press 8 to open Patch the primary's host"), "{}", text(&m));
+    assert!(text(&m).contains("Follow the runbook “Patch the primary's host"), "{}", text(&m));
     press(&mut m, 0, KeyCode::Char('8'));
-    assert_eq!(keys(&mut m, &[KeyCode::Enter; 4]), []);
     let start = RunbookRequest::Start { runbook: "patching".into(), params: Default::default() };
     assert_eq!(sent(press(&mut m, 1_600, KeyCode::Enter)), Change::Runbook(start));
     let mut m = model((80, 24), &[with_runbook(None)]);
@@ -145,6 +144,10 @@ fn the_confirmation_asks_for_a_reason_and_opens_only_with_enough_approvals() {
     assert!(m.overlay.is_none() && text(&m).contains("needs 1 more approval"), "{}", text(&m));
     let approval = Remark { by: "admin-2".into(), at: view.made, text: "ok".into() };
     view.approvals.request.as_mut().unwrap().approvals.push(approval);
+    let mut requester = model((80, 24), std::slice::from_ref(&view));
+    requester.doors[0].who = "sre-lead".into();
+    command(&mut requester, 0, "execute");
+    assert_shows(&requester, "Type the name");
     feed(&mut m, 300, Event::View(0, Box::new(view)));
     command(&mut m, 300, "execute");
     assert!(
@@ -168,7 +171,10 @@ fn a_tall_confirmation_covers_the_summary_before_it_asks_for_a_larger_terminal()
             let mut m = model((80, 24), &[view]);
             command(&mut m, 0, "execute patching");
             write(&mut m, 1_500, "pg-iad-1");
-            let shown = text(&m).matches("clients reconnect").count();
+            let shown = text(&m)
+                .lines()
+                .filter(|line| line.contains('┃') && line.contains("clients reconnect"))
+                .count();
             let executed = !press(&mut m, 2_000, KeyCode::Enter).is_empty();
             assert!(!executed || shown == lines, "{lines} lines, of which {shown} are shown");
             executed

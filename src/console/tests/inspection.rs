@@ -117,6 +117,6 @@ fn a_node_with_a_problem_is_not_called_healthy() {
     let mut view = fixtures::pay_ledger().assessed().into_owned();
     view.findings = vec![crate::model::finding::Code::ArchiveFailing.about("pg-dub-1")];
     let mut m = model((80, 24), &[view]);
-    keys(&mut m, &[Enter, Enter]);
-    assert!(text(&m).lines().nth(1).unwrap().contains("DEGRADED"), "{}", text(&m));
+    keys(&mut m, &[KeyCode::Tab, Enter, Enter]);
+    assert!(text(&m).lines().nth(2).unwrap().contains("DEGRADED"), "{}", text(&m));
 }

@@ -151,7 +151,7 @@ fn a_question_is_a_list_without_a_default() {
     };
     let mut m = model((80, 24), &[view]);
     assert_eq!(keys(&mut m, &[KeyCode::Char('8'), Enter, Enter, Enter, Enter]), []);
-    assert!(is_no(keys(&mut m, &[KeyCode::Char('2'), Enter, Enter, Enter])));
+    assert!(is_no(keys(&mut m, &[KeyCode::Char('2'), Enter])));
     assert!(is_no(submit(&mut m, ":answer no")));
 }
 

@@ -24,6 +24,7 @@ mod summary;
 mod typing;
 mod walk;
 mod what_if;
+mod write_path;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::Terminal;
@@ -55,6 +56,13 @@ fn model(size: (u16, u16), views: &[ClusterView]) -> Model {
     for view in views {
         feed(&mut model, 0, Event::View(0, Box::new(view.clone())));
     }
+    model
+}
+
+/// The same with the node table in place of the write path.
+fn table(size: (u16, u16), view: ClusterView) -> Model {
+    let mut model = model(size, &[view]);
+    super::input::palette::act(&mut model, super::input::command::Action::Nodes, "");
     model
 }
 

@@ -49,19 +49,18 @@ fn the_selection_follows_the_name_not_the_row() {
     assert!(!text(&m).contains('▌'), "{}", text(&m));
     // The selection returns with its row.
     feed(&mut m, 40, Event::View(0, Box::new(fixtures::pay_ledger())));
-    assert!(text(&m).lines().any(|l| l.contains("▌◇ pg-dub-2")), "{}", text(&m));
+    assert!(text(&m).lines().any(|l| l.contains("▌✓ pg-dub-2")), "{}", text(&m));
 }
 
 /// A click selects what is drawn at that position, and opens nothing.
 #[test]
 fn a_click_selects_what_is_drawn_there() {
     for size in [(80, 24), (200, 60)] {
-        let mut m = model(size, &[fixtures::pay_ledger()]);
+        let mut m = table(size, fixtures::pay_ledger());
         let row = |m: &Model, words: &str| {
             let at = text(m).lines().position(|line| line.contains(words));
             u16::try_from(at.unwrap()).unwrap()
         };
-        // The border distinguishes the table's row from the topology panel's.
         let node = row(&m, "│ ◇ pg-fra-1");
         feed(&mut m, 0, Event::Click(6, node));
         assert_eq!((m.chosen("nodes"), m.screen), (Some("pg-fra-1"), Screen::Cluster));
@@ -81,10 +80,9 @@ fn a_click_selects_what_is_drawn_there() {
 fn pages_scroll_to_their_end() {
     let mut m = model((80, 24), &[fixtures::orders_eu()]);
     m.screen = Screen::Why;
-    press(&mut m, 0, KeyCode::Tab);
     let shown = |m: &Model| text(m).contains("needs 2 s");
-    for i in 0..5 {
-        press(&mut m, 20 + i * 20, KeyCode::Down);
+    for i in 0..14 {
+        press(&mut m, 20 + i * 10, KeyCode::Down);
     }
     assert!(shown(&m), "{}", text(&m));
     // All of the help can be scrolled into view.
@@ -114,7 +112,7 @@ fn a_node_command_needs_the_full_command_and_node_name() {
     let filled = format!(":remove {node}");
     for (line, sentence) in [
         (format!("remov {node}"), filled.as_str()),
-        ("remove nobody".into(), "unknown node nobody"),
+        ("remove nobody".into(), "there is no node nobody"),
         ("restart".into(), "add a node name"),
     ] {
         assert_eq!(command(&mut m, 40, &line), []);
@@ -466,8 +464,8 @@ fn an_unreported_run_is_shown_as_unknown() {
     (by_an_agent.run, by_an_agent.records) = (None, vec![]);
     feed(&mut m, 100, Event::View(0, Box::new(by_an_agent)));
     let drawn = text(&m);
-    assert!(drawn.contains("UNKNOWN") && drawn.contains("step "), "{drawn}");
-    assert!(!drawn.contains("No run yet"), "{drawn}");
+    assert!(drawn.contains("UNKNOWN") && drawn.contains("STEPS"), "{drawn}");
+    assert!(!drawn.contains("NO CHANGE"), "{drawn}");
     // A plan submitted by a call that got no reply.
     let mut m = model((120, 40), &[fixtures::verified()]);
     m.screen = Screen::Run;

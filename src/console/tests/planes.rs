@@ -60,7 +60,7 @@ fn a_reply_about_another_cluster_does_not_change_the_screen() {
     };
     feed(&mut m, 10, Event::Reply(1, Ok(plan())));
     assert_eq!(m.screen, Screen::Cluster);
-    assert!(m.told.as_ref().unwrap().text.starts_with("staging: plan "), "{:?}", m.told);
+    assert!(m.told.as_ref().unwrap().text.starts_with("staging: the plan "), "{:?}", m.told);
     let failed = CallFailed { why: "it is gone".into(), outcome_unknown: false };
     feed(&mut m, 20, Event::Reply(1, Err(failed)));
     assert!(m.told.as_ref().unwrap().text.starts_with("staging: failed"), "{:?}", m.told);

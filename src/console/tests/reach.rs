@@ -45,7 +45,7 @@ fn the_fleet_screen_is_never_frozen() {
 fn a_wider_terminal_takes_no_column_away() {
     let mut before = vec![];
     for width in 80..=220 {
-        let shown = text(&model((width, 40), &[fixtures::pay_ledger()]));
+        let shown = text(&table((width, 40), fixtures::pay_ledger()));
         let head = shown.lines().find(|l| l.contains("NODE ") && l.contains("ROLE")).unwrap();
         assert!(before.iter().all(|column| head.contains(column)), "{width}: {head}");
         before = vec!["ADDRESS", "TL", "LSN", "SYNC", "REPLAY", "TREND", "VOTE", "SESSIONS"];

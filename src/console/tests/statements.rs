@@ -3,14 +3,13 @@
 use super::*;
 use crate::model::Epoch;
 use crate::model::observation::Certificate;
-use crate::model::topology::Strategy;
 use crate::model::view::Verdict;
 use crate::model::{Lsn, Span};
 
 const WIDE: (u16, u16) = (160, 48);
 
 fn screen(size: (u16, u16), view: ClusterView) -> String {
-    text(&model(size, &[view]))
+    text(&table(size, view))
 }
 
 fn row<'a>(screen: &'a str, name: &str) -> Vec<&'a str> {
@@ -43,7 +42,6 @@ fn the_node_table_has_the_columns_of_a_replication_overview() {
     assert_eq!(row(&screen((80, 24), fixtures::pay_ledger()), "pg-dub-2").join(" "), cells);
     let wide = screen(WIDE, fixtures::pay_ledger());
     assert!(row(&wide, "pg-dub-2").contains(&"pg-dub-2:5432"), "{wide}");
-    assert!(wide.contains("├─ eu-central") && wide.contains("└─ ◇ pg-fra-2  async"), "{wide}");
 }
 
 #[test]
@@ -55,15 +53,6 @@ fn a_primary_that_is_not_adopted_yet_is_shown_as_primary_without_a_position() {
     (report.beside, report.resource.position.lsn) = ("primary".into(), Lsn(0));
     let screen = screen((80, 24), view);
     assert_eq!(row(&screen, "pg-dub-2").join(" "), "▌◇ pg-dub-2 primary ◐ unmanaged <2 s");
-}
-
-#[test]
-fn a_manual_policy_forecasts_no_downtime_figure() {
-    let mut view = fixtures::pay_ledger();
-    assert!(screen(WIDE, view.clone()).contains("if host is up"));
-    view.strategy = Some(Strategy::Manual);
-    let screen = screen(WIDE, view);
-    assert!(screen.contains("until approved") && !screen.contains("if host is up"), "{screen}");
 }
 
 #[test]
@@ -89,8 +78,6 @@ fn the_newest_state_change_is_marked_in_the_diagram() {
         node.contains("[healthy]") && node.contains("suspect → healthy at 03:11:49Z"),
         "{node}"
     );
-    keys(&mut model, &letters("w"));
-    assert!(text(&model).contains("DEGRADED → HEALTHY at 03:11:49Z"), "{}", text(&model));
 }
 
 #[test]
@@ -100,7 +87,11 @@ fn a_read_only_user_is_not_asked_to_act() {
     model.doors[0].access = Access::ReadOnly;
     assert_shows(&model, "Waiting for an operator to execute");
     assert_eq!(model.focused_command(), None);
-    assert!(!text(&model).contains('►'), "{}", text(&model));
+    assert!(
+        !text(&model).contains("► NEXT") && !text(&model).contains("[Execute"),
+        "{}",
+        text(&model)
+    );
 }
 
 #[test]
@@ -113,10 +104,8 @@ fn after_a_failover_the_summary_says_that_the_former_primary_is_fenced() {
 
 #[test]
 fn a_line_that_does_not_fit_ends_with_an_ellipsis() {
-    let mut view = fixtures::pay_ledger();
-    view.outlook.forecast.as_mut().unwrap().losing = u64::MAX;
-    let screen = screen((120, 40), view);
-    let line = screen.lines().find(|line| line.contains("data loss")).unwrap();
+    let screen = text(&model((72, 24), &[fixtures::failing_over()]));
+    let line = screen.lines().find(|line| line.contains("steady ━")).unwrap();
     assert!(line.ends_with("…│"), "{screen}");
 }
 
@@ -176,6 +165,9 @@ fn a_restore_is_not_shown_as_a_failover() {
     }
     assert!(!suggests(&running), "the cluster is stopped on purpose");
     let (running, ended) = (screen(WIDE, running), text(&details(ended)));
-    assert!(running.contains("RESTORE PROGRESS") && !running.contains("41 → 42"), "{running}");
+    assert!(
+        running.contains("carrying out the restore") && !running.contains("41 → 42"),
+        "{running}"
+    );
     assert!(ended.contains(title), "{ended}");
 }

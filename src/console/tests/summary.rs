@@ -40,7 +40,7 @@ fn dead_poolers_turn_the_first_answer_bad_on_the_cluster_screen_and_in_the_war_r
             assert_eq!(text(&m).contains("start or repair PgBouncer"), states.contains(&Failed));
         }
     }
-    assert_shows(&model((80, 24), &[pooled([Failed; 3])]), "failed connection refused");
+    assert_shows(&model((80, 24), &[pooled([Failed; 3])]), "connection refused");
 }
 
 #[test]
@@ -57,18 +57,8 @@ fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
     view.nodes[1].verdict = crate::model::view::Verdict::Degraded;
     assert_shows(
         &Model { screen: Screen::WarRoom, ..model((160, 48), &[view]) },
-        "pg-dub-2 NEXT PRIMARY",
+        "━ next primary ━",
     );
-}
-
-#[test]
-fn the_smallest_map_counts_the_nodes_that_it_leaves_out() {
-    let mut view = fixtures::pay_ledger();
-    view.nodes.truncate(3);
-    view.nodes.iter_mut().for_each(|node| node.place = "east".into());
-    let model = model((80, 24), std::slice::from_ref(&view));
-    let top = |height| crate::console::view::map::lines(&model, &view, 80, height)[0].to_string();
-    assert!(top(4).contains(" east, 1 of 3 ") && top(6).contains(" east "), "{}", top(4));
 }
 
 #[test]
@@ -165,7 +155,7 @@ fn only_a_healthy_idle_cluster_keeps_its_lsn_for_a_moment() {
         (1, 200, Degraded, false),
     ] {
         let mut view = fixtures::pay_ledger();
-        let mut m = model((80, 24), std::slice::from_ref(&view));
+        let mut m = table((80, 24), view.clone());
         (view.made.0, view.state) = (view.made.0 + ms, state);
         let position = &mut view.nodes[0].report.as_mut().unwrap().resource.position;
         position.lsn.0 += bytes;

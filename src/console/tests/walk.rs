@@ -11,7 +11,7 @@ use crate::model::incident::IncidentRequest;
 use crate::wire::CallRequest;
 
 fn alphabet() -> Vec<KeyCode> {
-    "123468gfhlwn[-/?: 1q"
+    "123468avgfhlwn[-/?: 1q"
         .chars()
         .map(KeyCode::Char)
         .chain([
@@ -42,7 +42,7 @@ fn shape(m: &Model) -> String {
             }
             other => format!("{other:?}"),
         }),
-        m.selected,
+        (&m.selected, &m.screens.cluster),
         m.focus,
         m.filters,
         m.frozen.is_some(),

@@ -122,9 +122,13 @@ impl Client {
         if let Err(ended) = self.order(order).await? {
             return Ok(ended);
         }
+        // A receiver also connects if it cannot write, so it has to flush WAL, unless it lacked none.
+        let flushed = found(&before).map(|own| own.resource.flushed);
+        let written = holder(&before).ok().map(|primary| primary.resource.flushed);
         let follows = |r: &NodeReport| {
             let another = r.pids.postmaster.is_some() && r.pids.postmaster != postmaster;
-            another && r.resource.receiving_from.is_some()
+            let now = Some(r.resource.flushed);
+            another && r.resource.receiving_from.is_some() && (now > flushed || now >= written)
         };
         let done = |now: &ClusterView| {
             found(now)

@@ -256,7 +256,8 @@ fn was_just_demoted(case: &Case<'_>, node: &NodeView) -> bool {
 /// A failed start in short. PostgreSQL names a wrong line before the error that ends it.
 fn gist(error: &str) -> String {
     let message = ["LOG:", "FATAL:", "PANIC:"].iter().find_map(|level| error.split_once(level));
-    shortened(message.map_or(error, |(_, message)| message).trim(), 160)
+    let first_line = message.and_then(|(_, rest)| rest.split("; ").next());
+    shortened(first_line.unwrap_or(error).trim(), 160)
 }
 
 /// What the node's verdict says about its server. Other parts have the reasons that are left out.

@@ -282,7 +282,7 @@ fn engine(view: &ClusterView) -> String {
     let reported =
         view.nodes.iter().filter_map(|node| Some(node.report.as_ref()?.resource.version.as_str()));
     let major = reported
-        .filter_map(|version| version.strip_prefix("PostgreSQL ")?.split(['.', ' ']).next())
+        .filter_map(|version| version.split(['.', ' ']).find_map(|word| word.parse::<u32>().ok()))
         .next();
     match (view.engine, major) {
         _ if let Some(supervisor) = &view.supervisor => supervisor.tool.name().into(),

@@ -6,9 +6,10 @@ use super::{Component, Selection};
 use crate::console::event::Command;
 use crate::console::input::command::Action;
 use crate::console::model::Model;
-use crate::console::view::list;
 use crate::console::view::list::List;
-use crate::console::view::page::Page;
+use crate::console::view::page::{Page, Panel};
+use crate::console::view::write_path::{NODES_MAX, Picture};
+use crate::console::view::{chart, list, node_table};
 use crate::model::protection::Domain;
 use crate::model::resilience::{DomainLoss, Lost};
 use crate::model::view::ClusterView;
@@ -88,10 +89,14 @@ impl Component for WhatIfScreen {
             None => story.map(|(_, story)| story.clone()).unwrap_or_default(),
         };
         let about = list::text(model, "about", "SELECTED", &[Said::text(about)]).least(4);
+        let now = (model.size.1 >= chart::ROWS && view.nodes.len() <= NODES_MAX).then(|| {
+            let picture = Picture::of(model, view, list::width(model), 7);
+            node_table::with_state(Panel::lines("now", "NOW", picture.lines).whole(), model, view)
+        });
         Page {
             keys: vec![Action::Open, Action::NextPanel, Action::Filter, Action::Back],
             foot: super::cluster::view_age(model, view),
-            ..Page::new(vec![losses, scenarios.least(4), about])
+            ..Page::new(now.into_iter().chain([losses, scenarios.least(4), about]).collect())
         }
     }
 

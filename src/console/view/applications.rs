@@ -1,7 +1,7 @@
 //! The Cluster screen's panel of what applications depend on.
 
 use super::super::model::Model;
-use super::page::Panel;
+use super::page::{Panel, beginning};
 use super::parts;
 use crate::model::view::ClusterView;
 use crate::presentation::applications::Row;
@@ -15,7 +15,13 @@ pub(crate) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Opti
         (applications::rows(view), |row: &Row| format!("{} {}", row.what, row.name));
     let indent = (rows.iter().map(|row| label(row).len()).max()? + 3).min(LABEL_WIDTH_MAX);
     let line = |row: &Row| {
-        let text = Said::new().say(row.ink, format!("{} ", row.state)).say(Ink::Text, &row.details);
+        // At the side, a row has one line until the panel is selected.
+        let is_brief = width < super::list::width(model) && model.focus() != Some("applications");
+        let cells =
+            if is_brief { width.saturating_sub(indent + row.state.len() + 2) } else { usize::MAX };
+        let text = Said::new()
+            .say(row.ink, format!("{} ", row.state))
+            .say(Ink::Text, beginning(&row.details, cells.max(12)));
         parts::labelled(model, &label(row), Ink::Text, &text, indent, width)
     };
     let good = rows.iter().filter(|row| row.ink == Ink::Good).count();

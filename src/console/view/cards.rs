@@ -21,6 +21,8 @@ pub(crate) const ID: &str = "problems";
 /// Where a card's text begins.
 const INDENT: usize = 13;
 const TREND_CELLS: usize = 12;
+/// From this width on, the evidence stands beside the remedies.
+const TWO_COLUMNS: usize = 150;
 
 fn key(finding: Option<&Finding>) -> String {
     finding.map_or("options".into(), |one| format!("{} {}", one.code, one.subject))
@@ -87,7 +89,8 @@ impl Cards<'_> {
     }
 
     fn short_row(&mut self, label: &str, text: &str) {
-        let cells = if self.is_full { usize::MAX } else { self.width - INDENT - 1 };
+        let lines = if self.model.size.1 >= chart::ROWS { 2 } else { 1 };
+        let cells = if self.is_full { usize::MAX } else { lines * (self.width - INDENT - 1) };
         self.row(label, &Said::text(beginning(text, cells)));
     }
 
@@ -118,6 +121,35 @@ impl Cards<'_> {
         if !is_open {
             return;
         }
+        if self.width >= TWO_COLUMNS && !self.is_full {
+            return self.two_columns(finding);
+        }
+        self.remedies(finding);
+        // On a short terminal the other problems come first, until the cursor is here.
+        let is_crowded =
+            model.size.1 < super::ROOMY_ROWS && self.lines.len() + view.problems().count() > 6;
+        if self.is_full || !is_crowded || model.focus() == Some(ID) {
+            self.evidence(finding);
+        }
+    }
+
+    fn two_columns(&mut self, finding: &Finding) {
+        let whole = self.width;
+        let top = self.lines.len();
+        self.width = whole / 2;
+        self.remedies(finding);
+        let mut right = Cards { lines: vec![], marks: vec![], ..*self };
+        right.evidence(finding);
+        self.lines.resize(self.lines.len().max(top + right.lines.len()), Line::default());
+        for (line, beside) in self.lines[top..].iter_mut().zip(right.lines) {
+            line.push_span(" ".repeat(self.width.saturating_sub(line.width())));
+            line.extend(beside.spans);
+        }
+        self.width = whole;
+    }
+
+    fn remedies(&mut self, finding: &Finding) {
+        let Self { model, view, .. } = *self;
         if finding.is_problem() {
             self.row("Effect", &cards::effect(finding));
         }
@@ -139,12 +171,6 @@ impl Cards<'_> {
             _ => {}
         }
         self.choices(Some(finding));
-        // On a short terminal the other problems come first, until the cursor is here.
-        let is_crowded =
-            model.size.1 < super::ROOMY_ROWS && self.lines.len() + view.problems().count() > 6;
-        if self.is_full || !is_crowded || model.focus() == Some(ID) {
-            self.evidence(finding);
-        }
     }
 
     fn evidence(&mut self, finding: &Finding) {

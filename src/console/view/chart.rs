@@ -133,11 +133,11 @@ fn axis(
     marks: &[(usize, &'static str)],
     cells: usize,
 ) -> Line<'static> {
-    let mut line = Line::from(piece(
-        model,
-        Ink::Muted,
-        right(&format!("-{} ", number::lasting(reach)), LABEL),
-    ));
+    let reach = match reach.as_millis() / 1_000 {
+        seconds @ ..180 => format!("-{seconds} s "),
+        _ => format!("-{} ", number::lasting(reach)),
+    };
+    let mut line = Line::from(piece(model, Ink::Muted, right(&reach, LABEL)));
     let mut at = 0;
     for (column, mark) in marks.iter().chain([&(cells, "")]) {
         line.push_span(piece(model, Ink::Muted, model.glyphs.rest().repeat(column - at)));
@@ -157,22 +157,16 @@ pub(crate) fn panel<'a>(
 ) -> Option<Panel<'a>> {
     let cells = width.checked_sub(LABEL + SCALE)?;
     let figures = [rate(view), LATENCY, LAG, SESSIONS];
-    // A short history is drawn wider, so that it does not leave most of the chart empty.
+    // A short history is stretched over the whole width.
     let oldest = model.samples()?.0.front()?.at;
-    let zoom = [8, 4, 2]
-        .into_iter()
-        .find(|zoom| column(oldest, view.made, cells / zoom).is_some())
-        .unwrap_or(1);
-    let steps = cells / zoom;
+    let steps = cells - column(oldest, view.made, cells).unwrap_or(0);
     let mut bands =
         Vec::from_iter(figures.iter().filter_map(|figure| figure.band(model, view, steps)));
-    let margin = cells % zoom;
     // Under load the chart is redrawn anyway, and small values are worth seeing.
     let is_busy = model.samples()?.0.iter().rev().take(steps).any(|one| one.rate > Some(10));
     for band in &mut bands {
         band.figure.least = if is_busy { band.figure.least_if_busy } else { band.figure.least };
-        let wide = band.values.iter().flat_map(|value| std::iter::repeat_n(*value, zoom));
-        band.values = std::iter::repeat_n(None, margin).chain(wide).collect();
+        band.values = (0..cells).map(|cell| band.values[cell * steps / cells]).collect();
     }
     let least = bands.len().checked_sub(1)? + 2;
     let [role, action] = [model.glyphs.role(Role::Primary), "↑"];
@@ -187,7 +181,7 @@ pub(crate) fn panel<'a>(
         } else {
             events::is_operators_change(record).then_some(action)?
         };
-        Some((margin + column(record.wall, view.made, steps)? * zoom + zoom - 1, mark))
+        Some(((2 * column(record.wall, view.made, steps)? + 1) * cells / (2 * steps), mark))
     }));
     marks.sort_by_key(|(column, mark)| (*column, *mark != role));
     marks.dedup_by_key(|(column, _)| *column);

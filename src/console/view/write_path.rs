@@ -262,7 +262,7 @@ fn gauges(model: &Model, view: &ClusterView) -> Line<'static> {
         if let Some((name, used, text)) = gauge {
             let full = used.map(|used| (used.min(100) as usize + 10) / 20);
             let bar =
-                full.map(|full| "▓".repeat(full) + &"░".repeat(5 - full) + " ").unwrap_or_default();
+                full.map(|full| "■".repeat(full) + &"·".repeat(5 - full) + " ").unwrap_or_default();
             let gap = " ".repeat(x.saturating_sub(line.width()));
             line.push_span(piece(model, Ink::Muted, format!("{gap} {name} ")));
             line.push_span(piece(

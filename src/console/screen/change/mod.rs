@@ -63,16 +63,20 @@ impl Component for ChangeScreen {
             page.detail = vec![Said::text(format!("digest {}", change.plan.digest().as_str()))];
             page.detail.extend(change.plan.blast_radius.iter().map(Said::text));
         }
-        let past = view.approvals.history.iter().rev().flat_map(|past| {
+        let past = view.approvals.history.iter().rev().filter(|past| {
+            view.plan.is_none()
+                && shown.and_then(|one| one.run).is_none_or(|run| run.plan != past.plan)
+        });
+        let past = Vec::from_iter(past.flat_map(|past| {
             parts::dated(
                 model,
                 past.ended.at,
                 &Said::text(format!("{past} ({})", past.summary)),
                 width,
             )
-        });
-        if !view.approvals.history.is_empty() && view.plan.is_none() {
-            page.panels.push(Panel::lines("history", "RECENT REQUESTS", past.collect()).most(3));
+        }));
+        if !past.is_empty() {
+            page.panels.push(Panel::lines("history", "RECENT REQUESTS", past).most(3));
         }
         if model.size.1 >= chart::ROWS || shown.is_none() {
             page.panels.extend(chart::panel(model, view, width));

@@ -11,7 +11,7 @@ use crate::model::approval::RequestView;
 use crate::model::plan::Plan;
 use crate::model::topology::Role;
 use crate::model::view::{ClusterView, Verdict, band};
-use crate::model::words::joined;
+use crate::model::words::{Excluded, joined};
 use crate::model::{NodeId, Span};
 use crate::presentation::phases::Stop;
 use crate::presentation::{Ink, Said, answers, approval, number, outlook, recovery_options};
@@ -104,8 +104,15 @@ fn signers(model: &Model, Shown { plan, request, run }: Shown<'_>) -> [Row; 2] {
     let requester =
         requester.or(authority.map(|one| &*one.requested_by)).unwrap_or(&plan.requested_by);
     let reason = request.map(|one| &one.reason).filter(|reason| **reason != plan.reason);
-    let requested =
-        format!("by {requester}: {}", joined(reason.into_iter().chain([&plan.reason]), "; "));
+    let reason = joined(reason.into_iter().chain([&plan.reason]), "; ");
+    // The same words as on the auditor's screen.
+    let requested = match plan.is_by_policy() {
+        true if requester == plan.requested_by => ("Proposed", format!("by {requester}: {reason}")),
+        true => {
+            ("Proposed", format!("by {}, requested by {requester}: {reason}", plan.requested_by))
+        }
+        false => ("Requested", format!("by {requester}: {reason}")),
+    };
     let signed = match (request.filter(|one| one.required > 0), authority) {
         (Some(request), _) => {
             let given = request
@@ -128,7 +135,7 @@ fn signers(model: &Model, Shown { plan, request, run }: Shown<'_>) -> [Row; 2] {
         }
         _ => Said::text("no approval required"),
     };
-    [("Requested", Said::text(requested)), ("Signed", signed)]
+    [(requested.0, Said::text(requested.1)), ("Signed", signed)]
 }
 
 /// What the plan allows or changes beyond the roles.
@@ -151,6 +158,23 @@ fn terms(plan: &Plan) -> Vec<Row> {
         }),
     );
     rows
+}
+
+/// The writes that a proof leaves out. Those that every proof leaves out take one plain line.
+fn not_counted(excluded: &[String]) -> Vec<Row> {
+    let commits = "cancelled, local or asynchronous commits";
+    let usual = [
+        (Excluded::Unsynchronised, commits),
+        (Excluded::Counted { cancelled: Some(0) }, commits),
+        (Excluded::Unlogged, "unlogged tables"),
+    ];
+    let short = |text: &String| {
+        usual.iter().find(|(one, _)| one.to_string() == *text).map(|(_, short)| short)
+    };
+    let others = excluded.iter().filter(|text| short(text).is_none());
+    let others = others.map(|text| Said::new().say(Ink::Warn, text));
+    let usual = Said::text(joined(excluded.iter().filter_map(short), "; "));
+    others.chain([usual]).map(|text| ("Not counted", text)).collect()
 }
 
 pub(super) fn panel(
@@ -193,10 +217,7 @@ pub(super) fn panel(
     } else {
         all.extend(change.into_iter().chain(cost));
     }
-    let excluded = loss
-        .iter()
-        .flat_map(|loss| loss.excluded())
-        .map(|text| ("Not counted", Said::new().say(Ink::Warn, text)));
+    let excluded = not_counted(loss.as_ref().map_or(&[], |loss| loss.excluded()));
     let mut rows =
         Vec::from_iter(terms(plan).into_iter().chain(excluded).chain(signers(model, shown)));
     rows.extend(
@@ -262,7 +283,7 @@ pub(super) fn details(
     let impact = plan.blast_radius.iter().filter(|line| !plan.directed && !stated.contains(line));
     let mut rows = Vec::from_iter(impact.map(|line| ("Impact", Said::text(line))));
     rows.extend([
-        ("If it fails", Said::text(&plan.way_back)),
+        ("Way back", Said::text(&plan.way_back)),
         ("Loss basis", Said::text(plan.overall_loss().reason().to_string())),
         ("Fence", Said::text(plan.fencing())),
     ]);

@@ -651,7 +651,9 @@ fn a_stopped_server_neither_repeats_its_hosts_findings_nor_keeps_them() {
     let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
     faults(Part::Disks).1(&mut evidence);
     faults(Part::Nodes).1(&mut evidence);
-    let count = |view: ClusterView| view.problems().filter(|one| one.is(Code::DiskLow)).count();
+    let count = |view: ClusterView| {
+        view.problems().filter(|one| one.is(Code::DiskLow) || one.is(Code::DiskFull)).count()
+    };
     assert_eq!(count(plane.pass(&evidence, Span::secs(5))), 1);
     evidence.node(2).rooms.clear();
     assert_eq!(count(plane.pass(&evidence, Span::secs(1))), 0);

@@ -13,12 +13,14 @@ pub fn is_control(c: char) -> bool {
 
 /// The text with each control character written as an escape, such as `\n` or `\u{1b}`.
 pub fn visible(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_control) {
+    // These have no width, so two different values would look the same.
+    let is_hidden = |c| is_control(c) || matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}');
+    if !text.contains(is_hidden) {
         return Cow::Borrowed(text);
     }
     let mut shown = String::with_capacity(text.len() + 8);
     for c in text.chars() {
-        if is_control(c) { shown.extend(c.escape_default()) } else { shown.push(c) }
+        if is_hidden(c) { shown.extend(c.escape_default()) } else { shown.push(c) }
     }
     Cow::Owned(shown)
 }

@@ -154,6 +154,9 @@ pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
         _ => {
             if matches!(action, Action::Approve | Action::Reject | Action::CloseReview) {
                 navigation::to(model, Screen::Approvals);
+                model.focus.extend(
+                    (action == Action::CloseReview).then_some((Screen::Approvals, "reviews")),
+                );
                 screen::runbook::commands::pin(model);
             }
             let (title, effect, fields) = describe(model, &seen.view, intent);
@@ -218,11 +221,11 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
         Restore => {
             ("Restore, and discard later commits".into(), ONLY_PLANS, vec![time(), reason()])
         }
-        Approve if let Some(count) = long_list_of_changes(view) => {
-            let effect = format!("This signs all {count} changes, also any out of view.");
-            let fields = vec![field("Read all", Kind::Consent, "no"), reason()];
-            return (format!("Approve the {plan}"), effect, fields);
-        }
+        Approve if is_plan_cut(model) => (
+            format!("Approve the {plan}"),
+            "This signs the whole plan, also what is out of view.",
+            vec![field("Read all", Kind::Consent, "no"), reason()],
+        ),
         Approve => (
             format!("Approve the {plan}"),
             "This signs the plan above. Another user executes it.",
@@ -320,7 +323,13 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
             vec![reason()],
         ),
         CloseReview => {
-            ("Close the break-glass review".into(), "It is kept in the audit log.", vec![reason()])
+            // The form may cover the review's panel.
+            let review = view.approvals.reviews.first().map(crate::presentation::approval::review);
+            return (
+                "Close the break-glass review".into(),
+                review.unwrap_or_default().to_string(),
+                vec![reason()],
+            );
         }
         Remove => (format!("Remove {given}"), "A confirmation follows.", vec![reason()]),
         _ => (
@@ -332,13 +341,11 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
     (title, effect.into(), fields)
 }
 
-/// The number of settings that the pending plan changes, if they may not fit above a form at 80×24.
-fn long_list_of_changes(view: &ClusterView) -> Option<usize> {
-    let changes = &view.plan.as_ref()?.maintenance.as_ref()?.changes;
-    let lines = changes
-        .iter()
-        .map(|(name, value)| 1 + (name.len() + value.as_ref().map_or(0, String::len)) / 40);
-    (lines.sum::<usize>() > 4).then_some(changes.len())
+/// Whether the form to approve a plan leaves part of it out of view.
+fn is_plan_cut(model: &Model) -> bool {
+    const FORM_ROWS: u16 = 5;
+    let (shown, all) = crate::console::view::lines_in_view(model, "request", FORM_ROWS);
+    shown < all
 }
 
 fn parameters(model: &Model, runbook: &RunbookSummary) -> Vec<Field> {

@@ -132,7 +132,7 @@ fn an_approver_confirms_having_read_changes_that_do_not_fit() {
     assert_shows(&m, "choose yes");
     let answers = [vec![KeyCode::Right, KeyCode::Enter], letters("read")].concat();
     assert!(keys(&mut m, &answers).is_empty());
-    assert_shows(&m, "This signs all 19 changes");
+    assert_shows(&m, "also what is out of view");
     assert!(!keys(&mut m, &[KeyCode::Enter]).is_empty());
 }
 
@@ -200,4 +200,25 @@ fn break_glass_signs_its_own_digest_and_its_review_shows_on_every_screen() {
     write(&mut m, 1_500, "pg-iad-1");
     let Change::Execute(proof) = sent(press(&mut m, 2_000, KeyCode::Enter)) else { panic!() };
     assert_eq!(proof.signed_digest(), break_glass_digest(&plan));
+}
+
+fn with_review(mut view: ClusterView) -> ClusterView {
+    let executed = Remark { by: "other".into(), at: view.made, text: "no approver awake".into() };
+    view.approvals.reviews =
+        vec![Review { plan: fixtures::failover().digest(), summary: "failover".into(), executed }];
+    view
+}
+
+#[test]
+fn what_is_signed_is_on_the_screen_whatever_was_scrolled_before() {
+    let mut view = with_review(awaiting_approval());
+    view.approvals.request.as_mut().unwrap().reason = "a long reason ".repeat(70);
+    let mut m = model((80, 24), &[view]);
+    m.scroll.insert((Screen::Approvals, "request"), 9);
+    keys(&mut m, &[KeyCode::Char('a')]);
+    assert_shows(&m, "Data loss");
+    assert_shows(&m, "Read all");
+    keys(&mut m, &[KeyCode::Esc]);
+    assert!(command(&mut m, 2_000, "close-review fine").is_empty());
+    assert_shows(&m, "no approver awake");
 }

@@ -204,6 +204,19 @@ pub(super) fn rows_of(model: &Model, page: &Page<'_>, id: &str) -> u16 {
     all.find(|(panel, _)| panel.id == id).map_or(1, |(_, inside)| inside.height.max(1))
 }
 
+/// How many lines of a panel are in view if a dialog covers the lowest rows, and how many it has.
+pub(super) fn lines_in_view(model: &Model, id: &str, covered: u16) -> (usize, usize) {
+    let page = page(model);
+    let area = panel_area(model);
+    let focus = page.focused(model).map(|panel| panel.id);
+    let mut all = sheets(&page, area)
+        .into_iter()
+        .flat_map(|(panels, area)| page::insides(panels, focus, area));
+    all.find(|(panel, _)| panel.id == id).map_or((0, usize::MAX), |(panel, inside)| {
+        (inside.height.min(area.bottom().saturating_sub(inside.y + covered)).into(), panel.len())
+    })
+}
+
 /// The areas of the main column and of the side column, given the number of side panels.
 fn columns(area: Rect, beside: usize) -> (Rect, Option<Rect>) {
     let side = match area.width {

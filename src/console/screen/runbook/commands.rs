@@ -48,6 +48,8 @@ impl Model {
 
 /// Remembers what is on the screen; called when the prompt, a menu or a form opens.
 pub(crate) fn pin(model: &mut Model) {
+    // The position may be that of an earlier plan.
+    model.scroll.retain(|(_, panel), _| !["request", "reviews"].contains(panel));
     let run = model.runbook_run().filter(|_| model.place() == Screen::Runbook);
     let step = run.and_then(RunbookRun::step_ref);
     let shown = run.and_then(|run| run.current.as_ref()?.command.clone());
@@ -160,8 +162,10 @@ pub(super) fn change(model: &mut Model, action: Action, argument: &str) -> Resul
         Action::CloseReview => {
             let review = model.view().and_then(|view| view.approvals.reviews.first());
             let plan = review.ok_or("no break-glass review is open")?.plan.clone();
-            if !matches!(model.place(), Screen::Approvals | Screen::Plan | Screen::Run) {
+            let (shown, all) = crate::console::view::lines_in_view(model, "reviews", 0);
+            if shown < all.min(3) {
                 navigation::to(model, Screen::Approvals);
+                model.focus.insert(Screen::Approvals, "reviews");
                 return Err("nothing was closed; close it here, after reading it".into());
             }
             return Ok(Change::CloseReview { plan, reason: required("your conclusion")? });

@@ -222,3 +222,29 @@ fn what_is_signed_is_on_the_screen_whatever_was_scrolled_before() {
     assert!(command(&mut m, 2_000, "close-review fine").is_empty());
     assert_shows(&m, "no approver awake");
 }
+
+#[test]
+fn an_earlier_success_stands_for_neither_a_rejection_nor_a_review_nor_the_present() {
+    use crate::model::approval::{Ending, PastRequest};
+    let screen = |view: &ClusterView, screen| {
+        text(&Model { screen, ..model((80, 24), std::slice::from_ref(view)) })
+    };
+    let mut view = fixtures::verified();
+    view.run.as_mut().unwrap().ended = Some(view.made);
+    assert!(screen(&with_review(view.clone()), Screen::Approvals).contains("review open"));
+    view.approvals.history.push(PastRequest {
+        plan: awaiting_approval().plan.unwrap().digest(),
+        summary: "switchover".into(),
+        ending: Ending::Rejected,
+        ended: Remark { by: "dba".into(), at: view.made + Span::secs(1), text: "not now".into() },
+        approved_by: vec![],
+    });
+    let newest = screen(&view, Screen::Plan);
+    assert!(
+        newest.contains("rejected by dba: not now") && !newest.contains("VERIFIED"),
+        "{newest}"
+    );
+    view.primary = None;
+    let earlier = screen(&view, Screen::Run);
+    assert!(earlier.contains("became primary") && earlier.contains("After"), "{earlier}");
+}

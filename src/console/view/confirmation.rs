@@ -68,6 +68,9 @@ pub(crate) fn missing(model: &Model, area: Rect, confirm: &Confirm) -> usize {
 
 fn title(confirm: &Confirm, environment: &str, name: &str) -> String {
     let what = match confirm.plan.kind {
+        _ if let Some(repair) = confirm.plan.repair() => {
+            return format!("{environment} · THIS CHANGES {} OF {name} FOR GOOD", repair.node);
+        }
         PlanKind::Settings => "SETTINGS",
         PlanKind::Diversion => "ROUTES",
         _ => "PRIMARY",

@@ -14,7 +14,7 @@ use crate::console::model::{Model, Screen};
 use crate::console::view;
 use crate::console::view::page::{Page, Panel};
 use crate::console::view::{chart, list, node_table, parts};
-use crate::model::approval::RequestView;
+use crate::model::approval::{Ending, PastRequest, RequestView};
 use crate::model::plan::Plan;
 use crate::model::view::{ClusterView, Outcome, RunView};
 use crate::presentation::next_step::NextStep;
@@ -28,12 +28,22 @@ struct Shown<'a> {
     run: Option<&'a RunView>,
 }
 
-/// The pending plan, or else the last run. `Screen::Run` has the other order.
+/// The pending plan, or else the last run, unless there is later news. `Screen::Run` prefers the run.
 fn shown<'a>(model: &'a Model, view: &'a ClusterView) -> Option<Shown<'a>> {
     let request = view.approvals.request.as_ref();
     let pending = view.plan.as_ref().map(|plan| Shown { plan, request, run: None });
     let run = model.run().map(|run| Shown { plan: &run.body, request: None, run: Some(run) });
-    if model.place() == Screen::Run { run.or(pending) } else { pending.or(run) }
+    match model.place() {
+        Screen::Run => run.or(pending),
+        Screen::Approvals if !view.approvals.reviews.is_empty() => pending,
+        _ => pending.or(run.filter(|_| dropped(model, view).is_none())),
+    }
+}
+
+/// The newest request, if it ended without being executed, and no plan has run since.
+fn dropped<'a>(model: &Model, view: &'a ClusterView) -> Option<&'a PastRequest> {
+    let last = view.approvals.history.last().filter(|last| last.ending != Ending::Executed)?;
+    model.run().is_none_or(|run| run.ended.is_some_and(|at| at < last.ended.at)).then_some(last)
 }
 
 pub(super) struct ChangeScreen;

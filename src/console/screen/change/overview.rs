@@ -10,7 +10,7 @@ use crate::console::view::{parts, piece, states};
 use crate::model::approval::RequestView;
 use crate::model::plan::Plan;
 use crate::model::topology::Role;
-use crate::model::view::{ClusterView, Verdict, band};
+use crate::model::view::{ClusterView, Outcome, Verdict, band};
 use crate::model::words::{Excluded, joined};
 use crate::model::{NodeId, Span};
 use crate::presentation::phases::Stop;
@@ -32,9 +32,11 @@ fn lines(model: &Model, rows: impl IntoIterator<Item = Row>, width: usize) -> Ve
 
 fn stages(model: &Model, Shown { request, run, .. }: Shown<'_>) -> Line<'static> {
     let waiting = request.filter(|request| request.missing() > 0);
-    let approval = waiting.map_or("approval".into(), |one| {
-        format!("approval {} of {}", one.approvals.len(), one.required)
-    });
+    let is_forced = run.and_then(|run| run.authority.as_ref()).is_some_and(|by| by.break_glass);
+    let approval = waiting
+        .map_or(if is_forced { "break-glass" } else { "approval" }.into(), |one| {
+            format!("approval {} of {}", one.approvals.len(), one.required)
+        });
     let (here, ink, last) = match run.and_then(|run| run.outcome).map(status::appearance) {
         Some((_, ink, word)) => (3, ink, word.to_lowercase()),
         None => (if waiting.is_some() { 1 } else { 2 }, Ink::Warn, "verified".into()),
@@ -53,7 +55,7 @@ fn stages(model: &Model, Shown { request, run, .. }: Shown<'_>) -> Line<'static>
     states::track(model, &Vec::from_iter(words.into_iter().zip((0..).map(stop))), ink)
 }
 
-/// A primary and the nodes that follow it. Only a change that is still to come has today's failures.
+/// A primary and the nodes that follow it. Those of a change that has ended are not known.
 fn roles(model: &Model, view: &ClusterView, primary: Option<&NodeId>, is_current: bool) -> Said {
     let data = view.nodes.iter().filter(|node| node.role != Role::Witness);
     let (failed, working): (Vec<_>, Vec<_>) =
@@ -61,6 +63,7 @@ fn roles(model: &Model, view: &ClusterView, primary: Option<&NodeId>, is_current
     let others =
         Vec::from_iter(working.iter().map(|node| &node.node).filter(|id| Some(*id) != primary));
     let others = match others.len() {
+        _ if !is_current => String::new(),
         0 => " alone".into(),
         1..=3 => format!(" ─► {}", joined(others, ", ")),
         count => format!(" ─► {count} nodes"),
@@ -193,15 +196,19 @@ pub(super) fn panel(
         pause(view, shown),
     ];
     let mut all = vec![stages(model, shown)];
-    let is_done = run.is_none_or(|run| {
-        run.outcome.is_none() || run.rto.is_some() && view.primary.as_ref() == Some(&plan.to.node)
-    });
+    let is_done = matches!(
+        run.and_then(|run| run.outcome),
+        None | Some(Outcome::Verified | Outcome::Unproved | Outcome::NotRouted)
+    );
     let change = [
         (
             if run.is_some() { "Before" } else { "Now" },
             roles(model, view, plan.demoted(), ended.is_none()),
         ),
-        (if is_done { "After" } else { "Planned" }, roles(model, view, Some(&plan.to.node), true)),
+        (
+            if is_done { "After" } else { "Planned" },
+            roles(model, view, Some(&plan.to.node), ended.is_none()),
+        ),
     ];
     let change =
         change.into_iter().filter(|_| !plan.kind.keeps_primary() && plan.shares.is_empty());
@@ -258,7 +265,7 @@ pub(super) fn details(
     Shown { plan, request, run }: Shown<'_>,
     width: usize,
 ) -> Panel<'static> {
-    if let Some(run) = run.filter(|run| !run.verification.is_empty()) {
+    if let Some(run) = run.filter(|run| !run.verification.is_empty() && plan.repair().is_none()) {
         let mut checks = run.verification.clone();
         checks.sort_by_key(|(_, has_passed, _)| *has_passed);
         let fence = run.fence.map(|fence| ("Fence", Said::text(fence.words())));

@@ -2,10 +2,11 @@
 
 use super::Shown;
 use crate::console::model::Model;
+use crate::model::plan::PlanKind;
 use crate::model::text::counted;
 use crate::model::view::{ClusterView, Maker, Outcome, RunView, StepState};
 use crate::presentation::headline::{Line, Mark};
-use crate::presentation::{Ink, Said, approval};
+use crate::presentation::{Ink, Said, approval, next_step};
 
 pub(super) fn line(model: &Model, view: &ClusterView, shown: Option<Shown<'_>>) -> Line {
     let unknown =
@@ -18,6 +19,9 @@ pub(super) fn line(model: &Model, view: &ClusterView, shown: Option<Shown<'_>>) 
     }
     let Some(Shown { plan, request, run }) = shown else {
         return match view.approvals.reviews.len() {
+            0 if let Some(last) = super::dropped(model, view) => {
+                Line::badge(Mark::None, Ink::Warn, "NOT RUN", Said::text(last.to_string()))
+            }
             0 => Line::quiet("change", Said::text("No plan is pending")),
             open => Line::badge(
                 Mark::Yours,
@@ -80,16 +84,21 @@ fn ended(view: &ClusterView, run: &RunView, outcome: Outcome) -> Line {
         _ if let Some(consequence) = run.unfinished_maintenance() => {
             Said::text(format!("{}; {consequence}", run.why))
         }
+        Outcome::Verified if let Some(repair) = run.body.repair() => Said::text(repair.result()),
+        Outcome::Verified if run.body.kind == PlanKind::Settings => Said::text(format!(
+            "the {} was made; a test write was read back",
+            next_step::title(&run.body)
+        )),
         Outcome::Verified
             if let Some(problem) = crate::model::words::slot_problem(&run.verification) =>
         {
-            Said::text(format!("{} is primary; ", run.body.to.node)).say(Ink::Warn, problem)
+            Said::text(format!("{} became primary; ", run.body.to.node)).say(Ink::Warn, problem)
         }
         Outcome::Verified => Said::new().say(Ink::Strong, run.body.to.node.as_str()).say(
             Ink::Text,
             match view.simulated {
-                true => " is primary of a simulated database",
-                false => " is primary; a test write was read back",
+                true => " became primary of a simulated database",
+                false => " became primary; a test write was read back",
             },
         ),
         Outcome::Unproved => {
@@ -105,7 +114,7 @@ fn ended(view: &ClusterView, run: &RunView, outcome: Outcome) -> Line {
         }
         Outcome::RolledBack => {
             let from = run.body.demoted().map_or("no node", |n| n.as_str());
-            Said::text(format!("rolled back: {from} is primary again"))
+            Said::text(format!("rolled back: {from} became primary again"))
         }
         Outcome::Unknown => Said::text("outcome unknown: an operator must investigate"),
     };

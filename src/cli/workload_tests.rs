@@ -245,3 +245,13 @@ fn a_waiting_pool_names_the_idle_transactions() {
     assert!(view.findings[0].summary.ends_with("19 sessions idle in a transaction"));
     assert_eq!(next(&view).command, Some(next_step::Target::Activity("n1".into())));
 }
+
+#[test]
+fn a_damaged_standby_is_not_rebuilt_twice() {
+    let view = after(3, |evidence| {
+        let server = &mut evidence.node(2).resource;
+        server.corruption = Some("a page".into());
+        server.state = crate::model::observation::ResourceState::Rebuilding;
+    });
+    assert_eq!(view.finding(Code::DataCorrupt).unwrap().action, Action::Wait);
+}

@@ -111,7 +111,8 @@ impl ClientErrors {
         vitals: &Vitals,
     ) -> Option<String> {
         // What a standby or a read-only primary refused must not count once that has ended.
-        let is_read_only = matches!(server.blocked, Some(Blocked::Database { .. }));
+        let is_read_only =
+            matches!(server.blocked, Some(Blocked::ReadOnly { .. } | Blocked::Database { .. }));
         if is_read_only || server.writes.as_ref().is_none_or(|writes| writes.refused.is_some()) {
             *self = Self::default();
             return None;

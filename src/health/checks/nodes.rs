@@ -217,6 +217,16 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
     }
 }
 
+/// A small copy is complete before the agent next looks for damage.
+fn is_just_rebuilt(case: &Case<'_>, node: &crate::model::NodeId) -> bool {
+    use crate::model::maintenance::Task;
+    case.view.run.iter().any(|run| {
+        run.body.repair().is_some_and(|one| one.node == *node && one.task == Task::Rebuild)
+            && run.outcome == Some(crate::model::view::Outcome::Verified)
+            && run.ended.is_some_and(|at| at.until(case.view.made) < crate::model::Span::secs(15))
+    })
+}
+
 /// What makes a running server give wrong results.
 fn defects(case: &Case<'_>, report: &NodeReport) -> impl Iterator<Item = Finding> + use<> {
     let (id, server) = (&report.member.node, &report.resource);
@@ -227,6 +237,9 @@ fn defects(case: &Case<'_>, report: &NodeReport) -> impl Iterator<Item = Finding
         match case.primary().map(is_sound) {
             _ if is_primary => {
                 found.remedied(format!("switch over to a sound standby, then rebuild {id}"))
+            }
+            _ if server.state == ResourceState::Rebuilding || is_just_rebuilt(case, id) => {
+                found.remedied(format!("wait for the new copy of {id}")).by(Action::Wait)
             }
             Some(true) => found.by(Action::Rebuild { node: id.clone() }),
             _ => found.remedied(format!("rebuild {id} once there is a sound primary")),

@@ -34,6 +34,7 @@ fn choice(key: &str, label: String, target: Option<Target>) -> Choice {
 pub(crate) fn effect(finding: &Finding) -> Said {
     let effect = finding.effect;
     let writes = match effect.writes {
+        Writes::Yes if finding.is_tentative => (Ink::Text, "Too early to tell"),
         Writes::Yes => (Ink::Text, "None on writes"),
         Writes::Partly => (Ink::Warn, "Some writes wait or fail"),
         Writes::Unknown => (Ink::Unknown, "Writes may fail"),
@@ -81,6 +82,10 @@ fn recoveries(view: &ClusterView, plane: &str, is_outage: bool) -> Vec<Choice> {
     let all = all.filter(|(option, _)| match option.act {
         Act::Mend { .. } => false,
         Act::Wait | Act::Start { .. } | Act::StartPlane => is_outage,
+        // A change of settings is seldom meant for the problem at hand.
+        Act::Execute { .. } if view.problems().next().is_some() => {
+            view.plan.iter().all(|plan| plan.maintenance.is_none() || plan.repair().is_some())
+        }
         _ => true,
     });
     all.map(|(option, way)| {

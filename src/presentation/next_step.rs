@@ -236,16 +236,16 @@ fn addresses(view: &ClusterView, run: &RunbookRun, finding: &Finding) -> bool {
 fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep {
     let may = match &finding.action {
         Action::Wait => return NextStep::note(sentence(view, &finding.remedy)),
-        _ if !finding.degrades() && !matches!(finding.action, Action::Undrain { .. }) => {
-            let note = NextStep::note(format!("Nothing urgent; {}", finding.remedy));
-            return note.in_shell(finding.action.command());
-        }
         Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
         Action::DropSlot { .. } | Action::Rebuild { .. } => user.may.has(Permission::Plan),
         _ => user.may.has(Permission::Operate),
     };
-    NextStep::task(may, &finding.remedy, target_of(view, finding))
-        .in_shell(finding.action.command())
+    let task = NextStep::task(may, &finding.remedy, target_of(view, finding))
+        .in_shell(finding.action.command());
+    if finding.degrades() || matches!(finding.action, Action::Undrain { .. }) {
+        return task;
+    }
+    NextStep { text: format!("Nothing urgent; {}", finding.remedy), is_yours: false, ..task }
 }
 
 /// Where a finding is remedied, or else where its cause can be read.

@@ -189,8 +189,9 @@ impl Cards<'_> {
         if !text.is_empty() {
             self.short_row("Evidence", &text);
         }
-        let blocks =
-            !self.is_full && (finding.action == Action::Recover || finding.is(Code::NoSuccessor));
+        let blocks = !self.is_full
+            && view.run.iter().all(|run| run.outcome.is_some())
+            && (finding.action == Action::Recover || finding.is(Code::NoSuccessor));
         for failed in view.outlook.constraints.iter().filter(|one| blocks && !one.passed).take(2) {
             self.short_row("Blocked", &format!("{}: {}", failed.name, check::found(failed)));
         }
@@ -271,6 +272,7 @@ pub(crate) fn panel(model: &Model, view: &ClusterView, width: usize) -> Option<P
     let mut cards = Cards { model, view, width, is_full, lines: vec![], marks: vec![] };
     if let Some(attempt) = model.attempt(view).filter(|_| !model.is_old())
         && let Stage::Solved(at) = attempt.stage
+        && view.problems().all(|one| !one.degrades() || one.since <= Some(at))
     {
         let text = format!("Solved: {}", attempt.problem.summary);
         cards.title("solved".into(), model.glyphs.held(true), &text, &model.clock(at));

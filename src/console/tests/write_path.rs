@@ -185,3 +185,23 @@ fn the_random_drill_hides_the_cause_until_it_is_named() {
     session.advance(Default::default(), Some(fixtures::pay_ledger()), None);
     assert_eq!(session.ending(), Some(&crate::drill::Ending::Completed));
 }
+
+#[test]
+fn absurd_samples_are_drawn() {
+    let mut m = model((160, 48), &[fixtures::pay_ledger()]);
+    let most = Some(u64::MAX);
+    let sample = |at| Sample {
+        at: WallTime(at),
+        rate: most,
+        latency_us: most,
+        lag_bytes: most,
+        sessions: most,
+        ..Sample::default()
+    };
+    let stretch = m.missing_samples().unwrap();
+    m.on_samples(
+        stretch,
+        Ok(Samples([i64::MIN, fixtures::NOW.0 - 9_000, i64::MAX].map(sample).into())),
+    );
+    assert_shows(&m, "latency");
+}

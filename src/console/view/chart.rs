@@ -40,7 +40,7 @@ const fn share(name: &'static str, value: fn(&Sample) -> Option<u64>) -> Figure 
 pub(crate) const LATENCY: Figure = Figure {
     name: "latency",
     value: |one| one.latency_us,
-    text: |us| number::span(Span::millis(us.div_ceil(1_000))),
+    text: |us| number::span(Span(us.div_ceil(1_000).saturating_mul(1_000_000))),
     least: 100_000,
     least_if_busy: 2_000,
 };

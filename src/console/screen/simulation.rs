@@ -133,10 +133,17 @@ fn outcome(
     rows
 }
 
+/// The simulated client has failed, and the simulated plane does not know yet.
+fn is_undetected(step: &Step) -> bool {
+    !step.writes && step.view.writes() == crate::model::writes::Writes::Yes
+}
+
 fn state(step: &Step) -> Vec<(&'static str, Said)> {
     let (ink, writes) =
         if step.writes { (Ink::Good, "would be acknowledged") } else { (Ink::Bad, "would stop") };
-    let cause = if step.has_plane {
+    let cause = if step.has_plane && is_undetected(step) {
+        Said::text("Not detected yet")
+    } else if step.has_plane {
         answers::cause(&step.view)
     } else {
         Said::text("No control plane is running")
@@ -160,6 +167,7 @@ fn panels(model: &Model, title: &str) -> Option<Vec<Panel<'static>>> {
         width,
         usize::from(model.size.1) / 3,
         step.has_plane,
+        !is_undetected(step),
     );
     let events = steps.iter().rev().flat_map(|step| {
         step.events.iter().rev().map(move |record| {

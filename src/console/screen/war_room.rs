@@ -117,7 +117,7 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
     lines.extend(roomy.then(Line::default));
     let left = usize::from(area.height - top).saturating_sub(lines.len() + 2);
     if left >= 4 && !model.is_old() {
-        lines.extend(picture(model, view, width, left.min(13), true));
+        lines.extend(picture(model, view, width, left.min(13), true, !model.is_old()));
     }
     lines.push(Line::from(match &model.told {
         Some(told) => {
@@ -143,15 +143,17 @@ pub(super) fn picture(
     width: usize,
     height: usize,
     has_plane: bool,
+    is_current: bool,
 ) -> Vec<Line<'static>> {
-    let mut lines = view::write_path::Picture::of(model, view, width, height - 2).lines;
+    let mut lines =
+        view::write_path::Picture::claiming(model, view, (width, height - 2), is_current).lines;
     let (ink, quorum) = view::node_table::quorum(model, view);
     let phases = view.supervisor.is_none().then(|| view::states::phases(model, view));
     let below = [Line::from(piece(model, ink, format!(" {quorum}")))].into_iter().chain(phases);
     let margin = piece(model, Ink::Text, " ".repeat(width.saturating_sub(78) / 2));
     lines.extend(
         below
-            .filter(|_| has_plane)
+            .filter(|_| has_plane && (is_current || model.is_old()))
             .map(|line| Line::from([vec![margin.clone()], line.spans].concat())),
     );
     lines.truncate(height);

@@ -35,8 +35,18 @@ pub(crate) struct Picture<'a> {
 impl<'a> Picture<'a> {
     /// Draws in at most `height` lines, and at least three.
     pub(crate) fn of(model: &'a Model, view: &ClusterView, width: usize, height: usize) -> Self {
+        Self::claiming(model, view, (width, height), !model.is_old())
+    }
+
+    /// Unless the view `is_current`, every part is unknown.
+    pub(crate) fn claiming(
+        model: &'a Model,
+        view: &ClusterView,
+        (width, height): (usize, usize),
+        is_current: bool,
+    ) -> Self {
         let mut path = WritePath::of(view);
-        if model.is_old() {
+        if !is_current {
             path.forget();
         }
         let WritePath { trunk, mut branches } = path;
@@ -50,8 +60,9 @@ impl<'a> Picture<'a> {
             _ => 17,
         };
         let mut columns = Vec::from_iter(trunk.iter().map(least));
+        let edge = width.saturating_sub(columns.iter().sum::<usize>() + 12).clamp(12, EDGE);
         // What is left goes to the names, then to boxes, regions and longer lines.
-        let mut spare = width.saturating_sub(columns.iter().sum::<usize>() + EDGE + 5);
+        let mut spare = width.saturating_sub(columns.iter().sum::<usize>() + edge + 5);
         let mut take = |wanted: usize, is_whole: bool| {
             let given = if is_whole && wanted > spare { 0 } else { wanted.min(spare) };
             spare -= given;
@@ -63,7 +74,7 @@ impl<'a> Picture<'a> {
         }
         let region = take(longest(|part| &part.region) + 1, true);
         let is_boxed = height >= 5 && width >= 90 && take(trunk.len() * BOX - 3, true) > 0;
-        let edge = EDGE + take(longest(|part| &part.status).saturating_sub(EDGE - 5).max(3), false);
+        let edge = edge + take(longest(|part| &part.status).saturating_sub(EDGE - 5).max(3), false);
         let longer = take(6 * trunk.len(), false) / trunk.len();
         let mut x = 1 + spare / 2;
 

@@ -177,7 +177,7 @@ impl Session {
         if let Some(incident) = self.drill.incident() {
             if !self.ready && self.view.state != ClusterState::Healthy {
                 self.ready = true;
-                self.injected(incident.title().into());
+                self.injected(format!("staged “{}”", incident.title()));
             }
             return vec![];
         }
@@ -413,7 +413,7 @@ impl Session {
         let mut failures = vec![];
         let ending = match &self.ending {
             Some(Ending::Completed) if self.drill.incident().is_some() => {
-                "the incident was ended".into()
+                "the cluster is healthy again".into()
             }
             Some(Ending::Completed) => "the runbook was followed to the end of the drill".into(),
             Some(Ending::Aborted(why)) => {

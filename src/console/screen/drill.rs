@@ -312,9 +312,9 @@ pub(crate) fn hide_cause(view: &mut ClusterView) {
     const HIDDEN: &str = "hidden until you have answered";
     for finding in view.findings.iter_mut().filter(|one| one.is_problem()) {
         finding.action = crate::model::finding::Action::Manual;
-        for text in [&mut finding.summary, &mut finding.detail, &mut finding.remedy] {
-            *text = HIDDEN.into();
-        }
+        finding.summary = HIDDEN.into();
+        finding.detail = HIDDEN.into();
+        finding.remedy = "find the cause".into();
     }
     view.why = HIDDEN.into();
     view.phase.ways_out.clear();

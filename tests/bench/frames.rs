@@ -104,6 +104,31 @@ fn key(nodes: usize) {
     print_times(&format!("key to frame, {nodes} nodes, ten views a second"), times.collect());
 }
 
+/// Measures the Cluster screen with full charts, while the selection moves along the write path.
+fn charts() {
+    let mut model = console();
+    let _ = update(&mut model, moment(0), Event::View(0, sample_view(3).into()));
+    let mut view = serde_json::to_value(model.view().unwrap()).unwrap();
+    let primary = view["primary"].as_str().unwrap().to_owned();
+    let mut terminal = Terminal::new(TestBackend::new(SIZE.0, SIZE.1)).unwrap();
+    let times = (1..=FRAMES).map(|i| {
+        let now = moment(i * 5_000);
+        view["made"] = (view["made"].as_i64().unwrap() + 5_000).into();
+        view["assessment"]["vitals"][&primary] = serde_json::json!({
+            "commits_per_second": i * 37 % 900, "test_write_us": i * 997 % 9_000, "sessions": {"idle": i % 80},
+        });
+        let _ = update(&mut model, now, Event::View(0, serde_json::from_value(view.clone()).unwrap()));
+        let key = if i % 2 == 0 { KeyCode::Left } else { KeyCode::Right };
+        let began = Instant::now();
+        let _ = update(&mut model, now, Event::Key(key.into()));
+        terminal.draw(|frame| view::view(&model, frame)).unwrap();
+        began.elapsed()
+    });
+    print_times("key to frame, write path and charts", times.collect());
+    let screen = terminal.backend().to_string();
+    assert!(screen.contains("latency") && screen.contains("min ─"), "{screen}");
+}
+
 /// Feeds a view of 200 nodes every second for a day, and draws a frame every minute.
 fn soak() {
     let (mut model, mut view) = (console(), sample_view(3));
@@ -158,6 +183,7 @@ fn main() {
         fleet(clusters);
     }
     sessions();
+    charts();
     for nodes in [3, 200] {
         key(nodes);
     }

@@ -123,7 +123,8 @@ fn no_short_walk_of_keys_changes_production() {
                         {
                             assert_eq!(*code, KeyCode::Enter, "{}", shape(model));
                         }
-                        Command::Change(Change::Propose(_)) => {
+                        // The same goes for a test write.
+                        Command::Change(Change::Propose(_) | Change::Verify) => {
                             let whole = matches!(&model.overlay, Some(Overlay::Palette { input, .. })
                                 if Action::by_name(input.value().split(' ').next().unwrap()).is_some());
                             assert!(whole && *code == KeyCode::Enter, "{}", shape(model));
@@ -134,8 +135,7 @@ fn no_short_walk_of_keys_changes_production() {
                         }
                         Command::Change(Change::Dismiss(_))
                         | Command::Change(Change::Acknowledge(_))
-                        | Command::Change(Change::Hold(..) | Change::Call(_))
-                        | Command::Change(Change::Verify) => {
+                        | Command::Change(Change::Hold(..) | Change::Call(_)) => {
                             panic!("{command:?} from {}", shape(model))
                         }
                         Command::Change(Change::Node(_, node, _)) => {

@@ -279,11 +279,19 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
 /// Advisory locks and `CREATE INDEX CONCURRENTLY` wait by design, and are not counted. The blocker is
 /// looked up only for the first few, because that stalls the lock manager for a moment.
 async fn lock_waits(client: &Session, row: &Row) -> Result<Option<LockWaits>, LookError> {
-    const BLOCKER: &str = "SELECT pid, concat_ws(', ', nullif(left(application_name, 40), ''), state) \
+    const BLOCKER: &str = "SELECT pid, concat_ws(', ', nullif(left(application_name, 40), ''), state), \
+        wait_event_type IS NOT DISTINCT FROM 'Lock' AS waits \
         FROM pg_stat_activity WHERE pid IN (SELECT unnest(pg_blocking_pids(w)) FROM unnest($1::int4[]) w) \
-        ORDER BY wait_event_type IS NOT DISTINCT FROM 'Lock', xact_start LIMIT 1";
+        ORDER BY waits, xact_start LIMIT 1";
+    const CHAIN_MAX: usize = 8;
     let Some(waiting) = row.get::<_, Option<Vec<i32>>>("locked") else { return Ok(None) };
-    let found = client.query(BLOCKER, &[&&waiting[..waiting.len().min(3)]]).await?;
+    let mut found = client.query(BLOCKER, &[&&waiting[..waiting.len().min(3)]]).await?;
+    // Ending a blocker that is waiting itself would only let the next session take its place.
+    for _ in 0..CHAIN_MAX {
+        let Some(link) = found.first().filter(|row| row.get("waits")) else { break };
+        let pid = vec![link.get::<_, i32>(0)];
+        found = client.query(BLOCKER, &[&pid]).await?;
+    }
     let blocker = found.first().map(|row| (row.get(0), row.get(1)));
     Ok(Some(LockWaits { sessions: u32::try_from(waiting.len()).unwrap_or(u32::MAX), blocker }))
 }

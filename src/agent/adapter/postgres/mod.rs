@@ -132,6 +132,13 @@ impl<E: std::error::Error> From<E> for Failed {
 }
 type Done = Result<(), Failed>;
 
+/// How far a successful attempt has got.
+enum Reached {
+    Goal,
+    /// The next attempt starts the rebuilt server.
+    Rebuilt,
+}
+
 fn failed<T>(why: impl Into<String>) -> Result<T, Failed> {
     Err(Failed(why.into()))
 }
@@ -229,7 +236,7 @@ impl Driver {
         loop {
             self.rest.note(false);
             match self.reach(goal).await {
-                Ok(()) => {
+                Ok(Reached::Goal) => {
                     self.resource.settled = id;
                     self.facts.trouble.clear();
                     self.facts.setback = short_lived.clone().filter(|s| s.times > 1);
@@ -237,31 +244,19 @@ impl Driver {
                     // Report without another poll: the state is fresh, and a failover is waiting.
                     self.tell().await;
                 }
+                Ok(Reached::Rebuilt) => {
+                    self.facts.setback = None;
+                    self.wait_to_retry(goal, "rebuilt; starting again".into()).await;
+                    continue;
+                }
                 Err(failure) => {
                     let is_repeated = shape(&self.resource.failure) == shape(&failure.0);
-                    if !is_repeated && failure.0 != lifecycle::standby::REBUILT {
+                    if !is_repeated {
                         tracing::warn!("the server cannot {}: {}", goal.words(), failure.0);
                     }
-                    self.facts.trouble.clone_from(&failure.0);
                     let before = self.facts.setback.take();
-                    if failure.0 != lifecycle::standby::REBUILT {
-                        self.facts.setback = Some(Setback::after(before, &failure.0, os::wall()));
-                    }
-                    let pauses = self.facts.setback.as_ref().map_or(1, Setback::pauses);
-                    self.resource.failure = failure.0;
-                    self.poll_quickly();
-                    self.poll_while_failing(goal).await;
-                    // Never retry a promotion automatically: its outcome must be assessed first.
-                    if matches!(goal, Goal::Primary { .. })
-                        && std::mem::take(&mut self.server.promoting)
-                    {
-                        self.exited().await;
-                    }
-                    tokio::time::sleep(RETRY).await;
-                    for _ in 1..pauses {
-                        self.poll_while_failing(goal).await;
-                        tokio::time::sleep(RETRY).await;
-                    }
+                    self.facts.setback = Some(Setback::after(before, &failure.0, os::wall()));
+                    self.wait_to_retry(goal, failure.0).await;
                     continue;
                 }
             }
@@ -370,6 +365,24 @@ impl Driver {
         }
     }
 
+    /// Reports why the goal is not reached, and waits longer after each setback.
+    async fn wait_to_retry(&mut self, goal: &Goal, why: String) {
+        self.facts.trouble.clone_from(&why);
+        let pauses = self.facts.setback.as_ref().map_or(1, Setback::pauses);
+        self.resource.failure = why;
+        self.poll_quickly();
+        self.poll_while_failing(goal).await;
+        // Never retry a promotion automatically: its outcome must be assessed first.
+        if matches!(goal, Goal::Primary { .. }) && std::mem::take(&mut self.server.promoting) {
+            self.exited().await;
+        }
+        tokio::time::sleep(RETRY).await;
+        for _ in 1..pauses {
+            self.poll_while_failing(goal).await;
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
     /// Records that a standby exited unexpectedly.
     fn record_early_exit(&self, before: Option<Setback>) -> Setback {
         let why = self.crash_cause().unwrap_or_else(|| "cause unknown".into());
@@ -394,19 +407,20 @@ impl Driver {
         self.tell().await;
     }
 
-    async fn reach(&mut self, goal: &Goal) -> Done {
-        match goal {
+    async fn reach(&mut self, goal: &Goal) -> Result<Reached, Failed> {
+        let done = match goal {
             Goal::Stopped(Manner::Kill) => self.kill("kill").await,
             Goal::Stopped(Manner::Graceful) | Goal::HandOver { .. } => self.stop_gracefully().await,
             Goal::Standby { upstream, may_init } => {
-                self.stand_by(upstream.as_ref(), *may_init).await
+                return self.stand_by(upstream.as_ref(), *may_init).await;
             }
             Goal::Primary { epoch, sync } => {
                 self.recorded()?;
                 self.promote(*epoch, sync).await
             }
             Goal::Sharing { .. } => failed(ONE_WRITER),
-        }
+        };
+        done.map(|()| Reached::Goal)
     }
 
     async fn tell(&mut self) {

@@ -167,7 +167,7 @@ impl Driver {
             return Ok(());
         }
         // A manually promoted server may have written different WAL under the same names.
-        if self.has_diverged(history) || self.data.fingerprints.unknown {
+        if !self.compared_with(history).is_related() {
             return failed(format!(
                 "WAL starting at {} is not archived, and the local data is not proven to be part \
                  of the cluster's history",

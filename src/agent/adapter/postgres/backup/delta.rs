@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::pgbackrest::{PgBackRest, Purpose, SWITCH};
 use super::recovery;
 use super::server::{Server, private_directory};
+use crate::agent::adapter::postgres::lifecycle::choice::{self, NewData};
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::control_file;
 use crate::agent::adapter::postgres::rebuild::clone::{NEXT, OLD, SHOWN_EVERY};
 use crate::agent::adapter::postgres::rebuild::destinations::{self, Destinations, Space};
@@ -33,7 +34,9 @@ impl Driver {
         theirs: &[Space],
     ) -> bool {
         let settings = self.backup.borrow().clone().filter(|backup| backup.rebuilds_standbys);
-        let Some(settings) = settings.filter(|_| !self.upstream.stall.has_tried_repository) else {
+        let NewData::Restore(settings) =
+            choice::new_data(settings, self.upstream.stall.has_tried_repository)
+        else {
             return false;
         };
         let restored = self.restore_standby(&settings, upstream, places, theirs).await;

@@ -4,10 +4,10 @@
 
 use std::path::{Path, PathBuf};
 
+use super::choice::Comparison;
 use super::resetwal;
 use super::stop::STARTED_BY_OTHERS;
 use crate::agent::adapter::postgres::files::Control;
-use crate::agent::adapter::postgres::rebuild::destinations;
 use crate::agent::adapter::postgres::replication::slots;
 use crate::agent::adapter::postgres::sql::StandbyLook;
 use crate::agent::adapter::postgres::{Done, Driver, failed, files};
@@ -191,42 +191,12 @@ impl Driver {
         failed(format!("{dir} holds {fault}"))
     }
 
-    /// Whether the local timeline has a number that occurs in `history` but different switch
-    /// points.
-    fn is_conflicting_timeline(&self, history: &TimelineHistory) -> bool {
-        let Some(line) = &self.resource.data.line else { return false };
-        let same_number =
-            line.timeline == history.timeline || history.left_at(line.timeline).is_some();
-        let same_branches = line.left.iter().all(|(t, at)| history.left_at(*t) == Some(*at));
-        same_number && !same_branches
-    }
-
-    /// Whether following `history` requires a clone instead of a rewind. `pg_rewind` compares the
-    /// timelines of the last checkpoints, so it finds nothing to do if two different timelines
-    /// share a number, or if a timeline has no checkpoint yet (pg_rewind.c, `main`). It also
-    /// removes files that the source's data directory does not have.
-    pub(crate) fn must_be_cloned(&mut self, history: &TimelineHistory, control: &Control) -> bool {
-        let known = !self.data.fingerprints.unknown && self.is_known_wal();
-        let data = &self.resource.data;
-        let behind = |l: &TimelineHistory| l.timeline != control.checkpoint.timeline;
-        data.stray
-            || self.is_conflicting_timeline(history)
-            || data.line.as_ref().is_some_and(behind)
-            || destinations::would_lose_by_a_rewind(&self.setup.config.data_dir)
-            || !known
-    }
-
-    /// Whether the local data, ending at `position`, is part of `history`.
-    pub(crate) fn fits(&self, history: &TimelineHistory, position: Position) -> bool {
-        !self.has_diverged(history) && history.continues(position)
-    }
-
-    /// Whether the local data has diverged from `history`, regardless of where its WAL ends.
-    pub(crate) fn has_diverged(&self, history: &TimelineHistory) -> bool {
-        // A promotion may have opened the timeline, and died before its first record.
-        let is_abandoned =
-            self.resource.data.line.as_ref().is_some_and(|own| history.skips(own.timeline));
-        self.resource.data.stray || is_abandoned || self.is_conflicting_timeline(history)
+    pub(crate) fn compared_with<'a>(&'a self, history: &'a TimelineHistory) -> Comparison<'a> {
+        Comparison {
+            data: &self.resource.data,
+            is_own_wal: !self.data.fingerprints.unknown,
+            history,
+        }
     }
 
     /// Checks the server against the goal at every poll, and stops it if it must not run. Returns

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use super::choice::{self, First, Node, Running};
 use crate::agent::adapter::postgres::settings::Moving;
 use crate::agent::adapter::postgres::{
-    Done, Driver, Failed, archive, failed, files, session, settings, sql,
+    Done, Driver, Failed, Reached, archive, failed, files, session, settings, sql,
 };
 use crate::agent::machine::Upstream;
 use crate::config::agent::{PostgresConfig, Route};
@@ -40,12 +41,13 @@ const JOINING: &str = "quorate-joining";
 /// Time for a WAL receiver to reconnect under its new name, unless replay is blocked.
 const RENAMED_MAX: Span = Span::secs(1);
 
-/// Not a failure: the next attempt starts the rebuilt server.
-pub(crate) const REBUILT: &str = "rebuilt; starting again";
-
 impl Driver {
     /// Makes the server a standby of `upstream`, or a detached standby for `None`.
-    pub(crate) async fn stand_by(&mut self, upstream: Option<&Upstream>, may_init: bool) -> Done {
+    pub(crate) async fn stand_by(
+        &mut self,
+        upstream: Option<&Upstream>,
+        may_init: bool,
+    ) -> Result<Reached, Failed> {
         let data_dir = self.setup.config.data_dir.clone();
         if self.data.rewinding.is_some() {
             self.resource.deaf = upstream.is_none();
@@ -70,60 +72,72 @@ impl Driver {
         if let Some(upstream) = upstream.filter(|_| files::has_data(&data_dir)) {
             self.take_rebuild_request(upstream);
         }
-        if std::mem::take(&mut self.upstream.stall.clone_needed)
-            && let Some(upstream) = upstream.filter(|u| u.history.is_some())
-        {
-            // The existing server keeps running until the new copy is complete.
-            return self.reclone(upstream).await;
-        }
+        let needs_copy = std::mem::take(&mut self.upstream.stall.clone_needed);
         if !runs {
             // Report now: a server that is to be detached starts without an upstream, however long
             // that takes and even if it fails.
             self.tell().await;
-            if !files::has_data(&data_dir) {
-                self.require_volume()?;
-                match upstream {
-                    Some(upstream) if upstream.history.is_some() => {
-                        self.first_clone(upstream).await?
-                    }
-                    _ if may_init => self.init().await?,
-                    // No data yet: wait for an upstream to clone from.
-                    _ => {
-                        self.resource.stopped = None;
-                        self.resource.writable = false;
-                        self.state(ResourceState::Stopped(StopEvidence {
-                            at: os::wall(),
-                            how: StopEvidence::NOTHING.into(),
-                            killed: 0,
-                            remaining: 0,
-                            final_position: None,
-                            looked: String::new(),
-                        }));
-                        return Ok(());
-                    }
-                }
-            }
-            if os::postmaster(&data_dir).is_some() {
-                self.stop_unexpected_server(super::stop::STARTED_BY_OTHERS).await;
-            }
-            if files::has_data(&data_dir) {
-                self.note_files();
-                self.mark_if_opened().await?;
-                self.verify_wal();
-                self.drop_histories_it_left().await?;
-            }
-            if let Some(upstream) = upstream
-                && let Err(why) = self.make_followable(upstream).await
-            {
-                // If the files were replaced, the next attempt must check them before a start.
-                self.require_same_files(&data_dir)?;
-                return Err(match self.start(None).await {
-                    Ok(()) => why,
-                    Err(also) => Failed(format!("{}; {}", why.0, also.0)),
-                });
-            }
-            self.start(upstream.filter(|u| u.history.is_some())).await?;
         }
+        let node = Node { runs, has_data: files::has_data(&data_dir), needs_copy, may_init };
+        let first = choice::first(node, upstream.filter(|u| u.history.is_some()));
+        if matches!(first, First::Copy(_) | First::Initialise | First::Wait) {
+            self.require_volume()?;
+        }
+        match first {
+            First::Replace(source) => return self.reclone(source).await.map(|()| Reached::Goal),
+            First::KeepRunning => return self.attach(upstream).await,
+            First::Wait => {
+                self.wait_for_data();
+                return Ok(Reached::Goal);
+            }
+            First::Copy(source) => self.first_clone(source).await?,
+            First::Initialise => self.init().await?,
+            First::Start => {}
+        }
+        self.check_and_start(upstream).await?;
+        self.attach(upstream).await
+    }
+
+    fn wait_for_data(&mut self) {
+        self.resource.stopped = None;
+        self.resource.writable = false;
+        self.state(ResourceState::Stopped(StopEvidence {
+            at: os::wall(),
+            how: StopEvidence::NOTHING.into(),
+            killed: 0,
+            remaining: 0,
+            final_position: None,
+            looked: String::new(),
+        }));
+    }
+
+    /// Starts the stopped server, after a rewind or a clone if its data needs one.
+    async fn check_and_start(&mut self, upstream: Option<&Upstream>) -> Done {
+        let data_dir = self.setup.config.data_dir.clone();
+        if os::postmaster(&data_dir).is_some() {
+            self.stop_unexpected_server(super::stop::STARTED_BY_OTHERS).await;
+        }
+        if files::has_data(&data_dir) {
+            self.note_files();
+            self.mark_if_opened().await?;
+            self.verify_wal();
+            self.drop_histories_it_left().await?;
+        }
+        if let Some(upstream) = upstream
+            && let Err(why) = self.make_followable(upstream).await
+        {
+            // If the files were replaced, the next attempt must check them before a start.
+            self.require_same_files(&data_dir)?;
+            return Err(match self.start(None).await {
+                Ok(()) => why,
+                Err(also) => Failed(format!("{}; {}", why.0, also.0)),
+            });
+        }
+        self.start(upstream.filter(|u| u.history.is_some())).await
+    }
+
+    /// Has the running server follow `upstream`, or detaches it.
+    async fn attach(&mut self, upstream: Option<&Upstream>) -> Result<Reached, Failed> {
         // Check before any WAL is received: a new goal may have interrupted the start.
         self.stop_if_data_replaced().await?;
         if let Err(error) = self.client().await {
@@ -159,7 +173,7 @@ impl Driver {
         self.resource.deaf = false;
         self.checks.liveness.expect_writes(false);
         match upstream {
-            None => self.cut().await,
+            None => self.cut().await.map(|()| Reached::Goal),
             Some(upstream) => self.follow(upstream).await,
         }
     }
@@ -408,7 +422,7 @@ impl Driver {
         failed(format!("{why}; restarting the server without it"))
     }
 
-    pub(crate) async fn follow(&mut self, upstream: &Upstream) -> Done {
+    async fn follow(&mut self, upstream: &Upstream) -> Result<Reached, Failed> {
         if let Some(history) = &upstream.history {
             if self.close_archive()? {
                 self.reload(self.settings(None))?;
@@ -416,9 +430,9 @@ impl Driver {
             let position = self.wait_for_wal_end().await?;
             self.archive_is_quiet();
             self.keep_backlog(history).await;
-            if !self.fits(history, position) || self.data.fingerprints.unknown {
+            if self.compared_with(history).running(position) == Running::Rejoin {
                 self.rejoin(upstream, position).await?;
-                return failed(REBUILT);
+                return Ok(Reached::Rebuilt);
             }
         } else {
             self.leave_unfilled();
@@ -431,7 +445,7 @@ impl Driver {
             let poll = sql::look_standby(self.client().await?).await?;
             self.upstream.joining = poll.receiver.map(|receiver| (receiver, os::now()));
         }
-        Ok(())
+        Ok(Reached::Goal)
     }
 
     /// The end of the local WAL, once the server has replayed what it had at startup.

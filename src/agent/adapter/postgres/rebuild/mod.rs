@@ -20,6 +20,7 @@ pub mod unreadable_files;
 use std::ffi::OsString;
 
 use super::files::{self, Control};
+use super::lifecycle::choice::{Comparison, Rejoin, Stopped};
 use super::{Done, Driver, Failed, failed};
 use crate::agent::machine::Upstream;
 use crate::model::observation::ResourceState;
@@ -65,23 +66,18 @@ impl Driver {
         }
         self.keep_backlog(history).await;
         let control = Control::read(&self.setup.programs, &data_dir).await?;
-        if !self.has_diverged(history) && !self.data.fingerprints.unknown {
-            let clean = control.is_clean_primary() && history.continues(control.checkpoint);
-            if control.was_standby() && !self.can_start(&control) {
-                // The server cannot start, so it can neither report its position nor be rewound.
+        let newest = files::newest_history(&data_dir);
+        match self.compared_with(history).stopped(&control, newest.as_ref()) {
+            Stopped::Start => Ok(()),
+            Stopped::Rejoin => self.rewind(upstream, history, &control).await,
+            Stopped::Replace => {
                 tracing::warn!(
-                    "the local data needs WAL that is not in its newest timeline \
-                                history: cloning"
+                    "the local data needs WAL that is not in its newest timeline history: cloning"
                 );
                 self.save_diverged_wal(history, &control)?;
-                return self.reclone(upstream).await;
-            }
-            if clean || control.was_standby() || control.checkpoint.timeline == history.timeline {
-                return Ok(());
+                self.reclone(upstream).await
             }
         }
-        // After a crash as primary, the control file does not show where the WAL ends.
-        self.rewind(upstream, history, &control).await
     }
 
     /// Removes history files of timelines that this standby's WAL has diverged from and has no
@@ -101,16 +97,6 @@ impl Driver {
             }
         }
         Ok(())
-    }
-
-    /// Whether the standby can start. It recovers towards the newest history file in `pg_wal`, and
-    /// fails if its WAL has diverged from that history. An interrupted rewind or WAL receiver may
-    /// have fetched such a file.
-    fn can_start(&self, control: &Control) -> bool {
-        let Some(newest) = files::newest_history(&self.setup.config.data_dir) else { return true };
-        let needs = [control.checkpoint, control.consistent];
-        let on_it = |at: &Position| at.timeline == 0 || newest.continues(*at);
-        newest.timeline < control.checkpoint.timeline || needs.iter().all(on_it)
     }
 
     /// Stops and rewinds a running standby that is past the switch point.
@@ -160,7 +146,10 @@ impl Driver {
         self.tell().await;
         self.find_data();
         self.save_diverged_wal(history, control)?;
-        if self.must_be_cloned(history, control) {
+        let is_own_wal = !self.data.fingerprints.unknown && self.is_known_wal();
+        let local = Comparison { is_own_wal, ..self.compared_with(history) };
+        let has_own_files = destinations::would_lose_by_a_rewind(&self.setup.config.data_dir);
+        if local.rejoin(control, has_own_files) == Rejoin::Replace {
             self.save_rogue_wal(control)?;
             return self.reclone(upstream).await;
         }

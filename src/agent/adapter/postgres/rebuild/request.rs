@@ -36,7 +36,10 @@ impl Driver {
         let path = self.setup.state_dir.join(FILE);
         let age = || path.metadata().ok()?.modified().ok()?.elapsed().ok();
         let is_taken = age().is_some_and(|age| age < VALID_FOR)
-            && upstream.history.as_ref().is_some_and(|history| !self.has_diverged(history))
+            && upstream
+                .history
+                .as_ref()
+                .is_some_and(|history| !self.compared_with(history).has_diverged())
             && std::fs::remove_file(&path).is_ok();
         self.upstream.stall.clone_needed |= is_taken;
         is_taken

@@ -8,7 +8,6 @@ use super::monitor::intervals::PollSchedule;
 use super::monitor::liveness::LivenessMonitor;
 use super::monitor::readiness::{PeerProbes, ReplayBlock};
 use super::monitor::wal_fingerprint::WalFingerprints;
-use super::rebuild::rewind::RunningRewind;
 use super::replication::receivers::Receivers;
 use super::replication::upstream::StreamingStall;
 use super::settings::reconcile::SettingsMonitor;
@@ -41,8 +40,6 @@ pub(super) struct ServerProcess {
 pub(super) struct UpstreamLink {
     /// The upstream that the server is configured to stream from.
     pub(super) following: Option<Upstream>,
-    /// The upstream from which the data for the next start was rebuilt.
-    pub(super) rebuilt_from: Option<Upstream>,
     /// The PID of the WAL receiver that was told to switch to this node's name, and when.
     pub(super) joining: Option<(u32, Timestamp)>,
     /// The PID of a server that was started without an upstream and has not been given one since.
@@ -78,8 +75,6 @@ pub(super) struct Downstream {
 pub(super) struct DataState {
     /// The data that this node's voter expects to find.
     pub(super) expected: watch::Receiver<DataMark>,
-    /// A rewind that has started to modify the data directory.
-    pub(super) rewinding: Option<RunningRewind>,
     /// State of the WAL fingerprint checks.
     pub(super) fingerprints: WalFingerprints,
     /// Size of the saved diverged WAL, in bytes.
@@ -152,12 +147,7 @@ impl Downstream {
 
 impl DataState {
     pub(super) fn new(expected: watch::Receiver<DataMark>) -> Self {
-        Self {
-            expected,
-            rewinding: None,
-            fingerprints: WalFingerprints::default(),
-            diverged_bytes: 0,
-        }
+        Self { expected, fingerprints: WalFingerprints::default(), diverged_bytes: 0 }
     }
 }
 

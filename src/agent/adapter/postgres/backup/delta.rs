@@ -35,12 +35,12 @@ impl Driver {
     ) -> bool {
         let settings = self.backup.borrow().clone().filter(|backup| backup.rebuilds_standbys);
         let NewData::Restore(settings) =
-            choice::new_data(settings, self.upstream.stall.has_tried_repository)
+            choice::new_data(settings, self.rebuilds.has_tried_repository)
         else {
             return false;
         };
         let restored = self.restore_standby(&settings, upstream, places, theirs).await;
-        self.upstream.stall.has_tried_repository = true;
+        self.rebuilds.has_tried_repository = true;
         match &restored {
             Ok(()) => self.note_found(
                 "this node needed new data".into(),

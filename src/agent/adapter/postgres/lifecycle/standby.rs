@@ -49,7 +49,7 @@ impl Driver {
         may_init: bool,
     ) -> Result<Reached, Failed> {
         let data_dir = self.setup.config.data_dir.clone();
-        if self.data.rewinding.is_some() {
+        if self.rebuilds.rewinding.is_some() {
             self.resource.deaf = upstream.is_none();
             if let Err(why) = self.end_rewind().await {
                 tracing::warn!("pg_rewind did not complete: {}; the node must be cloned", why.0);
@@ -72,7 +72,7 @@ impl Driver {
         if let Some(upstream) = upstream.filter(|_| files::has_data(&data_dir)) {
             self.take_rebuild_request(upstream);
         }
-        let needs_copy = std::mem::take(&mut self.upstream.stall.clone_needed);
+        let needs_copy = std::mem::take(&mut self.rebuilds.needs_copy);
         if !runs {
             // Report now: a server that is to be detached starts without an upstream, however long
             // that takes and even if it fails.

@@ -69,8 +69,7 @@ impl Driver {
         files::remove_loose_placeholders(data_dir)?;
         files::signal_standby(data_dir)?;
         // The WAL comparison applied to the previous server. A fresh copy needs none.
-        self.upstream.following =
-            self.upstream.rebuilt_from.take().filter(|of| upstream == Some(of));
+        self.upstream.following = self.rebuilds.source.take().filter(|of| upstream == Some(of));
         let arguments = self.arguments(upstream).await?;
         std::fs::create_dir_all(&config.socket_dir)?;
         self.create_stats_directory().await?;
@@ -183,7 +182,7 @@ impl Driver {
                  log: {last}"
             ));
         }
-        self.upstream.stall.clone_needed = true;
+        self.rebuilds.needs_copy = true;
         failed(format!(
             "the server cannot reach a consistent state with {}'s WAL (it needs {}, but that WAL \
              ends at {}): cloning; server log: {last}",

@@ -119,7 +119,7 @@ impl Driver {
             if is_restored { "restored a standby of" } else { "cloned" },
             upstream.node
         );
-        self.upstream.rebuilt_from = Some(upstream.clone());
+        self.rebuilds.source = Some(upstream.clone());
         self.note_rebuilt()
     }
 

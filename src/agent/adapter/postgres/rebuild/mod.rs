@@ -14,6 +14,7 @@ pub(super) mod destinations;
 pub mod diverged_wal;
 pub(in crate::agent) mod request;
 pub(super) mod rewind;
+pub(super) mod state;
 pub(super) mod unfinished;
 pub mod unreadable_files;
 
@@ -21,19 +22,15 @@ use std::ffi::OsString;
 
 use super::files::{self, Control};
 use super::lifecycle::choice::{Comparison, Rejoin, Stopped};
-use super::{Done, Driver, Failed, failed};
+use super::{Done, Driver, Failed};
 use crate::agent::machine::Upstream;
 use crate::model::observation::ResourceState;
-use crate::model::{Position, Span, TimelineHistory};
+use crate::model::{Position, TimelineHistory};
 use crate::os;
 
 /// The `application_name` of the rebuild tools. It must not be a node's name, or the upstream would
 /// count them as a synchronous standby.
 pub(super) const TOOL: &str = "quorate-rebuild";
-
-/// The backoff after a failed rebuild, which doubles from `PAUSE_MIN` up to `PAUSE_MAX`.
-const PAUSE_MIN: Span = Span::secs(1);
-const PAUSE_MAX: Span = Span::secs(60);
 
 impl Driver {
     /// Creates an empty database with `initdb`.
@@ -110,11 +107,11 @@ impl Driver {
         );
         // Keep the server running until the source responds: a detached standby can still report
         // its WAL position.
-        self.check_backoff(upstream)?;
+        self.rebuilds.admit(&upstream.node, os::now())?;
         // Detach it in the meantime, because its WAL does not match the upstream's.
         self.stop_receiving_wal()?;
         let checkpoint = self.checkpoint_at(upstream).await;
-        self.pace(upstream, checkpoint)?;
+        self.rebuilds.record(&upstream.node, os::now(), checkpoint)?;
         self.stop_gracefully().await?;
         let control = Control::read(&self.setup.programs, &self.setup.config.data_dir).await?;
         self.rewind(upstream, history, &control).await
@@ -126,9 +123,9 @@ impl Driver {
         history: &TimelineHistory,
         control: &Control,
     ) -> Done {
-        self.check_backoff(upstream)?;
+        self.rebuilds.admit(&upstream.node, os::now())?;
         let rewound = self.rewind_or_clone(upstream, history, control).await;
-        self.pace(upstream, rewound)
+        self.rebuilds.record(&upstream.node, os::now(), rewound)
     }
 
     async fn rewind_or_clone(
@@ -164,7 +161,7 @@ impl Driver {
             tried => tried,
         };
         let Err(why) = rewound else {
-            self.upstream.rebuilt_from = Some(upstream.clone());
+            self.rebuilds.source = Some(upstream.clone());
             return Ok(());
         };
         // If the data was replaced in the meantime, it must be checked before it is overwritten.
@@ -217,7 +214,7 @@ impl Driver {
 
     /// Clones `upstream` into a data directory that has no database.
     pub(super) async fn first_clone(&mut self, upstream: &Upstream) -> Done {
-        self.check_backoff(upstream)?;
+        self.rebuilds.admit(&upstream.node, os::now())?;
         let mut cloned = self.clone_from(upstream).await;
         if let Err(Failed(why)) = &mut cloned
             && self.data.expected.borrow().line.is_some()
@@ -228,13 +225,13 @@ impl Driver {
                  failed: {why}"
             );
         }
-        self.pace(upstream, cloned)
+        self.rebuilds.record(&upstream.node, os::now(), cloned)
     }
 
     /// Replaces the existing data with a clone. The old data stays, and its server keeps running,
     /// until the clone is complete.
     pub(super) async fn reclone(&mut self, upstream: &Upstream) -> Done {
-        self.check_backoff(upstream)?;
+        self.rebuilds.admit(&upstream.node, os::now())?;
         let data_dir = self.setup.config.data_dir.clone();
         let cloned = async {
             match Control::read(&self.setup.programs, &data_dir).await {
@@ -246,36 +243,6 @@ impl Driver {
             self.clone_from(upstream).await
         }
         .await;
-        self.pace(upstream, cloned)
-    }
-
-    /// Fails while the backoff after a failed rebuild lasts. Each attempt costs the upstream a
-    /// checkpoint and a copy.
-    fn check_backoff(&self, upstream: &Upstream) -> Done {
-        let stall = &self.upstream.stall;
-        match &stall.failed {
-            Some((node, until, why)) if *node == upstream.node && os::now() < *until => {
-                failed(format!("{why} (retrying in {})", os::now().until(*until)))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn pace(&mut self, upstream: &Upstream, done: Done) -> Done {
-        match &done {
-            Ok(()) => {
-                self.upstream.stall.failed = None;
-                self.upstream.stall.pause = PAUSE_MIN;
-            }
-            Err(why) => {
-                let again =
-                    self.upstream.stall.failed.as_ref().is_some_and(|(n, ..)| *n == upstream.node);
-                let pause = if again { Span(self.upstream.stall.pause.0 * 2) } else { PAUSE_MIN };
-                self.upstream.stall.pause = pause.min(PAUSE_MAX);
-                let until = os::now() + self.upstream.stall.pause;
-                self.upstream.stall.failed = Some((upstream.node.clone(), until, why.0.clone()));
-            }
-        }
-        done
+        self.rebuilds.record(&upstream.node, os::now(), cloned)
     }
 }

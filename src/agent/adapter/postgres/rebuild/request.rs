@@ -41,7 +41,7 @@ impl Driver {
                 .as_ref()
                 .is_some_and(|history| !self.compared_with(history).has_diverged())
             && std::fs::remove_file(&path).is_ok();
-        self.upstream.stall.clone_needed |= is_taken;
+        self.rebuilds.needs_copy |= is_taken;
         is_taken
     }
 }

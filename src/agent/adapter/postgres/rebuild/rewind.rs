@@ -48,7 +48,7 @@ impl Driver {
         let task = tokio::spawn(async move {
             programs.run_telling("pg_rewind", |c| _ = c.args(arguments), Some(told)).await
         });
-        self.data.rewinding =
+        self.rebuilds.rewinding =
             Some(RunningRewind { from: upstream.node.clone(), began: os::now(), lines, task });
         self.end_rewind().await
     }
@@ -58,7 +58,7 @@ impl Driver {
         let mut shown = tokio::time::interval(SHOWN_EVERY);
         let mut still = Stillness::default();
         let ended = loop {
-            let Some(rewinding) = &mut self.data.rewinding else { return Ok(()) };
+            let Some(rewinding) = &mut self.rebuilds.rewinding else { return Ok(()) };
             tokio::select! {
                 biased;
                 ended = &mut rewinding.task => break ended,
@@ -77,7 +77,7 @@ impl Driver {
                 }
             }
         };
-        self.data.rewinding = None;
+        self.rebuilds.rewinding = None;
         ended??;
         // If the data was swapped, pg_rewind compared the wrong WAL, and only a clone can repair
         // that.
@@ -89,7 +89,7 @@ impl Driver {
     }
 
     async fn give_up_rewind(&mut self) -> Done {
-        let Some(rewinding) = self.data.rewinding.take() else { return Ok(()) };
+        let Some(rewinding) = self.rebuilds.rewinding.take() else { return Ok(()) };
         rewinding.task.abort();
         self.setup.programs.end_leftovers().await.map_err(Failed)?;
         failed(format!("the rewind from {} made no progress for {STALL_TIMEOUT}", rewinding.from))

@@ -51,14 +51,6 @@ pub(crate) struct StreamingStall {
     asked_at: Option<Timestamp>,
     /// The progress of archive recovery at the last check.
     given: Option<ArchiveProgress>,
-    /// Neither the upstream nor the archive has the WAL that the standby needs.
-    pub(crate) clone_needed: bool,
-    /// The last failed rebuild: its source, the time of the next attempt, and the error.
-    pub(crate) failed: Option<(NodeId, Timestamp, String)>,
-    /// The current backoff between rebuild attempts.
-    pub(crate) pause: Span,
-    /// A restore from the backups has not led to streaming, so the next attempt is a clone.
-    pub(crate) has_tried_repository: bool,
 }
 
 impl StreamingStall {
@@ -202,7 +194,7 @@ impl Driver {
         let now = os::now();
         if self.upstream.stall.streams(now) {
             (self.upstream.stall.since, self.upstream.stall.given) = (None, None);
-            self.upstream.stall.has_tried_repository = false;
+            self.rebuilds.has_tried_repository = false;
             if self.archiving.archive.accepts.is_some() {
                 self.leave_archive();
             }
@@ -309,7 +301,7 @@ impl Driver {
             "cloning instead".into(),
         );
         self.upstream.stall.given = None;
-        self.upstream.stall.clone_needed = true;
+        self.rebuilds.needs_copy = true;
         true
     }
 

@@ -15,7 +15,7 @@ use super::{monitor, replication, settings};
 use crate::agent::adapter::Words;
 use crate::agent::machine::Upstream;
 use crate::model::observation::{Certificate, ResourceState};
-use crate::model::readiness::{ArchiveFails, Slot};
+use crate::model::readiness::ArchiveFails;
 use crate::model::{DataMark, Position, SyncSet, Timestamp};
 
 /// The postmaster, and what it was last seen doing.
@@ -63,10 +63,7 @@ pub(super) struct Downstream {
     pub(super) receivers: Receivers,
     /// The primary's WAL insert position at the last poll.
     pub(super) inserted: Option<Position>,
-    /// The replication slots that retain WAL for the peers.
-    pub(super) own_slots: replication::slots::Slots,
-    /// When the replication slots were last read, and the result.
-    pub(super) slots: (Option<Timestamp>, Vec<Slot>),
+    pub(super) slots: replication::slots::Slots,
     /// The replication connections at the last periodic check.
     pub(super) senders: Option<Vec<crate::model::readiness::Sender>>,
 }
@@ -138,8 +135,7 @@ impl Downstream {
             peer_receivers,
             receivers: Receivers::default(),
             inserted: None,
-            own_slots: replication::slots::Slots::default(),
-            slots: (None, vec![]),
+            slots: replication::slots::Slots::default(),
             senders: None,
         }
     }

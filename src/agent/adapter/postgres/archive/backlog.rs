@@ -199,7 +199,7 @@ impl Driver {
             // Do not make a vote wait for all the files.
             tokio::task::yield_now().await;
         }
-        self.downstream.slots.0 = None;
+        self.downstream.slots.checked = None;
         self.note_found(
             format!(
                 "{} WAL files were not archived when this node stopped being primary",

@@ -149,7 +149,7 @@ impl Driver {
     /// only its own.
     fn report_lost_slots(&mut self) {
         let others =
-            self.downstream.slots.1.iter().filter(|s| !s.carried && !slots::are_ours(&s.name));
+            self.downstream.slots.all.iter().filter(|s| !s.carried && !slots::are_ours(&s.name));
         let names: Vec<&str> = others.map(|s| s.name.as_str()).collect();
         if !names.is_empty() {
             let what = format!(

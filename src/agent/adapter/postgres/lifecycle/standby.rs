@@ -209,7 +209,7 @@ impl Driver {
             slot: upstream.map_or(String::new(), |u| self.own_slot(u)),
             sync: settings::sync_setting(&self.downstream.sync),
             restore: self.restore_command(),
-            waited_for: self.downstream.own_slots.waited_for.clone(),
+            waited_for: self.downstream.slots.waited_for.clone(),
             retry: Some(settings::RETRY_SOON.into()),
             unfilled: upstream.is_some() && os::now() < self.settings.monitor.unfilled_until,
         }

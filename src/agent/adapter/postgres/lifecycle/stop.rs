@@ -263,10 +263,7 @@ impl Driver {
         self.facts.sessions = 0;
         self.upstream.replay_block =
             crate::agent::adapter::postgres::monitor::readiness::ReplayBlock::default();
-        // Keep the list of slots: they are on disk, and a plan names those that a role change
-        // loses.
-        self.downstream.slots.0 = None;
-        self.downstream.own_slots.forget_server();
+        self.downstream.slots.forget_server();
         self.settings.unreadable.clear();
         self.downstream.receivers =
             crate::agent::adapter::postgres::replication::receivers::Receivers::default();

@@ -220,8 +220,11 @@ impl Driver {
             Some(Reach { node, age: now.since(ended), refused: refused?, no_session })
         };
         // Before the first checks, they count as a day old.
-        let age =
-            self.downstream.slots.0.map_or(86_400, |at| now.since(at).as_millis() / 10_000 * 10);
+        let age = self
+            .downstream
+            .slots
+            .checked
+            .map_or(86_400, |at| now.since(at).as_millis() / 10_000 * 10);
         Serving {
             age: Some(Span::secs(age)),
             held: held.filter(|h| !h.by.is_empty()),
@@ -232,8 +235,8 @@ impl Driver {
             },
             missing_database: self.settings.missing_database.clone(),
             reaches: self.upstream.probes.tried.iter().filter_map(reach).collect(),
-            slots: self.downstream.slots.1.clone(),
-            keeps: self.downstream.own_slots.told(),
+            slots: self.downstream.slots.all.clone(),
+            keeps: self.downstream.slots.told(),
             unreadable: self.settings.unreadable.clone(),
             unreadable_rule: self.settings.unreadable_rule.clone(),
             unread: self.settings.pending.reload.clone(),
@@ -258,7 +261,7 @@ impl Driver {
 
     /// Whether slots, configuration files and archiver were checked after `then`.
     pub(crate) fn is_surveyed_since(&self, then: Timestamp) -> bool {
-        self.downstream.slots.0 > Some(then)
+        self.downstream.slots.checked > Some(then)
     }
 
     /// Whether those checks found no problem that an operator may be fixing now.
@@ -275,10 +278,10 @@ impl Driver {
         let now = os::now();
         // Also check often while writes are disabled, so that re-enabling them shows up promptly.
         let soon = self.misses_a_receiver() || !self.settings.monitor.read_only.is_empty();
-        let rests = self.downstream.slots.0.is_some_and(|at| self.rest.is_on_since(at));
+        let rests = self.downstream.slots.checked.is_some_and(|at| self.rest.is_on_since(at));
         let usual = if rests { SLOTS_IDLE_INTERVAL } else { SLOTS_INTERVAL };
         let interval = if soon { MISSING_INTERVAL } else { usual };
-        if self.downstream.slots.0.is_some_and(|at| now.since(at) < interval) {
+        if self.downstream.slots.checked.is_some_and(|at| now.since(at) < interval) {
             // The next poll tries again.
             let _ = self.list_slots(false).await;
             return;
@@ -292,7 +295,7 @@ impl Driver {
             return;
         }
         if self.list_slots(true).await.is_ok() {
-            self.downstream.slots.0 = Some(now);
+            self.downstream.slots.checked = Some(now);
         }
         if let Err(failure) = self.keep_slots().await {
             tracing::debug!("cannot maintain the replication slots for the peers: {}", failure.0);

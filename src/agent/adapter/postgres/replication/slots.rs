@@ -19,6 +19,7 @@ use crate::agent::adapter::postgres::sql::Kept;
 use crate::agent::adapter::postgres::{Done, Driver, sql};
 use crate::agent::machine::Upstream;
 use crate::model::observation::StandbyFacts;
+use crate::model::readiness::Slot;
 use crate::model::{Lsn, NodeId, Span, Timestamp};
 use crate::os;
 
@@ -35,9 +36,13 @@ const LOW_DISK_MAX_BYTES: u64 = 200 << 30;
 /// A slot is advanced only once it retains more than this many bytes.
 const STEP: u64 = 16 << 20;
 
-/// The state of the agent's slots on this server.
+/// The replication slots of this server.
 #[derive(Debug, Default)]
 pub(crate) struct Slots {
+    /// They are on disk, so the list outlasts the server. A plan names those that a role change loses.
+    pub(crate) all: Vec<Slot>,
+    /// When the periodic checks last read them.
+    pub(crate) checked: Option<Timestamp>,
     /// The peers that have a slot here.
     kept: BTreeSet<NodeId>,
     /// Whether standbys hold copies of logical slots.
@@ -61,7 +66,34 @@ impl Slots {
     /// Clears `synchronized_standby_slots`. The next server may be a clone without slots, and would
     /// reject a list of slots that do not exist.
     pub(crate) fn forget_server(&mut self) {
+        self.checked = None;
         self.waited_for.iter_mut().for_each(String::clear);
+    }
+}
+
+/// What a peer's slot needs.
+#[derive(Debug, PartialEq, Eq)]
+enum Upkeep {
+    Create,
+    Keep,
+    Advance(Lsn),
+    /// Give up its WAL, to save the disk.
+    Release,
+}
+
+/// Advancing a slot does not release its xmin, and a standby's slot also holds back vacuum on the primary.
+fn is_obsolete(slot: &Kept, has_node: bool) -> bool {
+    !slot.active && (slot.lost || slot.stale || !has_node)
+}
+
+/// `flushed` is what the peer's agent last reported. The disk is that of `pg_wal`, in bytes.
+fn upkeep(slot: Option<&Kept>, flushed: Option<Lsn>, (free, total): (u64, u64)) -> Upkeep {
+    let is_short = free < (total / LOW_DISK_DIVISOR).min(LOW_DISK_MAX_BYTES);
+    match slot.filter(|slot| !slot.lost && !is_obsolete(slot, true)) {
+        None => Upkeep::Create,
+        Some(slot) if slot.active || slot.holds <= STEP => Upkeep::Keep,
+        Some(slot) if is_short && slot.holds > KEPT_ANYWAY => Upkeep::Release,
+        Some(_) => flushed.map_or(Upkeep::Keep, Upkeep::Advance),
     }
 }
 
@@ -102,7 +134,7 @@ impl Driver {
         let words = self.downstream.peer_receivers.borrow();
         let kept = words.get(&upstream.node).is_some_and(|w| w.keeps.contains(&self.setup.me));
         let own = self.slot_names().remove(&self.setup.me);
-        own.filter(|_| self.downstream.own_slots.carries && kept).unwrap_or_default()
+        own.filter(|_| self.downstream.slots.carries && kept).unwrap_or_default()
     }
 
     /// The number of streaming peers, excluding logical consumers and the user's own receivers.
@@ -113,7 +145,7 @@ impl Driver {
 
     /// Whether logical consumers wait for other standbys than those that stream.
     pub(crate) fn misses_a_receiver(&self) -> bool {
-        self.carries_slots() && self.downstream.own_slots.receiving != self.peers_streaming()
+        self.carries_slots() && self.downstream.slots.receiving != self.peers_streaming()
     }
 
     /// Reads the user's slots. Plans name those that would be lost, so a change is read at once.
@@ -121,7 +153,7 @@ impl Driver {
         let (data_dir, major) = (self.setup.config.data_dir.clone(), self.setup.programs.major);
         let changed =
             data_dir.join("pg_replslot").metadata().and_then(|found| found.modified()).ok();
-        let Slots { carries, listed: (read, known), .. } = self.downstream.own_slots;
+        let Slots { carries, listed: (read, known), .. } = self.downstream.slots;
         // A new slot becomes usable a moment after its directory appears.
         let is_new = changed.and_then(|at| at.elapsed().ok()).is_some_and(|age| age.as_secs() < 5);
         if !(is_due
@@ -132,7 +164,7 @@ impl Driver {
         }
         let mut slots = sql::slots(self.client().await?, major).await?;
         slots.iter_mut().for_each(|slot| slot.carried |= copies::is_usable(&data_dir, &slot.name));
-        (self.downstream.slots.1, self.downstream.own_slots.listed) = (slots, (os::now(), changed));
+        (self.downstream.slots.all, self.downstream.slots.listed) = (slots, (os::now(), changed));
         // The same interval restarts a subscription that fails.
         if self.resource.writable
             && !self
@@ -152,32 +184,28 @@ impl Driver {
     pub(crate) fn hold_consumers(&mut self) {
         if self.carries_slots() {
             let held = |node: &NodeId| {
-                self.downstream.sync.k > 0 && self.downstream.own_slots.kept.contains(node)
+                self.downstream.sync.k > 0 && self.downstream.slots.kept.contains(node)
             };
             let kept = self.slot_names().into_iter().filter(|(node, _)| held(node));
             let names: Vec<String> = kept.map(|(_, name)| name).collect();
-            self.downstream.own_slots.waited_for = Some(names.join(","));
+            self.downstream.slots.waited_for = Some(names.join(","));
         }
     }
 
     /// Whether slot synchronization is on, which needs a database connection to the upstream.
     pub(crate) fn carries_slots(&self) -> bool {
-        self.downstream.own_slots.carries && self.setup.programs.major >= 17
+        self.downstream.slots.carries && self.setup.programs.major >= 17
     }
 
     /// Creates missing slots, advances each to its peer's flush position, and drops obsolete ones.
     pub(crate) async fn keep_slots(&mut self) -> Done {
         let found = sql::kept_slots(self.client().await?).await?;
         // pg_wal may be on a separate disk.
-        let (free, total) = os::disk(&self.setup.config.data_dir.join("pg_wal"));
-        let short = total > 0 && free < (total / LOW_DISK_DIVISOR).min(LOW_DISK_MAX_BYTES);
+        let disk = os::disk(&self.setup.config.data_dir.join("pg_wal"));
         let names: Vec<(NodeId, String)> =
             self.slot_names().into_iter().map(|(node, name)| (node.clone(), name)).collect();
-        let known = |slot: &&Kept| names.iter().any(|(_, name)| *name == slot.name);
-        // Advancing a slot does not release its xmin, and a standby's slot also holds back vacuum
-        // on the primary.
-        let over = |slot: &&Kept| !slot.active && (slot.lost || slot.stale || !known(slot));
-        for slot in found.iter().filter(over) {
+        let has_node = |slot: &Kept| names.iter().any(|(_, name)| *name == slot.name);
+        for slot in found.iter().filter(|slot| is_obsolete(slot, has_node(slot))) {
             sql::drop_slot(self.client().await?, &slot.name).await?;
         }
         let mut kept = BTreeSet::new();
@@ -185,41 +213,39 @@ impl Driver {
             if node == self.setup.me {
                 continue;
             }
-            let Some(slot) = found.iter().find(|s| s.name == name && !s.lost && !over(s)) else {
-                let made = sql::make_slot(self.client().await?, &name).await;
-                if let Some(trouble) = made.err().map(|e| e.to_string()) {
-                    let words =
-                        format!("could not create a replication slot for {node}: {trouble}");
-                    if self.downstream.own_slots.trouble.insert(node, trouble.clone())
-                        != Some(trouble)
-                    {
-                        tracing::warn!("{words}");
-                    }
-                    self.note(words);
-                    continue;
-                }
-                self.downstream.own_slots.trouble.remove(&node);
-                kept.insert(node);
-                continue;
-            };
             let flushed = self.downstream.peer_receivers.borrow().get(&node).map(|w| w.flushed);
-            let to = if short && slot.holds > KEPT_ANYWAY { Some(Lsn(u64::MAX)) } else { flushed };
-            if let Some(to) = to.filter(|_| !slot.active && slot.holds > STEP) {
-                if to == Lsn(u64::MAX) {
+            match upkeep(found.iter().find(|slot| slot.name == name), flushed, disk) {
+                Upkeep::Keep => {}
+                Upkeep::Advance(to) => sql::move_slot(self.client().await?, &name, to).await?,
+                Upkeep::Release => {
                     let what = format!("{node} is lagging and disk space is low");
                     let done = "WAL is no longer retained for it: without an archive it must be \
                                 cloned again";
                     self.note_found_once(what, done.into());
+                    sql::move_slot(self.client().await?, &name, Lsn(u64::MAX)).await?;
                 }
-                sql::move_slot(self.client().await?, &name, to).await?;
+                Upkeep::Create => {
+                    let made = sql::make_slot(self.client().await?, &name).await;
+                    let before = self.downstream.slots.trouble.remove(&node);
+                    if let Err(why) = made {
+                        let words =
+                            format!("could not create a replication slot for {node}: {why}");
+                        if before.as_ref() != Some(&words) {
+                            tracing::warn!("{words}");
+                        }
+                        self.downstream.slots.trouble.insert(node, words.clone());
+                        self.note(words);
+                        continue;
+                    }
+                }
             }
             kept.insert(node);
         }
-        self.downstream.own_slots.kept = kept;
+        self.downstream.slots.kept = kept;
         if self.setup.programs.major >= 17 {
             return self.update_slot_sync(&found).await;
         }
-        self.downstream.own_slots.carries = self.setup.keeps_slots;
+        self.downstream.slots.carries = self.setup.keeps_slots;
         if self.setup.keeps_slots { self.apply_slot_settings() } else { Ok(()) }
     }
 
@@ -227,14 +253,14 @@ impl Driver {
         let client = self.client().await?;
         let (carries, waited_for) =
             (sql::carries_slots(client).await?, sql::waited_for(client).await?);
-        self.downstream.own_slots.carries = carries;
+        self.downstream.slots.carries = carries;
         let active = found.iter().filter(|s| s.active && self.resource.writable);
         let active: Vec<&str> = active.map(|s| s.name.as_str()).collect();
         let server = are_ours(&waited_for);
-        self.downstream.own_slots.receiving = active.len();
-        self.downstream.own_slots.waited_for = (carries || server).then(|| active.join(","));
+        self.downstream.slots.receiving = active.len();
+        self.downstream.slots.waited_for = (carries || server).then(|| active.join(","));
         // A link can be added without a restart.
-        let has_link = self.downstream.slots.1.iter().any(|slot| are_ours(&slot.name));
+        let has_link = self.downstream.slots.all.iter().any(|slot| are_ours(&slot.name));
         if active.is_empty() && (self.setup.keeps_slots || has_link || self.peers_streaming() == 0)
         {
             self.hold_consumers();
@@ -279,6 +305,33 @@ impl Driver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wal_is_retained_for_an_absent_peer_until_the_disk_is_short() {
+        let idle =
+            Kept { name: String::new(), active: false, lost: false, stale: false, holds: 2 << 30 };
+        let at = Some(Lsn(7));
+        for (slot, flushed, disk, expected) in [
+            (None, at, (50, 100), Upkeep::Create),
+            (Some(Kept { lost: true, ..idle.clone() }), at, (50, 100), Upkeep::Create),
+            (Some(Kept { stale: true, ..idle.clone() }), at, (50, 100), Upkeep::Create),
+            (Some(Kept { active: true, stale: true, ..idle.clone() }), at, (1, 100), Upkeep::Keep),
+            (Some(Kept { holds: STEP, ..idle.clone() }), at, (50, 100), Upkeep::Keep),
+            (
+                Some(Kept { holds: KEPT_ANYWAY, ..idle.clone() }),
+                at,
+                (1, 100),
+                Upkeep::Advance(Lsn(7)),
+            ),
+            (Some(idle.clone()), None, (20, 100), Upkeep::Keep),
+            (Some(idle.clone()), None, (19, 100), Upkeep::Release),
+            (Some(idle.clone()), None, (200 << 30, 9 << 40), Upkeep::Keep),
+            (Some(idle.clone()), None, (0, 0), Upkeep::Keep),
+        ] {
+            assert_eq!(upkeep(slot.as_ref(), flushed, disk), expected, "{slot:?} {disk:?}");
+        }
+        assert!(is_obsolete(&idle, false) && !is_obsolete(&Kept { active: true, ..idle }, false));
+    }
 
     #[test]
     fn every_node_has_a_slot_of_its_own() {

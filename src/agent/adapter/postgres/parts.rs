@@ -81,6 +81,7 @@ pub(super) struct DataState {
 /// The server's configuration, compared with what the agent needs.
 #[derive(Default)]
 pub(super) struct SettingsState {
+    pub(super) managed: settings::managed::Managed,
     /// Compares the server's settings with the requested ones.
     pub(super) monitor: SettingsMonitor,
     /// Settings in the user's files that the command line overrides, as already reported.

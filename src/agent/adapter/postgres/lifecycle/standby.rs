@@ -211,7 +211,7 @@ impl Driver {
             restore: self.restore_command(),
             waited_for: self.downstream.slots.waited_for.clone(),
             retry: Some(settings::RETRY_SOON.into()),
-            unfilled: upstream.is_some() && os::now() < self.settings.monitor.unfilled_until,
+            unfilled: upstream.is_some() && os::now() < self.settings.managed.unfilled_until,
         }
     }
 
@@ -288,7 +288,7 @@ impl Driver {
             self.upstream.without_upstream = None;
         }
         files::write_moving(&self.setup.config.data_dir, &moving)?;
-        self.settings.monitor.ordered(moving);
+        self.settings.managed.record(moving, os::now());
         if let Some((pid, _)) = &self.server.exit {
             os::signal(*pid, Signal::HUP);
         }
@@ -298,7 +298,7 @@ impl Driver {
     /// Reloads unless these settings were already requested and are still in the file. A reload
     /// makes every server process reread all settings, while clients wait for the role change.
     pub(crate) fn reload_if_new(&mut self, moving: Moving) -> Done {
-        if self.settings.monitor.is_ordered(&moving)
+        if self.settings.managed.written() == Some(&moving)
             && files::has_moving(&self.setup.config.data_dir, &moving)
         {
             return Ok(());

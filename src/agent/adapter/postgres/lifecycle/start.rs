@@ -229,7 +229,7 @@ impl Driver {
         let moving = self.settings(upstream);
         files::write_moving(&config.data_dir, &moving)?;
         self.starts_taken_up(&moving.sync);
-        self.settings.monitor.ordered(moving);
+        self.settings.managed.record(moving, os::now());
         Ok(arguments)
     }
 

@@ -251,7 +251,7 @@ impl Driver {
         self.resource.replays_first = None;
         self.checks.liveness.stop();
         self.rest.note(false);
-        self.settings.monitor.unfilled_until = os::now();
+        self.settings.managed.unfilled_until = os::now();
         self.archiving.backlog.interrupt();
         self.facts.refuses.clear();
         self.upstream.following = None;

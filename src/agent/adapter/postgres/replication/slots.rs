@@ -276,8 +276,9 @@ impl Driver {
         let upstream = self.upstream.following.clone();
         if upstream.is_some() || self.resource.writable {
             let mut moving = self.settings(upstream.as_ref());
-            moving.retry = self.settings.monitor.retry().or(moving.retry);
-            if !self.settings.monitor.is_ordered(&moving) {
+            moving.retry =
+                self.settings.managed.written().and_then(|own| own.retry.clone()).or(moving.retry);
+            if self.settings.managed.written() != Some(&moving) {
                 self.reload(moving)?;
             }
         }

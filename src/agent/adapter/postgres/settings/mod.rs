@@ -16,6 +16,7 @@
 pub(in crate::agent) mod cluster_wide;
 pub(super) mod durability;
 pub(super) mod exempt;
+pub(super) mod managed;
 pub(super) mod monitored;
 pub(in crate::agent) mod needed;
 pub mod overrides;

@@ -9,7 +9,7 @@ use super::durability::{Doubt, RoleAndDatabase, Sample, Scope, Wrong};
 use super::exempt::ExemptRoles;
 use super::monitored::{confirmed, guarded, own_settings, strange};
 use super::sync_active::SyncActivation;
-use super::{Moving, RETRY_LATER, overrides, sync_setting};
+use super::{Moving, overrides, sync_setting};
 use crate::agent::adapter::catch_up::{CatchUp, followers, nth};
 use crate::agent::adapter::postgres::archive::Archive;
 use crate::agent::adapter::postgres::monitor::cancelled_waits::{Confirmed, Sampled, ServerLog};
@@ -36,8 +36,6 @@ const OUTSIDE: &str = "outside.json";
 /// The durability warning while synchronous replication might not be active.
 const SYNC_INACTIVE_WARNING: &str = "synchronous_standby_names is set, but commits might not wait for a \
                             standby until a checkpoint completes";
-/// Time allowed for a reload to reach every process before it is repeated.
-const RELOAD_MAX: Span = Span::millis(300);
 /// How often the location of the server log is queried.
 const LOGGING_INTERVAL: Span = Span::secs(1);
 /// A standby that has received no WAL for this long is assumed not to be in a role change.
@@ -61,10 +59,6 @@ const UNSEEN_MAX: Span = Span::secs(1);
 pub(crate) struct SettingsMonitor {
     /// Databases whose sessions are read-only by default. An empty name means all databases.
     pub(crate) read_only: Vec<String>,
-    ordered: Option<Moving>,
-    ordered_at: Timestamp,
-    /// New WAL segments are not zero-filled until this time.
-    pub(crate) unfilled_until: Timestamp,
     /// When polls of the primary began to fail.
     unseen: Option<Timestamp>,
     doubt: Doubt,
@@ -87,24 +81,6 @@ pub(crate) struct SettingsMonitor {
     /// Cancelled synchronous-replication waits since the promotion; `None` if unknown.
     pub(crate) cancelled: Option<u32>,
     noted: (String, Timestamp),
-}
-
-impl SettingsMonitor {
-    /// Records the managed settings that were just written.
-    pub(crate) fn ordered(&mut self, moving: Moving) {
-        self.ordered = Some(moving);
-        self.ordered_at = os::now();
-    }
-
-    /// The value of `wal_retrieve_retry_interval` that was last written.
-    pub(crate) fn retry(&self) -> Option<String> {
-        self.ordered.as_ref()?.retry.clone()
-    }
-
-    /// Whether `moving` equals the settings that were last written.
-    pub(crate) fn is_ordered(&self, moving: &Moving) -> bool {
-        self.ordered.as_ref() == Some(moving)
-    }
 }
 
 impl Driver {
@@ -309,7 +285,7 @@ impl Driver {
     /// warning. `found` is `synchronous_standby_names` before the agent wrote anything, and `known`
     /// are the values that the agent may have set.
     pub(crate) fn take_watch_up(&mut self, epoch: Epoch, found: &str, known: [&str; 2]) {
-        let first = self.settings.monitor.ordered.is_none();
+        let first = self.settings.managed.written().is_none();
         self.settings.monitor.doubt.epoch = epoch;
         if first && !known.contains(&found) {
             let what = format!(
@@ -411,7 +387,7 @@ impl Driver {
 
     pub(crate) async fn check_primary(&mut self, poll: &PrimaryLook) {
         self.settings.monitor.unseen = None;
-        let ordered = self.settings.monitor.ordered.as_ref().map(|o| o.sync.clone());
+        let ordered = self.settings.managed.written().map(|o| o.sync.clone());
         let (mut wrong, listed) = guarded(
             poll,
             (&self.downstream.sync, self.setup.synchronous_standbys),
@@ -504,13 +480,9 @@ impl Driver {
 
     /// Rewrites and reloads the managed settings if `found` differs from the desired values.
     async fn revert_managed_settings(&mut self, found: &Moving) {
-        let Some(ordered) = self.settings.monitor.ordered.clone() else { return };
-        let mut found = found.clone();
-        if self.setup.programs.major < 14 {
-            found.restore.clone_from(&ordered.restore);
-        }
-        let differs = ordered.differs(&found);
-        if differs.is_empty() || os::now().since(self.settings.monitor.ordered_at) < RELOAD_MAX {
+        let Some(ordered) = self.settings.managed.written().cloned() else { return };
+        let differs = self.settings.managed.changed(found, self.setup.programs.major, os::now());
+        if differs.is_empty() {
             return;
         }
         for (name, wanted, has) in &differs {
@@ -549,9 +521,8 @@ impl Driver {
 
     /// Sets `wal_retrieve_retry_interval` to `RETRY_LATER`, until the next goal.
     pub(crate) fn raise_retry_interval(&mut self) {
-        let eager = |ordered: &&Moving| ordered.retry.as_deref() != Some(RETRY_LATER);
-        if let Some(ordered) = self.settings.monitor.ordered.as_ref().filter(eager).cloned()
-            && let Err(failure) = self.reload(Moving { retry: Some(RETRY_LATER.into()), ..ordered })
+        if let Some(slower) = self.settings.managed.with_slow_retry()
+            && let Err(failure) = self.reload(slower)
         {
             tracing::debug!("could not raise wal_retrieve_retry_interval: {}", failure.0);
         }
@@ -561,18 +532,14 @@ impl Driver {
     /// the name server fails or recovers.
     pub(crate) fn refresh_conninfo(&mut self, upstream: &Upstream) -> Done {
         let conninfo = self.settings(Some(upstream)).conninfo;
-        let stale = |ordered: &Moving| !ordered.conninfo.is_empty() && ordered.conninfo != conninfo;
-        match self.settings.monitor.ordered.clone().filter(stale) {
-            Some(ordered) => self.reload(Moving { conninfo, ..ordered }),
-            None => Ok(()),
-        }
+        self.settings.managed.with_conninfo(conninfo).map_or(Ok(()), |new| self.reload(new))
     }
 
     /// Briefly turns off zero-filling of WAL segments, because the new primary's first commit waits
     /// for a new segment on this standby.
     pub(crate) fn leave_unfilled(&mut self) {
         if os::disk(&self.setup.config.data_dir.join("pg_wal")).0 >= UNFILLED_MIN_FREE_BYTES {
-            self.settings.monitor.unfilled_until = os::now() + UNFILLED_MAX;
+            self.settings.managed.unfilled_until = os::now() + UNFILLED_MAX;
         }
     }
 
@@ -580,10 +547,10 @@ impl Driver {
     /// wrote the agent's line back.
     pub(crate) fn fill_again(&mut self) {
         let stands = |o: &&Moving| o.unfilled || files::is_unfilled(&self.setup.config.data_dir);
-        if os::now() >= self.settings.monitor.unfilled_until
+        if os::now() >= self.settings.managed.unfilled_until
             && self.server.exit.is_some()
             && !self.rest.is_on()
-            && let Some(ordered) = self.settings.monitor.ordered.as_ref().filter(stands).cloned()
+            && let Some(ordered) = self.settings.managed.written().filter(stands).cloned()
             && let Err(failure) = self.reload(Moving { unfilled: false, ..ordered })
         {
             self.note(format!("could not restore wal_init_zero: {}", failure.0));
@@ -657,7 +624,7 @@ impl Driver {
         self.archiving.archive.accepts = Some(history.clone());
         self.archiving.archive.tail = true;
         self.archiving.archive.save(&self.setup.state_dir)?;
-        let Some(ordered) = self.settings.monitor.ordered.clone() else { return Ok(()) };
+        let Some(ordered) = self.settings.managed.written().cloned() else { return Ok(()) };
         self.reload(Moving { restore: self.restore_command(), ..ordered })
     }
 

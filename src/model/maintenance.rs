@@ -13,8 +13,8 @@ pub(crate) type Changes = BTreeMap<String, Option<String>>;
 
 const CHANGES_MAX: usize = 32;
 
-/// The settings that a standby needs at least the primary's value of, so that no plan can lower them.
-pub(crate) const RAISED_ONLY: [&str; 5] = [
+/// The settings that a standby needs at least the primary's value of.
+pub(crate) const STANDBY_LIMITS: [&str; 5] = [
     "max_connections",
     "max_worker_processes",
     "max_wal_senders",
@@ -29,9 +29,6 @@ pub(crate) fn describe(name: &str, value: Option<&String>, running: Option<&Stri
         value.map_or(format!("reset {name}"), |new| format!("set {name} = {}", quoted(new)));
     match running {
         None => change,
-        Some(old) if RAISED_ONLY.contains(&name) && value.is_some_and(|new| new != old) => {
-            format!("{change} (now {}); `quorate settings` cannot lower it again", quoted(old))
-        }
         Some(old) => format!("{change} (now {})", quoted(old)),
     }
 }
@@ -100,6 +97,33 @@ pub struct Maintenance {
     /// A plan with a repair changes no setting and restarts nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) repair: Option<Repair>,
+    /// The [`STANDBY_LIMITS`] that may fall. `None` in a plan without any, and in a request from a release that
+    /// cannot lower them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lowers: Option<Vec<String>>,
+}
+
+impl Maintenance {
+    pub(crate) fn lowered(&self) -> &[String] {
+        self.lowers.as_deref().unwrap_or_default()
+    }
+
+    /// The limits that are not known to stay or rise. What a reset leaves is known only on the nodes.
+    pub(crate) fn may_lower(&self) -> Vec<String> {
+        let number = |value: Option<&String>| value?.trim().parse::<u64>().ok();
+        let falls = |(name, value): &(&String, &Option<String>)| {
+            let both = number(value.as_ref()).zip(number(self.running.get(*name)));
+            STANDBY_LIMITS.contains(&name.as_str()) && both.is_none_or(|(new, old)| new < old)
+        };
+        self.changes.iter().filter(falls).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// What lowering costs clients, with `to` as the successor.
+    pub(crate) fn pause(&self, to: &NodeId) -> Option<String> {
+        self.lowered()
+            .first()
+            .map(|_| format!("writes pause once, for the switchover and a restart of {to}"))
+    }
 }
 
 /// A remedy on one node that cannot be undone.
@@ -180,6 +204,8 @@ pub enum Stage {
     Restarting,
     /// The server streams again.
     Restarted,
+    /// The standby runs with the new primary's lower limits.
+    Lowered,
     /// The values are the cluster's, and spread to nodes that were away.
     Committed,
 }

@@ -81,6 +81,7 @@ pub(crate) fn effects(plan: &Plan) -> Vec<String> {
             stated.cloned().unwrap_or(change)
         }));
         lines.extend(wanted.repair.iter().flat_map(|_| plan.blast_radius.clone()));
+        lines.extend(wanted.pause(&plan.to.node));
         let restarts = joined(&wanted.restarts, ", ");
         lines.extend((!restarts.is_empty()).then(|| format!("restart {restarts}")));
     }
@@ -181,7 +182,7 @@ mod tests {
             ..Plan::sample(Epoch(1), Member::new("a", "1"), Member::new("b", "2"))
         };
         let expected = [
-            "set max_connections = '150' (now '100'); `quorate settings` cannot lower it again",
+            "set max_connections = '150' (now '100')",
             "set statement_timeout = '1ms'",
             "reset work_mem",
             "restart a",

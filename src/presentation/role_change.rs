@@ -302,7 +302,7 @@ fn after(kind: StepKind, run: &RunView) -> String {
         StepKind::Check => "every node is checked".into(),
         StepKind::Configure => "every node is prepared".into(),
         StepKind::Restart => "a standby restarts".into(),
-        StepKind::Rejoin => "the former primary restarts".into(),
+        StepKind::Rejoin => "a standby restarts".into(),
         StepKind::Commit => "the result is recorded".into(),
         StepKind::Recover => "a backup is recovered".into(),
         StepKind::Fence if run.body.restore.is_some() => "every node is fenced".into(),

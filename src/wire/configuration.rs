@@ -121,6 +121,7 @@ impl Client {
             }
         }
         wanted.running = self.primarys_values(identity, &wanted.changes).await.unwrap_or_default();
+        wanted.lowers = Some(wanted.may_lower());
         Ok(Ok(Proposal { maintenance: Some(Box::new(wanted)), ..Proposal::default() }))
     }
 

@@ -32,7 +32,7 @@ impl Cluster {
 }
 
 #[test]
-fn limits_are_raised_behind_pgbouncer_with_one_approval_and_no_failed_transaction() {
+fn limits_are_raised_and_lowered_behind_pgbouncer_with_one_approval_and_no_failed_transaction() {
     let mut cluster = Cluster::start(Options { pgbouncer: true, approvals: 1, ..quick() });
     cluster.until("a working route", 90, are_routed);
     let primary = cluster.steady().primary.unwrap().to_string();
@@ -49,26 +49,36 @@ fn limits_are_raised_behind_pgbouncer_with_one_approval_and_no_failed_transactio
         Command::new("pgbench").args(arguments.split(' ')).stdout(Stdio::null()).spawn().unwrap(),
     );
 
-    assert_eq!(
-        cluster.change_settings(&["set", "shared_buffers=48MB", "max_connections=150"]).0,
-        3
-    );
-    let plan = cluster.until("a plan", 10, |view| view.plan.is_some()).plan.unwrap().digest();
-    cluster.runs_as("second", &["approve", plan.short(), "--reason", "CHG-1"]);
-    println!(
-        "{}",
-        cluster.runs(&["execute", plan.short(), "--confirm", &primary, "--output", "table"])
-    );
-    assert!(
-        cluster.all_run_with("shared_buffers", "48MB")
-            && cluster.all_run_with("max_connections", "150")
-    );
+    for limit in ["150", "60"] {
+        let before = cluster.steady();
+        let change = ["set", "shared_buffers=48MB", &format!("max_connections={limit}")];
+        assert_eq!(cluster.change_settings(&change).0, 3);
+        let plan = cluster.until("a plan", 10, |view| view.plan.is_some()).plan.unwrap().digest();
+        cluster.runs_as("second", &["approve", plan.short(), "--reason", "CHG-1"]);
+        let primary = before.primary.unwrap();
+        println!(
+            "{}",
+            cluster.runs(&[
+                "execute",
+                plan.short(),
+                "--confirm",
+                primary.as_str(),
+                "--output",
+                "table"
+            ])
+        );
+        assert!(cluster.all_run_with("shared_buffers", "48MB"));
+        for node in NODES {
+            assert_eq!(cluster.sql(node, &["SHOW max_connections"]).unwrap(), limit);
+        }
+        assert_eq!(cluster.steady().epoch.0, before.epoch.0 + 1, "one role change");
+    }
     let primary = cluster.steady().primary.unwrap().to_string();
     let rows = cluster.count(&primary, "t");
     comes_true("pgbench goes on", 30, || cluster.count(&primary, "t") > rows);
     assert!(pgbench.0.try_wait().unwrap().is_none());
     for (words, why) in [
-        (["reset", "max_connections"], "Lowering max_connections"),
+        (["set", "max_connections=2"], "would not start again"),
         (["set", "work_mem=lots"], "invalid value for parameter"),
         (["set", "archive_command=true"], "allow_settings"),
         (["set", "max_wal_size=16"], "would not start again"),

@@ -291,7 +291,7 @@ impl Console for Service {
                     let checked = maintenance::validate(&config, &changes)
                         .await
                         .map_err(|why| NotDone::new("settings", why));
-                    Ok(CallReply::SettingsChecked { needs_restart: checked? })
+                    Ok(CallReply::SettingsChecked { needs_restart: checked?.restart })
                 })
                 .await?
             }

@@ -342,7 +342,9 @@ async fn running(
             source,
             ..Finding::new("settings", setting.name, &found)
         };
-        if !setting.is_right(postgres, &found) {
+        // A primary that has lowered a limit runs without it.
+        let is_lowered = setting.name == "hot_standby" && finding.source == "command line";
+        if !setting.is_right(postgres, &found) && !is_lowered {
             let hint = match setting.kind {
                 Kind::Guarded => "revert the setting at the source shown, and reload",
                 Kind::Fixed | Kind::Moving => "the agent sets it at the next server start",

@@ -237,7 +237,7 @@ pub struct Control {
 }
 
 /// Settings recorded in WAL that must be at least as high on a standby as on the primary.
-pub const DEMANDED: [&str; 5] = crate::model::maintenance::RAISED_ONLY;
+pub const DEMANDED: [&str; 5] = crate::model::maintenance::STANDBY_LIMITS;
 
 impl Control {
     /// Reads the control file with `pg_controldata`.

@@ -125,10 +125,13 @@ fn postgres(config: &AgentConfig) -> Result<&PostgresConfig, String> {
         .ok_or_else(|| "this node runs no PostgreSQL".into())
 }
 
-/// Whether the changes need a restart here. May wait for the disk.
-pub(super) async fn validate(config: &AgentConfig, changes: &Changes) -> Result<bool, String> {
+/// What the changes need here. May wait for the disk.
+pub(super) async fn validate(
+    config: &AgentConfig,
+    changes: &Changes,
+) -> Result<cluster_wide::Needs, String> {
     if changes.is_empty() {
-        return Ok(false);
+        return Ok(Default::default());
     }
     let allowed = config.allowed_settings().map_err(|problem| problem.to_string())?;
     cluster_wide::validate(postgres(config)?, changes, (&allowed, &needed::of(&config.cluster)))

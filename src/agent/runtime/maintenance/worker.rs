@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use super::{FILE, Job, Saved, Trial, postgres, validate};
+use crate::agent::adapter::postgres::lifecycle::lowering;
 use crate::agent::adapter::postgres::lifecycle::start::NOT_STARTED;
 use crate::agent::adapter::postgres::settings::{cluster_wide, needed};
 use crate::agent::adapter::postgres::{rebuild, remedies};
@@ -13,7 +14,9 @@ use crate::agent::runtime::inputs::restart_standby;
 use crate::agent::runtime::reload::Reloader;
 use crate::agent::runtime::{Request, Shown, revisions};
 use crate::config::AgentConfig;
-use crate::model::maintenance::{Changes, ClusterSettings, MaintenanceReport, Stage, Task};
+use crate::model::maintenance::{
+    Changes, ClusterSettings, MaintenanceReport, STANDBY_LIMITS, Stage, Task,
+};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::Plan;
 use crate::model::{Digest, Span, Timestamp};
@@ -24,6 +27,8 @@ use crate::wire::tls::Credentials;
 const TRIAL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the files are compared with the committed settings, and a failed catch-up is repeated.
 const STEADY_INTERVAL: Span = Span::secs(5);
+/// How long a node that was away waits to replay lower limits, before it restarts without them.
+const REPLAY_MAX: Span = Span::secs(300);
 
 pub(super) struct AgentHandles {
     pub(super) reloader: Reloader,
@@ -43,6 +48,8 @@ struct Worker {
     catch_up_at: Timestamp,
     /// The repair of the last plan that was checked. It is not stored, so a restarted agent never repeats it.
     repair: Option<(Digest, Task)>,
+    /// The server that was last told to restart with lower limits.
+    restarting: Option<u32>,
 }
 
 type Done = Result<(), String>;
@@ -62,6 +69,7 @@ pub(super) async fn run(agent: AgentHandles, mut jobs: mpsc::Receiver<Job>) {
         problem: None,
         catch_up_at: Timestamp(0),
         repair: None,
+        restarting: None,
     };
     loop {
         worker.publish();
@@ -126,6 +134,9 @@ impl Worker {
     }
 
     fn save(&mut self, trial: Trial) -> Done {
+        if !trial.stage.is_open() {
+            lowering::withdraw(&self.config.state_dir);
+        }
         let committed =
             if trial.stage == Stage::Committed { &trial.next } else { &self.saved.committed };
         let (saved, path) = (
@@ -210,10 +221,36 @@ impl Worker {
         if plan.cluster != self.config.cluster.cluster_id || !is_current {
             return Err("the plan was made for other settings than this node has".into());
         }
-        if validate(&self.config, &wanted.changes).await?
-            && !wanted.restarts.contains(&self.config.node.node_id)
-        {
+        let needs = validate(&self.config, &wanted.changes).await?;
+        if needs.restart && !wanted.restarts.contains(&self.config.node.node_id) {
             return Err("the change needs a restart here, which the plan does not have".into());
+        }
+        if let Some(name) = needs.lowering.iter().find(|name| !wanted.lowered().contains(name)) {
+            return Err(format!(
+                "the plan lacks the steps to lower {name}. Hint: upgrade the plane and the command line"
+            ));
+        }
+        if plan.to.node == self.config.node.node_id && !wanted.lowered().is_empty() {
+            lowering::request(&self.config.state_dir, wanted.lowered())?;
+        }
+        Ok(())
+    }
+
+    /// Restarts this standby once its WAL allows the lower limits.
+    async fn lower(&mut self, trial: Trial) -> Done {
+        let streaming = self.serving().filter(|own| own.resource.receiving_from.is_some());
+        let server = streaming.and_then(|own| own.pids.postmaster);
+        if server.is_none() || server == self.restarting {
+            return Ok(());
+        }
+        let mut limits = trial.changes.clone();
+        limits.retain(|name, _| STANDBY_LIMITS.contains(&name.as_str()));
+        let needs = validate(&self.config, &limits).await?;
+        if !needs.restart {
+            return self.save(Trial { stage: Stage::Lowered, ..trial });
+        }
+        if needs.lowering.is_empty() && restart_standby(&self.agent.requests).await {
+            self.restarting = server;
         }
         Ok(())
     }
@@ -260,7 +297,8 @@ impl Worker {
             {
                 self.save(Trial { stage: Stage::Restarting, ..trial })
             }
-            (Stage::Written | Stage::Restarted, Stage::Committed) => {
+            (Stage::Written | Stage::Restarted, Stage::Lowered) => self.lower(trial).await,
+            (Stage::Written | Stage::Restarted | Stage::Lowered, Stage::Committed) => {
                 self.save(Trial { stage, ..trial })
             }
             _ => Ok(()),
@@ -291,8 +329,14 @@ impl Worker {
             _ if trial.plan.is_some() => Ok(()),
             Stage::Checked => self.reach(None, Stage::Written).await,
             // A primary only reports that a restart is pending.
-            Stage::Written if !is_primary && validate(&self.config, &trial.changes).await? => {
-                self.reach(None, Stage::Restarted).await
+            Stage::Written if !is_primary => {
+                let needs = validate(&self.config, &trial.changes).await?;
+                if !needs.lowering.is_empty() && trial.written.until(os::wall()) < REPLAY_MAX {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    return Ok(());
+                }
+                self.reach(None, if needs.restart { Stage::Restarted } else { Stage::Committed })
+                    .await
             }
             _ => self.reach(None, Stage::Committed).await,
         }

@@ -94,6 +94,10 @@ fn pause(view: &ClusterView, Shown { plan, run, .. }: Shown<'_>) -> Row {
         (_, Some(one)) if one.read_only + one.stayed > 0 => {
             return ("Pause", Said::new().say(Ink::Bad, one.summary()));
         }
+        // The simulator does not restart the successor.
+        _ if plan.maintenance.as_ref().is_some_and(|all| !all.lowered().is_empty()) => {
+            "a restart".into()
+        }
         (_, Some(one)) => format!("≈ {} (simulated)", number::span(one.outage_p50)),
         _ if plan.repair().is_some() => "none".into(),
         _ => "no estimate".into(),

@@ -1,6 +1,7 @@
 //! A rolling restart or a change of settings. If the primary has to restart, the steps of a switchover
 //! stand in the middle of the plan, and `LeaseChange` answers for them.
 
+mod lowering;
 mod plan;
 mod progress;
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! The plan of a rolling restart or a change of settings.
 
+use super::lowering;
 use super::progress::{report, would_block_commits};
 use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
 use crate::engine::procedure::Procedure as _;
 use crate::engine::procedure::lease_change::LeaseChange;
-use crate::model::maintenance::{Maintenance, check_changes, describe};
+use crate::model::maintenance::{Maintenance, STANDBY_LIMITS, check_changes, describe};
 use crate::model::observation::ResourceState;
 use crate::model::plan::{Plan, PlanKind, Step, StepKind};
 use crate::model::words::{Refusal, joined};
@@ -32,7 +33,9 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     if !plan.kind.is_planned() || plan.accept_unknown_loss {
         return Err(refused("this needs a working primary, and accepts no data loss".into()));
     }
-    let standbys = Vec::from_iter(wanted.restarts.iter().filter(|node| **node != primary.node));
+    let standbys = Vec::from_iter(
+        wanted.restarts.iter().filter(|node| **node != primary.node && !lowering::is_all(&wanted)),
+    );
     let before =
         [StepKind::Check, StepKind::Configure].map(|kind| step(kind, &primary.node, &wanted));
     plan.steps.splice(
@@ -42,12 +45,19 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
             .chain(standbys.iter().map(|node| step(StepKind::Restart, node, &wanted))),
     );
     let last = if plan.kind == PlanKind::Settings { StepKind::Verify } else { StepKind::Rejoin };
-    plan.steps.extend([
-        step(last, &primary.node, &wanted),
-        step(StepKind::Commit, &plan.to.node, &wanted),
-    ]);
+    match wanted.lowered() {
+        [] => plan.steps.push(step(last, &primary.node, &wanted)),
+        _ => lowering::extend(&mut plan, &wanted),
+    }
+    plan.steps.push(step(StepKind::Commit, &plan.to.node, &wanted));
     let change = |(name, value): (&String, &Option<String>)| {
-        describe(name, value.as_ref(), wanted.running.get(name))
+        let old = wanted.running.get(name);
+        // An earlier release's request keeps its words, so that its journal replays.
+        let is_final = wanted.lowers.is_none()
+            && STANDBY_LIMITS.contains(&name.as_str())
+            && value.as_ref().zip(old).is_some_and(|(new, old)| new != old);
+        describe(name, value.as_ref(), old)
+            + if is_final { "; `quorate settings` cannot lower it again" } else { "" }
     };
     let mut impact = Vec::from_iter(wanted.changes.iter().map(change));
     impact.extend((!standbys.is_empty()).then(|| {
@@ -68,8 +78,9 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
                 .into();
     }
     plan.blast_radius.splice(..0, impact);
+    let lowers = wanted.lowers.clone().filter(|names| !names.is_empty());
     Ok(Plan {
-        maintenance: Some(Box::new(Maintenance { running: Default::default(), ..wanted })),
+        maintenance: Some(Box::new(Maintenance { running: Default::default(), lowers, ..wanted })),
         ..plan
     })
 }
@@ -113,6 +124,11 @@ fn complete(
         .cloned()
         .collect();
     wanted.restarts.retain(|node| wanted.nodes.contains(node));
+    if let Some(names) = &mut wanted.lowers {
+        names.retain(|name| {
+            wanted.changes.contains_key(name) && wanted.restarts.contains(&primary.node)
+        });
+    }
     if let Some(node) = wanted
         .restarts
         .iter()
@@ -125,7 +141,7 @@ fn complete(
     Ok((primary, wanted))
 }
 
-fn step(kind: StepKind, node: &NodeId, wanted: &Maintenance) -> Step {
+pub(super) fn step(kind: StepKind, node: &NodeId, wanted: &Maintenance) -> Step {
     let (action, precondition, verification) = match (kind, wanted.changes.is_empty()) {
         (StepKind::Check, _) => (
             "check the plan on every node".into(),

@@ -74,6 +74,7 @@ fn participants(run: &Run) -> Vec<&NodeId> {
 /// The stage that the due step calls for, and the nodes that it concerns.
 fn target<'a>(planner: &Planner<'_>, run: &'a Run, kind: StepKind) -> (Stage, Vec<&'a NodeId>) {
     let mut nodes = participants(run);
+    let lowers = run.plan.maintenance.as_ref().is_some_and(|wanted| !wanted.lowered().is_empty());
     match kind {
         StepKind::Check => (Stage::Checked, nodes),
         StepKind::Configure => (Stage::Written, nodes),
@@ -84,7 +85,7 @@ fn target<'a>(planner: &Planner<'_>, run: &'a Run, kind: StepKind) -> (Stage, Ve
             (Stage::Committed, nodes)
         }
         _ => (
-            Stage::Restarted,
+            if lowers && kind == StepKind::Rejoin { Stage::Lowered } else { Stage::Restarted },
             run.steps
                 .iter()
                 .filter(|step| step.state != StepState::Done)
@@ -106,6 +107,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &mut Run, kind: StepKind) 
         return StepStatus::Failed(say(format!("{node}: {why}")));
     }
     let (wanted, nodes) = target(planner, run, kind);
+    let restarts = matches!(wanted, Stage::Restarted | Stage::Lowered);
     let is_ready = |node: &NodeId| {
         let is_eligible = || {
             planner
@@ -115,8 +117,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &mut Run, kind: StepKind) 
                 .any(|one| one.node == *node && one.eligible)
         };
         stage(planner, run, node) >= Some(wanted)
-            && (wanted != Stage::Restarted
-                || streams(planner, node) && (*node != run.plan.to.node || is_eligible()))
+            && (!restarts || streams(planner, node) && (*node != run.plan.to.node || is_eligible()))
     };
     let (waiting, all) =
         (joined(nodes.iter().filter(|node| !is_ready(node)), ", "), joined(&nodes, ", "));
@@ -124,7 +125,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &mut Run, kind: StepKind) 
         run.doubted = None;
         return StepStatus::Running(say(format!("waiting for {waiting}")));
     }
-    if kind == StepKind::Restart
+    if (kind == StepKind::Restart || wanted == Stage::Lowered)
         && planner.now.since(*run.doubted.get_or_insert(planner.now)) < STREAMS_FOR
     {
         return StepStatus::Running(say(format!("{all} is catching up")));
@@ -134,7 +135,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &mut Run, kind: StepKind) 
         (run.doubted, run.since, run.outage_from, run.known_from) =
             (None, planner.now, planner.now, planner.now);
     }
-    StepStatus::Done(say(if wanted == Stage::Restarted {
+    StepStatus::Done(say(if restarts {
         format!("{all} has restarted, and streams")
     } else {
         format!("done on {all}")
@@ -152,7 +153,7 @@ pub(super) fn send_commands(
     match wanted {
         // A value that locks clients out is found before the primary has it.
         Stage::Written if nodes.len() > 1 => nodes.retain(|node| Some(*node) != run.plan.demoted()),
-        Stage::Restarted if kind == StepKind::Restart => {
+        _ if kind == StepKind::Restart || wanted == Stage::Lowered => {
             nodes.retain(|node| !would_block_commits(planner, node))
         }
         _ => {}

@@ -32,3 +32,30 @@ fn a_failure_of_the_primary_ends_the_plan_undoes_it_and_fails_over() {
     assert_eq!(run(&world).plan.kind, PlanKind::Failover);
     assert!(world.orders().contains(&"undo"), "{:?}", world.orders());
 }
+
+#[test]
+fn standbys_restart_after_the_switchover_for_a_lower_limit_and_before_it_for_anything_else() {
+    for (words, expected) in [
+        ("max_connections=150", [2, 1]),
+        ("max_connections=50", [0, 2]),
+        ("max_connections=50 shared_buffers=1GB", [2, 2]),
+        ("max_connections", [2, 2]),
+    ] {
+        let mut world = World::steady(Strategy::Automatic);
+        all_report(&mut world, &MaintenanceReport::default(), report);
+        let words = Vec::from_iter(words.split(' ').map(String::from));
+        let mut wanted = Maintenance {
+            changes: crate::model::maintenance::parse_changes(&words).unwrap(),
+            running: [("max_connections".into(), "100".into())].into(),
+            restarts: NODES.map(Into::into).into(),
+            ..Maintenance::default()
+        };
+        wanted.lowers = Some(wanted.may_lower());
+        world.begin(Proposal { maintenance: Some(Box::new(wanted)), ..Proposal::default() });
+        let plan = world.engine.snapshot().run.clone().unwrap().plan;
+        let count = |kind| plan.steps.iter().filter(|step| step.kind == kind).count();
+        assert_eq!([StepKind::Restart, StepKind::Rejoin].map(count), expected, "{words:?}");
+        // An older agent would compute another digest.
+        assert_eq!(plan.maintenance.unwrap().lowers.is_some(), expected[1] == 2);
+    }
+}

@@ -12,6 +12,7 @@
 pub(super) mod choice;
 pub(super) mod data_identity;
 pub(super) mod environment;
+pub(in crate::agent) mod lowering;
 pub(super) mod partial_wal;
 pub(super) mod programs;
 pub(super) mod promotion;

@@ -97,7 +97,10 @@ impl Driver {
             }
             let mut asked = os::now();
             let (mut shown, mut furthest) = (asked, Lsn(0));
-            self.client().await?.query_one("SELECT pg_promote(false)", &[]).await?;
+            match self.take_lowering().await?.as_slice() {
+                [] => _ = self.client().await?.query_one("SELECT pg_promote(false)", &[]).await?,
+                lowered => self.restart_and_promote(epoch, lowered).await?,
+            }
             loop {
                 let sql = "SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn()::text";
                 let row = self.client().await?.query_one(sql, &[]).await?;

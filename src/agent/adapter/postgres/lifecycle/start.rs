@@ -46,10 +46,50 @@ impl Starting {
     }
 }
 
+/// From when a server answers queries.
+pub(super) enum Queries<'a> {
+    AsStandby,
+    /// Only such a server may have lower values than its WAL records.
+    AfterPromotion {
+        lowered: &'a [&'a str],
+    },
+}
+
 impl Driver {
     /// Starts the server as a standby, whatever its previous role, and waits until it accepts
     /// connections. A rewound server needs WAL from its upstream before it does.
     pub(crate) async fn start(&mut self, upstream: Option<&Upstream>) -> Done {
+        self.launch(upstream, Queries::AsStandby).await?;
+        self.tell().await;
+        self.server.starting.reset_stall_timer();
+        let mut checked = tokio::time::interval(POLL_INTERVAL);
+        loop {
+            tokio::select! {
+                _ = checked.tick() => self.check_startup_stall(upstream).await?,
+                () = self.exited() => {
+                    self.server.exit = None;
+                    let last = self.last_words().await;
+                    return failed(format!("{NOT_STARTED}: {last}"));
+                }
+                () = tokio::time::sleep(Duration::from_millis(10)) => {
+                    let enters = self.client().await.is_ok();
+                    // Check before the server reports anything, and before it streams much WAL.
+                    self.stop_if_data_replaced().await?;
+                    if enters {
+                        self.server.starting.reset_stall_timer();
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Starts the postmaster as a standby, and returns its PID.
+    pub(super) async fn launch(
+        &mut self,
+        upstream: Option<&Upstream>,
+        queries: Queries<'_>,
+    ) -> Result<u32, Failed> {
         let config = self.setup.config.clone();
         let data_dir = &config.data_dir;
         if unfinished::is_here(&self.setup) {
@@ -70,7 +110,18 @@ impl Driver {
         files::signal_standby(data_dir)?;
         // The WAL comparison applied to the previous server. A fresh copy needs none.
         self.upstream.following = self.rebuilds.source.take().filter(|of| upstream == Some(of));
-        let arguments = self.arguments(upstream).await?;
+        let mut arguments = self.arguments(upstream).await?;
+        if let Queries::AfterPromotion { lowered } = queries {
+            // The last value on the command line counts.
+            arguments.extend(["-c".into(), "hot_standby=off".into()]);
+            for setting in settings::TABLE.iter().filter(|one| lowered.contains(&one.name)) {
+                let value = setting.value(&config, &self.users_value(setting.name).await?);
+                arguments.extend([
+                    "-c".into(),
+                    format!("{}={}", setting.name, value.unwrap_or_default()),
+                ]);
+            }
+        }
         std::fs::create_dir_all(&config.socket_dir)?;
         self.create_stats_directory().await?;
         let locale = locale_variables(&self.users_value("lc_messages").await?);
@@ -106,28 +157,7 @@ impl Driver {
             return failed(format!("{NOT_STARTED}: {}", self.last_words().await));
         }
         self.upstream.without_upstream = upstream.is_none().then_some(pid);
-        self.tell().await;
-        self.server.starting.reset_stall_timer();
-        let mut checked = tokio::time::interval(POLL_INTERVAL);
-        loop {
-            tokio::select! {
-                _ = checked.tick() => self.check_startup_stall(upstream).await?,
-                () = self.exited() => {
-                    self.server.exit = None;
-                    let last = self.last_words().await;
-                    return failed(format!("{NOT_STARTED}: {last}"));
-                }
-                () = tokio::time::sleep(Duration::from_millis(10)) => {
-                    let enters = self.client().await.is_ok();
-                    // Check before the server reports anything, and before it streams much WAL.
-                    self.stop_if_data_replaced().await?;
-                    if enters {
-                        self.server.starting.reset_stall_timer();
-                        return Ok(());
-                    }
-                }
-            }
-        }
+        Ok(pid)
     }
 
     /// Creates `stats_temp_directory` (up to version 14), without which the server does not start.

@@ -87,9 +87,6 @@ fn check_value(
         return Ok(setting.context == "postmaster" && value != setting.running);
     };
     let next = fixed.value(config, value).unwrap_or_default();
-    if let Some(why) = fixed.cannot_be_lower(&next, &setting.running) {
-        return Err(format!("{name} cannot be lowered from {} to {next}: {why}", setting.running));
-    }
     if !is_reset && !fixed.is_right(config, value) {
         return Err(format!("{name} must be {}: {}", fixed.wanted(config), fixed.why));
     }
@@ -101,19 +98,31 @@ async fn connect(config: &PostgresConfig) -> Result<Session, String> {
     Session::connect(config).await.map_err(|error| format!("cannot connect to PostgreSQL: {error}"))
 }
 
-/// Whether the changes need a restart of this server. Nothing is changed.
+/// What changes need on one server.
+#[derive(Debug, Default)]
+pub(in crate::agent) struct Needs {
+    pub(in crate::agent) restart: bool,
+    /// The settings that would be below what the WAL records, so that a restart alone does not apply them.
+    pub(in crate::agent) lowering: Vec<String>,
+}
+
+/// Nothing is changed.
 pub(in crate::agent) async fn validate(
     config: &PostgresConfig,
     changes: &Changes,
     (allowed, needed): (&[String], &[Needed]),
-) -> Result<bool, String> {
+) -> Result<Needs, String> {
     const KNOWN: &str = "SELECT context, vartype = 'string', setting, coalesce((SELECT f.setting FROM pg_file_settings f \
         WHERE lower(f.name) = $1 AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1), \
         boot_val, '') FROM pg_settings WHERE lower(name) = $1";
     check_changes(changes)?;
     let (session, programs) =
         (connect(config).await?, Programs::of(config).map_err(|error| error.to_string())?);
-    let (mut needs_restart, mut enforced) = (false, vec![]);
+    let control = files::Control::read(&programs, &config.data_dir)
+        .await
+        .map_err(|error| error.to_string())?;
+    let mut needs = Needs::default();
+    let mut enforced = vec![];
     for (name, value) in changes {
         let rows = session.query(KNOWN, &[name]).await.map_err(|error| error.to_string())?;
         let setting = rows.first().map(|row| Known {
@@ -142,15 +151,19 @@ pub(in crate::agent) async fn validate(
             let typed = value.as_ref().unwrap_or(&setting.fallback);
             needed.check(if setting.is_text { typed } else { parsed }, value.is_none())?;
         }
-        needs_restart |=
+        needs.restart |=
             check_value((name, parsed), value.is_none(), &setting, (programs.major, config))?;
         let fixed = known(programs.major).find(|own| own.name == name);
-        enforced
-            .extend(fixed.and_then(|own| Some(format!("{name}={}", own.value(config, parsed)?))));
+        if let Some(next) = fixed.and_then(|own| own.value(config, parsed)) {
+            if next.parse().is_ok_and(|next: u64| Some(next) < control.demands(name)) {
+                needs.lowering.push(name.clone());
+            }
+            enforced.push(format!("{name}={next}"));
+        }
     }
     crate::agent::adapter::postgres::monitor::libraries::check_installed(&session, changes).await?;
     startup_check::check((&programs, config), &session, (changes, &enforced)).await?;
-    Ok(needs_restart)
+    Ok(needs)
 }
 
 /// What the file has for these settings.
@@ -235,7 +248,7 @@ mod tests {
             ("wal_keep_size=2048", "sighup", "1024", Ok(true)),
             ("wal_sender_timeout=0", "user", "60000", Ok(false)),
             ("archive_command=x", "sighup", "", Ok(false)),
-            ("max_connections=99", "postmaster", "100", Err("Lowering max_connections")),
+            ("max_connections=99", "postmaster", "100", Ok(true)),
             ("synchronous_commit=off", "user", "on", Err("must be on or remote_apply")),
             ("fsync=off", "sighup", "on", Err("quorate fixes")),
             ("primary_conninfo=x", "sighup", "", Err("quorate manages")),

@@ -269,7 +269,7 @@ impl Setting {
         let lower = amount(found).is_some_and(|found| change < found);
         lower.then_some(
             "the WAL records the primary's value, and a standby cannot run with less. To lower \
-             it, see docs/operations.md, \"Lowering max_connections and similar settings\"",
+             it, use `quorate settings set`",
         )
     }
 

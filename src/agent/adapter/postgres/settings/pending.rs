@@ -58,7 +58,8 @@ pub(crate) async fn inspect(
         let [name, found, change] =
             ["name", "found", "wish"].map(|column| row.get::<_, String>(column));
         let change = with_own_slots(&name, change, peers);
-        if changes_on_restart(config, major, &name, &found, &change) {
+        // A server that answers without hot_standby is a primary, which ignores it.
+        if name != "hot_standby" && changes_on_restart(config, major, &name, &found, &change) {
             restart.push(name);
         }
     }

@@ -26,12 +26,13 @@ const LOADED: &str = "SELECT ARRAY[current_setting('hba_file'), current_setting(
     ARRAY(SELECT DISTINCT f FROM pg_catalog.pg_hba_file_rules r, jsonb_extract_path_text(to_jsonb(r), 'file_name') f \
         WHERE f IS NOT NULL), (extract(epoch FROM pg_conf_load_time()) * 1e6)::bigint";
 /// These differ between servers by design, or depend on the role.
-const PER_NODE: [&str; 12] = [
+const PER_NODE: [&str; 13] = [
     "cluster_name",
     "config_file",
     "data_directory",
     "external_pid_file",
     "hba_file",
+    "hot_standby",
     "ident_file",
     "in_hot_standby",
     "listen_addresses",

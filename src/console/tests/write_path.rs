@@ -205,3 +205,17 @@ fn absurd_samples_are_drawn() {
     );
     assert_shows(&m, "latency");
 }
+
+#[test]
+fn a_spike_is_cut_off_and_named() {
+    let mut m = model((160, 48), &[fixtures::pay_ledger()]);
+    let sample = |ago: i64| Sample {
+        at: WallTime(fixtures::NOW.0 - ago * 5_000),
+        rate: Some(if ago == 9 { 900 } else { 90 }),
+        ..Sample::default()
+    };
+    let stretch = m.missing_samples().unwrap();
+    m.on_samples(stretch, Ok(Samples((1..60).map(sample).collect())));
+    assert_shows(&m, "┐100+");
+    assert_shows(&m, "│^900");
+}

@@ -85,10 +85,13 @@ impl Figure {
 }
 
 impl Band {
-    /// It only doubles or halves, so that the scale seldom changes.
+    /// It only doubles or halves, so that the scale seldom changes. A short spike is cut off, because it would
+    /// flatten the rest.
     fn top(&self) -> u64 {
-        let peak =
-            self.values.iter().flatten().max().map_or(0, |peak| peak.div_ceil(self.figure.least));
+        let mut known = Vec::from_iter(self.values.iter().flatten());
+        known.sort_unstable();
+        let usual = known.iter().nth_back(known.len() / 16);
+        let peak = usual.map_or(0, |peak| peak.div_ceil(self.figure.least));
         self.figure.least.saturating_mul(peak.next_power_of_two())
     }
 
@@ -98,7 +101,7 @@ impl Band {
         // The top eighth stays free, which separates the bands.
         let eighths = |value: u64| match value <= self.figure.least / 16 {
             true => 1,
-            false => (u128::from(value) * (rows as u128 * 8 - 1)).div_ceil(top) as usize,
+            false => (u128::from(value).min(top) * (rows as u128 * 8 - 1)).div_ceil(top) as usize,
         };
         let heights = Vec::from_iter(self.values.iter().map(|value| value.map_or(0, eighths)));
         let cell = |height: usize| height.checked_sub(1).map_or(' ', |at| glyphs[at.min(7)]);
@@ -110,10 +113,14 @@ impl Band {
 
     fn lines(&self, model: &Model, rows: usize) -> Vec<Line<'static>> {
         let style = model.theme.style(crate::console::theme::Role::Chart);
+        let top = self.top();
+        let peak = self.values.iter().flatten().max().filter(|peak| **peak > top);
         let line = |(row, bars): (usize, String)| {
             let name = if row + 1 == rows { self.figure.name } else { "" };
             let (edge, scale) = if row == 0 {
-                ("┐", (self.figure.text)(self.top()))
+                ("┐", (self.figure.text)(top) + if peak.is_some() { "+" } else { "" })
+            } else if let Some(peak) = peak.filter(|_| row == 1) {
+                ("│", format!("^{}", (self.figure.text)(*peak)))
             } else {
                 ("│", String::new())
             };

@@ -97,11 +97,14 @@ fn a_failed_change_is_undone_and_a_node_that_was_away_catches_up() {
         cluster.edit_file(&format!("{node}/agent.yaml"), "listen", line);
     };
     NODES.iter().for_each(|node| allow(&cluster, node));
+    let damaged = cluster.directory.path().join("damaged.so");
+    std::fs::write(&damaged, "").unwrap();
+    let damaged = damaged.display();
     // The first prevents a start, and the second every new connection.
     for name in ["shared_preload_libraries", "session_preload_libraries"] {
-        let (code, text) = cluster.change_settings(&["set", &format!("{name}=missing")]);
+        let (code, text) = cluster.change_settings(&["set", &format!("{name}={damaged}")]);
         assert!(
-            code != 0 && text.contains("aborted") && text.contains("could not access file"),
+            code != 0 && text.contains("aborted") && text.contains("could not load library"),
             "{text}"
         );
         comes_true("the old value is back", 60, || cluster.all_run_with(name, ""));

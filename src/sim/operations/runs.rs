@@ -172,7 +172,7 @@ fn an_expired_plan_starts_the_step_over_and_a_rejected_one_fails_it() {
 fn a_plan_of_another_kind_fails_the_step_and_is_never_made() {
     let mut site = running(MANUAL, "steps: [{id: move, move: {kind: failover}}]");
     let run = site.input("ann", request()).unwrap();
-    assert!(run.failure_of("move").unwrap().contains("would be a switchover"));
+    assert!(run.failure_of("move").unwrap().contains("makes no switchover"));
     assert!(site.records(rules::PROPOSED).is_empty());
 }
 

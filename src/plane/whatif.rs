@@ -20,6 +20,8 @@ use crate::wire::feed::Feed;
 
 /// How often the published view is read.
 const VIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// How soon a plan that could not be simulated is tried again.
+const PLAN_RETRY: Duration = Duration::from_secs(5);
 /// The runs of each scenario in one batch for a console, and in the only one for a request of the status.
 const RUNS: usize = 40;
 const RUNS_UNWATCHED: usize = 5;
@@ -162,9 +164,11 @@ impl Simulations {
     /// Simulates each pending plan.
     pub(super) async fn simulate_plans(self) {
         let (mut timer, mut last) = (super::runtime::every(VIEW_INTERVAL), None::<Basis>);
+        let mut retry_at = None;
         loop {
             timer.tick().await;
             let Some(basis) = self.basis() else { continue };
+            last.take_if(|_| retry_at.is_some_and(|at| at <= Instant::now()));
             let is_new = !last
                 .as_ref()
                 .is_some_and(|last| last.view.plan == basis.view.plan && last.is_like(&basis));
@@ -183,7 +187,11 @@ impl Simulations {
             let result = on_thread(5, move || {
                 whatif::rehearse(&basis.cluster(), &plan, basis.view.made, rest)
             });
-            let _ = self.results.send(Simulated::Plan(result.await)).await;
+            let result = result.await;
+            let has_failed = result.is_none();
+            let _ = self.results.send(Simulated::Plan(result)).await;
+            // The view may have had the delays of a passing stall, with which no plan can be made.
+            retry_at = has_failed.then(|| Instant::now() + PLAN_RETRY);
         }
     }
 

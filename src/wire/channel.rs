@@ -134,6 +134,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 const CALL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a request waits while one plane hands the lead to another.
 const HANDOVER_MAX: Duration = Duration::from_millis(1_500);
+/// How long a user's request repeats a TLS handshake that gets no answer.
+const BUSY_MAX: Duration = Duration::from_secs(2);
 /// Timeout of the TCP handshake, and of the TLS handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(900);
 /// Timeout of messages between agents. A lease message that takes longer is useless.
@@ -261,6 +263,11 @@ impl Client {
                 {
                     tokio::time::sleep(HANDOVER_MAX / 10).await;
                 }
+                // The server's host is up, and may only be busy. Nothing was sent.
+                Err(error)
+                    if error.unreachable
+                        && error.why.ends_with(&NotConnected::Silent.to_string())
+                        && began.elapsed() < BUSY_MAX => {}
                 result => return result,
             }
         }

@@ -1,5 +1,5 @@
 //! "If the primary died now" and "if this plan were executed": the simulator, fed with the plane's
-//! current view. Each batch of runs has a low-priority thread; the plane never waits for it.
+//! current view. Each batch of runs has its own thread; the plane never waits for it.
 //!
 //! Nothing is simulated unless a plan is pending, a console is open, or the status has been requested.
 
@@ -183,8 +183,8 @@ impl Simulations {
             let Some(plan) = plan.cloned() else { continue };
             last = Some(basis.clone());
             let rest = || std::thread::sleep(RUN_PAUSE.0);
-            // An operator waits for this result. At the lowest priority it starves on a busy host.
-            let result = on_thread(5, move || {
+            // An operator waits for this result. At a lower priority it starves on a busy host.
+            let result = on_thread(0, move || {
                 whatif::rehearse(&basis.cluster(), &plan, basis.view.made, rest)
             });
             let result = result.await;

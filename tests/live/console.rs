@@ -133,7 +133,8 @@ impl Terminal {
                 return screen;
             }
             assert!(Instant::now() < end, "waited for {words:?}, the screen is:\n{screen}");
-            std::thread::yield_now();
+            // Each check starts a process, and would otherwise starve the cluster.
+            std::thread::sleep(Duration::from_millis(25));
         }
     }
 }

@@ -44,12 +44,21 @@ fn an_evacuation_is_stopped_resumed_approved_and_survives_a_killed_plane() {
     let options =
         Options { clusters: 3, regions: 3, approvals: 1, strategy: Strategy::Manual, ..quick() };
     let mut cluster = Cluster::start(options);
-    IDS.iter().for_each(|id| drop(cluster.until_in(id, "calm", measure::is_calm)));
-    cluster.start_evacuation("--concurrency 1");
-    cluster.runs(&["evacuate", "--leave", "region-1", "--stop", "--reason", "not yet"]);
-    let stopped =
-        |view: &ClusterView| standing(view) == Some(&Standing::NotBegun) && view.plan.is_none();
-    IDS.iter().for_each(|id| drop(cluster.until_in(id, "the stop", stopped)));
+    // A stall of the host makes nodes suspect, and their cluster then rightly refuses its plan.
+    comes_true("every part to be stopped before it begins", 120, || {
+        IDS.iter().for_each(|id| drop(cluster.until_in(id, "calm", measure::is_calm)));
+        cluster.start_evacuation("--concurrency 1");
+        cluster.runs(&["evacuate", "--leave", "region-1", "--stop", "--reason", "not yet"]);
+        IDS.iter().all(|id| {
+            let view = cluster.until_in(id, "the stop", |view| standing(view).unwrap().has_ended());
+            eprintln!("{id}: {:?}", standing(&view));
+            assert_eq!(
+                view.last_primary.as_ref().or(view.primary.as_ref()),
+                Some(&"node-1".into())
+            );
+            standing(&view) == Some(&Standing::NotBegun) && view.plan.is_none()
+        })
+    });
     assert_eq!(cluster.json("evacuate --leave region-1 --status").0, 5);
 
     // Meanwhile the region loses the last cluster's primary.

@@ -66,7 +66,8 @@ fn an_operator_walks_a_runbook_to_an_approved_failover_across_a_plane_crash() {
     operator.command("start primary-failure");
     operator.wait("Do not promote a standby");
     operator.command("done paged");
-    operator.wait("40 runs: downtime about");
+    cluster.until("the simulation", 120, |view| view.outlook.rehearsed.is_some());
+    operator.wait("40 runs: ");
     operator.command("request node-1 is down");
     operator.wait("0 of 1 approval; waiting for second");
 

@@ -94,10 +94,10 @@ groups:
         annotations:
           summary: "A volume of {{ $labels.node }} is {{ $value | humanizePercentage }} free."
       - alert: QuorateCertificateExpiring
-        expr: quorate_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "A certificate of {{ $labels.node }} expires within 14 days."
+          summary: "A certificate of {{ $labels.node }} expires within 30 days."
       - alert: QuorateAuditLogBroken
         expr: quorate_audit_chain_broken == 1
         labels: {severity: critical}

@@ -5,6 +5,7 @@
 //! voter that grants a claim (`check_claim`) verifies them against its own `Allowlist`. The
 //! `workflow` module enforces the number of approvers and their roles.
 
+pub(crate) mod certificates;
 pub(crate) mod permissions;
 pub mod reload;
 pub(crate) mod revision;

@@ -4,6 +4,7 @@
 //! Releases up to 0.6.0 asked for a sign-off only under `policy_change`. Nothing in a revision proves that it
 //! is that old, so one without today's sign-off is taken only from hosts that have accepted it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::reload::{CLOCK_SKEW, Files, invalid, missing_for};
@@ -18,7 +19,7 @@ use crate::model::revision::{FILES, Revision, VERSION};
 use crate::model::route::{Login, Method};
 use crate::model::text::TEXT_MAX;
 use crate::model::topology::Cluster;
-use crate::model::{NodeId, NotDone, WallTime};
+use crate::model::{Digest, NodeId, NotDone, WallTime};
 
 /// The process that decides.
 #[derive(Clone, Copy)]
@@ -53,14 +54,14 @@ fn executors(users: &Allowlist) -> impl Iterator<Item = &str> {
     })
 }
 
-fn sign_off(revision: &Revision, users: &Allowlist) -> Option<SignOff> {
+pub(crate) fn sign_off(digest: Digest, users: &Allowlist) -> Option<SignOff> {
     let workflow = users.revision_workflow()?;
     let mut eligible = Vec::from_iter(users.signers(&workflow.roles));
     if eligible.len() <= workflow.required {
         eligible.extend(executors(users).filter(|user| !users.has_role(user, &workflow.roles)));
     }
     Some(SignOff {
-        digest: revision.digest(),
+        digest,
         required: workflow.required,
         eligible: eligible.into_iter().map(str::to_owned).collect(),
         timeout: workflow.timeout,
@@ -89,28 +90,26 @@ fn author<'a>(
     Ok(author)
 }
 
-/// The author's signature, and those that count as a sign-off. Without `now`, none has expired.
-fn signers<'a>(
-    revision: &'a Revision,
+/// The signatures that count as a sign-off. The first of those given is the author's.
+pub(super) fn signed_off<'a>(
+    signatures: &'a [Approval],
+    digest: &Digest,
     users: &Allowlist,
     now: Option<WallTime>,
-    source: Source,
-) -> Result<(&'a Approval, Vec<&'a Approval>), NotDone> {
-    let author = author(revision, users, now)?;
-    let Some((needed, workflow)) = sign_off(revision, users).zip(users.revision_workflow()) else {
-        return Ok((author, vec![]));
+) -> Vec<&'a Approval> {
+    let Some((author, workflow)) = signatures.first().zip(users.revision_workflow()) else {
+        return vec![];
     };
-    let given = revision
-        .signatures
+    let given = signatures
         .iter()
         .filter(|given| now.is_none_or(|now| given.expires <= now + workflow.timeout + CLOCK_SKEW));
     let at = now.unwrap_or_default();
     let mut counting =
-        workflow::counting(given.clone(), &needed.digest, workflow, &[&author.by], users, at);
+        workflow::counting(given.clone(), digest, workflow, &[&author.by], users, at);
     if counting.len() < workflow.required && users.has_role(&author.by, &workflow.roles) {
         let is_executor = |signature: &&Approval| {
             executors(users).any(|user| user == signature.by)
-                && check_signature(signature, &needed.digest, users, at).is_ok()
+                && check_signature(signature, digest, users, at).is_ok()
                 && counting
                     .iter()
                     .chain([&author])
@@ -119,6 +118,37 @@ fn signers<'a>(
         let executor = given.clone().find(is_executor);
         counting.extend(executor);
     }
+    counting
+}
+
+/// Whether the users besides these can make a revision and sign it off.
+pub(crate) fn is_possible_without(users: &Allowlist, absent: &[&str]) -> bool {
+    let key = |user: &str| users.approval_key(user).filter(|_| !absent.contains(&user));
+    let mut authors = users.users().filter(|user| users.may(user, Privilege::ConfigurePolicy));
+    authors.any(|author| {
+        let Some(own) = key(author) else { return false };
+        let Some(workflow) = users.revision_workflow() else { return true };
+        let keys = BTreeSet::from_iter(users.signers(&workflow.roles).filter_map(key).chain([own]));
+        let has_executor = users.has_role(author, &workflow.roles)
+            && executors(users).filter_map(key).any(|key| !keys.contains(&key));
+        keys.len() + usize::from(has_executor) > workflow.required
+    })
+}
+
+/// The author's signature, and those that count as a sign-off. Without `now`, none has expired.
+fn signers<'a>(
+    revision: &'a Revision,
+    users: &Allowlist,
+    now: Option<WallTime>,
+    source: Source,
+) -> Result<(&'a Approval, Vec<&'a Approval>), NotDone> {
+    let author = author(revision, users, now)?;
+    let Some((needed, workflow)) =
+        sign_off(revision.digest(), users).zip(users.revision_workflow())
+    else {
+        return Ok((author, vec![]));
+    };
+    let counting = signed_off(&revision.signatures, &needed.digest, users, now);
     let may_be_old = users.rbac().policy_change.is_none() && now.is_none();
     if counting.len() >= workflow.required || may_be_old && source == Source::Hosts {
         return Ok((author, counting));
@@ -198,7 +228,7 @@ pub(crate) fn authorize(
     let mut signed = parent.signatures.first().map(|author| (author, vec![]));
     for revision in &chain[known.map_or(0, |at| at + 1)..] {
         check_link(parent, revision)?;
-        change.sign_off = sign_off(revision, &users);
+        change.sign_off = sign_off(revision.digest(), &users);
         let is_new = revision.number == last.number && !is_catching_up;
         if !(is_new && request.dry_run && revision.signatures.is_empty()) {
             let now = is_new.then_some(receiver.wall);

@@ -72,13 +72,15 @@ pub(super) fn agent_user(config: &AgentConfig) -> std::io::Result<Account> {
 /// The certificate of this host's agent or plane, which may read the status and nothing else.
 pub(super) fn identity() -> Result<Option<Identity>> {
     let (name, plane, tls, cluster) = if Path::new(AGENT).exists() {
-        let AgentConfig { node, plane, tls, cluster, .. } = AgentConfig::read(Path::new(AGENT))?;
+        let AgentConfig { node, plane, tls, cluster, state_dir, .. } =
+            AgentConfig::read(Path::new(AGENT))?;
         let Some(plane) = plane else { return Ok(None) };
-        (node.node_id.to_string(), plane, tls, cluster)
+        (node.node_id.to_string(), plane, tls.in_use(&state_dir), cluster)
     } else if Path::new(PLANE).exists() {
-        let PlaneFiles { listen, tls, clusters, .. } = PlaneFiles::read(Path::new(PLANE))?;
+        let PlaneFiles { listen, tls, clusters, state_dir, .. } =
+            PlaneFiles::read(Path::new(PLANE))?;
         let Some(first) = clusters.into_values().next() else { return Ok(None) };
-        ("plane".into(), listen.replace("[::]", "[::1]"), tls, first?.cluster)
+        ("plane".into(), listen.replace("[::]", "[::1]"), tls.in_use(&state_dir), first?.cluster)
     } else {
         return Ok(None);
     };

@@ -52,6 +52,7 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
     let (etcd, file) = own.ok_or_else(|| eyre!("{} has no store.etcd.member", plane.display()))?;
     let (mut flags, mut logged) = (MemberFlags::read(file)?, String::new());
     let state_dir = config::plane::read_state_dir(plane)?;
+    let etcd = &etcd.in_use(&state_dir);
     if let Some(pid) = promoted {
         for attempt in (0..).take_while(|_| crate::os::runs(pid)) {
             std::thread::sleep(RETRY_AFTER);
@@ -83,6 +84,7 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
     }
     start_promoter(plane)?;
     flags.admit_any_source_address(version);
+    flags.use_renewed(file, |files| files.in_use(&config::whole(&state_dir)));
     let mut command = std::process::Command::new("etcd");
     command.args(flags.arguments()).current_dir(file.parent().unwrap_or(file));
     if is_alone && has_data {

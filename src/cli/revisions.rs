@@ -14,6 +14,7 @@ use super::output::{self, Format, say};
 use super::reload::report::{Report, ask};
 use crate::config::sources::{self, Texts};
 use crate::config::{self, Identity};
+use crate::model::plan::Approval;
 use crate::model::reload::{ReloadRequest, file_names};
 use crate::model::revision::{Revision, RevisionQuery};
 use crate::model::topology::Cluster;
@@ -32,15 +33,33 @@ pub(super) struct Delivery {
     /// Validate on every host, and show the diff and the back-test, without changing anything.
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Reason to record in the revision and the audit log.
+    /// Reason to record in the audit log.
     #[arg(long, required_unless_present = "dry_run")]
-    reason: Option<String>,
+    pub(super) reason: Option<String>,
     /// A sign-off written by `quorate sign`; repeat it for each approver.
     #[arg(long = "signature", value_name = "FILE")]
     signatures: Vec<PathBuf>,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     pub(super) output: Option<Format>,
+}
+
+impl Delivery {
+    /// The author's signature, and then the sign-offs.
+    pub(super) fn signatures(
+        &self,
+        author: &Identity,
+        digest: &Digest,
+        reason: &str,
+    ) -> Result<Vec<Approval>> {
+        let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
+        let own = approval_key(author)?.approve(digest.clone(), &author.name, reason, expires);
+        let mut all = vec![own.map_err(|why| eyre!(why))?];
+        for file in &self.signatures {
+            all.push(config::read_json(file)?);
+        }
+        Ok(all)
+    }
 }
 
 /// A cluster's processes, with the plane first.
@@ -229,16 +248,7 @@ pub(super) async fn deliver(
     if let Some(reason) =
         delivery.reason.as_ref().filter(|_| !delivery.dry_run && report.failure().is_none())
     {
-        let own = approval_key(identity)?.approve(
-            digest.clone(),
-            &identity.name,
-            reason,
-            WallTime(os::wall().0 + GOOD_FOR_MS),
-        );
-        new.signatures.push(own.map_err(|why| eyre!(why))?);
-        for file in &delivery.signatures {
-            new.signatures.push(config::read_json(file)?);
-        }
+        new.signatures = delivery.signatures(identity, &digest, reason)?;
         report.deliver(hosts.dry_run(new).await?).await;
     }
     let is_applied = !report.applied.is_empty();

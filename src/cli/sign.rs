@@ -59,6 +59,9 @@ async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Digest, WallT
     if let Some(found) = super::revisions::show_proposed(identity, prefix).await {
         return Ok(Some(found));
     }
+    if let Some(found) = super::pki::show_proposed(identity, prefix).await {
+        return Ok(Some(found));
+    }
     for (_, change) in reload::report::Report::of(reload::processes(identity)?, &Default::default())
         .await
         .changes()

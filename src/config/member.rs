@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::Problem;
+use super::{Problem, TlsFiles};
 
 pub(crate) const FILE: &str = "etcd.yaml";
 const MEMBERS: &str = "initial-cluster";
@@ -90,6 +90,17 @@ impl MemberFlags {
         if !self.all.keys().any(|key| key.ends_with(FLAG)) {
             let prefix = if version < Version(3, 6) { "experimental-" } else { "" };
             self.all.insert(format!("{prefix}{FLAG}"), "true".into());
+        }
+    }
+
+    /// Replaces the certificates that `in_use` has others for. `path` is that of the flags.
+    pub(crate) fn use_renewed(&mut self, path: &Path, in_use: impl Fn(&TlsFiles) -> TlsFiles) {
+        for flags in [["cert-file", "key-file"], ["peer-cert-file", "peer-key-file"]] {
+            let file = |flag| Some(super::relative_to(path, self.all.get(flag)?.as_ref()));
+            let [Some(cert), Some(key)] = flags.map(file) else { continue };
+            let TlsFiles { cert, key, .. } = in_use(&TlsFiles { ca: PathBuf::new(), cert, key });
+            let files = [cert, key].map(|file| file.display().to_string());
+            self.all.extend(flags.map(String::from).into_iter().zip(files));
         }
     }
 

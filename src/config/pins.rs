@@ -170,6 +170,10 @@ impl Pins {
         self.digests.contains_key(name)
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.digests.keys()
+    }
+
     /// Why a connection may not use this cipher suite; `None` if it may.
     pub fn refuses_suite(&self, suite: &str) -> Option<String> {
         let permitted = self.suites.is_empty() || self.suites.iter().any(|own| own == suite);

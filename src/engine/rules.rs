@@ -119,8 +119,8 @@ rules! {
                            was truncated, rolled back, rewritten or replaced.";
     AUDIT_LOSS_ACCEPTED = 903, "An operator accepted that audit records were lost. The agents \
                                 store signed heads of the current log from here on.";
-    RECONFIGURED = 904, "The plane or an agent applied changed configuration files. The record has \
-                         the author, the reason, the diff and any sign-off.";
+    RECONFIGURED = 904, "The plane or an agent applied changed configuration files or certificates. The \
+                         record has the author, the reason, the diff and any sign-off.";
     ALERT_RAISED = 905, "A certificate expires soon, a disk is nearly full, the audit log does not \
                          verify, the error budget is exhausted, a probe is not healthy, or the backups are too old.";
     ALERT_CLEARED = 906, "The cause of an alert has been gone for 30 seconds.";

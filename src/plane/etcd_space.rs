@@ -27,10 +27,13 @@ pub(super) fn watch(
     files: &crate::config::plane::PlaneFiles,
 ) -> watch::Receiver<Option<String>> {
     let (warning, receiver) = watch::channel(None);
-    let paths = (files.tls.cert.clone(), files.state_dir.clone());
+    let paths = (files.tls.clone(), files.state_dir.clone());
     tokio::spawn(async move {
         while let Some(client) = client.as_ref().filter(|_| !warning.is_closed()) {
-            let config = client.config();
+            let own = client.clone();
+            let Ok(config) = &tokio::task::spawn_blocking(move || own.config_in_use()).await else {
+                return;
+            };
             let mut pages = vec![];
             for url in &config.endpoints {
                 pages.extend(metrics(config, url).await.map(|page| (url, page)));
@@ -43,9 +46,10 @@ pub(super) fn watch(
                 .pop()
                 .filter(|_| config.member.is_some())
                 .and_then(|(_, page)| Space::of(&page));
-            let (client, (certificate, state_dir)) = (client.clone(), paths.clone());
+            let (client, (tls, state_dir)) = (client.clone(), paths.clone());
             let _ = tokio::task::spawn_blocking(move || {
-                let expiring = first_expiring(client.config(), &certificate);
+                let expiring =
+                    first_expiring(&client.config_in_use(), &tls.in_use(&state_dir).cert);
                 *client.expiring() = expiring;
                 // The next round tries again, and a lack of space has its own warning.
                 own.map(|space| {

@@ -15,6 +15,7 @@
 
 mod api;
 mod audit_log;
+mod certificates;
 mod clusters;
 mod coordination;
 mod drift;

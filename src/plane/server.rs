@@ -9,6 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::certificates::Certificates;
 use super::clusters::{Cluster, NotFound};
 use super::runtime::{AGENT_SILENCE_MAX, Request as Inward, StartError};
 use super::supervisor::Host;
@@ -28,6 +29,7 @@ use crate::wire::{self, channel::DOCUMENT_BYTES_MAX, leader, tls};
 struct Service {
     host: Host,
     refusals: Refusals,
+    certificates: Arc<Certificates>,
 }
 
 impl From<NotFound> for Status {
@@ -134,13 +136,18 @@ impl Service {
 }
 
 /// Serves until the process ends.
-pub(super) fn start(listener: std::net::TcpListener, host: Host) -> Result<(), StartError> {
+pub(super) fn start(
+    listener: std::net::TcpListener,
+    host: Host,
+    files: &crate::config::plane::PlaneFiles,
+) -> Result<(), StartError> {
     let other =
         |e: std::io::Error| StartError::Other(format!("cannot serve agents and users: {e}"));
     listener.set_nonblocking(true).map_err(other)?;
     let listener = tokio::net::TcpListener::from_std(listener).map_err(other)?;
     let incoming = tls::until_revoked(listener, host.handshakes.clone());
-    let service = Arc::new(Service { host, refusals: Refusals::default() });
+    let certificates = Arc::new(Certificates::new(host.clone(), files));
+    let service = Arc::new(Service { host, certificates, refusals: Refusals::default() });
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(std::time::Duration::from_secs(2)))
         .http2_keepalive_timeout(Some(std::time::Duration::from_secs(4)))
@@ -274,6 +281,21 @@ impl Console for Service {
     }
 
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
+        if request.get_ref().kind == wire::certificates::KIND {
+            let asked = wire::open(wire::certificates::KIND, request.get_ref())?;
+            let own = Arc::clone(&self.certificates);
+            return match asked {
+                wire::certificates::Request::Leader(asked) => {
+                    let (cluster, who) = self.route(&request)?;
+                    wire::certificates::respond(move || own.answer_as_leader(&cluster, &who, asked))
+                        .await
+                }
+                asked => {
+                    let who = self.host.credentials.caller(&request)?;
+                    wire::certificates::respond(move || own.answer(&who, asked)).await
+                }
+            };
+        }
         let reply = match wire::open("call", request.get_ref())? {
             CallRequest::Clusters => CallReply::Clusters(self.list(&request)?),
             CallRequest::Regions => {

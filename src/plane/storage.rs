@@ -76,7 +76,9 @@ pub async fn etcd_client(files: &PlaneFiles) -> Result<Option<etcd::Client>, Sta
         None => None,
     };
     let client = etcd::Client::new(config, password);
-    client.map(Some).map_err(|e| StartError::Other(format!("cannot start the etcd client: {e}")))
+    client
+        .map(|client| Some(client.with_renewals_in(&files.state_dir)))
+        .map_err(|e| StartError::Other(format!("cannot start the etcd client: {e}")))
 }
 
 /// The token of a plane with the embedded store.

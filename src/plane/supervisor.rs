@@ -142,7 +142,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         other(&format!("cannot listen on {listen}"), hint)
     })?;
     let shared = directory.as_ref().map(|directory| Arc::new(directory.allowlist.clone()));
-    let credentials = Credentials::read(&tls)?;
+    let credentials = Credentials::of_service(&tls, &files.state_dir)?;
     let mut handshakes = credentials.clone();
     if let Some(shared) = &shared {
         handshakes = handshakes.pinned(&shared.pins().suites_only());
@@ -221,7 +221,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
             .map_err(|e| other(&format!("cannot listen on {address} (http.monitoring)"), e))?;
     }
     api::start(&http, host.clone())?;
-    server::start(listener, host)?;
+    server::start(listener, host, &supervisor.files)?;
     tracing::info!(clusters = supervisor.files.clusters.len(), %listen, "plane started");
     let (mut second, mut resignation) =
         (runtime::every(Duration::from_secs(1)), Resignation::default());
@@ -548,8 +548,11 @@ impl Supervisor {
         tracing::info!(cluster = %id, "{}", crate::model::text::visible(&text));
         if let Ok(cluster) = self.host.clusters.find(Some(id.as_str())) {
             let actor = if who == SIGHUP { "plane" } else { who }.to_owned();
-            let (done, recorded) = oneshot::channel();
-            if cluster.requests.try_send(Request::Membership { actor, text, done }).is_ok() {
+            let (stored, recorded) = oneshot::channel();
+            let rule = crate::engine::rules::RECONFIGURED;
+            let record =
+                Request::Record { rule, actor, text, data: serde_json::Value::Null, stored };
+            if cluster.requests.try_send(record).is_ok() {
                 let _ = tokio::time::timeout(PATIENCE, recorded).await;
             }
         }

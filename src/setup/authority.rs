@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName,
-    DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
+    DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, RevokedCertParams,
+    SerialNumber,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -51,13 +52,11 @@ fn params(name: &str, days: Option<u32>, serial: &[u8]) -> CertificateParams {
     params
 }
 
-/// A new key, and a serial number derived from it. The first byte keeps the number positive and its
-/// encoding at full length.
-fn key_and_serial() -> Result<(KeyPair, Vec<u8>), rcgen::Error> {
-    let key = KeyPair::generate()?;
-    let mut serial = Sha256::digest(key.public_key_raw())[..12].to_vec();
+/// The first byte keeps the number positive and its encoding at full length.
+fn serial_for(key: &impl PublicKeyData) -> Vec<u8> {
+    let mut serial = Sha256::digest(key.der_bytes())[..12].to_vec();
     serial[0] = 0x40 | (serial[0] & 0x3f);
-    Ok((key, serial))
+    serial
 }
 
 impl Authority {
@@ -66,8 +65,8 @@ impl Authority {
     /// # Errors
     /// If no key can be generated.
     pub fn new(name: &str, days: Option<u32>) -> Result<Self, rcgen::Error> {
-        let (key, serial) = key_and_serial()?;
-        let mut params = params(name, days, &serial);
+        let key = KeyPair::generate()?;
+        let mut params = params(name, days, &serial_for(&key));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let pem = params.self_signed(&key)?.pem();
@@ -124,7 +123,20 @@ impl Authority {
         served: &[&str],
         days: Option<u32>,
     ) -> Result<Issued, rcgen::Error> {
-        let (key, serial) = key_and_serial()?;
+        let key = KeyPair::generate()?;
+        Ok(Issued { key: key.serialize_pem(), ..self.certify(&key, cluster, name, served, days)? })
+    }
+
+    /// The same for a key that stays with its owner.
+    pub(super) fn certify(
+        &self,
+        key: &impl PublicKeyData,
+        cluster: Option<&str>,
+        name: &str,
+        served: &[&str],
+        days: Option<u32>,
+    ) -> Result<Issued, rcgen::Error> {
+        let serial = serial_for(key);
         let mut params = params(name, days, &serial);
         if let Some(cluster) = cluster {
             let unit = format!("{}{cluster}", crate::config::pins::CLUSTER_UNIT);
@@ -138,8 +150,8 @@ impl Authority {
                     .subject_alt_names;
             params.extended_key_usages.push(ServerAuth);
         }
-        let certificate = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued { serial: hex::encode(serial), certificate, key: key.serialize_pem() })
+        let certificate = params.signed_by(key, &self.issuer)?.pem();
+        Ok(Issued { serial: hex::encode(serial), certificate, key: String::new() })
     }
 
     /// A signed revocation list as PEM, from serial numbers and the times of their revocation.

@@ -91,7 +91,7 @@ pub fn check(path: &Path) -> Result<&'static str, Problem> {
             check_members(path, &agent.cluster, &agent.allowlist)?;
             check_logins(path, &agent)?;
             check_certificate(
-                &agent.tls,
+                &agent.tls.in_use(&agent.state_dir),
                 (agent.node.node_id.as_str(), agent.allowlist.pins()),
                 Credentials::unfit_for_node,
             )?;
@@ -165,7 +165,11 @@ fn check_plane(path: &Path, plane: &PlaneConfig) -> Result<(), Problem> {
         .clone()
         .with_revision(revision.filter(|_| plane.sources.allowed().is_some()))?
         .jobs(|id, params| library.check_start(id, params))?;
-    check_certificate(&plane.tls, ("plane", plane.allowlist.pins()), Credentials::unfit_for_node)
+    check_certificate(
+        &plane.tls.in_use(&config::plane::read_state_dir(path)?),
+        ("plane", plane.allowlist.pins()),
+        Credentials::unfit_for_node,
+    )
 }
 
 /// Reads the password files of the servers, and the logins of the routes that this agent updates.

@@ -18,6 +18,7 @@ pub(crate) mod layout;
 pub(crate) mod newcomer;
 pub mod pki;
 pub(crate) mod planes;
+mod renewal;
 pub mod server;
 
 pub use authority::Authority;
@@ -48,4 +49,4 @@ impl SetupError {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -5,6 +5,7 @@
 //! | `ca.pem` | The authority's certificate, followed by its revocation list if there is one |
 //! | `ca.key` | Its private key |
 //! | `issued/SERIAL.pem` | Every certificate that it has issued |
+//! | `issued/SERIAL.replaced` | Empty. The host has confirmed a renewal of that certificate. |
 //! | `addresses.yaml` | The part of `identity.yaml` that all users share |
 //! | `etcd/ca.pem`, `etcd/ca.key` | The authority of the planes' own etcd, if there is one |
 
@@ -130,12 +131,17 @@ pub struct Entry {
     /// `valid`, `expired` or `revoked`.
     pub state: &'static str,
     #[serde(skip)]
-    usage: Usage,
+    pub(crate) usage: Usage,
+    /// The cluster that it is limited to.
+    #[serde(skip)]
+    pub(crate) cluster: Option<crate::model::ClusterId>,
+    #[serde(skip)]
+    pub(crate) is_replaced: bool,
 }
 
 /// An authority's directory, locked against other `quorate pki` commands.
 pub struct Pki {
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     pub(super) authority: Authority,
     /// Serial numbers, with the time of their revocation.
     revoked: Vec<(Vec<u8>, SystemTime)>,
@@ -197,6 +203,8 @@ impl Pki {
                 entries.map(|e| (e.raw_serial().to_vec(), e.revocation_date.to_datetime().into())),
             );
         }
+        revoked.sort();
+        revoked.dedup_by(|later, first| later.0 == first.0);
         let authority = Authority::with_key(&own, key, pem)?;
         Ok(Self { directory, authority, revoked, _lock: lock })
     }
@@ -208,8 +216,12 @@ impl Pki {
 
     pub(super) fn entry(&self, path: &Path) -> Result<Entry, SetupError> {
         let der = sections(&read_text(path)?, "CERTIFICATE").into_iter().next().unwrap_or_default();
-        let (_, certificate) = x509_parser::parse_x509_certificate(&der)
-            .map_err(|_| SetupError::file(path, "contains no certificate"))?;
+        self.entry_of(&der).ok_or_else(|| SetupError::file(path, "contains no certificate"))
+    }
+
+    pub(super) fn entry_of(&self, der: &[u8]) -> Option<Entry> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let serial = hex::encode(certificate.raw_serial());
         let expires = WallTime(certificate.validity().not_after.timestamp() * 1_000);
         let state = match self.revoked.iter().any(|(serial, _)| serial == certificate.raw_serial())
         {
@@ -218,16 +230,18 @@ impl Pki {
             false => "valid",
         };
         let usages = certificate.extended_key_usage().ok().flatten();
-        Ok(Entry {
-            name: crate::wire::tls::common_name(&der).unwrap_or_default(),
-            serial: hex::encode(certificate.raw_serial()),
+        Some(Entry {
+            name: crate::wire::tls::common_name(der).unwrap_or_default(),
+            cluster: crate::config::pins::cluster_of(der),
+            is_replaced: self.replaced_marker(&serial).exists(),
+            serial,
             expires: expires.rfc3339(),
             state,
             usage: match usages.is_some_and(|usages| usages.value.server_auth) {
                 true => Usage::Service,
                 false => Usage::User,
             },
-            fingerprint: crate::config::pins::fingerprint(&der),
+            fingerprint: crate::config::pins::fingerprint(der),
         })
     }
 
@@ -246,7 +260,7 @@ impl Pki {
     }
 
     /// Records a certificate before anyone can use it, so that it can always be revoked.
-    fn record(&self, issued: &Issued) -> Result<PathBuf, SetupError> {
+    pub(super) fn record(&self, issued: &Issued) -> Result<PathBuf, SetupError> {
         let mut record = FileSet::default();
         record.add(record_of(issued), &issued.certificate);
         record.write(&self.directory)?;
@@ -299,14 +313,15 @@ impl Pki {
         if !self.entries()?.iter().any(|entry| entry.fingerprint == old.fingerprint) {
             return refused("was not issued by this authority");
         }
-        if old.state == "revoked" {
+        // After a renewal on the host, this one may have been revoked while its name stays in use.
+        let is_current = |entry: &Entry| {
+            (&entry.name, &entry.cluster) == (&old.name, &old.cluster) && entry.state != "revoked"
+        };
+        if old.state == "revoked" && !(old.is_replaced && self.entries()?.iter().any(is_current)) {
             return refused("is revoked; create a new identity with `quorate pki issue`");
         }
-        let chain = crate::wire::credentials::certificates(&file)
-            .map_err(|e| SetupError::Invalid(e.to_string()))?;
-        let cluster = chain.first().and_then(|der| crate::config::pins::cluster_of(der));
         let issued = self.authority.issue_in(
-            cluster.as_ref().map(|id| id.as_str()),
+            old.cluster.as_ref().map(|id| id.as_str()),
             &old.name,
             old.usage,
             Some(days),
@@ -345,19 +360,40 @@ impl Pki {
     /// # Errors
     /// If none matches, or `ca.pem` cannot be replaced.
     pub fn revoke(mut self, which: &str) -> Result<Vec<Entry>, SetupError> {
+        let mut entries = self.matching(which)?;
+        self.revoke_all(&mut entries)?;
+        Ok(entries)
+    }
+
+    /// The certificate with this serial number, or all with this name.
+    pub(crate) fn matching(&self, which: &str) -> Result<Vec<Entry>, SetupError> {
         let mut entries = self.entries()?;
         entries.retain(|entry| entry.name == which || entry.serial.eq_ignore_ascii_case(which));
         if entries.is_empty() {
             let why = format!("no certificate has the name or serial number {which:?}");
             return Err(SetupError::Invalid(format!("{why}; `quorate pki show` lists them")));
         }
+        Ok(entries)
+    }
+
+    pub(crate) fn revoke_all(&mut self, entries: &mut [Entry]) -> Result<(), SetupError> {
         for entry in entries.iter_mut().filter(|entry| entry.state != "revoked") {
             self.revoked.push((hex::decode(&entry.serial).unwrap_or_default(), SystemTime::now()));
             entry.state = "revoked";
         }
-        let list = self.authority.revocation_list(&self.revoked)?;
-        replace(&self.ca_file(), &(without_lists(self.authority.pem()) + &list))?;
-        Ok(entries)
+        let list = self.list()?.unwrap_or_default();
+        replace(&self.ca_file(), &(without_lists(self.authority.pem()) + &list))
+    }
+
+    /// The revocation list as PEM; `None` if nothing is revoked.
+    pub(crate) fn list(&self) -> Result<Option<String>, SetupError> {
+        let list =
+            (!self.revoked.is_empty()).then(|| self.authority.revocation_list(&self.revoked));
+        Ok(list.transpose()?)
+    }
+
+    pub(crate) fn revoked_serials(&self) -> impl Iterator<Item = String> {
+        self.revoked.iter().map(|(serial, _)| hex::encode(serial))
     }
 }
 

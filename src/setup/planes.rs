@@ -105,7 +105,11 @@ pub(super) fn issue(
     host: &str,
     days: u32,
 ) -> Result<super::authority::Issued, SetupError> {
-    Ok(authority.issue_serving(None, host, &[host, LOOPBACK, "::1"], Some(days))?)
+    Ok(authority.issue_serving(None, host, &member_names(host), Some(days))?)
+}
+
+pub(super) fn member_names(host: &str) -> [&str; 3] {
+    [host, LOOPBACK, "::1"]
 }
 
 /// The plane on one node's host.

@@ -106,7 +106,9 @@ fn lazy_channel(
             let tls = tokio::time::timeout(HELLO_TIMEOUT, hello)
                 .await
                 .map_err(|_| NotConnected::Silent)?
+                .map_err(|error| credentials.explain_expiry(error))
                 .map_err(refused)?;
+            credentials.check_own_expiry().map_err(refused)?;
             credentials.admit(tls.get_ref().1, Some(&server.to_str())).map_err(refused)?;
             Ok::<_, NotConnected>(TokioIo::new(credentials.revocable(tls, |tls| tls.get_ref().1)))
         }
@@ -296,6 +298,8 @@ impl Client {
         // What a plane reports explains more than a failed connection.
         failures.sort_by_key(|error| (error.not_leading.is_none(), error.address.clone()));
         let mut first = failures.remove(0);
+        // A hint ends the message, and applies to the other planes too.
+        failures.retain(|_| !first.why.contains("Hint: "));
         for other in failures.iter().filter(|other| other.not_leading.is_none()) {
             first.why = format!("{}; {other}", first.why);
         }
@@ -308,14 +312,24 @@ impl Client {
     }
 
     async fn call_one(&self, request: &CallRequest) -> Result<CallReply, Refused> {
+        let limit =
+            if matches!(request, CallRequest::Link(_)) { SCAN_TIMEOUT } else { CALL_TIMEOUT };
+        self.send("call", request, limit).await
+    }
+
+    /// Sends a document once, to the server that answered last.
+    pub(super) async fn send<T: serde::de::DeserializeOwned>(
+        &self,
+        kind: &str,
+        request: &impl serde::Serialize,
+        limit: Duration,
+    ) -> Result<T, Refused> {
         // A failure is reported by the connection attempt below.
         let _ = resolver::system().resolve(self.address(), CALL_LOOKUP_TIMEOUT).await;
         let mut client =
             ConsoleClient::new(self.channel()).max_decoding_message_size(REPLY_BYTES_MAX);
-        let limit =
-            if matches!(request, CallRequest::Link(_)) { SCAN_TIMEOUT } else { CALL_TIMEOUT };
-        let answer = self.bounded(limit, client.call(self.request(seal("call", request)))).await?;
-        open("call", &answer).map_err(|s| self.refused(&s))
+        let answer = self.bounded(limit, client.call(self.request(seal(kind, request)))).await?;
+        open(kind, &answer).map_err(|s| self.refused(&s))
     }
 
     async fn bounded<T>(

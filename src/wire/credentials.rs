@@ -18,6 +18,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig, crypto};
 
+use super::renewed::Renewed;
 use super::revocable::{Serial, revoked_in};
 use crate::config::TlsFiles;
 use crate::config::pins::Pins;
@@ -35,7 +36,7 @@ pub struct TlsError {
 }
 
 impl TlsError {
-    fn new(path: &Path, why: impl std::fmt::Display) -> Self {
+    pub(super) fn new(path: &Path, why: impl std::fmt::Display) -> Self {
         Self { file: path.display().to_string(), why: why.to_string() }
     }
 }
@@ -52,6 +53,8 @@ pub struct Credentials(Arc<Shared>, Arc<Mutex<Arc<Pins>>>);
 #[derive(Debug)]
 struct Shared {
     files: TlsFiles,
+    /// `None` for a user.
+    renewed: Option<Renewed>,
     reading: Mutex<Reading>,
     loaded: Mutex<Arc<Loaded>>,
 }
@@ -59,7 +62,7 @@ struct Shared {
 #[derive(Debug)]
 struct Reading {
     /// The state of the files that are in use.
-    stamps: [Stamp; 3],
+    stamps: [Stamp; 5],
     /// Why newer files were refused, so that it is logged once.
     refused: String,
 }
@@ -77,7 +80,7 @@ pub(super) struct Loaded {
     pub(super) revoked: BTreeSet<Serial>,
     validity: Vec<Validity>,
     /// The certificate's common name, which is this process's identity.
-    name: String,
+    pub(super) name: String,
     /// Why a peer with the same authorities would reject it as a client, and as a server.
     rejected: [Option<String>; 2],
 }
@@ -128,10 +131,20 @@ impl Credentials {
     /// # Errors
     /// [`TlsError`] naming the file.
     pub fn read(files: &TlsFiles) -> Result<Self, TlsError> {
-        let stamps = stamps(files);
-        let loaded = Arc::new(load(files)?);
+        Self::with(files, None)
+    }
+
+    /// Those of an agent or a plane, with what was delivered to its state directory.
+    pub(crate) fn of_service(files: &TlsFiles, state_dir: &Path) -> Result<Self, TlsError> {
+        Self::with(files, Some(Renewed::in_directory(state_dir)))
+    }
+
+    fn with(files: &TlsFiles, renewed: Option<Renewed>) -> Result<Self, TlsError> {
+        let stamps = stamps(files, renewed.as_ref());
+        let loaded = Arc::new(load_in_use(files, renewed.as_ref())?);
         let shared = Shared {
             files: files.clone(),
+            renewed,
             reading: Mutex::new(Reading { stamps, refused: String::new() }),
             loaded: Mutex::new(loaded),
         };
@@ -176,14 +189,12 @@ impl Credentials {
     pub fn look(&self) {
         // Only one check runs at a time, so that a hung disk blocks only one thread.
         let Ok(mut known) = self.0.reading.try_lock() else { return };
-        let found = stamps(&self.0.files);
+        let found = stamps(&self.0.files, self.0.renewed.as_ref());
         if known.stamps == found {
             return;
         }
-        let loaded = load(&self.0.files).and_then(|loaded| {
-            let unfit = loaded.unfit_to_replace(&self.now(), WallTime(now_ms()));
-            let unfit = unfit
-                .or_else(|| self.pins().refuses_certificate(&loaded.name, &loaded.own.cert[0]));
+        let loaded = load_in_use(&self.0.files, self.0.renewed.as_ref()).and_then(|loaded| {
+            let unfit = self.unfit_as_next(&loaded);
             unfit.map_or(Ok(loaded), |why| Err(TlsError::new(&self.0.files.cert, why)))
         });
         match loaded {
@@ -200,6 +211,20 @@ impl Credentials {
                 known.refused = error.to_string();
             }
         }
+    }
+
+    pub(super) fn unfit_as_next(&self, next: &Loaded) -> Option<String> {
+        let unfit = next.unfit_to_replace(&self.now(), WallTime(now_ms()));
+        unfit.or_else(|| self.pins().refuses_certificate(&next.name, &next.own.cert[0]))
+    }
+
+    /// The files that the configuration names.
+    pub(super) fn configured(&self) -> &TlsFiles {
+        &self.0.files
+    }
+
+    pub(super) fn renewed(&self) -> Option<&Renewed> {
+        self.0.renewed.as_ref()
     }
 
     /// Why peers would reject these files for the node called `name`; `None` if they would not.
@@ -285,8 +310,14 @@ fn coarse(ms: i64) -> Span {
     millis(ms - ms.rem_euclid(unit))
 }
 
-fn stamps(files: &TlsFiles) -> [Stamp; 3] {
-    [&files.ca, &files.cert, &files.key].map(|path| stamp(path))
+fn stamps(files: &TlsFiles, renewed: Option<&Renewed>) -> [Stamp; 5] {
+    [
+        stamp(&files.ca),
+        stamp(&files.cert),
+        stamp(&files.key),
+        renewed.and_then(|renewed| stamp(&renewed.in_use(files).cert)),
+        renewed.and_then(|renewed| stamp(&renewed.list_file())),
+    ]
 }
 
 /// The bytes of a PEM file, without a byte order mark.
@@ -327,7 +358,17 @@ fn validities(
     certificates.iter().map(one).collect()
 }
 
-fn load(files: &TlsFiles) -> Result<Loaded, TlsError> {
+fn load_in_use(files: &TlsFiles, renewed: Option<&Renewed>) -> Result<Loaded, TlsError> {
+    match renewed {
+        Some(renewed) => load(&renewed.in_use(files), renewed.list(&files.ca)?),
+        None => load(files, None),
+    }
+}
+
+pub(super) fn load(
+    files: &TlsFiles,
+    delivered: Option<CertificateRevocationListDer<'static>>,
+) -> Result<Loaded, TlsError> {
     let (authorities, chain) = (certificates(&files.ca)?, certificates(&files.cert)?);
     let key = || private_key(&files.key);
     let mut roots = RootCertStore::empty();
@@ -344,9 +385,12 @@ fn load(files: &TlsFiles) -> Result<Loaded, TlsError> {
     };
     let versions = |e| TlsError::new(&files.cert, e);
     let unusable_ca = |e| TlsError::new(&files.ca, e);
-    let lists: Vec<_> = CertificateRevocationListDer::pem_slice_iter(&pem(&files.ca)?)
+    let mut lists: Vec<_> = CertificateRevocationListDer::pem_slice_iter(&pem(&files.ca)?)
         .collect::<Result<_, _>>()
         .map_err(|e| TlsError::new(&files.ca, format!("cannot be read: {e}")))?;
+    lists.extend(delivered);
+    // A handshake consults only an authority's first list, and the longest is its newest.
+    lists.sort_by_cached_key(|list| std::cmp::Reverse(revoked_in(list).len()));
     let revoked = lists.iter().flat_map(|list| revoked_in(list)).collect();
     // An authority that has revoked nothing has no list.
     let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())

@@ -7,10 +7,12 @@
 //! the cluster view to consoles as a snapshot and patches. `signing` seals the audit log. `http`
 //! and `metrics` serve health checks and Prometheus.
 
+pub(crate) mod certificates;
 pub mod channel;
 mod configuration;
 pub mod credentials;
 pub mod evacuation;
+mod expiry;
 pub mod feed;
 pub mod http;
 pub mod incidents;
@@ -22,6 +24,7 @@ pub mod node_changes;
 pub mod outbound;
 pub mod redis;
 pub mod refusals;
+mod renewed;
 pub mod resolver;
 mod revocable;
 pub mod signing;

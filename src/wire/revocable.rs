@@ -13,6 +13,11 @@ use super::credentials::Credentials;
 /// Identifies a certificate in a revocation list: its issuer's name and its serial number.
 pub(super) type Serial = (Vec<u8>, Vec<u8>);
 
+pub(super) fn serial_of(der: &[u8]) -> Option<Serial> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    Some((certificate.issuer().as_raw().to_vec(), certificate.raw_serial().to_vec()))
+}
+
 /// The entries of a revocation list in DER.
 pub(super) fn revoked_in(list: &[u8]) -> Vec<Serial> {
     let Ok((_, list)) = x509_parser::parse_x509_crl(list) else { return vec![] };
@@ -30,12 +35,8 @@ pub(crate) struct Revocable<S> {
 impl Credentials {
     /// `state` finds the finished handshake in the stream.
     pub(crate) fn revocable<S>(&self, stream: S, state: fn(&S) -> &CommonState) -> Revocable<S> {
-        let serial = |der: &[u8]| {
-            let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-            Some((certificate.issuer().as_raw().to_vec(), certificate.raw_serial().to_vec()))
-        };
         let chain = state(&stream).peer_certificates().unwrap_or_default();
-        let chain = chain.iter().filter_map(|der| serial(der)).collect();
+        let chain = chain.iter().filter_map(|der| serial_of(der)).collect();
         Revocable { stream, chain, credentials: self.clone() }
     }
 }

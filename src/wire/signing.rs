@@ -10,6 +10,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::{SignatureScheme, crypto};
 
 use super::credentials::{self, Credentials, TlsError};
+use crate::model::WallTime;
 use crate::model::seal::{Seal, Statement};
 
 /// Precedes the signed text. No TLS handshake signs a message that begins like this.
@@ -28,10 +29,19 @@ impl Credentials {
     /// # Errors
     /// If the key cannot sign.
     pub fn seal(&self, statement: &Statement) -> Result<Seal, String> {
+        self.sign(CONTEXT, statement)
+    }
+
+    /// `context` is a line that tells this kind of document from all others.
+    pub(super) fn sign(
+        &self,
+        context: &str,
+        statement: &impl serde::Serialize,
+    ) -> Result<Seal, String> {
         let own = &self.now().own;
         let signer = own.key.choose_scheme(&SCHEMES).ok_or("the TLS key's type cannot sign")?;
         let statement = serde_json::to_string(statement).map_err(|e| e.to_string())?;
-        let signature = signer.sign(format!("{CONTEXT}{statement}").as_bytes());
+        let signature = signer.sign(format!("{context}{statement}").as_bytes());
         Ok(Seal {
             statement,
             scheme: signer.scheme().into(),
@@ -60,13 +70,27 @@ impl Authorities {
     /// # Errors
     /// Why the seal is not to be trusted.
     pub fn verify(&self, seal: &Seal) -> Result<(), String> {
+        let signer = self.signer(CONTEXT, seal, seal.claimed().ok_or("it is damaged")?.at)?;
+        match super::tls::common_name(&signer).unwrap_or_default() {
+            name if name == "plane" => Ok(()),
+            name => Err(format!("it was signed by {name:?}, not by the control plane")),
+        }
+    }
+
+    /// The certificate of the service that signed a document, if it was valid at that time.
+    pub(super) fn signer(
+        &self,
+        context: &str,
+        seal: &Seal,
+        at: WallTime,
+    ) -> Result<CertificateDer<'static>, String> {
         let damaged = || "it is damaged".to_owned();
         let decode = |text: &String| BASE64_STANDARD.decode(text).map_err(|_| damaged());
         let chain = seal.certificates.iter().map(|text| decode(text).map(CertificateDer::from));
         let chain = chain.collect::<Result<Vec<_>, _>>()?;
         let (own, intermediates) = chain.split_first().ok_or_else(damaged)?;
         let certificate = webpki::EndEntityCert::try_from(own).map_err(|_| damaged())?;
-        let at = u64::try_from(seal.claimed().ok_or_else(damaged)?.at.0).map_err(|_| damaged())?;
+        let at = u64::try_from(at.0).map_err(|_| damaged())?;
         let at = UnixTime::since_unix_epoch(Duration::from_millis(at));
         let anchors = self.0.iter().filter_map(|der| webpki::anchor_from_trusted_cert(der).ok());
         let anchors: Vec<_> = anchors.collect();
@@ -75,17 +99,13 @@ impl Authorities {
         certificate
             .verify_for_usage(algorithms.all, &anchors, intermediates, at, usage, None, None)
             .map_err(|e| format!("its certificate was not issued by this authority ({e})"))?;
-        let name = super::tls::common_name(own).unwrap_or_default();
-        if name != "plane" {
-            return Err(format!("it was signed by {name:?}, not by the control plane"));
-        }
         let (message, signature) =
-            (format!("{CONTEXT}{}", seal.statement), decode(&seal.signature)?);
+            (format!("{context}{}", seal.statement), decode(&seal.signature)?);
         let of_scheme = algorithms.mapping.iter().filter(|(s, _)| u16::from(*s) == seal.scheme);
         of_scheme
             .flat_map(|(_, algorithms)| algorithms.iter())
             .any(|with| certificate.verify_signature(*with, message.as_bytes(), &signature).is_ok())
-            .then_some(())
+            .then(|| own.clone())
             .ok_or_else(|| "its signature does not match its statement".to_owned())
     }
 }

@@ -86,7 +86,8 @@ async fn handshake(
 ) -> std::io::Result<TlsStream<TcpStream>> {
     tcp.set_nodelay(true)?;
     let config = Arc::clone(&credentials.current().await.server);
-    let stream = TlsAcceptor::from(config).accept(tcp).await?;
+    let stream = TlsAcceptor::from(config).accept(tcp).await;
+    let stream = stream.map_err(|error| credentials.explain_expiry(error))?;
     credentials.admit(stream.get_ref().1, None)?;
     Ok(stream)
 }

@@ -235,7 +235,7 @@ def _maintain_etcd(site):
     # etcd counts freed pages only at its next writes.
     until("the defragmentation", lambda: _etcdctl(db1, "put", "filler", "") and all(_member(host)["dbSize"] < 1e7 for host in (db1, db2, db3)))
     before = (certificate := db3.file("/etc/quorate/plane/etcd/cert.pem")).read_text()
-    site.follow("hosts.md", "Renewing certificates")
+    site.follow("certificates.md", "After expiry")
     assert certificate.read_text() != before
     site.healthy()
 

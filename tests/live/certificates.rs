@@ -127,12 +127,12 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     let refused = cluster.runtime.block_on(call).unwrap_err();
     assert!(refused.closed, "{refused}");
 
-    // Thirteen days before expiry is within the warning period.
-    next.issue("node-2", &lab.join("node-2/tls"), in_days(13));
+    // Four weeks before expiry is within the warning period.
+    next.issue("node-2", &lab.join("node-2/tls"), in_days(28));
     // A reconnecting WAL receiver is also reported briefly, so match the text.
     cluster.until("the expiry is reported", 20, |v| {
         v.state == ClusterState::Degraded
-            && v.why.contains("the certificate of node-2 expires in 12 days")
+            && v.why.contains("the certificate of node-2 expires in 27 days")
     });
     assert_eq!(cluster.status(&["--check"]).1, Some(6));
     next.issue("node-2", &lab.join("node-2/tls"), in_days(100));
@@ -161,7 +161,7 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
             && cluster.log_contains("node-1/agent.log", "certificate expired")
     });
     comes_true("the rejected node logs the reason", 30, || {
-        cluster.log_contains("node-3/agent.log", "CertificateExpired")
+        cluster.log_contains("node-3/agent.log", "the certificate of node-3 expired at")
     });
     next.issue("node-3", &lab.join("node-3/tls"), in_days(100));
     let after = cluster.steady();

@@ -19,6 +19,7 @@ use crate::engine::status::without_plane;
 use crate::model::NotDone;
 use crate::model::view::ClusterView;
 use crate::os;
+use crate::wire::certificates::{self, Recipient};
 use crate::wire::feed::{EventStream, Feed};
 use crate::wire::message::{CallReply, CallRequest, PeerMessage};
 use crate::wire::proto::console_server::{Console, ConsoleServer};
@@ -45,6 +46,7 @@ struct Service {
     watched: Notify,
     refusals: Refusals,
     logical: Logical,
+    recipient: Arc<Recipient>,
 }
 
 impl Service {
@@ -138,6 +140,7 @@ pub(crate) fn start(
         logical,
         feed,
         watched: Notify::new(),
+        recipient: Arc::new(Recipient::new(credentials.clone(), None)),
         refusals: Refusals::default(),
     });
     let server = tonic::transport::Server::builder()
@@ -226,6 +229,14 @@ impl Console for Service {
     }
 
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
+        if request.get_ref().kind == certificates::KIND {
+            let who = self.allow(&request, |list, name| list.may(name, Privilege::ViewAudit))?;
+            let asked = wire::open(certificates::KIND, request.get_ref())?;
+            let recipient = Arc::clone(&self.recipient);
+            let config = self.reloader.config();
+            return certificates::respond(move || recipient.answer_as_agent(&config, &who, asked))
+                .await;
+        }
         let is_node = |list: &Allowlist, name: &str| list.allows(name, &[Permission::Node]);
         let call = wire::open("call", request.get_ref());
         let is_for_peers =

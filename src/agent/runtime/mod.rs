@@ -181,7 +181,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     resolver::system().persist(config.state_dir.join("addresses.json"));
     let listener = bind(&config.listen).await?;
     let mut timer = os::Timer::new().map_err(|e| other("cannot create a timer", e))?;
-    let credentials = Credentials::read(&config.tls)?.pinned(config.allowlist.pins());
+    let credentials =
+        Credentials::of_service(&config.tls, &config.state_dir)?.pinned(config.allowlist.pins());
     let mut record = Record::open(&config)?;
     if let Some(marker) = joins.filter(|marker| marker.floor > record.saved().taken) {
         record.keep(VoterRecord { taken: marker.floor, ..record.saved().clone() })?;

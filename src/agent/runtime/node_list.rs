@@ -42,7 +42,7 @@ fn would_start_alike(running: &AgentConfig) -> bool {
     let ports = |config: &AgentConfig| (config.node.postgres_port, config.node.redis_port);
     crate::config::sources::is_same("agent.yaml", before, after)
         && ports(running) == ports(&new)
-        && crate::wire::tls::Credentials::read(&new.tls).is_ok()
+        && crate::wire::tls::Credentials::of_service(&new.tls, &new.state_dir).is_ok()
         && new.postgres.iter().all(|own| {
             !new.resource.has_postgres()
                 || crate::agent::adapter::postgres::Programs::of(own).is_ok()

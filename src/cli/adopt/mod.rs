@@ -216,8 +216,8 @@ pub(super) async fn hello(
     node: &NodeId,
     address: &str,
 ) -> Result<NodeReport, String> {
-    let client =
-        Client::new(address, node.as_str(), &config.tls).map_err(|refused| refused.to_string())?;
+    let client = Client::new(address, node.as_str(), &config.tls.in_use(&config.state_dir))
+        .map_err(|refused| refused.to_string())?;
     match client.exchange(&PeerMessage::Hello).await {
         Ok(PeerReply::Hello(hello)) => hello
             .report

@@ -10,16 +10,16 @@ use crate::os;
 use crate::wire::tls::Credentials;
 
 pub(super) fn of(config: &AgentConfig) -> Vec<Finding> {
-    let certificates =
-        Credentials::read(&config.tls).map_or(vec![], |own| own.certificates(os::wall()));
+    let tls = config.tls.in_use(&config.state_dir);
+    let certificates = Credentials::read(&tls).map_or(vec![], |own| own.certificates(os::wall()));
     let dated = certificates.iter().filter_map(|certificate| {
-        let file = if certificate.what == "authority" { &config.tls.ca } else { &config.tls.cert };
+        let file = if certificate.what == "authority" { &tls.ca } else { &tls.cert };
         Some((format!("{} certificate", certificate.what), file, (certificate.issued()?, true)))
     });
     // A file may have been copied or edited since its secret was made.
     let passfile =
         config.postgres.as_ref().and_then(|postgres| postgres.replication_passfile.as_ref());
-    let files = [("private key", Some(&config.tls.key)), ("replication password", passfile)];
+    let files = [("private key", Some(&tls.key)), ("replication password", passfile)];
     let files = files.into_iter().filter_map(|(name, file)| {
         Some((name.into(), file?, (WallTime(file?.metadata().ok()?.mtime() * 1_000), false)))
     });

@@ -655,7 +655,8 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
         source: file.display().to_string(),
         ..Finding::new("certificates", name, found)
     };
-    let credentials = match Credentials::read(&config.tls) {
+    let in_use = config.tls.in_use(&config.state_dir);
+    let credentials = match Credentials::of_service(&config.tls, &config.state_dir) {
         Ok(credentials) => credentials,
         Err(TlsError { file, why }) => {
             let is_ca = Path::new(&file) == config.tls.ca;
@@ -667,7 +668,7 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
     for certificate in credentials.certificates(os::wall()) {
         let (name, file) = match certificate.what.as_str() {
             "authority" => ("authority".to_owned(), &config.tls.ca),
-            what => (format!("{what} certificate"), &config.tls.cert),
+            what => (format!("{what} certificate"), &in_use.cert),
         };
         let left = match certificate.left.0 / Span::secs(86_400).0 {
             // `left` saturates after a few centuries.
@@ -678,15 +679,17 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
         let unfit = credentials.unfit_for_node(config.node.node_id.as_str());
         let finding = about(&name, file, left);
         findings.push(match unfit.filter(|_| certificate.what == "own") {
-            _ if certificate.left == Span::ZERO => {
-                finding.but(Verdict::Wrong, "expired; hint: renew it")
-            }
-            Some(why) => finding.but(Verdict::Wrong, why),
-            None if is_ending(&certificate) => finding.but(
-                Verdict::Mind,
-                "expires soon; hint: renew it (new files are loaded \
-                    without a restart)",
+            _ if certificate.left == Span::ZERO => finding.but(
+                Verdict::Wrong,
+                format!(
+                    "expired at {}; hint: see \"After expiry\" in certificates.md",
+                    certificate.until.seconds()
+                ),
             ),
+            Some(why) => finding.but(Verdict::Wrong, why),
+            None if is_ending(&certificate) => {
+                finding.but(Verdict::Mind, "expires soon; hint: run `quorate pki renew --all`")
+            }
             None => finding,
         });
     }

@@ -31,7 +31,7 @@ async fn leads(plane: &Client) -> Result<bool, String> {
 
 pub(super) async fn check(config: &AgentConfig) -> Finding {
     let Some(addresses) = &config.plane else { return judge(&[]) };
-    match Client::new(addresses, "plane", &config.tls) {
+    match Client::new(addresses, "plane", &config.tls.in_use(&config.state_dir)) {
         Ok(client) => {
             judge(&join_all(client.about(Some(&"?".into())).each().iter().map(leads)).await)
         }

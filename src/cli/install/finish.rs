@@ -46,7 +46,8 @@ fn not_started(unit: &str, why: impl std::fmt::Display) -> color_eyre::Report {
 }
 
 pub(super) fn plane(file: &Path) -> Result<()> {
-    let PlaneFiles { listen, tls, store, .. } = PlaneFiles::read(file)?;
+    let PlaneFiles { listen, tls, store, state_dir, .. } = PlaneFiles::read(file)?;
+    let tls = tls.in_use(&state_dir);
     crate::cli::runtime()?.block_on(async {
         let plane = crate::wire::Client::new(&listen.replace("[::]", "[::1]"), "plane", &tls)?;
         let answers = async || match plane.call(&crate::wire::CallRequest::View).await {

@@ -261,7 +261,7 @@ codes! {
     PrimaryMisplaced "primary_misplaced" Residency =>
         warning("primary {} violates data residency", "switch over to an allowed region").engine(),
     CertificateExpiring "certificate_expiring" Certificates =>
-        warning("a certificate of {} expires soon", "replace the certificate of {}").engine().alerts(CertificateExpiry),
+        warning("a certificate of {} expires soon", "renew the certificate of {}; see `quorate pki renew --all`").engine().alerts(CertificateExpiry),
     ClockSkew "clock_skew" Agents => warning("the clock of {} differs from the plane's", "check NTP on {}").weakens().engine(),
     DnsFailing "dns_failing" Agents => warning("DNS lookups are slow or fail on {}", "check the name servers of {}").engine(),
     BackupFailed "backup_failed" Backups =>
@@ -302,7 +302,7 @@ codes! {
     PrimaryWithOnlyPlane "primary_with_only_plane" Planes =>
         warning("primary {} shares its host with the only plane", "switch over, or run more planes").weakens(),
     PlaneCertificateExpiring "plane_certificate_expiring" Planes =>
-        warning("a certificate of plane {} expires soon", "renew the certificates of {}").alerts(CertificateExpiry),
+        warning("a certificate of plane {} expires soon", "renew the certificates of {}; see `quorate pki renew --all`").alerts(CertificateExpiry),
     StandbyPlaneUnready "standby_plane_unready" Planes =>
         warning("plane {} cannot take over", "see quorate store status").weakens().alerts_as(PlaneProblem, "standby").listed(),
     EtcdSpace "etcd_space" Store =>

@@ -107,9 +107,14 @@ pub(super) enum Request {
     Supervisor(crate::model::supervised::Event),
     /// The process received SIGHUP.
     Hangup,
-    /// The cluster was added to the plane, or is about to be removed. `done` is dropped once that is
-    /// recorded.
-    Membership { actor: String, text: String, done: oneshot::Sender<()> },
+    /// A change outside the main loop, for the audit log. `stored` is told whether it was recorded.
+    Record {
+        rule: u16,
+        actor: String,
+        text: String,
+        data: serde_json::Value,
+        stored: oneshot::Sender<bool>,
+    },
 }
 
 /// The one way in for users' requests: hands one to the main loop, and waits for the reply. The error
@@ -409,18 +414,11 @@ impl Plane {
                 self.compare_settings();
             }
             Request::Hangup => self.reloader.signalled(),
-            Request::Membership { actor, text, done: _done } => {
-                let (rule, text) =
-                    ((rules::RECONFIGURED, "configuration"), visible(&text).into_owned());
-                let decision = self.controller.note_as(
-                    self.now(),
-                    os::wall(),
-                    rule,
-                    &actor,
-                    text,
-                    serde_json::Value::Null,
-                );
-                self.settle(decision);
+            Request::Record { rule, actor, text, data, stored } => {
+                let (rule, text) = ((rule, "configuration"), visible(&text).into_owned());
+                let decision =
+                    self.controller.note_as(self.now(), os::wall(), rule, &actor, text, data);
+                let _ = stored.send(self.settle(decision));
             }
             Request::Reviewed(reviewed) => self.finish_reload(*reviewed),
             Request::Unreadable(node, why) => {

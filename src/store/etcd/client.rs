@@ -1,6 +1,7 @@
 //! A blocking client of etcd. It has a thread of its own, so any thread may call it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use secrecy::{ExposeSecret as _, SecretString};
@@ -41,6 +42,8 @@ impl Drop for Background {
 
 struct Shared {
     config: EtcdConfig,
+    /// The plane's, which may have a renewed certificate.
+    state_dir: OnceLock<PathBuf>,
     password: Option<SecretString>,
     /// The index of the member in use, and the session with it once there is one.
     current: Mutex<(usize, Option<Session>)>,
@@ -148,17 +151,21 @@ fn is_refusal(status: &Status) -> bool {
 }
 
 impl Shared {
+    fn in_use(&self) -> EtcdConfig {
+        self.state_dir.get().map_or_else(|| self.config.clone(), |own| self.config.in_use(own))
+    }
+
     /// Connects and logs in. The TLS files are read each time, so that renewed ones are used.
     async fn connect(&self, url: &str) -> Result<Session, Status> {
         let failed = |error: tonic::transport::Error| Status::unavailable(innermost(&error));
-        let read = |path: &std::path::PathBuf| match std::fs::read(path) {
+        let read = |path: &PathBuf| match std::fs::read(path) {
             Ok(pem) => Ok(pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem).to_vec()),
             Err(error) => Err(Status::unavailable(format!("{}: {error}", path.display()))),
         };
         let mut endpoint = Endpoint::from_shared(url.to_owned()).map_err(failed)?;
         if let Some(ca) = self.config.ca.as_ref().filter(|_| url.starts_with("https:")) {
             let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(ca)?));
-            if let Some((cert, key)) = &self.config.certificate {
+            if let Some((cert, key)) = &self.in_use().certificate {
                 tls = tls.identity(Identity::from_pem(read(cert)?, read(key)?));
             }
             let host =
@@ -244,9 +251,24 @@ impl Client {
     pub fn new(config: EtcdConfig, password: Option<SecretString>) -> std::io::Result<Self> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("etcd").enable_all().build()?;
-        let shared =
-            Shared { config, password, current: Mutex::new((0, None)), expiring: Mutex::default() };
+        let shared = Shared {
+            config,
+            password,
+            state_dir: OnceLock::new(),
+            current: Mutex::new((0, None)),
+            expiring: Mutex::default(),
+        };
         Ok(Self { shared: Arc::new(shared), runtime: Arc::new(Background(Some(runtime))) })
+    }
+
+    pub(crate) fn with_renewals_in(self, state_dir: &Path) -> Self {
+        self.shared.state_dir.get_or_init(|| state_dir.into());
+        self
+    }
+
+    /// The configuration with the current certificate.
+    pub(crate) fn config_in_use(&self) -> EtcdConfig {
+        self.shared.in_use()
     }
 
     /// The configuration that it was made with.

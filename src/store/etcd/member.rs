@@ -37,7 +37,7 @@ fn version_of(config: &EtcdConfig, member: &Member) -> Option<Version> {
 }
 
 fn remove_member(client: &Client, member: Member) -> Result<(), StoreError> {
-    if version_of(client.config(), &member).is_some() {
+    if version_of(&client.config_in_use(), &member).is_some() {
         return Err(StoreError::Replica(format!(
             "the etcd member {} is running at {}; stop quorate-etcd there first",
             member.name,
@@ -188,6 +188,23 @@ pub(crate) fn promote(
         }
         _ => Err(StoreError::Replica("it has not reached the other members' peer ports".into())),
     }
+}
+
+/// Fails unless every member votes and can read from the quorum, so that one may restart.
+pub(crate) fn check_all_serve(config: &EtcdConfig) -> Result<(), StoreError> {
+    for member in members(&client_of(config, &config.endpoints[0])?)? {
+        let url = member.client_urls.first().filter(|_| !member.is_learner);
+        let read = |url: &String| {
+            client_of(config, url)?.read([super::client::get(config.prefix.clone() + "/")])
+        };
+        if url.is_none_or(|url| read(url).is_err()) {
+            return Err(StoreError::Replica(format!(
+                "the member {} is not ready",
+                name_of(&member)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns a member's free pages to the file system.

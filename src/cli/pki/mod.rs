@@ -1,15 +1,24 @@
 //! `quorate pki`: manages the certificate authority that `quorate init` created.
 
+mod delivery;
+mod hosts;
+
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, value_parser};
 use color_eyre::Result;
 
+use self::delivery::Task;
+pub(super) use self::delivery::show_proposed;
 use super::Outcome;
 use super::output::{self, Format, say};
+use super::revisions::Delivery;
 use crate::config::member;
 use crate::setup::SetupError;
 use crate::setup::pki::{self, AUTHORITY_DAYS, CERTIFICATE_DAYS, Entry, Kind, Pki};
+
+const DRY_RUN: &str =
+    "Check every host, and show the sign-off that is needed, without changing anything";
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -50,21 +59,34 @@ enum Command {
     ///
     /// Running agents and planes load a new certificate within 3 s. The old certificate stays valid
     /// until it expires or is revoked.
+    #[command(mut_arg("reason", |reason| reason.required_unless_present("directory")))]
+    #[command(mut_arg("dry_run", |flag| flag.help(DRY_RUN)))]
     Renew {
         /// The directory of a user, a node or the plane.
-        directory: PathBuf,
+        #[arg(required_unless_present = "all", conflicts_with_all = ["all", "dry_run", "reason", "signatures"])]
+        directory: Option<PathBuf>,
+        /// Renew the certificates of the running agents, planes and etcd members, on their hosts.
+        #[arg(long, conflicts_with = "approval_key")]
+        all: bool,
+        #[command(flatten)]
+        delivery: Delivery,
         /// Replace the user's approval key instead. This does not need the authority.
         #[arg(long, conflicts_with = "days")]
         approval_key: bool,
         #[command(flatten)]
         validity: Validity,
     },
-    /// Revoke certificates, by adding them to the revocation list in ca.pem.
+    /// Revoke certificates, and deliver the revocation list to the agents and the planes.
     ///
-    /// A host refuses new connections with those certificates once it has the new ca.pem.
+    /// Without --reason or --dry-run, only the authority's ca.pem changes, and nothing is checked.
+    #[command(mut_arg("reason", |reason| reason.required_unless_present("name_or_serial")))]
+    #[command(mut_arg("signatures", |files| files.requires("reason")))]
+    #[command(mut_arg("dry_run", |flag| flag.help(DRY_RUN)))]
     Revoke {
         /// A serial number, or a name to revoke all of its certificates.
         name_or_serial: String,
+        #[command(flatten)]
+        delivery: Delivery,
     },
     /// List the issued certificates.
     Show {
@@ -86,10 +108,10 @@ pub(super) fn outcome(result: Result<()>) -> Result<Outcome> {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    outcome(execute(&arguments.command, &arguments.dir))
+    execute(&arguments.command, &arguments.dir).or_else(|error| outcome(Err(error)))
 }
 
-fn execute(command: &Command, dir: &Path) -> Result<()> {
+fn execute(command: &Command, dir: &Path) -> Result<Outcome> {
     const RELOAD: &str = "and run `quorate config apply`. Without revisions, do so on every host, and run `quorate reload`";
     match command {
         Command::Issue { name, kind, cluster, out, validity } => {
@@ -97,13 +119,15 @@ fn execute(command: &Command, dir: &Path) -> Result<()> {
                 Pki::open(dir)?.issue_in(cluster.as_deref(), (name, *kind), validity.days, out)?;
             say!("Wrote {}. Add this line to allowlist.yaml {RELOAD}:\n{entry}", out.display());
         }
-        Command::Renew { directory, approval_key: true, .. } => {
+        Command::Renew { directory: Some(directory), approval_key: true, .. } => {
             let (public, old) = pki::rotate_approval_key(directory)?;
             say!("Replaced the approval key. The old key is in {}.", old.display());
             say!("Set this in the user's entry in allowlist.yaml {RELOAD}:");
             say!("approval_key: \"{public}\"");
         }
-        Command::Renew { directory, validity, .. } if directory.join(member::FILE).exists() => {
+        Command::Renew { directory: Some(directory), validity, .. }
+            if directory.join(member::FILE).exists() =>
+        {
             let pki = Pki::open(dir)?;
             check_has_plane(dir, directory)?;
             for service in ["agent", "plane"] {
@@ -114,7 +138,7 @@ fn execute(command: &Command, dir: &Path) -> Result<()> {
             say!("Renewed the etcd member's certificate too.");
             say!("Copy {} to its host, and run `quorate install` with it.", directory.display());
         }
-        Command::Renew { directory, validity, .. } => {
+        Command::Renew { directory: Some(directory), validity, .. } => {
             let mut below = ["", "agent", "plane"].iter().map(|name| directory.join(name));
             let found = below.find(|directory| directory.join("cert.pem").exists());
             let directory = found.as_ref().unwrap_or(directory);
@@ -124,12 +148,22 @@ fn execute(command: &Command, dir: &Path) -> Result<()> {
             say!("If allowlist.yaml pins {}, first add: {}", new.name, new.fingerprint);
             say!("To invalidate the old one afterwards: quorate pki revoke {}", old.serial);
         }
-        Command::Revoke { name_or_serial } => {
+        Command::Renew { directory: None, validity, delivery, .. } => {
+            return delivery::run(dir, Task::Renew(validity.days), delivery);
+        }
+        Command::Revoke { name_or_serial, delivery }
+            if delivery.dry_run || delivery.reason.is_some() =>
+        {
+            return delivery::run(dir, Task::Revoke(name_or_serial), delivery);
+        }
+        Command::Revoke { name_or_serial, .. } => {
             let pki = Pki::open(dir)?;
             let ca_file = pki.ca_file();
             table(pki.revoke(name_or_serial)?);
-            say!("\nCopy {} over the ca.pem of every node, plane and user.", ca_file.display());
-            say!("Open connections continue until the plane and the agents are restarted.");
+            say!(
+                "\nNo host knows this yet. To deliver the list, repeat the command with --reason."
+            );
+            say!("Otherwise copy {} over every host's ca.pem.", ca_file.display());
         }
         Command::Show { output } => {
             let entries = Pki::open(dir)?.entries()?;
@@ -139,7 +173,7 @@ fn execute(command: &Command, dir: &Path) -> Result<()> {
             }
         }
     }
-    Ok(())
+    Ok(Outcome::Done)
 }
 
 /// A host whose plane has moved must get no new keys for it.

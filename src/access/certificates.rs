@@ -1,0 +1,144 @@
+//! Whether certificates may be renewed or revoked on a cluster's hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::reload::missing_for;
+use super::{check_signers, revision};
+use crate::config::Allowlist;
+use crate::config::rbac::Privilege;
+use crate::model::plan::{Approval, digest_of};
+use crate::model::text::TEXT_MAX;
+use crate::model::words::joined;
+use crate::model::{ClusterId, Digest, NotDone, WallTime};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct CertificateChange {
+    pub(crate) cluster: ClusterId,
+    /// The validity of the renewed certificates; `None` renews none.
+    pub(crate) days: Option<u32>,
+    /// The whole revocation list: each serial number with its certificate's name.
+    pub(crate) revoked: BTreeMap<String, String>,
+    /// The author's, then the approvers'.
+    pub(crate) signatures: Vec<Approval>,
+}
+
+impl CertificateChange {
+    pub(crate) fn digest(&self) -> Digest {
+        digest_of(&("certificate change", &self.cluster, self.days, &self.revoked))
+    }
+
+    pub(crate) fn serials(&self) -> BTreeSet<String> {
+        self.revoked.keys().cloned().collect()
+    }
+
+    /// What it does on a host that knows these revocations, one fact a line.
+    pub(crate) fn effects(&self, known: &BTreeSet<String>) -> Vec<String> {
+        let renewal =
+            self.days.map(|days| format!("renew the hosts' certificates for {days} days"));
+        let new = self.revoked.iter().filter(|(serial, _)| !known.contains(*serial));
+        let new = new.map(|(serial, name)| format!("revoke certificate {serial} of {name}"));
+        match Vec::from_iter(renewal.into_iter().chain(new)) {
+            none if none.is_empty() => vec!["deliver the revocation list again".into()],
+            effects => effects,
+        }
+    }
+
+    /// Checks the signatures as those of a revision, and returns the sign-off.
+    pub(crate) fn authorize(
+        &self,
+        cluster: &ClusterId,
+        users: &Allowlist,
+        now: WallTime,
+    ) -> Result<Vec<&Approval>, NotDone> {
+        let refused = |why| NotDone::new("approval", why);
+        let author = self.signatures.first().filter(|_| self.cluster == *cluster);
+        let author =
+            author.ok_or_else(|| refused("the change is not signed for this cluster".into()))?;
+        check_signers(
+            &self.digest(),
+            &self.signatures[..1],
+            (1, Privilege::ConfigurePolicy),
+            users,
+            now,
+        )
+        .map_err(refused)?;
+        if !(1..=TEXT_MAX).contains(&author.reason.trim().chars().count()) {
+            return Err(NotDone::new(
+                "input",
+                format!("a reason of 1 to {TEXT_MAX} characters is required"),
+            ));
+        }
+        let given = revision::signed_off(&self.signatures, &self.digest(), users, Some(now));
+        match revision::sign_off(self.digest(), users)
+            .filter(|needed| given.len() < needed.required)
+        {
+            Some(needed) => {
+                Err(refused(missing_for("the same command", &needed, &author.by, given.len())))
+            }
+            None => Ok(given),
+        }
+    }
+}
+
+/// Whom a revocation shuts out, and who remains.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Exclusion<'a> {
+    /// The nodes and users that can no longer connect, and `plane` if the leader cannot.
+    pub(crate) names: Vec<&'a str>,
+    /// The users whom earlier revocations have shut out.
+    pub(crate) earlier: Vec<&'a str>,
+    pub(crate) author: &'a str,
+    pub(crate) primary: Option<&'a str>,
+    /// Each voter, and whether it is running.
+    pub(crate) voters: Vec<(&'a str, bool)>,
+}
+
+impl Exclusion<'_> {
+    /// Refuses one that would stop writes, or leave no way to make the next change.
+    pub(crate) fn check(&self, users: &Allowlist) -> Result<(), NotDone> {
+        let is_out = |name: &str| self.names.contains(&name);
+        let remaining = self.voters.iter().filter(|(name, runs)| *runs && !is_out(name)).count();
+        let absent = [&self.names[..], &self.earlier].concat();
+        let (check, why) = if is_out("plane") {
+            ("quorum", "the leading plane uses this certificate. Hint: first run `quorate pki renew --all`, and \
+              then revoke the old one by its serial number".into())
+        } else if let Some(primary) = self.primary.filter(|primary| is_out(primary)) {
+            (
+                "quorum",
+                format!(
+                    "{primary} is the primary, and would lose its lease. Hint: switch over first"
+                ),
+            )
+        } else if self.voters.iter().any(|(name, _)| is_out(name))
+            && 2 * remaining <= self.voters.len()
+        {
+            (
+                "quorum",
+                format!(
+                    "only {remaining} of {} voters would be running, which is no quorum. Hint: first bring \
+                 the others back, or remove the node",
+                    self.voters.len()
+                ),
+            )
+        } else if is_out(self.author) {
+            (
+                "approval",
+                "this is your own certificate. Hint: let another operator revoke it".into(),
+            )
+        } else if users.users().any(is_out) && !revision::is_possible_without(users, &absent) {
+            (
+                "approval",
+                format!(
+                    "without {}, too few users would be left to sign off a revision. Hint: first add a \
+                 successor; see \"An approver has left\" in recovery.md",
+                    joined(&absent, " and ")
+                ),
+            )
+        } else {
+            return Ok(());
+        };
+        Err(NotDone::new(check, why))
+    }
+}

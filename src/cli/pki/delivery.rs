@@ -1,0 +1,414 @@
+//! `quorate pki renew --all` and `quorate pki revoke --reason`: changes that reach the running hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use serde_json::json;
+
+use super::hosts::{Service, ask, within};
+use crate::access::certificates::{CertificateChange, Exclusion};
+use crate::access::reload::missing_for;
+use crate::cli::Outcome;
+use crate::cli::identity::{IdentityArguments, refused};
+use crate::cli::output::{self, Format, say};
+use crate::cli::revisions::{Delivery, Hosts};
+use crate::config::{self, Allowlist, Identity};
+use crate::model::reload::SignOff;
+use crate::model::seal::Seal;
+use crate::model::view::ClusterView;
+use crate::model::words::joined;
+use crate::model::{Digest, NotDone, WallTime};
+use crate::os;
+use crate::setup::pki::{Entry, Pki};
+use crate::wire::certificates::{Description, LeaderRequest, Request, refusal};
+use crate::wire::tls::Credentials;
+use crate::wire::{CallReply, CallRequest, Client, node_changes};
+
+/// How long the planes get to elect a leader after their etcd members have restarted.
+const ELECTION_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy)]
+pub(super) enum Task<'a> {
+    /// For this many days.
+    Renew(u32),
+    /// A name or a serial number.
+    Revoke(&'a str),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Ready,
+    Renewed,
+    Delivered,
+    Revoked,
+    Skipped,
+    Failed,
+}
+
+/// A service's label, its result, and the details.
+type Row = (String, Status, String);
+
+fn cells((label, status, detail): &Row) -> [String; 3] {
+    let status = match status {
+        Status::Ready => "ready",
+        Status::Renewed => "renewed",
+        Status::Delivered => "delivered",
+        Status::Revoked => "revoked",
+        Status::Skipped => "skipped",
+        Status::Failed => "failed",
+    };
+    [label.clone(), status.into(), detail.clone()]
+}
+
+/// A change, and the cluster as it is before it.
+struct Survey {
+    change: CertificateChange,
+    view: ClusterView,
+    users: Allowlist,
+    services: Vec<Service>,
+    leader: Description,
+    /// The authority's certificates, without those of other clusters.
+    issued: Vec<Entry>,
+}
+
+impl Survey {
+    /// Whether this list has the certificate that a node or a user is taken to use.
+    fn is_shut_out(&self, name: &str, list: &BTreeSet<String>) -> bool {
+        let agent = self.services.iter().find(|service| service.label == name);
+        if let Some(own) = agent.and_then(Service::description) {
+            return list.contains(&own.serial);
+        }
+        let own = self.issued.iter().filter(|entry| entry.name == name && !entry.is_replaced);
+        let (revoked, others): (Vec<_>, Vec<_>) =
+            own.partition(|entry| list.contains(&entry.serial));
+        !revoked.is_empty() && others.iter().all(|entry| entry.state == "expired")
+    }
+
+    fn check(&self, author: &Identity) -> Result<(), NotDone> {
+        let (before, after) = (&self.leader.revoked, &self.change.serials());
+        let knows_more =
+            |one: &&Service| one.description().is_some_and(|own| !own.revoked.is_subset(after));
+        if let Some(Service { label, .. }) = self.services.iter().find(knows_more) {
+            return Err(refusal(format!(
+                "{label} has a newer revocation list than this copy of the authority. Hint: use the \
+                 current copy, or append that host's certificates/revoked.pem to authority/ca.pem"
+            )));
+        }
+        let nodes = self.view.nodes.iter().map(|node| node.node.as_str());
+        let names =
+            BTreeSet::from_iter(nodes.chain(self.users.users()).filter(|name| *name != "plane"));
+        let (earlier, mut names): (Vec<_>, Vec<_>) = names
+            .into_iter()
+            .filter(|name| self.is_shut_out(name, after))
+            .partition(|name| self.is_shut_out(name, before));
+        // An agent that cannot be asked may use any of its certificates.
+        let unasked = self.services.iter().filter(|one| one.found.is_err() && one.name != "plane");
+        names.extend(unasked.map(|one| one.name.as_str()).filter(|name| {
+            self.change
+                .revoked
+                .iter()
+                .any(|(serial, owner)| owner == name && !before.contains(serial))
+        }));
+        names.extend(after.contains(&self.leader.serial).then_some("plane"));
+        let own = Credentials::read(&author.tls).map_err(refusal)?.serial();
+        names.extend(after.contains(&own).then_some(author.name.as_str()));
+        let votes = self.view.nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.vote));
+        let voters =
+            votes.max_by_key(|vote| vote.voters_version).into_iter().flat_map(|vote| &vote.members);
+        let voters = voters.map(|voter| {
+            let runs = node_changes::member(&self.view, &voter.node).is_ok_and(|now| now == *voter);
+            (voter.node.as_str(), runs && !earlier.contains(&voter.node.as_str()))
+        });
+        let primary = self.view.primary.as_ref().map(|node| node.as_str());
+        Exclusion { voters: voters.collect(), names, earlier, author: &author.name, primary }
+            .check(&self.users)
+    }
+
+    /// Why a service gets nothing.
+    fn obstacle(&self, service: &Service) -> Option<(Status, String)> {
+        let is_revoked = match service.description() {
+            Some(own) => self.change.revoked.contains_key(&own.serial),
+            None => self.is_shut_out(&service.name, &self.change.serials()),
+        };
+        match &service.found {
+            _ if is_revoked => {
+                Some((Status::Revoked, "needs a new certificate: quorate node enrol".into()))
+            }
+            Err(why) => Some((Status::Skipped, why.clone())),
+            Ok((_, own)) if !own.has_opted_in => {
+                Some((Status::Skipped, "has not set accept_revisions".into()))
+            }
+            Ok(_) => None,
+        }
+    }
+
+    fn is_pinned(&self, name: &str) -> bool {
+        self.users.pins().is_pinned(name)
+            || self
+                .services
+                .iter()
+                .filter_map(Service::description)
+                .any(|own| own.pinned.contains(name))
+    }
+
+    /// Without a permit, it is a dry run.
+    async fn carry_out(&self, pki: &Pki, permit: Option<&Seal>) -> Vec<Row> {
+        let (mut rows, mut members) = (vec![], vec![]);
+        for service in &self.services {
+            if let Some((status, why)) = self.obstacle(service) {
+                rows.push((service.label.clone(), status, why));
+                continue;
+            }
+            let days = self.change.days.filter(|_| !self.is_pinned(&service.name));
+            let result = match permit {
+                Some(permit) => Some(service.deliver(pki, permit, days).await),
+                None => None,
+            };
+            let (status, detail) = match result {
+                Some(Err(why)) => (Status::Failed, why),
+                _ if days != self.change.days => {
+                    (Status::Skipped, "is pinned; see \"Pinning\" in certificates.md".into())
+                }
+                Some(Ok(serial)) if days.is_some() => {
+                    (Status::Renewed, format!("uses certificate {serial}"))
+                }
+                Some(Ok(_)) => (Status::Delivered, "enforces the list".into()),
+                None => (Status::Ready, String::new()),
+            };
+            let has_member = service.description().is_some_and(|own| own.has_member);
+            members.extend(
+                (has_member && days.is_some() && status != Status::Failed).then_some(service),
+            );
+            rows.push((service.label.clone(), status, detail));
+        }
+        // The leader may lose the lead with its member, which should happen only once.
+        members.sort_by_key(|plane| {
+            plane.description().is_some_and(|own| own.plane == self.leader.plane)
+        });
+        for plane in members {
+            let (status, detail) = match permit {
+                None => (Status::Ready, "may restart".into()),
+                Some(permit) => match plane.update_member(permit).await {
+                    Ok(()) => (Status::Renewed, String::new()),
+                    Err(why) => (
+                        Status::Skipped,
+                        format!("may need a restart for its new certificate: {why}"),
+                    ),
+                },
+            };
+            rows.push((plane.label.replacen("plane", "etcd", 1), status, detail));
+        }
+        rows
+    }
+
+    /// The users with a certificate of this authority, and when their newest one expires.
+    fn users(&self) -> BTreeMap<&str, &str> {
+        let is_users = |entry: &&Entry| {
+            entry.usage == crate::setup::authority::Usage::User
+                && self.users.is_member(&entry.name)
+                && !self.change.revoked.contains_key(&entry.serial)
+        };
+        self.issued.iter().filter(is_users).map(|entry| (&*entry.name, &*entry.expires)).collect()
+    }
+
+    fn print(&self, rows: &[Row], other_clusters: &[String]) {
+        print_effects(&self.change, &self.leader, output::line);
+        say!("");
+        output::table(["SERVICE", "STATUS", "DETAILS"], rows.iter().map(cells));
+        if rows.iter().any(|(_, status, _)| matches!(status, Status::Skipped | Status::Failed)) {
+            say!(
+                "\nServices do not catch up on their own. Remove the cause, and repeat this command."
+            );
+        }
+        if !other_clusters.is_empty() {
+            say!(
+                "\nSkipped clusters, each of which needs --cluster: {}",
+                other_clusters.join(", ")
+            );
+        }
+        if self.change.days.is_some() {
+            say!("\nUsers are skipped. Renew each with `quorate pki renew DIR`:");
+            self.users().iter().for_each(|(name, expires)| say!("  {name} expires at {expires}"));
+        } else {
+            say!("\nUsers are skipped: {}", joined(self.users().keys(), ", "));
+            say!("They need the authority's ca.pem only to refuse a revoked node or plane.");
+        }
+    }
+}
+
+fn print_effects(change: &CertificateChange, leader: &Description, print: fn(&str)) {
+    print(&output::text(&format!("Change {} of {}", change.digest().short(), change.cluster)));
+    change
+        .effects(&leader.revoked)
+        .iter()
+        .for_each(|effect| print(&format!("  {}", output::text(effect))));
+}
+
+pub(super) fn run(dir: &Path, task: Task<'_>, delivery: &Delivery) -> Result<Outcome> {
+    let mut pki = Pki::open(dir)?;
+    let identity = delivery.person.identity()?;
+    let done = crate::cli::runtime()?.block_on(deliver(&mut pki, &identity, task, delivery))?;
+    Ok(done.unwrap_or_else(|why| refused(&why)))
+}
+
+/// The survey, and the certificates to revoke. `plane` is left with the leader.
+async fn survey(
+    pki: &Pki,
+    identity: &Identity,
+    plane: &Client,
+    task: Task<'_>,
+) -> Result<(Survey, Vec<Entry>)> {
+    let newest = Hosts::of(identity).await?.newest;
+    let text = newest.files.get("cluster.yaml").map_or("", |text| text);
+    let cluster = config::cluster::parse("cluster.yaml".as_ref(), text)?;
+    let (days, mut chosen) = match task {
+        Task::Renew(days) => (Some(days), vec![]),
+        Task::Revoke(which) => (None, pki.matching(which)?),
+    };
+    let is_own =
+        |entry: &Entry| entry.cluster.as_ref().is_none_or(|own| *own == cluster.cluster_id);
+    chosen.retain(is_own);
+    if days.is_none() && chosen.is_empty() {
+        return Err(eyre!("that certificate is for another cluster; name it with --cluster"));
+    }
+    let mut issued = pki.entries()?;
+    let serials = pki.revoked_serials().chain(chosen.iter().map(|entry| entry.serial.clone()));
+    let revoked = BTreeMap::from_iter(serials.map(|serial| {
+        let entry = issued.iter().find(|entry| entry.serial == serial);
+        (serial, entry.map_or("an unknown name".into(), |entry| entry.name.clone()))
+    }));
+    issued.retain(is_own);
+    let trusted = crate::wire::credentials::certificates(&identity.tls.ca)?;
+    if crate::wire::credentials::certificates(&pki.ca_file())?
+        .iter()
+        .all(|own| !trusted.contains(own))
+    {
+        return Err(eyre!(
+            "{} is not the authority of {}",
+            pki.ca_file().display(),
+            cluster.cluster_id
+        ));
+    }
+    let services = Service::all(identity, &cluster, &IdentityArguments::view(plane).await?).await?;
+    let survey = Survey {
+        view: IdentityArguments::view(plane).await?,
+        leader: ask(plane, Request::Describe).await.map_err(|why| eyre!("the plane {why}"))?,
+        change: CertificateChange {
+            cluster: cluster.cluster_id,
+            days,
+            revoked,
+            signatures: vec![],
+        },
+        users: config::revisions::allowlist_of(&newest)?,
+        services,
+        issued,
+    };
+    Ok((survey, chosen))
+}
+
+async fn deliver(
+    pki: &mut Pki,
+    identity: &Identity,
+    task: Task<'_>,
+    delivery: &Delivery,
+) -> Result<Result<Outcome, NotDone>> {
+    let plane = Client::of(identity)?;
+    let (survey, mut chosen) = survey(pki, identity, &plane, task).await?;
+    let digest = survey.change.digest();
+    let proposal = Request::Leader(LeaderRequest::Propose(survey.change.clone()));
+    let needed: Option<SignOff> =
+        match survey.check(identity).and(plane.certificates(&proposal).await?) {
+            Ok(needed) => needed,
+            Err(why) => return Ok(Err(why)),
+        };
+    let mut others = vec![];
+    if let Ok(CallReply::Clusters(all)) = plane.call(&CallRequest::Clusters).await {
+        others.extend(
+            all.iter()
+                .filter(|one| one.cluster != survey.change.cluster)
+                .map(|one| one.cluster.to_string()),
+        );
+    }
+    // The certificates of a plane's first cluster do not name it.
+    for other in &others {
+        let Ok(view) =
+            IdentityArguments::view(&plane.clone().about(Some(&other.as_str().into()))).await
+        else {
+            continue;
+        };
+        let is_theirs = |entry: &&Entry| {
+            entry.cluster.is_none()
+                && view.nodes.iter().any(|node| node.node.as_str() == entry.name)
+        };
+        if let Some(Entry { name, .. }) = chosen.iter().find(is_theirs) {
+            return Ok(Err(refusal(format!(
+                "{name} is a node of {other}; name that with --cluster"
+            ))));
+        }
+    }
+    let mut permit: Option<Seal> = None;
+    if let Some(reason) = delivery.reason.as_ref().filter(|_| !delivery.dry_run) {
+        let signatures = delivery.signatures(identity, &digest, reason)?;
+        let signed = CertificateChange { signatures, ..survey.change.clone() };
+        match plane.certificates(&Request::Leader(LeaderRequest::Permit(signed))).await? {
+            Ok(granted) => permit = Some(granted),
+            Err(why) => return Ok(Err(why)),
+        }
+        if !chosen.is_empty() {
+            pki.revoke_all(&mut chosen)?;
+        }
+    }
+    let rows = survey.carry_out(pki, permit.as_ref()).await;
+    if Format::or_default(delivery.output) == Format::Json {
+        let services = rows.iter().map(cells).map(
+            |[name, status, details]| json!({"name": name, "status": status, "details": details}),
+        );
+        output::json(&json!({
+            "digest": digest, "applied": permit.is_some(), "sign_off": needed,
+            "revoked": survey.change.revoked, "services": Vec::from_iter(services),
+            "skipped_users": survey.users(), "skipped_clusters": others,
+        }));
+    } else {
+        survey.print(&rows, &others);
+        if let Some(needed) = needed.filter(|_| permit.is_none()) {
+            say!("\nThe {}", missing_for("the same command", &needed, &identity.name, 0));
+        }
+    }
+    let Some(permit) = permit else { return Ok(Ok(Outcome::Done)) };
+    let results = Request::Leader(LeaderRequest::Record(permit, rows.iter().map(cells).collect()));
+    let recorded = within(ELECTION_MAX, async || {
+        plane.call(&CallRequest::View).await.map_err(|error| error.to_string())?;
+        ask::<()>(&plane, results.clone()).await
+    });
+    if let Err(why) = recorded.await {
+        eprintln!(
+            "quorate: warning: the audit log has the change, but not its results: {}",
+            output::text(&why)
+        );
+    }
+    let has = |wanted| rows.iter().any(|(_, status, _)| *status == wanted);
+    Ok(Ok(match () {
+        () if has(Status::Failed) => Outcome::NotDone,
+        () if has(Status::Skipped) => Outcome::Degraded,
+        () => Outcome::Done,
+    }))
+}
+
+/// Shows a change that waits for its sign-off. Returns its digest, and until when to sign it.
+pub(in crate::cli) async fn show_proposed(
+    identity: &Identity,
+    start: &str,
+) -> Option<(Digest, WallTime)> {
+    let plane = Client::of(identity).ok()?;
+    plane.call(&CallRequest::View).await.ok()?;
+    let found: Option<CertificateChange> =
+        ask(&plane, Request::Leader(LeaderRequest::Find(start.into()))).await.ok()?;
+    let change = found.filter(|change| change.digest().as_str().starts_with(start))?;
+    let needed: SignOff =
+        ask(&plane, Request::Leader(LeaderRequest::Propose(change.clone()))).await.ok()?;
+    print_effects(&change, &ask(&plane, Request::Describe).await.ok()?, |line| eprintln!("{line}"));
+    Some((change.digest(), os::wall() + needed.timeout))
+}

@@ -1,0 +1,178 @@
+//! The certificates and the revocation list that were delivered to a service, in `STATE_DIR/certificates`.
+//!
+//! A certificate and its key are one file, so that they change together. It is named after the configured
+//! certificate that it stands in for, so it no longer applies once an operator replaces that.
+
+use std::collections::BTreeSet;
+use std::io::{ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest as _, Sha256};
+use tokio_rustls::rustls::pki_types::CertificateRevocationListDer as List;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+
+use super::credentials::{Credentials, TlsError, certificates, load};
+use super::revocable::{revoked_in, serial_of};
+use crate::config::TlsFiles;
+use crate::config::pins::subject_of;
+use crate::config::store::EtcdConfig;
+
+#[derive(Debug)]
+pub(super) struct Renewed(PathBuf);
+
+impl Renewed {
+    pub(super) fn in_directory(state_dir: &Path) -> Self {
+        Self(state_dir.join("certificates"))
+    }
+
+    fn file_for(&self, configured: &TlsFiles) -> Result<PathBuf, TlsError> {
+        let digest = Sha256::digest(&certificates(&configured.cert)?[0]);
+        Ok(self.0.join(format!("{}.pem", hex::encode(&digest[..16]))))
+    }
+
+    pub(super) fn in_use(&self, configured: &TlsFiles) -> TlsFiles {
+        let renewed = self.0.exists().then(|| self.file_for(configured).ok()).flatten();
+        match renewed.filter(|file| file.exists()) {
+            Some(file) => configured.with_pair_in(&file),
+            None => configured.clone(),
+        }
+    }
+
+    pub(super) fn list_file(&self) -> PathBuf {
+        self.0.join("revoked.pem")
+    }
+
+    /// The delivered list, unless its authority is no longer trusted.
+    pub(super) fn list(&self, ca: &Path) -> Result<Option<List<'static>>, TlsError> {
+        let file = self.list_file();
+        let list = match std::fs::read(&file) {
+            Err(error)
+                if [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind()) =>
+            {
+                return Ok(None);
+            }
+            Err(error) => Err(format!("cannot be read: {error}")),
+            Ok(pem) => trusted_list(&pem, ca),
+        };
+        list.map_err(|why| TlsError::new(&file, format!("{why}. Hint: copy it from another host")))
+    }
+
+    /// Replaces a file atomically, if `check` accepts the new one. Only this user can read it.
+    fn replace(
+        &self,
+        file: &Path,
+        text: &str,
+        check: impl FnOnce(&Path) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let failed = |error| format!("cannot write to {}: {error}", self.0.display());
+        std::fs::create_dir_all(&self.0).map_err(failed)?;
+        let mut new = tempfile::NamedTempFile::new_in(&self.0).map_err(failed)?;
+        new.write_all(text.as_bytes()).and_then(|()| new.as_file().sync_all()).map_err(failed)?;
+        check(new.path())?;
+        new.persist(file).map_err(|error| failed(error.error))?;
+        let sync = |directory: PathBuf| std::fs::File::open(directory)?.sync_all();
+        [self.0.clone(), self.0.join("..")].into_iter().try_for_each(sync).map_err(failed)
+    }
+}
+
+/// `None` if no authority in `ca` has signed it.
+fn trusted_list(pem: &[u8], ca: &Path) -> Result<Option<List<'static>>, String> {
+    const DAMAGED: &str = "the revocation list is damaged";
+    let der = List::from_pem_slice(pem).map_err(|_| DAMAGED)?;
+    let (_, list) = x509_parser::parse_x509_crl(&der).map_err(|_| DAMAGED)?;
+    let is_signed = certificates(ca).into_iter().flatten().any(|authority| {
+        x509_parser::parse_x509_certificate(&authority)
+            .is_ok_and(|(_, authority)| list.verify_signature(authority.public_key()).is_ok())
+    });
+    Ok(is_signed.then_some(der))
+}
+
+impl TlsFiles {
+    fn with_pair_in(&self, file: &Path) -> Self {
+        Self { ca: self.ca.clone(), cert: file.into(), key: file.into() }
+    }
+
+    /// The files that a service with this state directory uses in place of these.
+    pub(crate) fn in_use(&self, state_dir: &Path) -> Self {
+        Renewed::in_directory(state_dir).in_use(self)
+    }
+}
+
+impl EtcdConfig {
+    /// The files that a plane shares with its own member.
+    pub(crate) fn member_files(&self) -> Option<TlsFiles> {
+        let (cert, key) = self.member.as_ref().and(self.certificate.clone())?;
+        Some(TlsFiles { ca: self.ca.clone()?, cert, key })
+    }
+
+    pub(crate) fn in_use(&self, state_dir: &Path) -> Self {
+        let own = self.member_files().map(|files| files.in_use(state_dir));
+        let certificate = own.map(|own| (own.cert, own.key)).or(self.certificate.clone());
+        Self { certificate, ..self.clone() }
+    }
+}
+
+impl Credentials {
+    /// The serial number of the certificate in use, in hex.
+    pub(crate) fn serial(&self) -> String {
+        hex::encode(serial_of(&self.now().own.cert[0]).unwrap_or_default().1)
+    }
+
+    /// The serial numbers that the issuer of that certificate has revoked.
+    pub(super) fn revoked(&self) -> BTreeSet<String> {
+        let loaded = self.now();
+        let (own, _) = serial_of(&loaded.own.cert[0]).unwrap_or_default();
+        let revoked = loaded.revoked.iter().filter(|(issuer, _)| *issuer == own);
+        revoked.map(|(_, serial)| hex::encode(serial)).collect()
+    }
+
+    /// Stores a certificate with its key, if peers would accept it in place of the current one.
+    pub(super) fn keep_certificate(&self, pem: &str) -> Result<(), String> {
+        let renewed = self.renewed().ok_or("there is no state directory")?;
+        let file = renewed.file_for(self.configured()).map_err(|error| error.to_string())?;
+        let list = renewed.list(&self.configured().ca).map_err(|error| error.to_string())?;
+        renewed.replace(&file, pem, |new| {
+            let unfit = match load(&self.configured().with_pair_in(new), list) {
+                Ok(next)
+                    if subject_of(&next.own.cert[0]) != subject_of(&self.now().own.cert[0]) =>
+                {
+                    Some("it has another subject".into())
+                }
+                Ok(next) => self.unfit_as_next(&next),
+                Err(error) => Some(error.why),
+            };
+            unfit.map_or(Ok(()), |why| Err(format!("the new certificate is refused: {why}")))
+        })?;
+        self.look();
+        Ok(())
+    }
+
+    /// Stores a revocation list that has exactly the approved serial numbers.
+    pub(super) fn keep_list(&self, pem: &str, approved: &BTreeSet<String>) -> Result<(), String> {
+        let renewed = self.renewed().ok_or("there is no state directory")?;
+        let list = trusted_list(pem.as_bytes(), &self.configured().ca)?;
+        let list = list.ok_or("the revocation list is not signed by a trusted authority")?;
+        let serials = |list: &[u8]| {
+            BTreeSet::from_iter(revoked_in(list).iter().map(|(_, serial)| hex::encode(serial)))
+        };
+        // The stored list is not in effect while the other files are refused.
+        let mut known = self.revoked();
+        known.extend(
+            renewed.list(&self.configured().ca).iter().flatten().flat_map(|stored| serials(stored)),
+        );
+        if serials(&list) != *approved {
+            return Err("the revocation list is not the one that was signed off".into());
+        } else if !known.is_subset(approved) {
+            return Err("the revocation list is older than this host's".into());
+        } else if approved.contains(&self.serial()) {
+            return Err("the revocation list has this host's own certificate".into());
+        }
+        renewed.replace(&renewed.list_file(), pem, |_| {
+            load(&renewed.in_use(self.configured()), Some(list))
+                .map(drop)
+                .map_err(|error| error.to_string())
+        })?;
+        self.look();
+        Ok(())
+    }
+}

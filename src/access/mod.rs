@@ -6,6 +6,7 @@
 //! `workflow` module enforces the number of approvers and their roles.
 
 pub(crate) mod certificates;
+pub(crate) mod operators;
 pub(crate) mod permissions;
 pub mod reload;
 pub(crate) mod revision;

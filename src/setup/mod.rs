@@ -15,6 +15,7 @@ pub(crate) mod edit;
 pub mod files;
 pub(crate) mod installation;
 pub(crate) mod layout;
+pub(crate) mod needs;
 pub(crate) mod newcomer;
 pub mod pki;
 pub(crate) mod planes;

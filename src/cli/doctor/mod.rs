@@ -119,6 +119,11 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
         planes.verdict = Verdict::Unknown;
     }
     findings.push(planes);
+    let shortages = crate::access::operators::shortages(&config.allowlist);
+    findings.extend(shortages.iter().map(|shortage| {
+        let why = format!("{shortage}; hint: add a user with `quorate pki issue`");
+        Finding::new("access", "operators", "too few").but(Verdict::Mind, why)
+    }));
     let worst = findings.iter().map(|f| f.verdict).max().unwrap_or(Verdict::Right);
     match Format::or_default(arguments.output) {
         Format::Json => output::json(&findings),

@@ -220,6 +220,14 @@ fn write(mut arguments: Arguments) -> Result<()> {
         Some(base) => base.add(&deployment, &out)?,
         None => deployment.files()?.write(&out)?,
     }
+    let servers = deployment.nodes.iter().zip(deployment.node_directories());
+    let servers = servers.filter(|(node, _)| node.server.is_some() && !deployment.is_local());
+    let servers = Vec::from_iter(servers.map(|(_, directory)| out.join(directory)));
+    if let Some(first) =
+        servers.first().and_then(|own| config::AgentConfig::read(&own.join("agent.yaml")).ok())
+    {
+        super::install::needs::record(&first, &servers)?;
+    }
     // An agent runs as the owner of its data directory, and never as root.
     let owner = next_steps::data_dir(&deployment, &deployment.nodes[0])
         .and_then(|data_dir| data_dir.metadata().ok());
@@ -241,6 +249,10 @@ fn write(mut arguments: Arguments) -> Result<()> {
         super::resilience::warn(&out.join(plane).join("plane.yaml"))
     });
     result?;
+    let users = config::Allowlist::read(&out.join("shared/allowlist.yaml"))?;
+    for shortage in crate::access::operators::shortages(&users) {
+        eprintln!("quorate: warning: {shortage}. Hint: repeat --user");
+    }
     warnings.iter().for_each(|warning| eprintln!("quorate: warning: {}", warning.what));
     Ok(())
 }

@@ -79,6 +79,8 @@ pub(super) fn node(node: &Node) -> Result<Outcome> {
     let outcome = node.act(async || as_agent(node, &config).await)?;
     // The adoption has stopped that unit's server.
     former_unit.inspect(|unit| _ = systemctl(&["reset-failed", unit]));
+    // The package's generator then guards that unit.
+    let _ = systemctl(&["daemon-reload"]);
     outcome
 }
 

@@ -6,6 +6,7 @@
 //! clones, and runs `doctor`.
 
 mod finish;
+pub(super) mod needs;
 mod node;
 mod plan;
 mod postgres;
@@ -128,16 +129,21 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     std::env::set_current_dir("/")?;
     let (node, mut plan) = (Node::inspect(&given)?, Plan::default());
+    // One part that cannot be planned must not hide the obstacles of the others.
+    let mut failures = vec![];
     if let Some(node) = &node {
         node.check(&mut plan);
-        postgres::plan(node, &mut plan)?;
-        redis::plan(node, &mut plan)?;
-        routes::plan(node, &mut plan)?;
+        for part in [postgres::plan, redis::plan, routes::plan] {
+            failures.extend(part(node, &mut plan).err());
+        }
     }
-    services::plan(&given, node.as_ref(), &mut plan)?;
-    if !plan.obstacles.is_empty() {
+    failures.extend(services::plan(&given, node.as_ref(), &mut plan).err());
+    if !plan.obstacles.is_empty() || failures.len() > 1 {
+        plan.obstacles.extend(failures.iter().map(|why| format!("{why:#}")));
         plan.obstacles.iter().for_each(|why| _ = refuse(why));
         return Ok(Outcome::Refused);
+    } else if let Some(failure) = failures.pop() {
+        return Err(failure);
     }
     let changes = Vec::from_iter(plan.changes());
     list("On this host, quorate install will:", changes.iter().copied());

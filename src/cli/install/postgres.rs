@@ -36,6 +36,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
         make_room(node, postgres, plan);
         let copies = node.directory.join(bundle::POSTGRES);
         if !plan.moved.is_empty() || !Path::new(host::AGENT).exists() {
+            super::needs::plan(node, data_dir, plan)?;
             copy_configuration(node, &copies, &mut future, plan)?;
         }
         future.data_dir = copies;

@@ -13,7 +13,7 @@ use super::revisions::{Delivery, Hosts, deliver};
 use super::{Outcome, host};
 use crate::config::sources::Texts;
 use crate::config::{self, AgentConfig, Identity};
-use crate::model::topology::Cluster;
+use crate::model::topology::{Cluster, Role};
 use crate::model::{NodeId, NotDone};
 use crate::setup::newcomer::Newcomer;
 use crate::setup::pki::Pki;
@@ -33,6 +33,9 @@ pub(super) struct Arguments {
     /// The node whose role, ports and paths a new one gets; default: the last voter with a database.
     #[arg(long, value_name = "NODE")]
     like: Option<String>,
+    /// Add a node that votes and has no database.
+    #[arg(long)]
+    witness: bool,
     /// The host's region; default: that of the same node.
     #[arg(long)]
     region: Option<String>,
@@ -82,6 +85,8 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
     let plane_port = before.node(&id).and_then(|own| own.plane_port).or(wanted);
     let obstacle = if arguments.with_plane && plane_port.is_none() {
         Some("--with-plane needs a cluster whose nodes have planes; see planes.md".into())
+    } else if arguments.witness && like.node_id == id && like.role != Role::Witness {
+        Some(format!("{name} has a database. Hint: give the witness another name"))
     } else if address.port.is_some() {
         Some(format!("give the host without a port; the ports are those of {}", like.node_id))
     } else if moves && is_running(identity, &id).await == Some(true) {
@@ -98,6 +103,7 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
         address: address.clone(),
         region: arguments.region.clone(),
         like: like.clone(),
+        is_witness: arguments.witness || like.role == Role::Witness,
         plane_port,
     };
     let mut files = newest.files.clone();
@@ -109,11 +115,11 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
     config::revisions::allowlist_of(&newest.child(files.clone(), newest.made))?;
     if !delivery.dry_run {
         let local = AgentConfig::read(Path::new(host::AGENT)).ok();
-        newcomer.write(
-            pki,
-            (&after, &files),
-            local.filter(|own| own.cluster.cluster_id == after.cluster_id).as_ref(),
-        )?;
+        let local = local.filter(|own| own.cluster.cluster_id == after.cluster_id);
+        newcomer.write(pki, (&after, &files), local.as_ref())?;
+        if let Some(local) = local.filter(|_| !newcomer.is_witness) {
+            super::install::needs::record(&local, &[newcomer.directory()])?;
+        }
     }
     let mut outcome = Outcome::Done;
     if files != newest.files {

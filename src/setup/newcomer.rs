@@ -14,6 +14,12 @@ use crate::config::{self, AgentConfig, read_text};
 use crate::model::revision::FILES;
 use crate::model::topology::{Cluster, Node, Role};
 
+/// The keys of a node with a database that a witness takes over, in `cluster.yaml`.
+const WITNESS_KEYS: [&str; 4] = ["node_id", "role", "region", "agent_port"];
+/// Those that it does not, in `agent.yaml`.
+const DATABASE_KEYS: [&str; 6] =
+    ["resource", "postgres", "redis", "sentinel", "passwords", "allow_settings"];
+
 pub(crate) struct Newcomer {
     /// The directory that `init` wrote.
     pub(crate) root: PathBuf,
@@ -22,6 +28,7 @@ pub(crate) struct Newcomer {
     pub(crate) region: Option<String>,
     /// The node whose entry and directory are copied; itself if it exists.
     pub(crate) like: Node,
+    pub(crate) is_witness: bool,
     /// The port of the plane that its host is to run.
     pub(crate) plane_port: Option<u16>,
 }
@@ -29,6 +36,11 @@ pub(crate) struct Newcomer {
 impl Newcomer {
     pub(crate) fn directory(&self) -> PathBuf {
         self.root.join("nodes").join(&self.name)
+    }
+
+    /// Whether it is a witness that is modelled on a node with a database.
+    fn drops_database(&self) -> bool {
+        self.is_witness && self.like.role != Role::Witness
     }
 
     fn edit_nodes(&self, nodes: &mut Value) {
@@ -40,9 +52,11 @@ impl Newcomer {
         {
             let mut entry = nodes[like].clone();
             entry["node_id"] = json!(self.name);
-            entry["role"] =
-                json!(if self.like.role == Role::Witness { "witness" } else { "secondary" });
-            entry.as_object_mut().and_then(|entry| entry.remove("plane_port"));
+            entry["role"] = json!(if self.is_witness { "witness" } else { "secondary" });
+            if let Some(keys) = entry.as_object_mut() {
+                keys.remove("plane_port");
+                keys.retain(|key, _| !self.drops_database() || WITNESS_KEYS.contains(&&**key));
+            }
             push(nodes, entry);
         }
         let Some(entry) = find(nodes, &self.name).map(|own| &mut nodes[own]) else { return };
@@ -70,7 +84,7 @@ impl Newcomer {
         })
     }
 
-    /// Writes the node's directory with these shared files. One that exists keeps its certificate, so this
+    /// Writes the node's directory with these shared files. One that exists keeps a current certificate, so this
     /// can be repeated. `local` is an agent of the cluster on this host, which has today's passwords and settings.
     pub(crate) fn write(
         &self,
@@ -80,9 +94,19 @@ impl Newcomer {
     ) -> Result<(), SetupError> {
         let (own, like) =
             (self.directory(), self.root.join("nodes").join(self.like.node_id.as_str()));
+        for service in ["agent", "plane"].map(|service| own.join(service)) {
+            let held = pki.entry(&service.join("cert.pem"));
+            if held.is_ok_and(|held| held.state != "valid" || held.is_replaced) {
+                for file in ["ca.pem", "key.pem", "cert.pem"] {
+                    // One that remains is reported when its successor is written.
+                    let _ = std::fs::remove_file(service.join(file));
+                }
+            }
+        }
         let mut set = FileSet::default();
         if !own.join("agent.yaml").exists() {
             let text = read_text(&like.join("agent.yaml"))?;
+            let text = if self.drops_database() { without_database(&text) } else { text };
             let renamed = text.lines().map(|line| match line.starts_with("node_id:") {
                 true => format!("node_id: {}\n", quoted(&self.name)),
                 false => format!("{line}\n"),
@@ -92,6 +116,7 @@ impl Newcomer {
             for name in bundle::files_below(&like) {
                 if own_names.iter().chain(&FILES).all(|other| name != **other)
                     && !of_plane.contains(&name)
+                    && !self.drops_database()
                 {
                     set.add_secret(name.clone(), bundle::read(&like.join(name))?);
                 }
@@ -116,25 +141,15 @@ impl Newcomer {
             shared.get(name).inspect(|text| current.add(name.into(), &***text));
         }
         for (name, text) in local
-            .filter(|_| self.like.role != Role::Witness)
+            .filter(|_| !self.is_witness)
             .map(|local| current_files(local, &own))
             .unwrap_or_default()
         {
             current.add_secret(name, text);
         }
         current.remove_existing(&own);
-        current.write(&own)?;
-        for service in ["agent"].into_iter().chain(self.plane_port.map(|_| "plane")) {
-            let state = pki.entry(&own.join(service).join("cert.pem"))?.state;
-            if state != "valid" {
-                let hint = "remove the three .pem files, and repeat this command";
-                return Err(SetupError::file(
-                    &own.join(service),
-                    format!("the certificate is {state}. Hint: {hint}"),
-                ));
-            }
-        }
-        Ok(())
+        pki.entry(&own.join("agent/cert.pem"))?;
+        current.write(&own)
     }
 
     /// Adds its plane and its etcd member, if it has them. A new plane gets another one's configuration.
@@ -216,6 +231,18 @@ impl Newcomer {
         }
         Ok(())
     }
+}
+
+/// An `agent.yaml` for a witness.
+fn without_database(text: &str) -> String {
+    let mut is_kept = true;
+    let kept = text.lines().filter(|line| {
+        if line.starts_with(char::is_alphabetic) {
+            is_kept = !DATABASE_KEYS.contains(&line.split(':').next().unwrap_or_default().trim());
+        }
+        is_kept
+    });
+    kept.chain(["resource: none"]).flat_map(|line| [line, "\n"]).collect()
 }
 
 /// The servers' configuration on this host, and its versions of the passwords in `directory`.

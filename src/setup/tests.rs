@@ -414,6 +414,7 @@ fn an_enrolled_node_is_ready_to_use_and_known_in_every_directory() {
             address: host.parse().unwrap(),
             region: Some("west".into()),
             like: before.node(&like.into()).unwrap().clone(),
+            is_witness: false,
             plane_port: None,
         };
         for (name, text) in &mut files {
@@ -469,4 +470,31 @@ fn three_planes_are_spread_over_the_regions_with_an_authority_of_their_own() {
     let before = [read("etcd/ca.pem"), read("etcd/cert.pem")];
     Pki::open(out.path()).unwrap().renew(&path("db4/plane"), 9).unwrap();
     assert!(read("etcd/ca.pem") == before[0] && read("etcd/cert.pem") != before[1]);
+}
+
+#[test]
+fn a_first_witness_gets_no_password_and_a_revoked_certificate_is_replaced() {
+    let out = written(&orders());
+    let (cluster, mut files) =
+        crate::config::revisions::read_directory(&out.path().join("shared")).unwrap();
+    let newcomer = super::newcomer::Newcomer {
+        root: out.path().into(),
+        name: "new".into(),
+        address: "10.0.0.4".parse().unwrap(),
+        region: None,
+        like: cluster.nodes[0].clone(),
+        is_witness: true,
+        plane_port: None,
+    };
+    for (name, text) in &mut files {
+        *text = newcomer.added_to(name.as_ref(), text).unwrap().into();
+    }
+    for issued in 1..=2 {
+        let pki = Pki::open(out.path()).unwrap();
+        newcomer.write(&pki, (&cluster, &files), None).unwrap();
+        assert_eq!((problems(out.path()), pki.revoke("new").unwrap().len()), (vec![], issued));
+    }
+    let agent = AgentConfig::read(&newcomer.directory().join("agent.yaml")).unwrap();
+    assert!(agent.node.role == Role::Witness && agent.postgres.is_none());
+    assert_eq!(super::bundle::files_below(&newcomer.directory().join("agent")).len(), 3);
 }

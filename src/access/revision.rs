@@ -225,6 +225,9 @@ pub(crate) fn authorize(
     let known = accepted.iter().rposition(is_own);
     chain.windows(2).try_for_each(|two| check_link(&two[0], &two[1]))?;
     let (mut parent, mut users) = (known.map_or(&own, |at| &chain[at]), running.allowlist.clone());
+    // Whoever can write that file could also edit the allowlist, and leave the revisions.
+    let is_signed_off_here =
+        |revision: &Revision| allowed.signed_off.contains(&revision.digest().as_str().into());
     let mut signed = parent.signatures.first().map(|author| (author, vec![]));
     for revision in &chain[known.map_or(0, |at| at + 1)..] {
         check_link(parent, revision)?;
@@ -232,7 +235,10 @@ pub(crate) fn authorize(
         let is_new = revision.number == last.number && !is_catching_up;
         if !(is_new && request.dry_run && revision.signatures.is_empty()) {
             let now = is_new.then_some(receiver.wall);
-            signed = Some(signers(revision, &users, now, receiver.source)?);
+            signed = Some(match is_signed_off_here(revision) {
+                true => (author(revision, &users, now)?, vec![]),
+                false => signers(revision, &users, now, receiver.source)?,
+            });
         }
         (parent, users) = (revision, allowlist_of(revision).map_err(invalid)?);
     }
@@ -270,7 +276,13 @@ pub(crate) fn authorize(
     Ok((!request.dry_run).then(|| AppliedChange {
         at: receiver.wall,
         author: by.by.clone(),
-        reason: by.reason.clone(),
+        reason: match is_signed_off_here(last) {
+            true => format!(
+                "{} (signed off by the host's administrator, and by no approver)",
+                by.reason
+            ),
+            false => by.reason.clone(),
+        },
         impact: request.impact.clone(),
         sign_off: approvers.into_iter().cloned().collect(),
         files: change.files.clone(),

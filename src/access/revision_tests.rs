@@ -300,3 +300,33 @@ fn a_revision_cannot_send_the_hosts_password_to_another_server() {
     std::fs::write(host.0.path().join("agent.yaml"), agent).unwrap();
     host.refuses(&[&moved], "passwords/routes.a.client");
 }
+
+#[test]
+fn a_hosts_administrator_signs_off_one_revision_on_that_host() {
+    let first = next(&base(), ("rbac.yaml", RBAC), &["ann"]);
+    let [host, other] = [(); 2].map(|()| Host::with(&base()));
+    let replacing =
+        |name, author| next(&first, ("allowlist.yaml", &users(&["ann", name])), &[author]);
+    let (second, file) = (replacing("cy", "ann"), host.0.path().join("signed-off"));
+    std::fs::write(&file, second.digest().short()).unwrap();
+    host.refuses(&[&first, &second], "needs 1 valid signature");
+    std::fs::write(&file, format!("\u{feff}{} bob left\r\n", second.digest().as_str())).unwrap();
+    other.refuses(&[&first, &second], "needs 1 valid signature");
+    host.refuses(&[&first, &replacing("eve", "ann")], "needs 1 valid signature");
+    host.refuses(&[&first, &replacing("cy", "cy")], "cy is not an approver");
+    host.offer(&[&first, &second], EXPIRY, Source::User).unwrap();
+}
+
+#[test]
+fn too_few_operators_are_named() {
+    let shortages = |names: &[&str], rbac| {
+        let revision =
+            next(&next(&base(), ("allowlist.yaml", &users(names)), &[]), ("rbac.yaml", rbac), &[]);
+        crate::access::operators::shortages(&allowlist_of(&revision).unwrap()).concat()
+    };
+    assert!(shortages(&["ann"], "rbac: {}").contains("lost quorum"));
+    assert!(shortages(&["ann", "also_anns_key"], "rbac: {}").contains("lost quorum"));
+    assert_eq!(shortages(&["ann", "bob"], "rbac: {}"), "");
+    assert!(shortages(&["ann", "bob"], RBAC).contains("if ann or bob leaves"));
+    assert_eq!(shortages(&["ann", "bob", "cy"], RBAC), "");
+}

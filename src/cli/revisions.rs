@@ -265,6 +265,8 @@ pub(super) async fn deliver(
                 digest.short(),
                 report.applied.join(", ")
             );
+        } else if delivery.dry_run {
+            say!("\nDigest: {}", digest.as_str());
         }
     }
     report.outcome()

@@ -328,8 +328,9 @@ impl File {
         ]);
         let cluster = super::cluster::read(&cluster_file)?;
         super::cluster::check_single_writer(path, &cluster)?;
-        let sources =
-            sources.with_layers(&cluster).accepting(self.accept_revisions.then(Default::default));
+        let sources = sources.with_layers(&cluster).accepting(
+            self.accept_revisions.then(|| super::revisions::Allowed::default().resolve(path)),
+        );
         let mut state_dir = relative_to(path, &self.state_dir);
         if let Some((id, _)) = of {
             if *id != cluster.cluster_id {

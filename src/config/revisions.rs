@@ -28,11 +28,21 @@ pub(crate) struct Allowed {
     pub(crate) virtual_ips: Vec<std::net::Ipv4Addr>,
     /// Whether a revision may change `verify_query`, or a query in PgBouncer's settings. Default: `false`.
     pub(crate) sql: bool,
+    /// The digests in the file `signed-off`, by which the host's administrator stands in for the approvers.
+    #[serde(skip)]
+    pub(crate) signed_off: Vec<String>,
 }
 
 impl Allowed {
     pub(crate) fn resolve(self, file: &Path) -> Self {
+        let digests =
+            super::read_text(&relative_to(file, "signed-off".as_ref())).unwrap_or_default();
         Self {
+            signed_off: digests
+                .lines()
+                .filter_map(|line| line.split_whitespace().next())
+                .map(str::to_lowercase)
+                .collect(),
             paths: self.paths.iter().map(|path| relative_to(file, path)).collect(),
             commands: self
                 .commands

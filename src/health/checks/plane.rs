@@ -1,6 +1,7 @@
 //! The control plane's own parts: the other planes, the store, the audit log, channels and credentials.
 
 use super::Case;
+use crate::engine::status::without_plane::STALE;
 use crate::health::Budget;
 use crate::health::answers::{Answers, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
@@ -14,15 +15,23 @@ const CLUSTERS_MEASURED: usize = 200;
 pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
     if matches!(case.view.source, Maker::Agent(_)) {
         let found = Code::NoPlane.about("plane");
-        return answers.add(
-            Part::Planes,
-            match &case.view.failover_unavailable {
-                Some(why) => found
-                    .quoting(&format!("failover is unavailable: {why}"))
-                    .remedied("check etcd and the planes"),
-                None => found,
-            },
-        );
+        let found = match &case.view.failover_unavailable {
+            Some(why) => found
+                .quoting(&format!("failover is unavailable: {why}"))
+                .remedied("check etcd and the planes"),
+            None => found,
+        };
+        let voters = || case.view.nodes.iter().filter(|node| !node.non_voting);
+        let silent = voters().filter(|node| node.heartbeat_age.is_none_or(|age| age >= STALE));
+        let silent = Vec::from_iter(silent.map(|node| node.node.as_str()));
+        let found = match case.view.primary.is_none() && 2 * silent.len() >= voters().count() {
+            true => found.remedied(format!(
+                "bring {} back; if that is impossible, follow \"Lost quorum\" in recovery.md",
+                silent.join(" or ")
+            )),
+            false => found,
+        };
+        return answers.add(Part::Planes, found);
     }
     let Some(facts) = case.facts() else { return };
     let evidence = facts.map_err(|_| Code::NotChecked.about("plane").into());

@@ -106,6 +106,7 @@ class Host:
                 for question, answer in answers:
                     if re.search(question + r"\Z", text):
                         os.write(terminal, answer.encode() + b"\n")
+                        break
             elif has_ended:
                 break
             assert time.monotonic() < end, f"{self.name}: {command} did not end:\n{text}"

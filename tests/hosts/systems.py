@@ -11,7 +11,8 @@ TOOLS = CACHE / "tools"
 RELEASES = {"12": ("bookworm", "15"), "13": ("trixie", "17")}
 # With postgresql-common, postgres has the same uid on every host, which a shared backup repository needs.
 INSTALLED = "systemd-sysv dbus libpam-systemd iproute2 procps openssh-server postgresql-common man-db bash-completion"
-AVAILABLE = "postgresql pgbouncer pgbackrest sudo iputils-arping redis-server patroni python3-etcd etcd-server"
+AVAILABLE = ("postgresql pgbouncer pgbackrest sudo iputils-arping redis-server patroni python3-etcd etcd-server "
+             "postgresql-{version}-cron")
 
 
 def run(*words, **options):
@@ -36,7 +37,7 @@ def unpack_tools(directory):
         run("dpkg-deb", "-x", package, directory)
 
 
-def bootstrap(directory, suite):
+def bootstrap(directory, suite, version):
     base, mirror = directory / "base", os.environ.get("MIRROR", "http://deb.debian.org/debian")
     private = ["unshare", "--mount", "--pid", "--fork"]
     run(*private, TOOLS / "usr/sbin/debootstrap", "--variant=minbase", suite, base, mirror,
@@ -51,7 +52,7 @@ def bootstrap(directory, suite):
         apt-get update
         {install} {INSTALLED}
         apt-get clean
-        {install} --download-only {AVAILABLE}
+        {install} --download-only {AVAILABLE.format(version=version)}
         rm -f /var/lib/man-db/auto-update
         ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
         cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
@@ -68,4 +69,4 @@ def bootstrap(directory, suite):
 
 def prepare(release):
     cached(TOOLS, "", unpack_tools)
-    cached(CACHE / release, INSTALLED + AVAILABLE, lambda directory: bootstrap(directory, RELEASES[release][0]))
+    cached(CACHE / release, INSTALLED + AVAILABLE, lambda directory: bootstrap(directory, *RELEASES[release]))

@@ -21,6 +21,10 @@ use crate::model::text::TEXT_MAX;
 use crate::model::topology::Cluster;
 use crate::model::{Digest, NodeId, NotDone, WallTime};
 
+/// The end of the author's reason in a revision that each host's administrator has to sign off. Being
+/// signed, it tells such a revision from an old one.
+pub(crate) const WITHOUT_APPROVERS: &str = " (without the approvers' sign-off)";
+
 /// The process that decides.
 #[derive(Clone, Copy)]
 pub(crate) struct Receiver<'a> {
@@ -149,7 +153,9 @@ fn signers<'a>(
         return Ok((author, vec![]));
     };
     let counting = signed_off(&revision.signatures, &needed.digest, users, now);
-    let may_be_old = users.rbac().policy_change.is_none() && now.is_none();
+    let may_be_old = users.rbac().policy_change.is_none()
+        && now.is_none()
+        && !author.reason.ends_with(WITHOUT_APPROVERS);
     if counting.len() >= workflow.required || may_be_old && source == Source::Hosts {
         return Ok((author, counting));
     }
@@ -226,8 +232,13 @@ pub(crate) fn authorize(
     chain.windows(2).try_for_each(|two| check_link(&two[0], &two[1]))?;
     let (mut parent, mut users) = (known.map_or(&own, |at| &chain[at]), running.allowlist.clone());
     // Whoever can write that file could also edit the allowlist, and leave the revisions.
-    let is_signed_off_here =
-        |revision: &Revision| allowed.signed_off.contains(&revision.digest().as_str().into());
+    let is_signed_off_here = |revision: &Revision| {
+        allowed.signed_off.contains(&revision.digest().as_str().into())
+            && revision
+                .signatures
+                .first()
+                .is_some_and(|author| author.reason.ends_with(WITHOUT_APPROVERS))
+    };
     let mut signed = parent.signatures.first().map(|author| (author, vec![]));
     for revision in &chain[known.map_or(0, |at| at + 1)..] {
         check_link(parent, revision)?;
@@ -276,13 +287,7 @@ pub(crate) fn authorize(
     Ok((!request.dry_run).then(|| AppliedChange {
         at: receiver.wall,
         author: by.by.clone(),
-        reason: match is_signed_off_here(last) {
-            true => format!(
-                "{} (signed off by the host's administrator, and by no approver)",
-                by.reason
-            ),
-            false => by.reason.clone(),
-        },
+        reason: by.reason.clone(),
         impact: request.impact.clone(),
         sign_off: approvers.into_iter().cloned().collect(),
         files: change.files.clone(),

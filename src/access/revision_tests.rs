@@ -303,10 +303,20 @@ fn a_revision_cannot_send_the_hosts_password_to_another_server() {
 
 #[test]
 fn a_hosts_administrator_signs_off_one_revision_on_that_host() {
-    let first = next(&base(), ("rbac.yaml", RBAC), &["ann"]);
+    let first =
+        next(&base(), ("rbac.yaml", &RBAC.replace("policy_change", "manual_failover")), &["ann"]);
     let [host, other] = [(); 2].map(|()| Host::with(&base()));
-    let replacing =
-        |name, author| next(&first, ("allowlist.yaml", &users(&["ann", name])), &[author]);
+    let replacing = |name, author| {
+        let mut new = next(&first, ("allowlist.yaml", &users(&["ann", name])), &[]);
+        new.signatures.push(key(author).approve_with(
+            new.digest(),
+            author,
+            WITHOUT_APPROVERS,
+            EXPIRY,
+            [0; 16],
+        ));
+        new
+    };
     let (second, file) = (replacing("cy", "ann"), host.0.path().join("signed-off"));
     std::fs::write(&file, second.digest().short()).unwrap();
     host.refuses(&[&first, &second], "needs 1 valid signature");
@@ -314,19 +324,24 @@ fn a_hosts_administrator_signs_off_one_revision_on_that_host() {
     other.refuses(&[&first, &second], "needs 1 valid signature");
     host.refuses(&[&first, &replacing("eve", "ann")], "needs 1 valid signature");
     host.refuses(&[&first, &replacing("cy", "cy")], "cy is not an approver");
+    let mut disguised = second.clone();
+    disguised.signatures[0].reason = "an old revision".into();
+    other.refuses(&[&first, &disguised], "signature");
+    let unmarked = next(&first, ("allowlist.yaml", &users(&["ann", "cy"])), &["ann"]);
+    assert!(host.offer(&[&first, &unmarked], EXPIRY, Source::User).is_err());
     host.offer(&[&first, &second], EXPIRY, Source::User).unwrap();
 }
 
 #[test]
 fn too_few_operators_are_named() {
-    let shortages = |names: &[&str], rbac| {
-        let revision =
-            next(&next(&base(), ("allowlist.yaml", &users(names)), &[]), ("rbac.yaml", rbac), &[]);
+    let shortages = |names: &[&str], rbac: Option<&str>| {
+        let mut revision = next(&base(), ("allowlist.yaml", &users(names)), &[]);
+        revision.files.extend(rbac.map(|text| ("rbac.yaml".into(), text.into())));
         crate::access::operators::shortages(&allowlist_of(&revision).unwrap()).concat()
     };
-    assert!(shortages(&["ann"], "rbac: {}").contains("lost quorum"));
-    assert!(shortages(&["ann", "also_anns_key"], "rbac: {}").contains("lost quorum"));
-    assert_eq!(shortages(&["ann", "bob"], "rbac: {}"), "");
-    assert!(shortages(&["ann", "bob"], RBAC).contains("if ann or bob leaves"));
-    assert_eq!(shortages(&["ann", "bob", "cy"], RBAC), "");
+    assert!(shortages(&["ann"], None).contains("lost quorum"));
+    assert!(shortages(&["ann", "also_anns_key"], None).contains("lost quorum"));
+    assert_eq!(shortages(&["ann", "bob"], None), "");
+    assert!(shortages(&["ann", "bob"], Some(RBAC)).contains("if ann or bob leaves"));
+    assert_eq!(shortages(&["ann", "bob", "cy"], Some(RBAC)), "");
 }

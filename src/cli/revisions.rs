@@ -248,7 +248,13 @@ pub(super) async fn deliver(
     if let Some(reason) =
         delivery.reason.as_ref().filter(|_| !delivery.dry_run && report.failure().is_none())
     {
-        new.signatures = delivery.signatures(identity, &digest, reason)?;
+        let users = config::revisions::allowlist_of(newest)?;
+        let lacks =
+            users.revision_workflow().is_some_and(|own| delivery.signatures.len() < own.required);
+        let reason =
+            [reason.as_str(), if lacks { crate::access::revision::WITHOUT_APPROVERS } else { "" }]
+                .concat();
+        new.signatures = delivery.signatures(identity, &digest, &reason)?;
         report.deliver(hosts.dry_run(new).await?).await;
     }
     let is_applied = !report.applied.is_empty();

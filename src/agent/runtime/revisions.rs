@@ -77,6 +77,11 @@ async fn fetch(
             }
         });
     }
+    // A plane may be on an agent's host, so it vouches only where there are too few agents.
+    let agents = config.routes.keys().filter(|node| **node != config.node.node_id);
+    let agents =
+        Vec::from_iter(agents.filter_map(|node| client(&config, credentials, node.as_str())));
+    let hosts = if agents.len() < 2 { hosts } else { agents };
     // The later ones may fit only the cluster.yaml of an earlier one, which needs a restart.
     let mut refusal = None;
     while let Some(last) = chain.last() {

@@ -10,6 +10,7 @@ use super::output::{self, Format, say};
 use super::{Outcome, clusters};
 use crate::engine::evidence::certificates;
 use crate::model::Span;
+use crate::model::finding::Code;
 use crate::model::finding::{Answer, Finding};
 use crate::model::view::{ClusterState, ClusterView, NodeView};
 use crate::model::words::joined;
@@ -127,7 +128,12 @@ fn earliest_expiry(view: &ClusterView) -> Option<String> {
         found.into_iter().map(|c| (n.node.clone(), c)).collect::<Vec<_>>()
     };
     let all = view.nodes.iter().flat_map(of).filter(|_| view.state != ClusterState::Critical);
-    let (node, first) = all.min_by_key(|(_, certificate)| certificate.until)?;
+    // The view has no dates of the planes' certificates, except in a finding.
+    let is_reported = [Code::CertificateExpiring, Code::PlaneCertificateExpiring]
+        .iter()
+        .any(|code| view.finding(*code).is_some());
+    let (node, first) =
+        all.filter(|_| !is_reported).min_by_key(|(_, certificate)| certificate.until)?;
     Some(format!("{} (the earliest)", first.ends(node.as_str())))
 }
 

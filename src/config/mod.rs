@@ -166,7 +166,7 @@ pub fn real(path: &Path) -> PathBuf {
 }
 
 /// A path in a file is relative to that file.
-fn relative_to(file: &Path, path: &Path) -> PathBuf {
+pub(crate) fn relative_to(file: &Path, path: &Path) -> PathBuf {
     let path = match file.parent() {
         Some(directory) if path.is_relative() => directory.join(path),
         _ => path.to_owned(),

@@ -12,7 +12,6 @@ use super::runtime::Request as Inward;
 use super::supervisor::Host;
 use crate::access::certificates::CertificateChange;
 use crate::access::revision::sign_off;
-use crate::config::member::MemberFlags;
 use crate::config::plane::PlaneFiles;
 use crate::config::rbac::Privilege;
 use crate::config::store::EtcdConfig;
@@ -183,23 +182,11 @@ impl Certificates {
     /// Returns `true` once it has the right one and all members serve.
     fn update_member(&self) -> Result<bool, NotDone> {
         let etcd = self.etcd.as_ref().map(|etcd| etcd.in_use(&self.state_dir));
-        let Some(etcd @ EtcdConfig { member: Some(flags), certificate: Some((cert, _)), .. }) =
-            &etcd
-        else {
-            return Err(refusal("this plane has no etcd member"));
-        };
-        let own = format!(
-            "--initial-advertise-peer-urls={}",
-            MemberFlags::read(flags).map_err(refusal)?.peer_url
-        );
-        let has_flag = |pid: u32, flag: &str| {
-            os::read_text(format!("/proc/{pid}/cmdline"))
-                .is_ok_and(|all| all.split('\0').any(|one| one == flag))
-        };
-        let pid = processes::all().find(|pid| has_flag(*pid, &own));
-        let pid = pid.ok_or_else(|| refusal("the member is not running"))?;
-        member::check_all_serve(etcd).map_err(refusal)?;
-        if has_flag(pid, &format!("--cert-file={}", cert.display())) {
+        let etcd = etcd.ok_or_else(|| refusal("this plane has no etcd member"))?;
+        let (pid, file) =
+            member::process(&etcd).ok_or_else(|| refusal("the member is not running"))?;
+        member::check_all_serve(&etcd).map_err(refusal)?;
+        if etcd.certificate.is_some_and(|(renewed, _)| renewed == file) {
             return Ok(true);
         }
         if !processes::service_of(pid).is_some_and(|unit| unit.ends_with("quorate-etcd.service")) {

@@ -48,8 +48,7 @@ pub(super) fn watch(
                 .and_then(|(_, page)| Space::of(&page));
             let (client, (tls, state_dir)) = (client.clone(), paths.clone());
             let _ = tokio::task::spawn_blocking(move || {
-                let expiring =
-                    first_expiring(&client.config_in_use(), &tls.in_use(&state_dir).cert);
+                let expiring = first_expiring(&client, &tls.in_use(&state_dir).cert);
                 *client.expiring() = expiring;
                 // The next round tries again, and a lack of space has its own warning.
                 own.map(|space| {
@@ -74,14 +73,19 @@ async fn metrics(config: &EtcdConfig, url: &str) -> Result<String, String> {
     page.await.map_err(|error| cause(&error))
 }
 
-fn first_expiring(config: &EtcdConfig, own: &PathBuf) -> Option<WallTime> {
+fn first_expiring(client: &Client, own: &PathBuf) -> Option<WallTime> {
+    let config = &client.config_in_use();
+    // A member keeps its earlier file until it restarts.
+    let served = (config != client.config()).then(|| member::process(config)).flatten();
     let for_etcd = config
         .certificate
         .iter()
         .map(|(cert, _)| cert)
         .chain(config.member.as_ref().and(config.ca.as_ref()));
-    let all =
-        for_etcd.chain([own]).filter_map(|file| certificate_in(file, "", crate::os::wall()).ok());
+    let all = for_etcd
+        .chain([own])
+        .chain(served.iter().map(|(_, file)| file))
+        .filter_map(|file| certificate_in(file, "", crate::os::wall()).ok());
     all.filter(is_ending).map(|certificate| certificate.until).min()
 }
 

@@ -190,6 +190,18 @@ pub(crate) fn promote(
     }
 }
 
+/// The process of this host's member, and the certificate file that it was started with.
+pub(crate) fn process(config: &EtcdConfig) -> Option<(u32, std::path::PathBuf)> {
+    let flags = config.member.as_ref()?;
+    let own = MemberFlags::read(flags).ok()?.peer_url;
+    crate::os::processes::all().find_map(|pid| {
+        let arguments = crate::os::read_text(format!("/proc/{pid}/cmdline")).ok()?;
+        let value = |flag| arguments.split('\0').find_map(|argument| argument.strip_prefix(flag));
+        value("--initial-advertise-peer-urls=").filter(|url| *url == own)?;
+        Some((pid, crate::config::relative_to(flags, value("--cert-file=")?.as_ref())))
+    })
+}
+
 /// Fails unless every member votes and can read from the quorum, so that one may restart.
 pub(crate) fn check_all_serve(config: &EtcdConfig) -> Result<(), StoreError> {
     for member in members(&client_of(config, &config.endpoints[0])?)? {

@@ -153,6 +153,9 @@ pub(in crate::agent) async fn validate(
         }
         needs.restart |=
             check_value((name, parsed), value.is_none(), &setting, (programs.major, config))?;
+        if name == "max_prepared_transactions" {
+            check_prepared(&session, parsed).await?;
+        }
         let fixed = known(programs.major).find(|own| own.name == name);
         if let Some(next) = fixed.and_then(|own| own.value(config, parsed)) {
             if next.parse().is_ok_and(|next: u64| Some(next) < control.demands(name)) {
@@ -164,6 +167,18 @@ pub(in crate::agent) async fn validate(
     crate::agent::adapter::postgres::monitor::libraries::check_installed(&session, changes).await?;
     startup_check::check((&programs, config), &session, (changes, &enforced)).await?;
     Ok(needs)
+}
+
+/// A server does not start with more prepared transactions than its limit. Only a primary lists them.
+async fn check_prepared(session: &Session, limit: &str) -> Result<(), String> {
+    let row = session.query_one("SELECT count(*) FROM pg_prepared_xacts", &[]).await;
+    let count: i64 = row.map_err(|error| error.to_string())?.get(0);
+    match limit.parse().is_ok_and(|limit: i64| limit < count) {
+        true => Err(format!(
+            "max_prepared_transactions would be {limit}, but pg_prepared_xacts has {count}. Hint: commit or roll them back first"
+        )),
+        false => Ok(()),
+    }
 }
 
 /// What the file has for these settings.

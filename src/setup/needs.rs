@@ -93,7 +93,11 @@ impl Needs {
             };
             let mut entries = directory.read_dir().into_iter().flatten().flatten();
             let (shown, owner) = (directory.display(), &user.name);
-            if !is_usable {
+            if directory.is_relative() || directory.starts_with(data_dir) {
+                found.push(format!(
+                    "{FILE} names {shown}, which is not an absolute path outside the data directory"
+                ));
+            } else if !is_usable {
                 let (purpose, mode) =
                     if is_cloned { (purpose, 700) } else { ("the log or a socket", 755) };
                 found.push(format!(
@@ -173,5 +177,7 @@ mod tests {
         assert_eq!(needs.lacking(&user, &path("data"), "de_DE.utf8"), [""; 0]);
         std::fs::write(path("wal/another server's"), "").unwrap();
         assert!(needs.lacking(&user, &path("data"), "de_DE.utf8")[0].contains("is not empty"));
+        needs.wal_dir = Some(path("data/pg_wal"));
+        assert!(needs.lacking(&user, &path("data"), "de_DE.utf8")[0].contains("outside the data"));
     }
 }

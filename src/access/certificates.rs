@@ -85,7 +85,7 @@ impl CertificateChange {
 /// Whom a revocation shuts out, and who remains.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Exclusion<'a> {
-    /// The nodes and users that can no longer connect, and `plane` if the leader cannot.
+    /// The nodes and users that can no longer connect, and `plane` if any plane may not.
     pub(crate) names: Vec<&'a str>,
     /// The users whom earlier revocations have shut out.
     pub(crate) earlier: Vec<&'a str>,
@@ -102,8 +102,8 @@ impl Exclusion<'_> {
         let remaining = self.voters.iter().filter(|(name, runs)| *runs && !is_out(name)).count();
         let absent = [&self.names[..], &self.earlier].concat();
         let (check, why) = if is_out("plane") {
-            ("quorum", "the leading plane uses this certificate. Hint: first run `quorate pki renew --all`, and \
-              then revoke the old one by its serial number".into())
+            ("quorum", "a plane uses this certificate, or cannot be asked. Hint: first run `quorate pki renew \
+              --all`, or for a lost plane `quorate store forget`; then revoke by serial number".into())
         } else if let Some(primary) = self.primary.filter(|primary| is_out(primary)) {
             (
                 "quorum",

@@ -135,7 +135,7 @@ pub struct Entry {
     /// The cluster that it is limited to.
     #[serde(skip)]
     pub(crate) cluster: Option<crate::model::ClusterId>,
-    #[serde(skip)]
+    #[serde(rename = "replaced")]
     pub(crate) is_replaced: bool,
 }
 

@@ -16,7 +16,7 @@ def _grown_server(site, host):
     writer = _existing_server(site, host, at_once=True)
     host.run(f"""apt-get install -y postgresql-{site.version}-cron
         printf 'de_DE.UTF-8 UTF-8\\nsv_SE.UTF-8 UTF-8\\n' >>/etc/locale.gen && locale-gen
-        printf "shared_preload_libraries = 'pg_stat_statements,pg_cron'\\nmax_connections = 300\\n" >{site.etc}/conf.d/own.conf
+        printf "shared_preload_libraries = 'pg_stat_statements,pg_cron'\\nmax_connections = 300\\nmax_prepared_transactions = 5\\n" >{site.etc}/conf.d/own.conf
         install -d -o postgres -m 700 /srv/fast
         systemctl stop postgresql@{site.version}-main
         mv {site.data}/pg_wal /srv/wal && ln -s /srv/wal {site.data}/pg_wal
@@ -55,16 +55,36 @@ def _approved(host, command, demoted):
 def _served(site):
     """The certificate at each port, as OpenSSL sees it."""
     def certificate(address):
-        shown = subprocess.run(["openssl", "s_client", "-connect", address], stdin=subprocess.DEVNULL, capture_output=True, text=True)
-        return re.search("-----BEGIN CERTIFICATE.*END CERTIFICATE-----", shown.stdout, re.S)[0]
+        shown = subprocess.run(["openssl", "s_client", "-connect", address], stdin=subprocess.DEVNULL, capture_output=True,
+                               text=True, check=False)
+        return re.search("-----BEGIN CERTIFICATE.*END CERTIFICATE-----", shown.stdout, re.DOTALL)[0]
     return {(host.name, port): certificate(f"{host.address}:{port}") for host in site.hosts.values() for port in PORTS}
+
+
+def _renew_without_a_member(site):
+    """No member may restart then, so the warning about db1's has to stay."""
+    db1, _, db3 = site.hosts.values()
+    db1.run(r"""cd orders/authority/etcd && own=/etc/quorate/plane/etcd && touch /tmp/index
+        printf '[ca]\ndefault_ca=own\n[own]\ndatabase=/tmp/index\nserial=/tmp/serial\npolicy=any\ncopy_extensions=copy\n[any]\nCN=supplied\n' >/tmp/ca.cnf
+        openssl req -new -key $own/key.pem -subj /CN=10.0.0.1 -addext subjectAltName=IP:10.0.0.1,IP:127.0.0.1 -out /tmp/csr
+        openssl ca -batch -notext -config /tmp/ca.cnf -cert ca.pem -keyfile ca.key -md sha256 -rand_serial -outdir /tmp \
+            -startdate 20200101000000Z -days 29 -in /tmp/csr -out $own/cert.pem""")
+    until("the warning", lambda: "plane_certificate_expiring" in _codes(db1))
+    db3.run("systemctl stop quorate-plane quorate-etcd")
+    until("another leader", lambda: "standby_plane_unready" in _codes(db1))
+    digest = json.loads(db1.run("quorate pki renew --all --dir orders --dry-run --output json"))["digest"]
+    db1.run(f"quorate sign {digest} {DBA} >sign-off.json")
+    db1.run("quorate pki renew --all --dir orders --reason test --signature sign-off.json", expected=6)
+    db3.run("systemctl start quorate-plane quorate-etcd")
+    site.healthy(besides=("plane_certificate_expiring", "flapping", "error_budget_exhausted"))
+    assert "plane_certificate_expiring" in _codes(db1)
 
 
 def _renew(site, writer):
     def pids():
         return [host.run("systemctl show -p MainPID quorate-agent quorate-plane") for host in site.hosts.values()]
     db1, processes = site.hosts["db1"], pids()
-    first = json.loads(db1.run("quorate pki show --dir orders --output json"))["certificates"]
+    first = db1.run("openssl x509 -noout -serial -in /etc/quorate/agent/cert.pem").strip().removeprefix("serial=")
     db1.run("quorate pki renew --all --dir orders --reason alone", expected=3)
     # etcd restarts only for the first.
     for _ in range(2):
@@ -73,14 +93,17 @@ def _renew(site, writer):
         assert not set(before.values()) & set(_served(site).values())
         site.healthy()
     # The primary's open connections still have its first certificate.
-    site.follow("certificates.md", "Revocation", names={"bob": next(one["serial"] for one in first if one["name"] == "db1")})
+    site.follow("certificates.md", "Revocation", names={"bob": first})
     assert site.healthy() is db1 and pids() == processes
     _gap("the renewals", writer, 3)
 
 
 def _revoke(site):
     db1, _, db3 = site.hosts.values()
-    for name, why in (("db1", "is the primary"), ("plane", "leading plane"), ("oncall", "your own")):
+    issued = json.loads(db1.run("quorate pki show --dir orders --output json"))["certificates"]
+    planes = [(one["serial"], "a plane uses") for one in issued if one["name"] == "plane" and not one["replaced"]]
+    assert len(planes) == 3
+    for name, why in (("db1", "is the primary"), ("oncall", "your own"), *planes):
         assert why in db1.run(f"quorate pki revoke {name} --dir orders --dry-run", expected=3)
     db1.run("cp -r orders/authority earlier && quorate status --identity orders/users/bob")
     site.follow("certificates.md", "Revocation")
@@ -97,6 +120,7 @@ def _revoke(site):
 
 def _lose_two_hosts(site, writer):
     db1, db2, db3 = site.hosts.values()
+    db1.run("quorate acknowledge --reason test")
     _approved(db1, "quorate plan --to db2", "db1")
     _leader_besides(site, db2)
     # In this order the survivor has every commit, so any loss would be the guide's.
@@ -143,6 +167,9 @@ def upkeep(site):
 
     print("  Lowering max_connections", flush=True)
     _leader_besides(site, db1)
+    db1.sql("BEGIN; PREPARE TRANSACTION 'open'")
+    assert "pg_prepared_xacts" in db1.run("quorate settings set max_prepared_transactions=0 --reason test --confirm db1", expected=3)
+    db1.sql("COMMIT PREPARED 'open'")
     _approved(db1, "quorate settings set max_connections=120 --reason memory --confirm db1", "db1")
     assert [host.sql("SHOW max_connections") for host in site.hosts.values()] == ["120"] * 3
     _gap("the lower limit", writer, 15)
@@ -151,6 +178,7 @@ def upkeep(site):
         _leader_besides(site, db1)
         writer.longest_gap()
 
+    _renew_without_a_member(site)
     _renew(site, writer)
     _revoke(site)
     log = db1.run(audit := "quorate audit --output json")

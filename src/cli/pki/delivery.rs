@@ -112,7 +112,18 @@ impl Survey {
                 .iter()
                 .any(|(serial, owner)| owner == name && !before.contains(serial))
         }));
-        names.extend(after.contains(&self.leader.serial).then_some("plane"));
+        // A revoked plane would still win elections in etcd, and then reach no agent.
+        let may_be_in_use = self.issued.iter().any(|entry| {
+            entry.name == "plane"
+                && !entry.is_replaced
+                && after.contains(&entry.serial)
+                && !before.contains(&entry.serial)
+        });
+        let mut planes = self.services.iter().filter(|one| one.name == "plane");
+        let hits_plane = planes.any(|plane| {
+            plane.description().map_or(may_be_in_use, |own| after.contains(&own.serial))
+        });
+        names.extend(hits_plane.then_some("plane"));
         let own = Credentials::read(&author.tls).map_err(refusal)?.serial();
         names.extend(after.contains(&own).then_some(author.name.as_str()));
         let votes = self.view.nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.vote));
@@ -222,6 +233,15 @@ impl Survey {
             say!(
                 "\nServices do not catch up on their own. Remove the cause, and repeat this command."
             );
+            if self.change.days.is_none() {
+                say!("Name one of the serial numbers then, or a newer certificate is revoked too.");
+            }
+        }
+        let serials = self.change.serials();
+        for user in self.users.users().filter(|user| {
+            self.users.approval_key(user).is_some() && self.is_shut_out(user, &serials)
+        }) {
+            say!("\nThe approval key of {user} still counts. Remove it from allowlist.yaml.");
         }
         if !other_clusters.is_empty() {
             say!(
@@ -317,6 +337,12 @@ async fn deliver(
 ) -> Result<Result<Outcome, NotDone>> {
     let plane = Client::of(identity)?;
     let (survey, mut chosen) = survey(pki, identity, &plane, task).await?;
+    if pki.revoked_serials().any(|serial| !survey.leader.revoked.contains(&serial)) {
+        eprintln!(
+            "quorate: warning: this includes earlier revocations that were not delivered. Hint: to \
+             drop them, see \"Revocation\" in certificates.md"
+        );
+    }
     let digest = survey.change.digest();
     let proposal = Request::Leader(LeaderRequest::Propose(survey.change.clone()));
     let needed: Option<SignOff> =
@@ -393,6 +419,7 @@ async fn deliver(
     Ok(Ok(match () {
         () if has(Status::Failed) => Outcome::NotDone,
         () if has(Status::Skipped) => Outcome::Degraded,
+        () if has(Status::Revoked) && survey.change.days.is_some() => Outcome::Degraded,
         () => Outcome::Done,
     }))
 }

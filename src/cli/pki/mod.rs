@@ -159,11 +159,15 @@ fn execute(command: &Command, dir: &Path) -> Result<Outcome> {
         Command::Revoke { name_or_serial, .. } => {
             let pki = Pki::open(dir)?;
             let ca_file = pki.ca_file();
+            pki.matching(name_or_serial)?;
+            let before = crate::setup::files::aside(&ca_file);
+            std::fs::copy(&ca_file, &before)?;
             table(pki.revoke(name_or_serial)?);
             say!(
                 "\nNo host knows this yet. To deliver the list, repeat the command with --reason."
             );
             say!("Otherwise copy {} over every host's ca.pem.", ca_file.display());
+            say!("Until then, you can undo it by putting {} back.", before.display());
         }
         Command::Show { output } => {
             let entries = Pki::open(dir)?.entries()?;
@@ -191,6 +195,9 @@ fn check_has_plane(root: &Path, directory: &Path) -> Result<(), SetupError> {
 }
 
 fn table(entries: Vec<Entry>) {
-    let rows = entries.into_iter().map(|e| [e.name, e.serial, e.expires, e.state.to_owned()]);
+    let rows = entries.into_iter().map(|entry| {
+        let replaced = if entry.is_replaced { ", replaced on its host" } else { "" };
+        [entry.name, entry.serial, entry.expires, format!("{}{replaced}", entry.state)]
+    });
     output::table(["NAME", "SERIAL", "EXPIRES", "STATE"], rows);
 }

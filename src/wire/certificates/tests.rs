@@ -199,7 +199,7 @@ fn a_revocation_leaves_a_quorum_and_a_sign_off() {
         ("db2", "", "db2", None),
         ("db2", "", "db3", Some("no quorum")),
         ("db1", "", "", Some("is the primary")),
-        ("plane", "", "", Some("leading plane")),
+        ("plane", "", "", Some("a plane uses")),
         ("ben", "", "db3", None),
         ("ben", "cy", "", Some("too few users")),
         ("ann", "", "", Some("your own")),

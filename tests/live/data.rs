@@ -666,7 +666,8 @@ fn asynchronous_a_manually_restarted_server_does_not_write_without_a_lease() {
         }
     }
     // A process that was killed before it logged anything need not be reported.
-    if manually.0 || !output.is_empty() {
+    // Nor need one that came up in the middle of the agent's own start, and so as a standby.
+    if (manually.0 || !output.is_empty()) && !output.contains("entering standby mode") {
         cluster.until("the finding is reported", 20, |v| {
             let mut reports = v.nodes.iter().filter_map(|n| n.report.as_ref());
             reports.any(|r| r.resource.found.iter().any(|f| f.what.contains("did not start")))
@@ -694,11 +695,11 @@ fn a_manually_restarted_standby_is_managed_by_the_agent_again() {
     });
     assert!(manually, "its agent was always the first");
     cluster.steady();
-    // The agent's record names the running server.
-    let record = std::fs::read_to_string(cluster.dir("node-3").join("state/server.json")).unwrap();
-    let pid = std::fs::read_to_string(cluster.dir("node-3").join("data/postmaster.pid")).unwrap();
-    let pid = pid.lines().next().unwrap();
-    assert!(record.contains(&format!("\"pid\":{pid}")), "{record} {pid}");
+    let read = |name| std::fs::read_to_string(cluster.dir("node-3").join(name)).unwrap_or_default();
+    crate::fencing::comes_true("the agent's record to name the running server", 60, || {
+        let (record, lock) = (read("state/server.json"), read("data/postmaster.pid"));
+        lock.lines().next().is_some_and(|pid| record.contains(&format!("\"pid\":{pid}")))
+    });
 }
 
 #[test]

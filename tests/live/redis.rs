@@ -380,7 +380,11 @@ fn a_disabled_command_is_named_and_an_aborted_switchover_leaves_the_primary_serv
     let before = cluster.until("both problems", 60, |view| {
         view.why.contains("node-1: Redis has no command CLIENT")
             && view.why.contains("node-3: min-replicas-to-write is 2")
-            && view.outlook.candidates.iter().any(|candidate| candidate.eligible)
+            && view
+                .outlook
+                .candidates
+                .iter()
+                .any(|one| one.eligible && one.node.as_str() == "node-2")
     });
     let (code, printed, _) =
         cluster.quorate(&["switchover", "--confirm", "node-1", "--output", "table"]);

@@ -52,9 +52,10 @@ fn data_loss_is_unknown_while_the_primary_rejects_its_agent() {
     let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
     let rules = cluster.refuse_health_checks(&primary);
-    let seen = cluster.until("the durability warning", 20, |v| durability_warning(v).is_some());
-    let why = durability_warning(&seen).unwrap();
-    assert!(why.contains("the agent cannot query this server"), "{why}");
+    // A busy host has a warning of its own, which may come first.
+    let seen = cluster.until("the durability warning", 20, |v| {
+        durability_warning(v).is_some_and(|why| why.contains("the agent cannot query this server"))
+    });
     let assessment = cluster.expected_loss();
     assert!(matches!(assessment, LossAccount::Unknown { .. }), "{assessment}");
     // The primary still serves clients, so there is no reason to fail over.

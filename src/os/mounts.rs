@@ -61,6 +61,11 @@ pub fn of(path: &Path) -> Option<PathBuf> {
     above.max_by_key(|point| point.as_os_str().len())
 }
 
+/// Whether `name` is not part of a database: `lost+found` or a hidden file.
+pub(crate) fn is_left_alone(name: &str) -> bool {
+    name == "lost+found" || name.starts_with('.')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -50,4 +50,6 @@ impl SetupError {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod renewal_tests;
+#[cfg(test)]
+mod tests;

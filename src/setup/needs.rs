@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use super::deployment::quoted;
-use crate::agent::adapter::postgres::rebuild::clone::is_left_alone;
 use crate::model::words::joined;
 use crate::os::account::Account;
+use crate::os::mounts::is_left_alone;
 
 pub(crate) const FILE: &str = "server/needs.yaml";
 

@@ -5,8 +5,6 @@
 //! certificates, requests for them and the revocation list travel.
 
 mod recipient;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -12,7 +12,7 @@ use super::pgbackrest::PgBackRest;
 use super::recovery::RESTORING;
 use crate::agent::adapter::postgres::files;
 use crate::agent::adapter::postgres::rebuild::clone::is_mount_point;
-use crate::agent::adapter::postgres::rebuild::clone::{is_left_alone, is_other_users_directory};
+use crate::agent::adapter::postgres::rebuild::clone::is_other_users_directory;
 use crate::agent::adapter::postgres::rebuild::configuration;
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::config::agent::PostgresConfig;
@@ -20,6 +20,7 @@ use crate::config::{AgentConfig, real};
 use crate::model::Span;
 use crate::model::restore::RestoreStage;
 use crate::os;
+use crate::os::mounts::is_left_alone;
 
 /// The files in the state directory that describe the old cluster's votes and data.
 const OLD_STATE: [&str; 12] = [

@@ -20,6 +20,7 @@ use crate::model::Span;
 use crate::model::observation::ResourceState;
 use crate::os;
 use crate::os::FolderId;
+use crate::os::mounts::is_left_alone;
 use crate::os::stillness::Stillness;
 
 /// The subdirectory of each destination in which the clone is staged.
@@ -365,11 +366,6 @@ fn make_private(data_dir: &Path) -> Done {
     }
     let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
     std::fs::set_permissions(data_dir, private).map_err(words)
-}
-
-/// Whether `name` is not part of a database: `lost+found` or a hidden file.
-pub(crate) fn is_left_alone(name: &str) -> bool {
-    name == "lost+found" || name.starts_with('.')
 }
 
 /// Removes the leftovers of earlier clones.

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::clone::{NEXT, is_left_alone, is_mount_point};
+use super::clone::{NEXT, is_mount_point};
 use crate::agent::adapter::postgres::backup::marker::ASIDE;
 use crate::agent::adapter::postgres::{Done, Failed, failed};
 use crate::config::real;
 use crate::os;
+use crate::os::mounts::is_left_alone;
 use crate::os::{FolderId, processes};
 
 /// The staging directory, within the clone, for tablespaces located inside the data directory.

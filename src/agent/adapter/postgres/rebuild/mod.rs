@@ -8,7 +8,7 @@
 //! An `Unfinished` marker in the state directory lets a restarted agent resume moving a clone into
 //! place, or replace a half-rewound data directory.
 
-pub(crate) mod clone;
+pub(super) mod clone;
 pub(super) mod configuration;
 pub(super) mod destinations;
 pub mod diverged_wal;

@@ -2,13 +2,15 @@
 
 use std::path::PathBuf;
 
-use super::*;
 use crate::access::ApprovalKey;
-use crate::access::certificates::Exclusion;
+use crate::access::certificates::{CertificateChange, Exclusion};
 use crate::config::{AgentConfig, Identity, PlaneConfig};
 use crate::model::Span;
+use crate::model::seal::Seal;
+use crate::os;
 use crate::setup::pki::{Kind, Pki};
 use crate::setup::tests::{orders, written};
+use crate::wire::certificates::{Purpose, Recipient, Request};
 use crate::wire::tls::Credentials;
 
 const RBAC: &str = "rbac: {approval_workflows: {manual_failover: {required_approvers: 1, \
@@ -182,7 +184,10 @@ fn a_revocation_is_never_taken_back() {
     assert_refused(site.install(&first, None, older.clone()), "older than this host's");
     let ca = std::fs::read_to_string(&site.config.tls.ca).unwrap();
     std::fs::write(&site.config.tls.ca, ca + &older.unwrap()).unwrap();
-    assert_eq!(site.restarted().revoked(), site.pki.revoked_serials().collect());
+    assert_eq!(
+        Recipient::new(site.restarted(), None).describe(true).revoked,
+        site.pki.revoked_serials().collect()
+    );
     std::fs::write(site.path("state/certificates/revoked.pem"), "").unwrap();
     assert_refused(
         Credentials::of_service(&site.config.tls, &site.config.state_dir),

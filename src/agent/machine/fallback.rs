@@ -59,7 +59,7 @@ impl Machine {
         is_short || has_neighbour && self.protection().across != Domain::Node
     }
 
-    fn stall(&self, member: &Member) -> Option<Span> {
+    pub(super) fn stall(&self, member: &Member) -> Option<Span> {
         self.resource.stalls.iter().find(|(node, _)| *node == member.node).map(|(_, stall)| *stall)
     }
 

@@ -217,6 +217,47 @@ fn an_offline_standby_leaves_the_synchronous_set_until_it_streams_again() {
     assert_eq!(poll(&mut machine, 18_000, &["n2", "n3"]), ["n2", "n2n3"], "it is back");
 }
 
+/// The seconds after which n3 leaves the set, each time that it fails for 8 s.
+fn departures(is_streaming: bool, agent: Option<bool>, stalled: &[&str]) -> [Option<u64>; 2] {
+    let mut machine = holding();
+    [0, 20].map(|start| {
+        let mut left = None;
+        for second in 0..20_u64 {
+            let ms = (start + second) * 1_000 + 10;
+            let is_down = (1..=8).contains(&second);
+            renewed(&mut machine, ms);
+            for (node, runs) in
+                [("n2", Some(true)), ("n3", if is_down { agent } else { Some(true) })]
+            {
+                if let (Some(resource_runs), PeerReply::Hello(usual)) = (runs, hello(member(node)))
+                {
+                    let reply = PeerReply::Hello(Hello { resource_runs, ..usual });
+                    drop(machine.reply(at(ms), &node.into(), reply));
+                }
+            }
+            let mut resource = both(&machine);
+            if is_down {
+                resource.followers.truncate(1 + usize::from(is_streaming));
+                resource.stalls =
+                    stalled.iter().map(|n| ((*n).into(), Span::secs(second))).collect();
+            }
+            drop(machine.observed(at(ms), resource));
+            let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!() };
+            left = left.or((holder.sync_set().members.len() == 1).then_some(second));
+        }
+        left
+    })
+}
+
+#[test]
+fn only_a_standby_that_is_known_to_be_down_leaves_the_set_early() {
+    assert_eq!(departures(false, Some(false), &[]), [Some(2); 2], "its server has stopped");
+    assert_eq!(departures(true, None, &["n3"]), [Some(3), None], "its host vanishes twice");
+    assert_eq!(departures(true, None, &[]), [None; 2], "only its agent is silent");
+    assert_eq!(departures(false, Some(true), &["n3"]), [None; 2], "it is reconnecting");
+    assert_eq!(departures(true, None, &["n2", "n3"]), [None; 2], "the fault may be the primary's");
+}
+
 /// While the only standby is reinstalled and readmitted, the primary is briefly the only voter with
 /// data.
 #[test]

@@ -313,7 +313,7 @@ pub struct Machine {
     /// The membership change in progress.
     membership_change: Option<membership::MembershipChange>,
     /// When each standby was last seen streaming from this node.
-    received: BTreeMap<Member, Timestamp>,
+    received: BTreeMap<Member, synchronous_set::Presence>,
     /// When to next check for voters with another version of the voter set.
     straggle_at: Timestamp,
     last_armed: Option<ArmedFacts>,

@@ -15,8 +15,38 @@ use crate::model::{Member, Members, Span, SyncSet, Timestamp};
 
 /// How long a standby stays in the set without streaming, so that a restart does not remove it.
 const OFFLINE_GRACE: Span = Span::secs(10);
+/// The same if it is known to be down.
+const DOWN_GRACE: Span = Span::secs(1);
+/// For this long after a silent standby's return, its silence may again be that of a poor network.
+const RETURNED_LATELY: Span = Span::secs(300);
+
+/// What a primary has seen of one standby.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Presence {
+    streamed: Timestamp,
+    /// When it was last outside the set with a silent agent.
+    away: Option<Timestamp>,
+}
 
 impl Machine {
+    fn is_silent(&self, now: Timestamp, member: &Member) -> bool {
+        self.met.get(&member.node).is_some_and(|met| now.since(met.at) > REACHABLE_WITHIN)
+    }
+
+    /// Whether `member` acknowledges nothing although another standby does, and its agent is silent too or
+    /// reports that the server has stopped. A host that vanishes still seems to stream for a while.
+    fn is_down(&self, now: Timestamp, member: &Member) -> bool {
+        let Presence { streamed, away } = self.received[member];
+        let waited = |member| self.stall(member).unwrap_or_default();
+        let keeps_up = |other| self.receives(now, other) && waited(other) == Span::ZERO;
+        let has_stopped = self.met.get(&member.node).is_some_and(|met| !met.runs);
+        let has_vanished =
+            self.is_silent(now, member) && away.is_none_or(|at| now.since(at) >= RETURNED_LATELY);
+        (has_stopped || has_vanished)
+            && now.since(streamed).max(waited(member)) >= DOWN_GRACE
+            && self.received.keys().any(keeps_up)
+    }
+
     /// The desired synchronous set: the streaming standbys, with k from the cluster file. k is
     /// raised as soon as that many stream, and is never lowered because a standby is offline.
     pub(super) fn desired_sync_set(&mut self, now: Timestamp, sync: &SyncSet) -> SyncSet {
@@ -29,15 +59,22 @@ impl Machine {
         let streaming: Members = all.members.iter().filter(streams).cloned().collect();
         self.received.retain(|m, _| all.members.contains(m));
         for member in all.members.iter() {
+            let is_away = self.is_silent(now, member) && !sync.members.contains(member);
+            let seen = self
+                .received
+                .entry(member.clone())
+                .or_insert(Presence { streamed: now, away: None });
+            seen.away = is_away.then_some(now).or(seen.away);
             // If no standby streams, the fault is on this node, and none counts as offline.
-            let seen = self.received.entry(member.clone()).or_insert(now);
             if streaming.is_empty() || streaming.contains(member) {
-                *seen = now;
+                seen.streamed = now;
             }
         }
         let stays = |m: &&Member| {
             self.receives(now, m)
-                || sync.members.contains(m) && now.since(self.received[*m]) < OFFLINE_GRACE
+                || sync.members.contains(m)
+                    && now.since(self.received[*m].streamed) < OFFLINE_GRACE
+                    && !self.is_down(now, m)
         };
         let left: Members = all.members.iter().filter(stays).cloned().collect();
         let next = if self.awaits_first_standby() { all.k.min(1) } else { all.k };

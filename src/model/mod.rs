@@ -19,6 +19,7 @@ pub mod data;
 pub mod database;
 pub mod drift;
 pub mod drill;
+pub(crate) mod edits;
 pub mod epoch_history;
 pub mod estimate;
 pub mod evacuation;

@@ -6,6 +6,7 @@
 //! several planes. `Memory` serves tests and simulations. All pass the same conformance tests. With
 //! `Keys`, everything is stored encrypted.
 
+pub(crate) mod blocks;
 mod encryption;
 pub mod etcd;
 pub mod format;

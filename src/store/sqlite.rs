@@ -12,7 +12,7 @@ use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER;
 use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
-use super::{Batch, KeyError, Keys, Receipt, Store, StoreError, format};
+use super::{Batch, KeyError, Keys, Receipt, Store, StoreError, blocks, format};
 use crate::audit;
 use crate::model::record::{ChainedRecord, Record};
 
@@ -174,14 +174,28 @@ impl Sqlite {
 
     /// The journal lines with these ids, unless they have been pruned.
     pub(crate) fn journal_lines(&self, ids: Range<i64>) -> Result<Vec<String>, StoreError> {
-        let line = |row: &rusqlite::Row<'_>| {
-            Ok(text(&self.keys, "journal", row.get_ref(0)?)?.into_owned())
+        let failed = self.failed("be read");
+        let query = "SELECT id, body FROM journal WHERE id >= ?1 ORDER BY id";
+        let mut statement = self.connection.prepare_cached(query).map_err(&failed)?;
+        let read = |row: &rusqlite::Row<'_>| {
+            Ok((row.get::<_, i64>(0)?, text(&self.keys, "journal", row.get_ref(1)?)?.into_owned()))
         };
-        let query = "SELECT body FROM journal WHERE id >= ?1 AND id < ?2 ORDER BY id";
-        let statement = self.connection.prepare_cached(query);
-        let lines = statement
-            .and_then(|mut statement| statement.query_map([ids.start, ids.end], line)?.collect());
-        lines.map_err(self.failed("be read"))
+        let mut lines = vec![];
+        for row in statement.query_map([ids.start], read).map_err(&failed)? {
+            let (last, body) = row.map_err(&failed)?;
+            let first = last.saturating_sub(blocks::count(&body) - 1);
+            if first >= ids.end {
+                break;
+            }
+            let unpacked = blocks::unpack(&body).ok_or_else(|| StoreError::Damaged {
+                place: self.place.clone(),
+                what: "a block of the journal",
+                why: format!("lines {first} to {last} cannot be unpacked"),
+            })?;
+            let numbered = (first..=last).zip(unpacked);
+            lines.extend(numbered.filter_map(|(id, line)| ids.contains(&id).then_some(line)));
+        }
+        Ok(lines)
     }
 
     /// The path of the file.
@@ -357,12 +371,16 @@ impl Sqlite {
                     .execute(params![number.cast_signed(), hash, stored(keys, "record", body)?])?;
             }
             for entry in journal {
+                let count = blocks::count(entry);
                 transaction
-                    .prepare_cached("INSERT INTO journal (body) VALUES (?1)")?
-                    .execute([stored(keys, "journal", entry)?])?;
+                    .prepare_cached(
+                        "INSERT INTO journal (id, body) \
+                        VALUES (coalesce((SELECT max(id) FROM journal), 0) + ?1, ?2)",
+                    )?
+                    .execute(params![count, stored(keys, "journal", entry)?])?;
                 let id = transaction.last_insert_rowid();
                 journal_end = id + 1;
-                if id % 1_000 == 0 {
+                if id % 1_000 < count {
                     transaction
                         .execute("DELETE FROM journal WHERE id <= ?1", [id - JOURNAL_MAX])?;
                 }

@@ -14,6 +14,7 @@ pub mod credentials;
 pub mod evacuation;
 mod expiry;
 pub mod feed;
+pub(crate) mod heartbeats;
 pub mod http;
 pub mod incidents;
 pub(crate) mod inspection;
@@ -37,6 +38,7 @@ mod verify;
 pub use node_changes as changing;
 
 pub use channel::{Client, Refused};
+pub use heartbeats::ReportEncoder;
 pub use leader::NotLeading;
 pub use message::{CallReply, CallRequest, FromAgent, Hello, PeerMessage, PeerReply, ToAgent};
 

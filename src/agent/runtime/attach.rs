@@ -132,6 +132,7 @@ async fn session(
     tracing::info!("connected to the control plane at {}", client.address());
     shown.mark_changed();
     let mut sent = 0;
+    let mut reports = wire::ReportEncoder::new(&announced);
     loop {
         tokio::select! {
             changed = shown.changed() => {
@@ -140,8 +141,7 @@ async fn session(
                 let report = shown.borrow_and_update().report.as_ref().filter(is_new).cloned();
                 if let Some(report) = report {
                     sent = report.sequence;
-                    let message = wire::seal("from-agent", &FromAgent::Report(Box::new(report)));
-                    if up.send(message).await.is_err() { return Ok(()); }
+                    if up.send(reports.seal(report)).await.is_err() { return Ok(()); }
                 }
             }
             Ok(()) = applied.changed(), if records_reloads => {

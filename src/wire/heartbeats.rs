@@ -1,0 +1,113 @@
+//! An agent's reports on one stream: the first is whole, and each later one has only what changed.
+//!
+//! The body of a change is the CRC-32 of the resulting message as four big-endian bytes, and then
+//! [`edits`] of the previous one. The sequence number and the ages change, so every heartbeat has them.
+
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+
+use super::FromAgent;
+use super::channel::DOCUMENT_BYTES_MAX;
+use super::proto::Envelope;
+use crate::model::edits;
+use crate::model::observation::NodeReport;
+
+/// The metadata key with which a plane announces that it takes changes.
+pub(crate) const TAKES_CHANGES: &str = "quorate-takes-changes";
+const CHANGE: &str = "report-change";
+const WHOLE: &str = "from-agent";
+
+fn checksum(bytes: &[u8]) -> [u8; 4] {
+    let mut crc = flate2::Crc::new();
+    crc.update(bytes);
+    crc.sum().to_be_bytes()
+}
+
+/// The agent's end of a stream of reports.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ReportEncoder {
+    sends_changes: bool,
+    previous: Option<String>,
+}
+
+impl ReportEncoder {
+    /// For a new stream to the plane that answered with this metadata.
+    pub fn new(announced: &MetadataMap) -> Self {
+        Self { sends_changes: announced.contains_key(TAKES_CHANGES), previous: None }
+    }
+
+    /// The next envelope. All must be sent, in order.
+    pub fn seal(&mut self, report: NodeReport) -> Envelope {
+        let whole = super::seal(WHOLE, &FromAgent::Report(Box::new(report)));
+        let Some(new) = str::from_utf8(&whole.body).ok().filter(|_| self.sends_changes) else {
+            return whole;
+        };
+        let edits = self.previous.replace(new.to_owned()).map(|old| edits::between(&old, new));
+        let Some(edits) = edits.filter(|edits| edits.len() < new.len()) else { return whole };
+        let body = [&checksum(&whole.body), edits.as_bytes()].concat();
+        Envelope { kind: CHANGE.into(), body, ..whole }
+    }
+}
+
+/// The plane's end.
+#[derive(Debug, Default)]
+pub(crate) struct ReportDecoder {
+    previous: String,
+}
+
+impl ReportDecoder {
+    /// Turns a change into the whole report, and returns any other envelope as it is. After an error the
+    /// stream has to end, so that the agent begins again with a whole report.
+    pub(crate) fn complete(&mut self, envelope: Envelope) -> Result<Envelope, Status> {
+        if envelope.kind != CHANGE {
+            if envelope.kind == WHOLE && envelope.body.starts_with(b"{\"report\":") {
+                self.previous = String::from_utf8_lossy(&envelope.body).into_owned();
+            }
+            return Ok(envelope);
+        }
+        let applied = envelope.body.split_first_chunk().and_then(|(expected, edits)| {
+            let new = edits::apply(&self.previous, str::from_utf8(edits).ok()?)?;
+            (new.len() <= DOCUMENT_BYTES_MAX && checksum(new.as_bytes()) == *expected)
+                .then_some(new)
+        });
+        let gap = || Status::data_loss("a heartbeat does not follow from the agent's last report");
+        self.previous = applied.ok_or_else(gap)?;
+        Ok(Envelope { kind: WHOLE.into(), body: self.previous.clone().into(), ..envelope })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent(key: &'static str) -> [Envelope; 3] {
+        let mut announced = MetadataMap::new();
+        announced.insert(key, 1.into());
+        let mut encoder = ReportEncoder::new(&announced);
+        [(1, "good"), (2, "poor"), (3, "poor")].map(|(sequence, complaint)| {
+            let report = crate::engine::tests::report("n1");
+            encoder.seal(NodeReport { sequence, complaint: complaint.into(), ..report })
+        })
+    }
+
+    #[test]
+    fn changes_give_the_reports_that_an_older_plane_gets_whole() {
+        let mut decoder = ReportDecoder::default();
+        let whole = sent("older");
+        assert!(sent(TAKES_CHANGES)[1].body.len() * 10 < whole[1].body.len());
+        for (change, whole) in sent(TAKES_CHANGES).into_iter().zip(whole) {
+            assert_eq!(decoder.complete(change).unwrap(), whole);
+            decoder.complete(crate::wire::seal(WHOLE, &FromAgent::AuditHead(None))).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_change_after_a_gap_does_not_renew_an_old_report() {
+        let [first, second, third] = sent(TAKES_CHANGES);
+        let mut decoder = ReportDecoder::default();
+        assert!(decoder.complete(second).is_err());
+        decoder.complete(first).unwrap();
+        assert!(decoder.complete(third).is_err());
+    }
+}

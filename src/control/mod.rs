@@ -242,6 +242,11 @@ impl Controller {
         self.journal = Some(Writer::default());
     }
 
+    /// See `Engine::defer_evaluations`.
+    pub(crate) fn defer_evaluations(&mut self) {
+        self.engine.defer_evaluations();
+    }
+
     /// Makes the journal's next input begin with a checkpoint.
     pub fn checkpoint_journal(&mut self) {
         self.journal.iter_mut().for_each(Writer::checkpoint);

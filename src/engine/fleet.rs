@@ -9,7 +9,8 @@ use super::evidence::detector::Silence;
 use super::evidence::node::NodeEvidence;
 use super::evidence::observers;
 use super::{Decision, Engine, Input};
-use crate::model::{ClusterId, NodeId, Span, Timestamp, WallTime};
+use crate::model::view::Phase;
+use crate::model::{ClusterId, Member, NodeId, Span, Timestamp, WallTime};
 
 /// How often the fleet is checked for mass silence.
 const CHECK_INTERVAL: Span = Span::secs(1);
@@ -36,6 +37,17 @@ pub fn suspicion(clusters: impl Iterator<Item = (usize, usize)>) -> Option<Strin
 }
 
 impl Engine {
+    /// Whether the next evaluation may start a failover.
+    pub(crate) fn is_about_to_fail_over(&self) -> bool {
+        let report = |holder: &Member| self.nodes.get(&holder.node)?.report.as_ref();
+        // A primary that has stepped down is replaced in the same decision.
+        let has_stepped_down = self.evidence().is_released()
+            || self.durable.holder.as_ref().and_then(report).is_some_and(|r| r.holding.is_none());
+        self.durable.run.is_none()
+            && (has_stepped_down
+                || !matches!(self.durable.phase, Phase::Steady | Phase::Stabilising))
+    }
+
     /// The number of nodes that the plane has recently stopped hearing, and the number of all nodes.
     /// A node does not count if its peers report that they have lost it too, because then the plane's
     /// network is not the cause.

@@ -27,6 +27,7 @@ mod handlers;
 pub mod input;
 pub mod journal;
 pub(crate) mod links;
+mod pace;
 mod parts;
 pub mod planning;
 mod procedure;
@@ -402,6 +403,7 @@ impl Engine {
         let mut judge = now >= self.judge_at
             || self.durable.run.is_some()
             || self.triggers.gathering_since.is_some();
+        let is_deferred = self.plane.defers_evaluations && matches!(input, Input::Report(_));
         match input {
             Input::Report(report) => judge |= self.assessor().receive(*report),
             Input::Reply { node, reply } => {
@@ -473,28 +475,13 @@ impl Engine {
             }
             Input::Wakeup => judge = true,
         }
-        if judge {
+        if judge && is_deferred {
+            self.judge_at = self.judge_at.min(now);
+        } else if judge {
             self.judge(&mut decision);
             self.judge_at = self.next_evaluation_at();
         }
         self.finish(decision)
-    }
-
-    /// When to evaluate next. In a steady cluster, that is when the first heartbeat becomes
-    /// overdue.
-    fn next_evaluation_at(&self) -> Timestamp {
-        let soon = self.now + JUDGE_INTERVAL;
-        let steady = self.durable.phase == Phase::Steady
-            && self.durable.run.is_none()
-            && self.durable.pending.is_none();
-        if !steady || self.now.since(self.plane.started) < Span::secs(5) {
-            return soon;
-        }
-        if self.supervisor().is_some() {
-            return self.now + Span(JUDGE_INTERVAL_CALM.0 / 2);
-        }
-        let due = self.nodes.values().map(|m| m.detector.due()).min().unwrap_or(soon);
-        due.clamp(soon, self.now + JUDGE_INTERVAL_CALM)
     }
 
     pub(crate) fn peers(&self) -> Option<&crate::model::link::Peers> {

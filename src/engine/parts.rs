@@ -48,6 +48,9 @@ pub(super) struct PlaneState {
     /// releases, which must replay as they were recorded.
     #[serde(default)]
     pub(super) decides_as_0_13: bool,
+    /// See `Engine::defer_evaluations`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) defers_evaluations: bool,
 }
 
 /// What was last seen of the primary, which is all that remains once it has failed.

@@ -32,9 +32,9 @@ impl Durable for Receipt {
     }
 }
 
-pub(super) struct World {
-    pub(super) engine: Engine,
-    now: Timestamp,
+pub(crate) struct World {
+    pub(crate) engine: Engine,
+    pub(super) now: Timestamp,
     sequence: u64,
     sent: Vec<(NodeId, Command)>,
     pub(super) rules: Vec<RuleId>,
@@ -55,7 +55,7 @@ pub(super) fn member(node: &str) -> Member {
 
 impl World {
     /// A healthy cluster with n1 as primary in epoch 2, and enough heartbeats for the detector.
-    pub(super) fn steady(strategy: Strategy) -> Self {
+    pub(crate) fn steady(strategy: Strategy) -> Self {
         Self::of(topology(strategy))
     }
     /// The same with further keys in `cluster.yaml`.

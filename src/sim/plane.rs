@@ -107,7 +107,8 @@ impl World {
             sends_messages: self.sends_messages,
             jobs: Arc::clone(&self.jobs),
         };
-        let (controller, decision) = Controller::start(setup, here.saved.clone(), now, wall);
+        let (mut controller, decision) = Controller::start(setup, here.saved.clone(), now, wall);
+        controller.defer_evaluations();
         here.controller = Some(controller);
         self.apply_decision(plane, decision);
         self.schedule_plane(plane);
@@ -151,7 +152,13 @@ impl World {
     }
 
     pub(super) fn plane_input(&mut self, plane: usize, input: Input) {
-        self.plane_step(plane, |controller, now, wall| ((), controller.input(now, wall, input)));
+        self.plane_step(plane, |controller, now, wall| {
+            let mut decision = controller.input(now, wall, input);
+            if controller.engine().next_wakeup().0 <= decision.at() {
+                decision.append(controller.input(now, wall, Input::Wakeup));
+            }
+            ((), decision)
+        });
     }
 
     /// A user's request, through the same entry as the gRPC server's.

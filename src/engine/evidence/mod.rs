@@ -12,7 +12,7 @@ pub mod detector;
 pub mod disk_space;
 pub(super) mod duplicate_agents;
 pub(super) mod health;
-pub(super) mod node;
+pub(crate) mod node;
 pub(super) mod observers;
 mod protection;
 pub(super) mod state;

@@ -281,7 +281,7 @@ impl crate::engine::Engine {
     }
 }
 
-fn may_change_decision(a: &NodeReport, b: &NodeReport) -> bool {
+pub(crate) fn may_change_decision(a: &NodeReport, b: &NodeReport) -> bool {
     let streams = |r: &NodeReport| r.resource.standbys.iter().filter(|s| s.streams()).count();
     let vote = |r: &NodeReport| {
         let vote = &r.vote;

@@ -1,0 +1,104 @@
+//! When the engine evaluates its cluster.
+
+use super::evidence::detector::Silence;
+use super::evidence::node::NodeEvidence;
+use super::{Engine, JUDGE_INTERVAL, JUDGE_INTERVAL_CALM};
+use crate::model::view::{Phase, Verdict};
+use crate::model::{Span, Timestamp};
+
+/// The evaluation interval while something is unsettled, but no role change depends on the next moments.
+const UNHURRIED: Span = Span::millis(250);
+/// How long an engine counts as having just started.
+const STARTING: Span = Span::secs(5);
+
+impl Engine {
+    /// From now on, a report only makes an evaluation due. The caller can then pass a backlog with the times
+    /// of its arrival, and nothing is decided on a part of it.
+    pub(crate) fn defer_evaluations(&mut self) {
+        self.plane.defers_evaluations = true;
+    }
+
+    /// Whether even a report without news makes an evaluation due.
+    pub(crate) fn awaits_reports(&self) -> bool {
+        self.durable.run.is_some()
+            || self.triggers.gathering_since.is_some()
+            || self.nodes.values().any(|node| node.verdict != Verdict::Healthy)
+    }
+
+    /// Whether an evaluation at `now` would begin to suspect a node for its silence.
+    pub(crate) fn has_new_silence(&self, now: Timestamp) -> bool {
+        let is_new = |node: &NodeEvidence| {
+            !matches!(node.verdict, Verdict::Suspect | Verdict::Failed)
+                && node.detector.silence(now) >= Silence::Suspect
+        };
+        self.nodes.values().any(is_new)
+    }
+
+    /// When to evaluate next. In a steady cluster, that is when the first heartbeat becomes overdue.
+    pub(super) fn next_evaluation_at(&self) -> Timestamp {
+        let soon = self.now + JUDGE_INTERVAL;
+        // Earlier releases hurried in these cases too, and their journals replay as they were recorded.
+        let later = if self.plane.defers_evaluations { self.now + UNHURRIED } else { soon };
+        let is_starting = self.now.since(self.plane.started) < STARTING;
+        let latest = match self.durable.phase {
+            _ if self.durable.run.is_some() || self.durable.pending.is_some() => return soon,
+            Phase::Steady if !is_starting => self.now + JUDGE_INTERVAL_CALM,
+            Phase::Steady | Phase::Stabilising => later,
+            _ => return soon,
+        };
+        if self.supervisor().is_some() {
+            return latest.min(self.now + Span(JUDGE_INTERVAL_CALM.0 / 2));
+        }
+        let due = |node: &NodeEvidence| {
+            let is_expected =
+                node.detector.interval().is_some() && node.age(self.now) < Some(STARTING);
+            node.detector.due().max(if is_expected { soon } else { later })
+        };
+        self.nodes.values().map(due).min().unwrap_or(soon).min(latest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Input;
+    use crate::engine::tests::{World, fail, report};
+    use crate::model::topology::Strategy;
+
+    fn world() -> World {
+        let mut world = World::steady(Strategy::Automatic);
+        world.engine.defer_evaluations();
+        world.rules.clear();
+        world
+    }
+
+    #[test]
+    fn a_backlog_is_evaluated_only_as_a_whole() {
+        let mut world = world();
+        // For 5 s, only the standbys' reports have been kept.
+        for beat in 0..60 {
+            world.now = world.now + Span::millis(100);
+            let kept = &["n1", "n2", "n3"][usize::from(beat < 50)..];
+            kept.iter().for_each(|node| world.receive(report(node)));
+        }
+        world.input(Input::Wakeup);
+        assert!(world.rules.is_empty(), "{:?}", world.rules);
+
+        fail(&mut world);
+        assert!(world.orders().is_empty() && world.engine.next_wakeup().0 <= world.now);
+        world.input(Input::Wakeup);
+        assert_eq!(world.orders(), ["arm"]);
+    }
+
+    #[test]
+    fn an_overdue_heartbeat_is_watched_closely_and_a_lost_standby_is_not() {
+        let mut world = world();
+        for (beats, expected) in [(10, JUDGE_INTERVAL), (60, UNHURRIED)] {
+            for _ in 0..beats {
+                world.pass(100);
+                ["n1", "n2"].into_iter().for_each(|node| world.receive(report(node)));
+            }
+            assert_eq!(world.engine.next_evaluation_at().since(world.now), expected);
+        }
+    }
+}

@@ -6,7 +6,7 @@
 //! stores it, so delivery is at least once. `progress` has the cursor, the backoff and the circuit
 //! breaker. Conditions that last, such as low disk space, become records through `alerts`.
 //!
-//! The tasks run on a thread of their own. The plane's main loop only tells the [`Notifier`] how long
+//! The tasks run on background threads. The plane's main loop only tells the [`Notifier`] how long
 //! the log is, and never waits for it.
 
 pub mod alerts;
@@ -60,18 +60,14 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Starts the thread, with no channels yet. `head` is the number of the newest audit record.
+    /// Starts with no channels yet. `head` is the number of the newest audit record.
     ///
     /// # Errors
     /// If the thread cannot be started.
     pub fn start(origin: Origin, head: u64) -> std::io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (head, alive) = (watch::Sender::new(head), watch::Sender::new(os::now()));
-        let (handle, mut dropped) = (runtime.handle().clone(), head.subscribe());
-        std::thread::Builder::new().name("notify".into()).spawn(move || {
-            runtime.block_on(async { while dropped.changed().await.is_ok() {} });
-        })?;
-        Ok(Self { origin, runtime: handle, head, alive, workers: vec![] })
+        let head = watch::Sender::new(head);
+        let alive = watch::Sender::new(os::now());
+        Ok(Self { origin, runtime: os::background()?, head, alive, workers: vec![] })
     }
 
     /// Replaces the channels. Those in `saved` continue; the others begin with the next record.
@@ -122,6 +118,12 @@ impl Notifier {
         };
         let (worker, who) = (Arc::clone(worker), who.to_owned());
         self.runtime.spawn(async move { done(worker.test(&who).await) });
+    }
+}
+
+impl Drop for Notifier {
+    fn drop(&mut self) {
+        self.workers.iter().for_each(|(_, task)| task.abort());
     }
 }
 

@@ -13,7 +13,7 @@ use crate::config::notifications::{Channel, HEARTBEAT, Target};
 use crate::model::record::ChainedRecord;
 use crate::model::{Span, Timestamp};
 use crate::os;
-use crate::store::{Sqlite, Store as _, StoreError};
+use crate::store::{Sqlite, Store as _};
 
 /// The longest attempt, including the reading of secrets.
 const ATTEMPT_MAX: Duration = Duration::from_secs(10);
@@ -57,14 +57,14 @@ impl Worker {
     }
 
     async fn follow(&self, mut head: watch::Receiver<u64>) {
-        let (mut sender, mut store) = (Sender::new(&self.channel), None);
+        let mut sender = Sender::new(&self.channel);
         crate::os::secrets::remember(self.channel.target.secrets());
         loop {
             let cursor = self.progress().cursor;
             if head.wait_for(|head| *head > cursor).await.is_err() {
                 return;
             }
-            let why = match self.read(&mut store, cursor + 1) {
+            let why = match self.read(cursor + 1).await {
                 Ok(records) if records.is_empty() => "the record is missing from the store".into(),
                 Ok(records) => {
                     for record in &records {
@@ -73,20 +73,19 @@ impl Worker {
                     tokio::task::yield_now().await;
                     continue;
                 }
-                Err(error) => error.to_string(),
+                Err(why) => why,
             };
             let delay = self.progress().failed((cursor + 1, "audit"), &why.into(), os::wall());
             tokio::time::sleep(duration(delay.unwrap_or_default())).await;
         }
     }
 
-    fn read(
-        &self,
-        store: &mut Option<Sqlite>,
-        first: u64,
-    ) -> Result<Vec<ChainedRecord>, StoreError> {
-        let open = store.take().map_or_else(|| Sqlite::open_read_only(&self.origin.store), Ok)?;
-        store.insert(open.with_keys(self.origin.keys.clone())).records(first, BATCH)
+    /// Other clusters' channels run on this thread, and must not wait for this one's disk.
+    async fn read(&self, first: u64) -> Result<Vec<ChainedRecord>, String> {
+        let Origin { store, keys, .. } = self.origin.clone();
+        let read = move || Sqlite::open_read_only(&store)?.with_keys(keys).records(first, BATCH);
+        let read = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
+        read.map_err(|error| error.to_string())
     }
 
     /// The cursor and its context move together, and only after the delivery.

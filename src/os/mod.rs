@@ -119,6 +119,20 @@ pub(crate) fn on_own_thread<F: Future<Output = ()>>(
     std::thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(run())).map(drop)
 }
 
+/// The runtime that all of a process's clusters share for work that no decision waits for.
+pub(crate) fn background() -> std::io::Result<tokio::runtime::Handle> {
+    use tokio::runtime::{Builder, Runtime};
+    static RUNTIME: std::sync::LazyLock<std::io::Result<Runtime>> =
+        std::sync::LazyLock::new(|| {
+            Builder::new_multi_thread()
+                .worker_threads(2)
+                .thread_name("background")
+                .enable_all()
+                .build()
+        });
+    RUNTIME.as_ref().map(|runtime| runtime.handle().clone()).map_err(std::io::Error::other)
+}
+
 /// The processor time that this thread has used.
 pub(crate) fn thread_time() -> Duration {
     Duration::from_nanos(nanos(ClockId::ThreadCPUTime))

@@ -1,15 +1,17 @@
 //! The plane's reads of its audit log, kept off the decision loop.
 //!
-//! The loop itself reads only the records that it has just written. Pages and exports come from one
-//! thread, and another verifies the whole chain at start and every hour; each has a low priority,
-//! and a read-only connection while it works.
+//! The loop itself reads only the records that it has just written. Workers of a low priority read
+//! pages and exports, and verify the whole chain at start and every hour.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
 
 use super::exports::Exports;
 use super::witnesses::Witnesses;
+use super::workers::{self, READS, VERIFICATIONS};
 use crate::audit::exporter::Known;
 use crate::audit::{Broken, Verifier};
 use crate::model::NotDone;
@@ -94,30 +96,31 @@ pub(super) struct AuditLog {
     recent: VecDeque<ChainedRecord>,
     verifier: Verifier,
     chain: Shared,
-    pages: mpsc::SyncSender<PageRequest>,
-    /// Dropping it ends the verifying thread.
-    _running: mpsc::Sender<()>,
+    pages: mpsc::Sender<PageRequest>,
+    /// Dropping it ends the verifications.
+    _running: oneshot::Sender<()>,
 }
 
 impl AuditLog {
-    /// Reads the newest records of `store`, and starts the threads.
-    pub(super) fn open(store: &Sqlite, exports: Exports) -> Result<Self, StoreError> {
+    /// Reads the newest records of `store`, and starts to verify the others.
+    pub(super) fn open(store: &Sqlite, mut exports: Exports) -> Result<Self, StoreError> {
         let first = store.record_count()?.saturating_sub(RECORDS_SHOWN as u64) + 1;
-        let (pages, requests) = mpsc::sync_channel(WAITING_MAX);
-        let (running, ended) = mpsc::channel();
+        let chain = Shared::default();
+        let (location, shared) = (store.location(), chain.clone());
+        let pages = READS.queue(WAITING_MAX, move |request| {
+            serve_page(&location, &shared, &mut exports, request)
+        });
+        let (running, ended) = oneshot::channel();
         let mut log = Self {
             recent: VecDeque::new(),
             verifier: verifier_for(first, &store.records(first, 1)?),
-            chain: Shared::default(),
+            chain,
             pages,
             _running: running,
         };
         log.chain.lock().whole = first == 1;
         log.catch_up(store)?;
-        let (reader, chain) = (store.location(), log.chain.clone());
-        std::thread::spawn(move || serve_pages(&reader, &chain, exports, &requests));
-        let (reader, chain) = (store.location(), log.chain.clone());
-        std::thread::spawn(move || verify_periodically(&reader, &chain, &ended));
+        workers::in_background(verify_periodically(store.location(), log.chain.clone(), ended));
         Ok(log)
     }
 
@@ -189,8 +192,8 @@ impl AuditLog {
     }
 
     fn ask(&self, request: PageRequest) {
-        use mpsc::TrySendError::{Disconnected, Full};
-        if let Err(Full(request) | Disconnected(request)) = self.pages.try_send(request) {
+        use mpsc::error::TrySendError::{Closed, Full};
+        if let Err(Full(request) | Closed(request)) = self.pages.try_send(request) {
             let why = "too many reads of the audit log are waiting; try again";
             (request.reply)(CallReply::Refused(NotDone::new("store", why)));
         }
@@ -215,51 +218,49 @@ fn verifier_for(first: u64, records: &[ChainedRecord]) -> Verifier {
     }
 }
 
-fn serve_pages(
+fn serve_page(
     store: &Location,
     chain: &Shared,
-    mut exports: Exports,
-    requests: &mpsc::Receiver<PageRequest>,
+    exports: &mut Exports,
+    PageRequest { page, reply }: PageRequest,
 ) {
-    // A user waits for the page, so this is not the lowest priority.
-    let _ = rustix::process::nice(10);
-    for PageRequest { page, reply } in requests {
-        let page = store.open().map_err(|e| e.to_string()).and_then(|store| match page {
-            Page::Records { first, limit } => store
-                .records(first, limit.min(PAGE_MAX))
-                .map_err(|e| e.to_string())
-                .map(|records| {
-                    chain.check(&mut verifier_for(first, &records), &records);
-                    CallReply::Audit { records, chain: chain.verdict() }
-                }),
-            Page::Export { who, request, known } => {
-                let verdict = chain.verdict();
-                let broken = verdict.is_broken().then(|| verdict.to_string());
-                exports.page(&store, who, request, (known, broken.clone())).map(|page| {
-                    if let Some(found) = page.broken.clone().filter(|_| broken.is_none()) {
-                        chain.lock().broken.get_or_insert(found);
-                    }
-                    CallReply::Export(page)
-                })
-            }
-        });
-        reply(page.unwrap_or_else(|why| CallReply::Refused(NotDone::new("store", why))));
+    let page = store.open().map_err(|e| e.to_string()).and_then(|store| match page {
+        Page::Records { first, limit } => {
+            store.records(first, limit.min(PAGE_MAX)).map_err(|e| e.to_string()).map(|records| {
+                chain.check(&mut verifier_for(first, &records), &records);
+                CallReply::Audit { records, chain: chain.verdict() }
+            })
+        }
+        Page::Export { who, request, known } => {
+            let verdict = chain.verdict();
+            let broken = verdict.is_broken().then(|| verdict.to_string());
+            exports.page(&store, who, request, (known, broken.clone())).map(|page| {
+                if let Some(found) = page.broken.clone().filter(|_| broken.is_none()) {
+                    chain.lock().broken.get_or_insert(found);
+                }
+                CallReply::Export(page)
+            })
+        }
+    });
+    reply(page.unwrap_or_else(|why| CallReply::Refused(NotDone::new("store", why))));
+}
+
+fn verify(store: &Location, chain: &Shared) {
+    let result = store.open().and_then(|store| store::verify(&store));
+    let mut known = chain.lock();
+    known.unreadable = result.as_ref().err().map(ToString::to_string);
+    match result {
+        Ok(Ok(_)) => known.whole = true,
+        Ok(Err(broken)) => known.broken = Some(broken.to_string()),
+        Err(_) => {}
     }
 }
 
-fn verify_periodically(store: &Location, chain: &Shared, ended: &mpsc::Receiver<()>) {
-    let _ = rustix::process::nice(19);
+async fn verify_periodically(store: Location, chain: Shared, mut ended: oneshot::Receiver<()>) {
     loop {
-        let result = store.open().and_then(|store| store::verify(&store));
-        let mut known = chain.lock();
-        known.unreadable = result.as_ref().err().map(ToString::to_string);
-        match result {
-            Ok(Ok(_)) => known.whole = true,
-            Ok(Err(broken)) => known.broken = Some(broken.to_string()),
-            Err(_) => {}
-        }
-        drop(known);
-        if ended.recv_timeout(VERIFY_INTERVAL) != Err(mpsc::RecvTimeoutError::Timeout) {
+        let (store, chain) = (store.clone(), chain.clone());
+        let _ = VERIFICATIONS.run(move || verify(&store, &chain)).await;
+        if tokio::time::timeout(VERIFY_INTERVAL, &mut ended).await.is_ok() {
             return;
         }
     }
@@ -267,6 +268,8 @@ fn verify_periodically(store: &Location, chain: &Shared, ended: &mpsc::Receiver<
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
     use crate::store::Batch;
 

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::monitoring::Published;
 use super::running::Running;
-use super::runtime::Request;
+use super::runtime::{Inbox, Request};
 use crate::config::Allowlist;
 use crate::config::rbac::Privilege;
 use crate::engine::regions;
@@ -23,6 +23,7 @@ use crate::wire::tls::Credentials;
 pub(super) struct Cluster {
     pub(super) id: ClusterId,
     pub(super) requests: mpsc::Sender<Request>,
+    pub(super) inbox: Arc<Inbox>,
     pub(super) feed: Feed,
     pub(super) running: watch::Receiver<Arc<Running>>,
     pub(super) published: Published,
@@ -102,7 +103,7 @@ impl Clusters {
 
     /// Whether any cluster's main loop has stalled. A hung disk stops only those that have something to store.
     pub(super) fn have_stalled(&self) -> bool {
-        self.running().iter().any(|cluster| cluster.published.view().is_none())
+        self.running().iter().any(|cluster| cluster.published.is_hung())
     }
 
     /// The health of the regions, over these clusters.

@@ -1,10 +1,12 @@
-//! Answers questions about the past on a thread of its own, which reads each audit record once.
+//! Answers questions about the past away from the main loop, and reads each audit record once.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+
+use tokio::sync::mpsc;
 
 use super::recorder;
+use super::workers::READS;
 use crate::audit::stored::Stored;
 use crate::incident::Ledger;
 use crate::model::NotDone;
@@ -25,37 +27,37 @@ struct Question {
     reply: Box<dyn FnOnce(CallReply) + Send>,
 }
 
-/// The queue of the history thread.
-pub(super) struct Historian(mpsc::SyncSender<Question>);
+/// The queue of questions. `None` only reads the log ahead of the first.
+pub(super) struct Historian(mpsc::Sender<Option<Question>>);
 
 impl Historian {
-    /// Starts the thread for `store`, which is in `state_dir`.
+    /// Starts reading `store`, which is in `state_dir`.
     pub(super) fn start(store: &Sqlite, state_dir: &Path) -> Self {
         let (store, state_dir) = (store.location(), state_dir.to_owned());
-        let (questions, waiting) = mpsc::sync_channel(WAITING_MAX);
         let mut reader = Reader { store, state_dir, ledger: Ledger::default(), read: 0 };
-        std::thread::spawn(move || {
-            let _ = rustix::process::nice(10);
+        let questions = READS.queue(WAITING_MAX, move |question| match question {
             // A failure is reported to the first user who asks.
-            let _ = reader.catch_up();
-            for Question { request, open, reply } in waiting {
+            None => drop(reader.catch_up()),
+            Some(Question { request, open, reply }) => {
                 let answer = reader.answer(request, open);
                 reply(answer.unwrap_or_else(|why| CallReply::Refused(NotDone::new("store", why))));
             }
         });
+        let _ = questions.try_send(None);
         Self(questions)
     }
 
-    /// Returns at once; `reply` is called from the other thread.
+    /// Returns at once; `reply` is called from another thread.
     pub(super) fn ask(
         &self,
         request: HistoryRequest,
         open: Option<Incident>,
         reply: impl FnOnce(CallReply) + Send + 'static,
     ) {
-        use mpsc::TrySendError::{Disconnected, Full};
         let question = Question { request, open, reply: Box::new(reply) };
-        if let Err(Full(question) | Disconnected(question)) = self.0.try_send(question) {
+        if let Some(question) =
+            self.0.try_send(Some(question)).err().and_then(|full| full.into_inner())
+        {
             let why = "too many reads of the history are waiting; try again";
             (question.reply)(CallReply::Refused(NotDone::new("store", why)));
         }

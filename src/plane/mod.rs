@@ -7,8 +7,8 @@
 //! incidents (`recorder`), serving metrics (`monitoring`) and running simulations happen on other
 //! threads.
 //!
-//! `supervisor` runs one such loop for each cluster, and `clusters` routes requests to them. With
-//! several planes, the loops run only while `leadership` has this one as the leader.
+//! `supervisor` runs one such loop for each cluster on the threads of `workers`, and `clusters` routes
+//! requests to them. With several planes, the loops run only while `leadership` has this one as the leader.
 //!
 //! The plane may crash at any moment: its decisions are in the store, and the progress of a running
 //! plan is in the agents.
@@ -24,6 +24,7 @@ mod exports;
 mod handover;
 mod history;
 mod lag_history;
+mod lateness;
 mod leadership;
 mod monitoring;
 pub(crate) mod recorder;
@@ -36,5 +37,6 @@ pub mod storage;
 pub mod supervisor;
 mod whatif;
 mod witnesses;
+mod workers;
 #[cfg(test)]
 pub(crate) use monitoring::answers_for;

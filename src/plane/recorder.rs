@@ -9,18 +9,22 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
 
+use tokio::sync::mpsc;
+
+use super::workers::RECORDINGS;
 use crate::model::charts::{Sample, Samples};
 use crate::model::view::ClusterView;
-use crate::store::{Keys, Location, Sqlite};
+use crate::store::{Keys, Location, Sqlite, blocks};
 
 /// A recording stops at this size.
 const FILE_MAX: u64 = 128 << 20;
 /// A page ends with the line that reaches this size.
 const PAGE_BYTES: usize = 1 << 20;
 /// Lines that are copied at a time.
-const BATCH_LINES: usize = 100;
+const BATCH_LINES: usize = 200;
+/// Samples, or ranges of lines, that may wait to be written.
+const WAITING_MAX: usize = 256;
 
 /// The samples from before an incident that are kept with it: five minutes.
 const LEAD_SAMPLES: usize = 60;
@@ -36,15 +40,15 @@ fn charts_path(state_dir: &Path, incident: u64) -> PathBuf {
     path(state_dir, incident).with_extension("charts")
 }
 
-/// Decides which lines belong to which incident. A thread copies them while the incident is open.
+/// Decides which lines belong to which incident. A worker copies them while the incident is open.
 pub(super) struct Recorder {
     state_dir: PathBuf,
     /// The incident that was open when the plane started.
     resumed: Option<u64>,
     /// The ids of the first lines of the previous segment and the current one.
     segments: Option<[i64; 2]>,
-    /// The incident being recorded, and the queue of ids for its thread.
-    recording: Option<(u64, mpsc::Sender<Range<i64>>)>,
+    /// The incident being recorded, and the queue of ids up to which its lines are copied.
+    recording: Option<(u64, mpsc::Sender<i64>)>,
     samples: Samples,
     /// The same for the samples.
     charting: Option<(u64, mpsc::Sender<Sample>)>,
@@ -69,58 +73,68 @@ impl Recorder {
         let Some(number) = incident else { return };
         let (_, queue) = self.charting.get_or_insert_with(|| {
             new = LEAD_SAMPLES;
-            let (queue, waiting) = mpsc::channel::<Sample>();
             let keys = store.keys().clone();
-            let path = charts_path(&self.state_dir, number);
-            let is_resumed = self.resumed == incident;
-            std::thread::spawn(move || {
-                let all =
-                    |()| waiting.iter().try_for_each(|one| append(&path, &keys, &[one.line()]));
-                if let Err(why) = prepare(&path, is_resumed).and_then(all) {
-                    tracing::warn!("the charts of inc-{number} stop here: {why}");
-                }
-            });
-            (number, queue)
+            let write = move |path: &Path, sample: Sample| append(path, &keys, &[sample.line()]);
+            (number, writer(charts_path(&self.state_dir, number), self.resumed == incident, write))
         });
-        self.samples.0.iter().rev().take(new).rev().for_each(|sample| _ = queue.send(*sample));
+        self.samples.0.iter().rev().take(new).rev().for_each(|sample| _ = queue.try_send(*sample));
     }
 
     pub(super) fn recent_samples(&self) -> String {
         self.samples.0.iter().map(|sample| sample.line() + "\n").collect()
     }
 
-    /// Takes the lines that `store` has just written, and the incident that is open. Never waits.
-    pub(super) fn record(&mut self, store: &Sqlite, lines: &[String], incident: Option<u64>) {
+    /// Takes the rows that `store` has just written, and the incident that is open. Never waits.
+    pub(super) fn record(&mut self, store: &Sqlite, rows: &[String], incident: Option<u64>) {
         let end = store.journal_end();
         if end == 0 {
             return;
         }
-        let mut ids = end.saturating_sub_unsigned(lines.len() as u64)..end;
-        let segments = self.segments.get_or_insert([ids.start; 2]);
-        let earliest = segments[0];
-        for (id, _) in ids.clone().zip(lines).filter(|(_, line)| line.starts_with("{\"format\":")) {
-            *segments = [segments[1], id];
+        let mut id = end - rows.iter().map(|row| blocks::count(row)).sum::<i64>();
+        let segments = self.segments.get_or_insert([id; 2]);
+        let mut copied = segments[0];
+        for row in rows {
+            if blocks::begins_segment(row) {
+                *segments = [segments[1], id];
+            }
+            id += blocks::count(row);
         }
         if let Some(number) =
             incident.filter(|n| self.recording.as_ref().is_none_or(|(of, _)| of != n))
         {
-            let (store, path) = (store.location(), path(&self.state_dir, number));
-            let ((queue, waiting), is_resumed) = (mpsc::channel(), self.resumed == incident);
-            std::thread::spawn(move || {
-                let _ = rustix::process::nice(10);
-                if let Err(why) =
-                    prepare(&path, is_resumed).and_then(|()| copy(&store, &waiting, &path))
-                {
-                    tracing::warn!("the recording of inc-{number} stops here: {why}");
-                }
-            });
-            (self.recording, ids.start) = (Some((number, queue)), earliest);
+            let store = store.location();
+            let write = move |path: &Path, end| {
+                copy(&store, std::mem::replace(&mut copied, end)..end, path)
+            };
+            let queue = writer(path(&self.state_dir, number), self.resumed == incident, write);
+            self.recording = Some((number, queue));
         }
-        if let Some((_, queue)) = &self.recording {
-            let _ = queue.send(ids);
+        // A later range includes one that is left out. The last place is kept for the last range.
+        if let Some((_, queue)) = &self.recording
+            && (queue.capacity() > 1 || incident.is_none())
+        {
+            let _ = queue.try_send(end);
         }
         self.recording.take_if(|_| incident.is_none());
     }
+}
+
+/// The queue of a file, which is written until the first error.
+fn writer<T: Send + 'static>(
+    path: PathBuf,
+    is_resumed: bool,
+    mut write: impl FnMut(&Path, T) -> std::io::Result<()> + Send + 'static,
+) -> mpsc::Sender<T> {
+    let mut last: Option<std::io::Result<()>> = None;
+    RECORDINGS.queue(WAITING_MAX, move |item| {
+        if matches!(last, Some(Err(_))) {
+            return;
+        }
+        let prepared = last.take().unwrap_or_else(|| prepare(&path, is_resumed));
+        if let Err(why) = last.insert(prepared.and_then(|()| write(&path, item))) {
+            tracing::warn!("the recording in {} stops here: {why}", path.display());
+        }
+    })
 }
 
 /// Opens a recording for appending, without the half line that a crash may have left.
@@ -139,22 +153,16 @@ fn prepare(path: &Path, is_resumed: bool) -> std::io::Result<()> {
     file.set_len(whole)
 }
 
-fn copy(
-    store: &Location,
-    waiting: &mpsc::Receiver<Range<i64>>,
-    path: &Path,
-) -> std::io::Result<()> {
+fn copy(store: &Location, ids: Range<i64>, path: &Path) -> std::io::Result<()> {
     use std::io::Error;
     let store = store.open().map_err(Error::other)?;
-    for ids in waiting {
-        for first in ids.clone().step_by(BATCH_LINES) {
-            let batch = first..ids.end.min(first.saturating_add_unsigned(BATCH_LINES as u64));
-            let lines = store.journal_lines(batch.clone()).map_err(Error::other)?;
-            if lines.len() < batch.count() {
-                return Err(Error::other("the store no longer has the next lines"));
-            }
-            append(path, store.keys(), &lines)?;
+    for first in ids.clone().step_by(BATCH_LINES) {
+        let batch = first..ids.end.min(first.saturating_add_unsigned(BATCH_LINES as u64));
+        let lines = store.journal_lines(batch.clone()).map_err(Error::other)?;
+        if lines.len() < batch.count() {
+            return Err(Error::other("the store no longer has the next lines"));
         }
+        append(path, store.keys(), &lines)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
@@ -13,13 +13,15 @@ use super::certificates::Certificates;
 use super::clusters::{Cluster, NotFound};
 use super::runtime::{AGENT_SILENCE_MAX, Request as Inward, StartError};
 use super::supervisor::Host;
+use super::workers::ROUTINE;
 use crate::config::allowlist::Permission;
 use crate::config::rbac::Privilege;
 use crate::config::{Allowlist, pins};
 use crate::model::NodeId;
 use crate::model::fleet::ClusterSummary;
 use crate::wire::feed::{AUDITOR, EventStream, MAY, PERMISSIONS};
-use crate::wire::message::{CallReply, CallRequest, FromAgent};
+use crate::wire::heartbeats::{ReportDecoder, TAKES_CHANGES};
+use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
 use crate::wire::proto::attach_server::{Attach, AttachServer};
 use crate::wire::proto::console_server::{Console, ConsoleServer};
 use crate::wire::proto::{Envelope, WatchRequest};
@@ -68,16 +70,20 @@ impl Service {
 
     /// The same for an agent. An older one names no cluster, and is found by its node's name.
     fn route_agent<T>(&self, request: &Request<T>) -> Result<(Arc<Cluster>, String), Status> {
+        if let Some(named) = wire::cluster_of(request) {
+            // Agents keep asking while their clusters start, so this refusal has to be cheap.
+            self.host.clusters.find(Some(named))?;
+        }
         let (node, chain) =
             (NodeId::new(tls::caller(request)?), request.peer_certs().unwrap_or_default());
         let limited = chain.first().and_then(|der| pins::cluster_of(der));
-        let mut having = self.host.clusters.running();
+        let mut having = if limited.is_some() { vec![] } else { self.host.clusters.running() };
         having.retain(|cluster| cluster.running().setup.cluster.node(&node).is_some());
         let implied = limited.as_ref().or(having.first().map(|cluster| &cluster.id));
         let cluster =
             self.host.clusters.find(wire::cluster_of(request).or(implied.map(|id| id.as_str())))?;
         let name = cluster.credentials.caller(request)?;
-        if having.len() > 1 && limited.is_none() && !cluster.allowlist().pins().is_pinned(&name) {
+        if having.len() > 1 && !cluster.allowlist().pins().is_pinned(&name) {
             return Err(self.deny(&name, format!(
                 "several clusters have a node {name}, and its certificate does not say which. Hint: \
                  issue it with `quorate pki issue --cluster`, or pin it in the allowlist"
@@ -101,7 +107,7 @@ impl Service {
         reply.map_err(|why| self.deny(who, why))
     }
 
-    fn list<T>(&self, request: &Request<T>) -> Result<Vec<ClusterSummary>, Status> {
+    async fn list(&self, request: &Request<Envelope>) -> Result<Vec<ClusterSummary>, Status> {
         self.host.token()?;
         let name = self.host.credentials.caller(request)?;
         let sees_all = self
@@ -110,8 +116,11 @@ impl Service {
             .borrow()
             .as_ref()
             .is_some_and(|list| list.may(&name, Privilege::ReadStatus));
-        match self.host.clusters.list(|cluster| cluster.credentials.caller(request).ok(), sees_all)
-        {
+        let clusters = self.host.clusters.clone();
+        let chain = request.peer_certs().unwrap_or_default();
+        let name_in = move |cluster: &Cluster| cluster.credentials.name_in(chain.first()?).ok();
+        let listed = ROUTINE.run(move || clusters.list(name_in, sees_all)).await;
+        match listed.map_err(|error| Status::internal(error.to_string()))? {
             none if none.is_empty() && !sees_all => {
                 Err(self.deny(&name, format!("{name} has no role in any cluster")))
             }
@@ -164,6 +173,49 @@ pub(super) fn start(
     Ok(())
 }
 
+/// Passes an agent's messages on, until its stream has to end.
+async fn receive(
+    cluster: &Cluster,
+    node: NodeId,
+    mut up: Streaming<Envelope>,
+    down: mpsc::Sender<ToAgent>,
+    is_allowed: impl Fn() -> bool,
+) -> Option<()> {
+    let unreadable = |status: Status| Inward::Unreadable(node.clone(), status.message().to_owned());
+    let mut unidentified = Some(down);
+    let mut reports = ReportDecoder::default();
+    while let Ok(Some(Ok(envelope))) = tokio::time::timeout(AGENT_SILENCE_MAX, up.next()).await
+        && is_allowed()
+        && !cluster.requests.is_closed()
+    {
+        let envelope = match reports.complete(envelope) {
+            Ok(envelope) => envelope,
+            Err(gap) => return cluster.requests.try_send(unreadable(gap)).ok(),
+        };
+        if envelope.kind == wire::VITALS {
+            // Unreadable vitals become stale ones, which is a finding.
+            if let Ok(vitals) = wire::open(wire::VITALS, &envelope) {
+                cluster.inbox.add_vitals(node.clone(), vitals);
+            }
+            continue;
+        }
+        let request = match wire::open("from-agent", &envelope) {
+            Ok(FromAgent::Report(report)) => {
+                let process = report.process;
+                if report.member.node == node {
+                    cluster.inbox.add_report(report);
+                }
+                let Some(down) = unidentified.take() else { continue };
+                Inward::Identified(node.clone(), process, down)
+            }
+            Ok(message) => Inward::FromAgent(node.clone(), message),
+            Err(status) => unreadable(status),
+        };
+        cluster.requests.send(request).await.ok()?;
+    }
+    None
+}
+
 #[tonic::async_trait]
 impl Attach for Service {
     type AttachStream =
@@ -194,9 +246,12 @@ impl Attach for Service {
             return Err(Status::aborted(why));
         }
         let (down, down_stream) = mpsc::channel(16);
-        let mut unidentified = Some(down.clone());
         let ending = |_| Status::unavailable("the control plane is shutting down");
-        cluster.requests.send(Inward::Attached(node.clone(), down)).await.map_err(ending)?;
+        cluster
+            .requests
+            .send(Inward::Attached(node.clone(), down.clone()))
+            .await
+            .map_err(ending)?;
         if let Some(subject) =
             request.peer_certs().and_then(|chain| pins::subject_of(chain.first()?))
         {
@@ -209,43 +264,20 @@ impl Attach for Service {
         if let Some(level) = level.and_then(|level| level.to_str().ok()?.parse().ok()) {
             cluster.requests.send(Inward::Intervenes(node.clone(), level)).await.map_err(ending)?;
         }
-        let requests = cluster.requests.clone();
-        let mut up = request.into_inner();
+        let (reading, has_ended) = oneshot::channel::<()>();
         tokio::spawn(async move {
-            while let Ok(Some(Ok(envelope))) =
-                tokio::time::timeout(AGENT_SILENCE_MAX, up.next()).await
-                && allowed()
-            {
-                let request = match wire::open::<FromAgent>("from-agent", &envelope) {
-                    Ok(message) => Inward::FromAgent(node.clone(), message),
-                    // Unreadable vitals become stale ones, which is a finding.
-                    Err(_) if envelope.kind == wire::VITALS => {
-                        match wire::open(wire::VITALS, &envelope) {
-                            Ok(vitals) => Inward::Vitals(node.clone(), vitals),
-                            Err(_) => continue,
-                        }
-                    }
-                    Err(status) => Inward::Unreadable(node.clone(), status.message().to_owned()),
-                };
-                if let Inward::FromAgent(_, FromAgent::Report(report)) = &request
-                    && let Some(down) = unidentified.take()
-                {
-                    // If the main loop has ended, the next send fails too.
-                    let _ =
-                        requests.send(Inward::Identified(node.clone(), report.process, down)).await;
-                }
-                if requests.send(request).await.is_err() {
-                    return;
-                }
-            }
+            receive(&cluster, node, request.into_inner(), down, allowed).await;
+            drop(reading);
         });
         let stream =
-            ReceiverStream::new(down_stream).map(|command| Ok(wire::seal("to-agent", &command)));
+            futures_util::StreamExt::take_until(ReceiverStream::new(down_stream), has_ended)
+                .map(|command| Ok(wire::seal("to-agent", &command)));
         let mut response =
             Response::new(Box::pin(self.host.while_leading(stream)) as Self::AttachStream);
         response.metadata_mut().insert(wire::RECORDS_RELOADS, MetadataValue::from_static("1"));
         response.metadata_mut().insert(wire::COMPARES_SETTINGS, MetadataValue::from_static("all"));
         response.metadata_mut().insert(wire::TAKES_VITALS, MetadataValue::from_static("1"));
+        response.metadata_mut().insert(TAKES_CHANGES, MetadataValue::from_static("1"));
         leader::add_token(response.metadata_mut(), token);
         Ok(response)
     }
@@ -259,10 +291,11 @@ impl Console for Service {
         let (cluster, name) = self.route(&request)?;
         let list = cluster.allowlist();
         // The feed is kept up to date only while it is watched.
-        if let CallReply::View(view) =
-            self.ask(&cluster, (&name, request.remote_addr()), CallRequest::View).await?
-            && !cluster.feed.is_watched()
-        {
+        let asked = self.ask(&cluster, (&name, request.remote_addr()), CallRequest::View);
+        let CallReply::View(view) = asked.await? else {
+            return Err(Status::unavailable("too many requests are waiting for this cluster"));
+        };
+        if !cluster.feed.is_watched() {
             cluster.feed.publish(&view);
         }
         let allowed =
@@ -297,13 +330,13 @@ impl Console for Service {
             };
         }
         let reply = match wire::open("call", request.get_ref())? {
-            CallRequest::Clusters => CallReply::Clusters(self.list(&request)?),
+            CallRequest::Clusters => CallReply::Clusters(self.list(&request).await?),
             CallRequest::Regions => {
-                CallReply::Regions(self.host.clusters.regions(&self.list(&request)?))
+                CallReply::Regions(self.host.clusters.regions(&self.list(&request).await?))
             }
             CallRequest::ReloadClusters(asked) => {
                 // Only a user of some cluster learns anything about the files.
-                self.list(&request)?;
+                self.list(&request).await?;
                 let rescan = self.host.rescan(self.host.credentials.caller(&request)?, asked);
                 rescan.await.map_or_else(CallReply::Refused, CallReply::ClustersReloaded)
             }

@@ -94,7 +94,7 @@ pub(super) fn token_alone(state: &StateDir) -> Result<LeaderToken, StartError> {
 }
 
 /// A store with a local file that other threads can read.
-pub(super) trait PlaneStore: Store {
+pub(super) trait PlaneStore: Store + Send {
     fn local(&self) -> &Sqlite;
 }
 

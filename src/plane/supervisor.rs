@@ -1,5 +1,4 @@
-//! The plane's process: it runs each cluster's main loop on a thread of its own, and the servers in
-//! front of them.
+//! The plane's process: it runs each cluster's main loop, and the servers in front of them.
 //!
 //! With a single cluster, an error of that cluster ends the process. With a directory of clusters,
 //! only the cluster stops, and is started again from its files and its store. With several planes,
@@ -13,9 +12,11 @@ use futures_util::{Stream, StreamExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
+use tracing::Instrument as _;
 
 use super::clusters::{Clusters, Slot};
 use super::coordination::Coordination;
+use super::lateness::Lateness;
 use super::leadership::{Candidate, Role};
 use super::resignation::{Reach, Resignation};
 use super::running::{Approved, Running};
@@ -117,6 +118,7 @@ struct Supervisor {
     directory: Option<(Directory, Coordination)>,
     actors: BTreeMap<ClusterId, Actor>,
     storage: Storage,
+    lateness: Lateness,
     role: watch::Sender<Role>,
     /// The files as they were last read without an error.
     files: PlaneFiles,
@@ -193,6 +195,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         allowlist,
         directory,
         actors,
+        lateness: Lateness::watch(),
         storage,
         role,
         files,
@@ -369,6 +372,7 @@ impl Supervisor {
             credentials: self.host.credentials.clone(),
             coordination: self.directory.as_ref().map(|(_, coordination)| coordination.clone()),
             storage: self.storage.clone(),
+            lateness: self.lateness.clone(),
             approved: self
                 .approved
                 .get(&id)
@@ -571,7 +575,11 @@ async fn keep_running(
         let (began, own, first) =
             (tokio::time::Instant::now(), surroundings.clone(), started.take());
         let ended = match config.clone() {
-            Ok(config) => on_own_thread(&id, move || runtime::serve(config, own, first)).await,
+            Ok(config) => {
+                runtime::serve(config, own, first)
+                    .instrument(tracing::error_span!("cluster", %id))
+                    .await
+            }
             Err(problem) => Err(StartError::Other((problem.to_string(), drop(first)).0)),
         };
         surroundings.coordination.iter().for_each(|coordination| coordination.leave(&id));
@@ -602,37 +610,5 @@ async fn keep_running(
         let read =
             tokio::task::spawn_blocking(move || PlaneConfig::read_cluster(&directory.file, &own));
         config = read.await.map_err(|e| other("cannot read the files", e))?;
-    }
-}
-
-/// Runs a main loop with a runtime of its own, so that neither its load nor a panic reaches another.
-async fn on_own_thread<F: Future<Output = Result<(), StartError>>>(
-    id: &ClusterId,
-    main_loop: impl FnOnce() -> F + Send + 'static,
-) -> Result<(), StartError> {
-    let (ended, result) = oneshot::channel();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (runtime, id) = (runtime.map_err(|e| other("cannot start", e))?, id.clone());
-    let thread =
-        std::thread::Builder::new().name(id.to_string()).stack_size(8 << 20).spawn(move || {
-            let _span = tracing::error_span!("cluster", %id).entered();
-            let result = runtime.block_on(main_loop());
-            runtime.shutdown_background();
-            let _ = ended.send(result);
-        });
-    thread.map_err(|e| other("cannot start", e))?;
-    result
-        .await
-        .unwrap_or_else(|_| Err(StartError::Other("internal error; see the plane's log".into())))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_panic_in_a_main_loop_is_only_that_clusters_error() {
-        let ended = on_own_thread(&ClusterId::new("a"), || async { panic!("a bug") }).await;
-        assert!(ended.unwrap_err().to_string().contains("internal error"));
     }
 }

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot, watch};
 
 use super::monitoring::Published;
 use super::running::Running;
+use super::runtime::Request;
 use crate::model::outlook::{ForecastView, Rehearsed};
 use crate::model::plan::PlanKind;
 use crate::model::view::{ClusterState, ClusterView, NodeView};
@@ -40,8 +41,11 @@ const UNLIKE_MAX: u32 = 10;
 /// However many clusters the plane has, one batch at a time runs in the background, and one for consoles.
 static BACKGROUND: Mutex<()> = Mutex::const_new(());
 static AWAITED: Mutex<()> = Mutex::const_new(());
+/// The pending plans that are simulated at once.
+static PLANS: Semaphore = Semaphore::const_new(2);
 
 /// The result of a simulation.
+#[derive(Debug)]
 pub(super) enum Simulated {
     /// A failure of the primary.
     Death(ForecastView),
@@ -146,12 +150,12 @@ async fn on_thread<T: Send + 'static>(
     result.await.ok()?
 }
 
-/// The simulations of one cluster. Its tasks end with the runtime of the main loop.
+/// The simulations of one cluster. Its tasks end with the main loop.
 #[derive(Clone)]
 pub(super) struct Simulations {
     pub(super) running: watch::Receiver<Arc<Running>>,
     pub(super) views: Published,
-    pub(super) results: mpsc::Sender<Simulated>,
+    pub(super) results: mpsc::Sender<Request>,
     /// Told of each request for the status, with which a console begins too.
     pub(super) requested: Arc<Notify>,
 }
@@ -159,6 +163,10 @@ pub(super) struct Simulations {
 impl Simulations {
     fn basis(&self) -> Option<Basis> {
         Some(Basis { view: self.views.view()?, running: Arc::clone(&self.running.borrow()) })
+    }
+
+    async fn show(&self, result: Simulated) {
+        let _ = self.results.send(Request::Simulated(Box::new(result))).await;
     }
 
     /// Simulates each pending plan.
@@ -183,13 +191,15 @@ impl Simulations {
             let Some(plan) = plan.cloned() else { continue };
             last = Some(basis.clone());
             let rest = || std::thread::sleep(RUN_PAUSE.0);
+            let turn = PLANS.acquire().await;
             // An operator waits for this result. At a lower priority it starves on a busy host.
             let result = on_thread(0, move || {
                 whatif::rehearse(&basis.cluster(), &plan, basis.view.made, rest)
             });
             let result = result.await;
+            drop(turn);
             let has_failed = result.is_none();
-            let _ = self.results.send(Simulated::Plan(result)).await;
+            self.show(Simulated::Plan(result)).await;
             // The view may have had the delays of a passing stall, with which no plan can be made.
             retry_at = has_failed.then(|| Instant::now() + PLAN_RETRY);
         }
@@ -210,7 +220,7 @@ impl Simulations {
                 if both.is_some_and(|(now, shown)| !now.is_like(&shown)) { unlike + 1 } else { 0 };
             if unlike == UNLIKE_MAX {
                 shown.send_replace(None);
-                let _ = self.results.send(Simulated::Outdated).await;
+                self.show(Simulated::Outdated).await;
             }
         }
     }
@@ -263,7 +273,7 @@ impl Simulations {
             let is_due = |last: &&Forecast| last.runs().div_ceil(RUNS).is_power_of_two();
             if let Some(forecast) = last.as_ref().filter(is_due) {
                 shown.send_replace(Some(forecast.basis.clone()));
-                let _ = self.results.send(Simulated::Death(forecast.view())).await;
+                self.show(Simulated::Death(forecast.view())).await;
             }
         }
     }

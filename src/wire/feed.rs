@@ -43,7 +43,15 @@ struct Shared {
 impl Feed {
     /// A feed that starts with `view`. `stream_id` must change whenever the server restarts.
     pub fn new(stream_id: String, view: &ClusterView) -> Self {
-        let view = serde_json::to_value(view).unwrap_or_default();
+        Self::starting_with(stream_id, serde_json::to_value(view).unwrap_or_default())
+    }
+
+    /// A feed that takes no memory yet. A view must be published before its first stream begins.
+    pub(crate) fn empty(stream_id: String) -> Self {
+        Self::starting_with(stream_id, serde_json::Value::Null)
+    }
+
+    fn starting_with(stream_id: String, view: serde_json::Value) -> Self {
         let shared = Shared { stream_id, sequence: 1, view, patches: VecDeque::new() };
         Self { shared: Arc::new(Mutex::new(shared)), newest: watch::Sender::new(1) }
     }

@@ -1,6 +1,7 @@
 //! Several clusters on one plane.
 
 use std::process::Command;
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use quorate::config::Identity;
@@ -9,6 +10,7 @@ use quorate::lab::{Lab, Options, What, measure};
 use quorate::model::ClusterId;
 use quorate::model::view::ClusterView;
 use quorate::wire::Client;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::fencing::comes_true;
@@ -73,6 +75,40 @@ fn three_clusters_lose_their_primaries_at_once_and_all_recover() {
     }
     runs.sort();
     assert!(runs.is_sorted_by(|earlier, later| earlier.1 <= later.0), "one at a time: {runs:?}");
+}
+
+#[test]
+fn a_late_plane_suspects_no_node_and_still_notices_a_lost_one() {
+    let mut cluster = Cluster::start(Options { simulated: true, ..quick() });
+    let primary = cluster.steady().primary.unwrap();
+    // The detector needs some samples.
+    let before = cluster.until("ten heartbeats", 60, |view| {
+        measure::is_calm(view) && view.nodes.iter().all(|node| node.lag_history.len() >= 10)
+    });
+    let plane = cluster.lab().plane_pid().unwrap();
+    let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let throttle = std::thread::spawn(move || {
+        let goes_on = |signal, ms| {
+            quorate::os::signal(plane, signal);
+            stopped.recv_timeout(Duration::from_millis(ms)) == Err(RecvTimeoutError::Timeout)
+        };
+        // Shorter than the pause that the engine recognises by itself.
+        while goes_on(Signal::STOP, 850) & goes_on(Signal::CONT, 700) {}
+    });
+    let late = cluster.until("ten pauses", 60, |view| view.made.0 > before.made.0 + 15_000);
+    let new = late.records.iter().filter(|r| r.number > before.record_count);
+    let blamed: Vec<_> = new
+        .filter(|r| r.record.data["to"] == "suspect" || r.record.data["to"] == "failed")
+        .collect();
+    assert!(blamed.is_empty(), "{blamed:?}");
+
+    cluster.lab().kill(primary.as_str(), What::Host).unwrap();
+    cluster
+        .until("a failover", 90, |view| view.primary.as_ref().is_some_and(|new| *new != primary));
+    drop(stop);
+    throttle.join().unwrap();
+    let store = cluster.lab().dir().join("plane/state/plane.sqlite");
+    cluster.runs(&["replay", store.to_str().unwrap()]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::model::notification::ChannelState;
 use crate::model::view::Maker;
 
 /// The most clusters with which a plane is known to work; see `docs/benchmarks.md`.
-const CLUSTERS_MEASURED: usize = 200;
+const CLUSTERS_MEASURED: usize = 1_000;
 
 pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
     if matches!(case.view.source, Maker::Agent(_)) {
@@ -59,7 +59,7 @@ pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
         });
         let crowded = (facts.clusters > CLUSTERS_MEASURED).then(|| {
             let detail = format!(
-                "the plane has {} clusters; beyond {CLUSTERS_MEASURED}, it may stall",
+                "the plane has {} clusters; beyond {CLUSTERS_MEASURED}, it may be slow",
                 facts.clusters
             );
             Code::TooManyClusters.about("plane").detailed(detail)

@@ -27,6 +27,8 @@ use crate::wire::metrics::Metrics;
 
 /// The main loop counts as stalled if it has not run for this long.
 const STALLED_AFTER: Span = Span::secs(5);
+/// Even an overloaded plane gives each cluster a turn within this.
+const TURN_WITHIN: Span = Span::secs(60);
 
 #[derive(Clone)]
 struct Snapshot {
@@ -34,11 +36,18 @@ struct Snapshot {
     counters: Counters,
     /// When the main loop last ran.
     alive: Timestamp,
+    /// When its current turn began; `None` while it waits for one.
+    turn_since: Option<Timestamp>,
 }
 
 impl Snapshot {
     fn new(view: ClusterView, alive: Timestamp) -> Self {
-        Self { counters: Counters::new(&view), view: Arc::new(view), alive }
+        Self { counters: Counters::new(&view), view: Arc::new(view), alive, turn_since: None }
+    }
+
+    fn is_hung(&self, now: Timestamp) -> bool {
+        self.turn_since.is_some_and(|since| now.since(since) > STALLED_AFTER)
+            || now.since(self.alive) > TURN_WITHIN
     }
 
     /// The view; `None` if the loop has stalled.
@@ -126,8 +135,8 @@ fn liveness(id: &ClusterId, live: bool, leads: bool) -> Metrics {
     page
 }
 
-/// What the main loop last published, for other threads. While a cluster is idle or executes a plan, its
-/// view may lack the audit records and the runbooks to start.
+/// What the main loop last published, for other threads. Unless a console is open, the view
+/// may lack the audit records and the runbooks to start.
 #[derive(Clone)]
 pub(super) struct Published(watch::Receiver<Snapshot>);
 
@@ -136,6 +145,11 @@ impl Published {
     pub(super) fn view(&self) -> Option<Arc<ClusterView>> {
         let snapshot = self.0.borrow();
         snapshot.current(os::now()).map(|_| Arc::clone(&snapshot.view))
+    }
+
+    /// Whether the loop is stuck, and not only waiting behind other clusters.
+    pub(super) fn is_hung(&self) -> bool {
+        self.0.borrow().is_hung(os::now())
     }
 
     /// Waits for a view in which `find` finds something; `None` if the plane stops first.
@@ -171,6 +185,13 @@ impl Monitoring {
         self.shared.send_modify(|snapshot| {
             snapshot.counters.count(&view);
             snapshot.view = Arc::new(view);
+        });
+    }
+
+    pub(super) fn mark_turn(&self, since: Option<Timestamp>) {
+        self.shared.send_if_modified(|snapshot| {
+            snapshot.turn_since = since;
+            false
         });
     }
 

@@ -114,3 +114,14 @@ fn a_standby_exports_its_counters_as_zero() {
     let page = Metrics::merge(&[of_standby(&"c".into())]).into_text();
     assert!(page.contains("failover_total{cluster=\"c\"} 0\n"), "{page}");
 }
+
+#[test]
+fn a_cluster_that_waits_for_its_turn_is_unknown_but_not_hung() {
+    let world = crate::engine::tests::World::steady(crate::model::topology::Strategy::Automatic);
+    let mut snapshot = Snapshot::new(world.engine.view().clone(), Timestamp(0));
+    let now = Timestamp(0) + Span::secs(10);
+    assert!(snapshot.current(now).is_none() && !snapshot.is_hung(now));
+    assert!(snapshot.is_hung(now + TURN_WITHIN));
+    snapshot.turn_since = Some(Timestamp(0));
+    assert!(snapshot.is_hung(now));
+}

@@ -12,7 +12,7 @@ use crate::wire::message::ToAgent;
 #[derive(Default)]
 pub(super) struct Agents {
     current: BTreeMap<NodeId, Sender<ToAgent>>,
-    by_process: BTreeMap<NodeId, BTreeMap<u64, Sender<ToAgent>>>,
+    by_process: BTreeMap<NodeId, Vec<(u64, Sender<ToAgent>)>>,
 }
 
 impl Agents {
@@ -25,7 +25,7 @@ impl Agents {
         self.current.insert(node, sender);
     }
 
-    /// Notes the process behind a connection. Of the earlier ones, only that of `counted` is kept.
+    /// Notes the process behind a connection. Of the earlier ones, the newest and that of `counted` are kept.
     pub(super) fn identify(
         &mut self,
         node: NodeId,
@@ -33,14 +33,20 @@ impl Agents {
         sender: Sender<ToAgent>,
         counted: Option<u64>,
     ) {
-        let known = self.by_process.entry(node).or_default();
-        known.retain(|process, _| Some(*process) == counted);
-        known.insert(process, sender);
+        let known = self.by_process.entry(node.clone()).or_default();
+        known.retain(|(earlier, sender)| *earlier != process && !sender.is_closed());
+        let newest = known.last().map(|(process, _)| *process);
+        known.retain(|(earlier, _)| [counted, newest].contains(&Some(*earlier)));
+        known.push((process, sender));
+        // Its first report may have been read already.
+        self.prefer(node, counted);
     }
 
     pub(super) fn prefer(&mut self, node: NodeId, counted: Option<u64>) {
-        let known = counted.and_then(|process| self.by_process.get(&node)?.get(&process));
-        if let Some(sender) = known.filter(|sender| !sender.is_closed()) {
+        let mut known = self.by_process.get(&node).into_iter().flatten();
+        if let Some((_, sender)) =
+            known.find(|(process, sender)| Some(*process) == counted && !sender.is_closed())
+        {
             self.current.insert(node, sender.clone());
         }
     }

@@ -4,7 +4,6 @@ use super::Plane;
 use crate::control::Controller;
 use crate::engine::{Decision, Engine, Input};
 use crate::model::plan::PlanKind;
-use crate::model::view::Phase;
 use crate::model::{Span, Timestamp};
 use crate::os;
 use crate::plane::coordination::Coordination;
@@ -20,16 +19,6 @@ impl Member {
     pub(super) fn new(coordination: Coordination) -> Self {
         Self { coordination, told: None }
     }
-}
-
-/// Whether the next input may start a failover.
-fn is_about_to_fail_over(engine: &Engine, input: Option<&Input>) -> bool {
-    let state = engine.snapshot();
-    // A primary that reports having stepped down is replaced in the same decision.
-    let stepped_down = matches!(input, Some(Input::Report(report))
-        if report.holding.is_none() && state.holder.as_ref() == Some(&report.member));
-    state.run.is_none()
-        && (stepped_down || !matches!(state.phase, Phase::Steady | Phase::Stabilising))
 }
 
 fn is_failing_over(engine: &Engine) -> bool {
@@ -49,9 +38,7 @@ impl Plane {
             None => controller.wake(now, os::wall()),
         };
         let (engine, id) = (self.controller.engine(), &self.config.cluster.cluster_id);
-        let Some(member) =
-            self.fleet.as_mut().filter(|_| is_about_to_fail_over(engine, input.as_ref()))
-        else {
+        let Some(member) = self.fleet.as_mut().filter(|_| engine.is_about_to_fail_over()) else {
             let decision = step(&mut self.controller, now, input);
             self.settle(decision);
             return;
@@ -76,7 +63,7 @@ impl Plane {
         let mut shared = member.coordination.lock();
         shared.set_silence(id, Some(engine.unexplained_silence(now)));
         shared.set_executing(id, is_failing_over(engine));
-        let pause = shared.pause(id, is_about_to_fail_over(engine, None));
+        let pause = shared.pause(id, engine.is_about_to_fail_over());
         drop(shared);
         if member.told.replace(pause.clone()).as_ref() != Some(&pause) {
             let decision = self.controller.input(now, os::wall(), Input::Fleet(pause));

@@ -20,7 +20,7 @@ impl Idle {
         self.ticks_without_news = if is_quiet { self.ticks_without_news + 1 } else { 0 };
     }
 
-    fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.ticks_without_news >= IDLE_AFTER
     }
 
@@ -41,7 +41,13 @@ impl Idle {
 
     /// Inputs that decide nothing are journaled together at least this often.
     pub(super) fn journal_interval(&self) -> Span {
-        Span::secs(if self.is_idle() { 3 } else { 1 })
+        Span::secs(if self.is_idle() { 15 } else { 1 })
+    }
+
+    /// While the cluster is steady, the journal gets a checkpoint this often, from which an incident's
+    /// recording can begin.
+    pub(super) fn checkpoint_interval(&self) -> Span {
+        Span::secs(if self.is_idle() { 60 } else { 15 })
     }
 }
 

@@ -1,90 +1,148 @@
-//! The main loop's queue. A loop that has fallen behind skips the reports that newer ones have replaced.
-//! Otherwise it might never catch up. The newest report that is waiting can still be old.
+//! The agents' reports and vitals that a cluster has not read yet, each with the time of its arrival.
+//!
+//! Adding one never waits, so a slow cluster does not hold up its connections. Reports are whole here, and
+//! a node's oldest is dropped if it has too many.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::mpsc;
+use tokio::sync::Notify;
 
-use super::Request;
-use crate::wire::message::FromAgent;
+use crate::engine::evidence::node::may_change_decision;
+use crate::model::observation::NodeReport;
+use crate::model::vitals::Vitals;
+use crate::model::{NodeId, Timestamp, WallTime};
+use crate::os;
 
-const CAPACITY: usize = 256;
-/// With this many requests waiting, the loop is behind.
-const BACKLOG: usize = 16;
+/// The reports of one node that may wait.
+const WAITING_MAX: usize = 16;
 
-pub(super) struct Inbox {
-    channel: mpsc::Receiver<Request>,
-    /// Taken from the channel, oldest first.
-    taken: VecDeque<Request>,
+/// How soon a report is read. One with news is always urgent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Priority {
+    /// With the cluster's next timer.
+    #[default]
+    Later,
+    Routine,
+    Urgent,
+}
+
+pub(super) struct Arrival {
+    pub(super) at: Timestamp,
+    pub(super) wall: WallTime,
+    pub(super) report: Box<NodeReport>,
+}
+
+#[derive(Default)]
+pub(super) struct Unread {
+    /// Oldest first.
+    pub(super) reports: Vec<Arrival>,
+    pub(super) vitals: BTreeMap<NodeId, (WallTime, Vitals)>,
+}
+
+#[derive(Default)]
+struct State {
+    unread: Unread,
+    priority: Priority,
+    /// Each node's last report that had news.
+    known: BTreeMap<NodeId, Box<NodeReport>>,
+}
+
+#[derive(Default)]
+pub(in crate::plane) struct Inbox {
+    state: Mutex<State>,
+    pub(super) routine: Notify,
+    pub(super) urgent: Notify,
 }
 
 impl Inbox {
-    pub(super) fn new() -> (mpsc::Sender<Request>, Self) {
-        let (sender, channel) = mpsc::channel(CAPACITY);
-        (sender, Self { channel, taken: VecDeque::new() })
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Loses nothing if it is cancelled.
-    pub(super) async fn recv(&mut self) -> Option<Request> {
-        if self.taken.is_empty() && self.channel.len() >= BACKLOG {
-            let (mut waiting, mut has_newer) = (vec![], BTreeSet::new());
-            self.channel.recv_many(&mut waiting, CAPACITY).await;
-            for request in waiting.into_iter().rev() {
-                match &request {
-                    Request::FromAgent(node, FromAgent::Report(_))
-                        if !has_newer.insert(node.clone()) =>
-                    {
-                        continue;
-                    }
-                    // A reply or a user's request is judged by the reports before it.
-                    Request::FromAgent(node, FromAgent::Reply(_)) => _ = has_newer.remove(node),
-                    Request::Call { .. } => has_newer.clear(),
-                    _ => {}
-                }
-                self.taken.push_front(request);
-            }
+    fn wake(&self, priority: Priority) {
+        match priority {
+            Priority::Later => {}
+            Priority::Routine => self.routine.notify_one(),
+            Priority::Urgent => self.urgent.notify_one(),
         }
-        match self.taken.pop_front() {
-            Some(request) => Some(request),
-            None => self.channel.recv().await,
+    }
+
+    pub(in crate::plane) fn add_report(&self, report: Box<NodeReport>) {
+        let State { unread: Unread { reports, .. }, priority, known } = &mut *self.lock();
+        let node = &report.member.node;
+        let own = match known.get(node) {
+            // After a restart of the plane, every node sends a first report.
+            None => Priority::Routine,
+            Some(known) if may_change_decision(known, &report) => Priority::Urgent,
+            Some(_) => Priority::Later,
+        };
+        if own != Priority::Later {
+            known.insert(node.clone(), report.clone());
+        }
+        let mut same = (0..reports.len()).filter(|at| reports[*at].report.member.node == *node);
+        if let Some(oldest) = same.nth_back(WAITING_MAX - 1) {
+            reports.remove(oldest);
+        }
+        reports.push(Arrival { at: os::now(), wall: os::wall(), report });
+        self.wake(own.max(*priority));
+    }
+
+    pub(in crate::plane) fn add_vitals(&self, node: NodeId, vitals: Vitals) {
+        self.lock().unread.vitals.insert(node, (os::wall(), vitals));
+    }
+
+    /// Everything that has arrived until the returned time.
+    pub(super) fn take(&self) -> (Timestamp, Unread) {
+        let mut state = self.lock();
+        (os::now(), std::mem::take(&mut state.unread))
+    }
+
+    /// Sets the priority of reports without news, including those that are waiting.
+    pub(super) fn set_priority(&self, priority: Priority) {
+        let mut state = self.lock();
+        state.priority = priority;
+        if !state.unread.reports.is_empty() {
+            self.wake(priority);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::model::command::CommandReply;
-    use crate::model::observation::NodeReport;
-    use crate::sim::{Conditions, WarmCluster, scenario};
+    use futures_util::FutureExt as _;
 
-    #[tokio::test]
-    async fn a_backlog_is_reduced_to_the_newest_reports_and_loses_no_reply() {
-        let cluster = crate::config::cluster::parse("c".as_ref(), scenario::CLUSTER).unwrap();
-        let policy =
-            crate::config::policy::parse("p".as_ref(), scenario::POLICY, &cluster).unwrap();
-        let view = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false).view();
-        let report = view.nodes[0].report.clone().unwrap();
-        for (count, expected) in [(4, vec![0, 1, 2, 3]), (100, vec![48, 50, 98, 99])] {
-            let ((sender, mut inbox), mut received) = (Inbox::new(), vec![]);
-            for (sequence, node) in (0..count).zip(["a", "b"].into_iter().cycle()) {
-                let message = match sequence {
-                    50 => {
-                        FromAgent::Reply(CommandReply { id: "c".into(), outcome: Err("no".into()) })
-                    }
-                    _ => FromAgent::Report(Box::new(NodeReport { sequence, ..report.clone() })),
-                };
-                sender.try_send(Request::FromAgent(node.into(), message)).unwrap();
-            }
-            drop(sender);
-            while let Some(Request::FromAgent(_, message)) = inbox.recv().await {
-                received.push(if let FromAgent::Report(report) = message {
-                    report.sequence
-                } else {
-                    50
-                });
-            }
-            assert_eq!(received, expected);
+    use super::*;
+    use crate::engine::tests::{report, stepped_down};
+
+    #[test]
+    fn an_overflow_drops_only_the_oldest_reports_of_that_node() {
+        let inbox = Inbox::default();
+        inbox.add_report(report("n2").into());
+        for sequence in 1..=100 {
+            inbox.add_report(NodeReport { sequence, ..report("n1") }.into());
         }
+        let arrived = os::now();
+        let (_, Unread { reports, .. }) = inbox.take();
+        assert!(reports.iter().map(|one| one.report.sequence).eq((0..=0).chain(85..=100)));
+        assert!(reports.iter().all(|one| one.at <= arrived));
+    }
+
+    #[test]
+    fn a_heartbeat_waits_for_the_next_timer_and_news_does_not() {
+        let inbox = Inbox::default();
+        let woken =
+            || [&inbox.routine, &inbox.urgent].map(|one| one.notified().now_or_never().is_some());
+        for (report, expected) in [
+            (report("n1"), [true, false]),
+            (report("n1"), [false, false]),
+            (stepped_down("n1"), [false, true]),
+            (stepped_down("n1"), [false, false]),
+        ] {
+            inbox.add_report(report.into());
+            assert_eq!(woken(), expected);
+        }
+        inbox.set_priority(Priority::Urgent);
+        assert_eq!(woken(), [false, true]);
     }
 }

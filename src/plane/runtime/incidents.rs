@@ -3,16 +3,11 @@
 
 use super::{Caller, Plane};
 use crate::config::rbac::Privilege;
-use crate::model::Span;
 use crate::model::history::{Configuration, RoleHolder, WorkflowSummary};
 use crate::model::incident::Incident;
 use crate::model::view::{ClusterView, Phase};
 use crate::os;
 use crate::wire::message::{CallReply, HistoryRequest};
-
-/// While the cluster is steady, the journal gets a checkpoint this often, from which an incident's
-/// recording can begin.
-const CHECKPOINT_INTERVAL: Span = Span::secs(15);
 
 impl Plane {
     /// Shows the controller the records that were stored since the last call.
@@ -28,7 +23,9 @@ impl Plane {
         }
         self.recorder.sample(self.store.local(), view, self.open_incident());
         let steady = view.phase.phase == Phase::Steady;
-        if steady && now.since(self.checkpointed) >= CHECKPOINT_INTERVAL {
+        if steady && now.since(self.checkpointed) >= self.idle.checkpoint_interval() {
+            // A checkpoint ends a block anyway.
+            self.flush_journal(now);
             self.checkpointed = now;
             self.controller.checkpoint_journal();
         }

@@ -22,6 +22,7 @@ mod regions;
 mod reload;
 mod revisions;
 mod supervision;
+mod turns;
 mod witnessing;
 
 use std::net::IpAddr;
@@ -29,8 +30,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
 
 pub(super) use self::host_checks::refresh_certificates;
+pub(super) use self::inbox::Inbox;
 use self::notifications::Notifications;
 use self::reload::{Reloader, Reviewed};
 use super::audit_log::AuditLog;
@@ -39,11 +42,13 @@ use super::coordination::Coordination;
 use super::exports::Exports;
 use super::history::Historian;
 use super::lag_history::LagHistory;
+use super::lateness::Lateness;
 use super::monitoring::Monitoring;
 use super::recorder::Recorder;
 use super::running::{Approved, Running};
 use super::storage::{PlaneStore, Storage};
 use super::whatif::{Simulated, Simulations};
+use super::workers::{self, STARTS};
 use crate::config::PlaneConfig;
 use crate::control::{Controller, Saved, Setup};
 use crate::engine::{Decision, Effect, Input, rules};
@@ -51,9 +56,10 @@ use crate::model::incident::Incident;
 use crate::model::observation::{Certificate, Room};
 use crate::model::text::visible;
 use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
-use crate::model::{NodeId, Span, Timestamp};
+use crate::model::{NodeId, NotDone, Span, Timestamp};
 use crate::os;
 use crate::probe::Prober;
+use crate::store::blocks::Packer;
 use crate::store::{Batch, Sqlite, Store as _, StoreError};
 use crate::wire::feed::Feed;
 use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
@@ -73,6 +79,12 @@ pub enum StartError {
     Other(String),
 }
 
+impl From<workers::Failed> for StartError {
+    fn from(error: workers::Failed) -> Self {
+        Self::Other(error.to_string())
+    }
+}
+
 /// Where the reply to a user's request goes. The error is why their roles do not permit it.
 type Caller = oneshot::Sender<Result<CallReply, String>>;
 
@@ -89,10 +101,10 @@ pub(super) enum Request {
     StoresHeads(NodeId),
     /// It also takes interventions up to this level.
     Intervenes(NodeId, u32),
-    /// A message from an agent.
+    /// A message from an agent, other than a report.
     FromAgent(NodeId, FromAgent),
-    /// Its vitals, which are not journalled.
-    Vitals(NodeId, crate::model::vitals::Vitals),
+    /// The result of a simulation.
+    Simulated(Box<Simulated>),
     /// An agent sent something that cannot be read, and why.
     Unreadable(NodeId, String),
     /// A request of the authenticated user `who`.
@@ -124,6 +136,11 @@ pub(super) async fn ask(
     (who, from): (&str, Option<IpAddr>),
     request: CallRequest,
 ) -> Option<Result<CallReply, String>> {
+    let reserved = if request.is_change() { REQUESTS_MAX / 4 } else { REQUESTS_MAX / 2 };
+    if requests.capacity() <= reserved && !requests.is_closed() {
+        let why = "too many requests are waiting for this cluster; try again";
+        return Some(Ok(CallReply::Refused(NotDone::new("store", why))));
+    }
     let (answer, reply) = oneshot::channel();
     requests.send(Request::Call { who: who.to_owned(), from, request, answer }).await.ok()?;
     reply.await.ok()
@@ -137,10 +154,8 @@ const STEADY_INTERVAL: Span = Span::millis(950);
 /// Changes are batched for this long, because building a view costs more than a decision and would
 /// delay the next step of a failover.
 const PUBLISH_DELAY: Span = Span::millis(100);
-/// While the audit log grows, its head is signed and sent to the agents this often.
-const HEAD_INTERVAL: Duration = Duration::from_secs(1);
-/// How often incidents are opened, followed and resolved.
-const OBSERVE_INTERVAL: Duration = Duration::from_millis(500);
+/// The events that may wait for a cluster. Reads leave a part to changes, and those a part to the agents.
+const REQUESTS_MAX: usize = 512;
 
 /// The parts of the view whose changes are published without waiting for the next interval.
 type ViewSummary = (ClusterState, Phase, Option<NodeId>, Vec<Verdict>);
@@ -162,7 +177,12 @@ struct Plane {
     day: LagHistory,
     store: Box<dyn PlaneStore>,
     storage: Storage,
+    /// The cluster's clock. Every report that arrived before this time has been read.
     last: Timestamp,
+    turns: turns::Turns,
+    /// They end with the cluster.
+    tasks: JoinSet<()>,
+    journal: Packer,
     agents: agents::Agents,
     journaled: Timestamp,
     feed: Feed,
@@ -211,6 +231,7 @@ pub(super) struct Surroundings {
     pub(super) credentials: Credentials,
     pub(super) coordination: Option<Coordination>,
     pub(super) storage: Storage,
+    pub(super) lateness: Lateness,
     pub(super) approved: Approved,
     /// Closed when the loop has to end.
     pub(super) stop: watch::Receiver<()>,
@@ -220,9 +241,25 @@ pub(super) struct Surroundings {
 /// when it takes requests.
 pub(super) async fn serve(
     config: PlaneConfig,
-    Surroundings { clusters, credentials, coordination, storage, approved, mut stop }: Surroundings,
+    surroundings: Surroundings,
     started: Option<oneshot::Sender<()>>,
 ) -> Result<(), StartError> {
+    let mut stop = surroundings.stop.clone();
+    let place = tokio::select! {
+        biased;
+        _ = stop.changed() => return Ok(()),
+        place = STARTS.admit() => place,
+    };
+    let plane = place.run(move || open(config, surroundings)).await??;
+    let _ = started.map(|started| started.send(()));
+    turns::run(plane, stop).await
+}
+
+/// Restores a cluster from its store, and makes it known to the servers.
+fn open(
+    config: PlaneConfig,
+    Surroundings { clusters, credentials, coordination, storage, lateness, approved, stop }: Surroundings,
+) -> Result<Box<Plane>, StartError> {
     let store = storage.open(&config.cluster.cluster_id)?;
     let mut config = revisions::resume(config, store.local())?;
     let stored = reload::applied(store.local(), storage.term.is_none().then_some(approved.at))?;
@@ -234,12 +271,12 @@ pub(super) async fn serve(
     let credentials = if config.in_directory { credentials.pinned(pins) } else { credentials };
     credentials.repin(pins);
     let (running, current) = watch::channel(Arc::new(running));
-    let (requests_in, mut requests) = inbox::Inbox::new();
+    let (requests_in, requests) = mpsc::channel(REQUESTS_MAX);
     let exports = Exports::new(config.cluster.cluster_id.clone(), credentials.clone());
     let audit_log = AuditLog::open(store.local(), exports)?;
     let now = os::now();
     let (controller, first) = begin(&config, &current.borrow().setup, store.local(), now)?;
-    let feed = Feed::new(format!("plane-{}", now.0), &controller.view());
+    let feed = Feed::empty(format!("plane-{}", now.0));
     let open = controller.open_incident().and_then(|open| Incident::number_of(&open.id));
     let mut plane = Plane {
         monitoring: Monitoring::new(controller.view()),
@@ -251,6 +288,9 @@ pub(super) async fn serve(
         prober: Prober::default(),
         controller,
         last: now,
+        turns: turns::Turns::new(requests, clusters.clone(), lateness),
+        tasks: JoinSet::new(),
+        journal: Packer::default(),
         agents: agents::Agents::default(),
         journaled: now,
         feed: feed.clone(),
@@ -278,9 +318,13 @@ pub(super) async fn serve(
         day: LagHistory::default(),
         config,
     };
-    tokio::spawn(host_checks::watch_certificates(credentials.clone(), requests_in.clone()));
+    plane.tasks.spawn(host_checks::watch_certificates(credentials.clone(), requests_in.clone()));
     let state_dir = plane.config.state_dir.clone();
-    tokio::spawn(host_checks::watch_disk_space(state_dir, current.clone(), requests_in.clone()));
+    plane.tasks.spawn(host_checks::watch_disk_space(
+        state_dir,
+        current.clone(),
+        requests_in.clone(),
+    ));
     plane.tend_probes();
     plane.resume_notifications()?;
     plane.resume_transfers()?;
@@ -290,62 +334,33 @@ pub(super) async fn serve(
     plane.record_offline_change(read_at)?;
     let (id, published) = (plane.config.cluster.cluster_id.clone(), plane.monitoring.published());
     let running = current.clone();
-    let cluster =
-        Cluster { id: id.clone(), requests: requests_in, feed, running, published, credentials };
+    let cluster = Cluster {
+        id: id.clone(),
+        requests: requests_in.clone(),
+        inbox: Arc::clone(&plane.turns.inbox),
+        feed,
+        running,
+        published,
+        credentials,
+    };
     if stop.has_changed().is_ok() {
         clusters.set(&id, Some(Ok(Arc::new(cluster))));
     }
-    let _ = started.map(|started| started.send(()));
-    let (forecasts, mut forecast) = mpsc::channel(1);
     // The simulator knows only quorate's own protocol, and cannot forecast what a Redis would lose.
     if plane.supervision.is_none() {
         let views = plane.monitoring.published();
         let simulations = Simulations {
             running: current,
             views,
-            results: forecasts,
+            results: requests_in,
             requested: Arc::clone(&plane.status_requested),
         };
         if !plane.controller.engine().cluster().engine.has_redis() {
-            tokio::spawn(simulations.clone().forecast_failures(plane.feed.clone()));
+            plane.tasks.spawn(simulations.clone().forecast_failures(plane.feed.clone()));
         }
-        tokio::spawn(simulations.simulate_plans());
+        plane.tasks.spawn(simulations.simulate_plans());
     }
-    let (mut heads, mut observe) = (every(HEAD_INTERVAL), every(OBSERVE_INTERVAL));
-    loop {
-        if let Some(broken) = plane.broken.take() {
-            return Err(broken.into());
-        }
-        plane.storage.check()?;
-        // Recomputed after every input. A wake-up carries no time; the clock is read when it is
-        // handled.
-        let wakeup = plane.controller.next_wakeup();
-        let news_due = plane.news_due;
-        tokio::select! {
-            biased;
-            _ = stop.changed() => return Ok(()),
-            () = os::sleep_past(news_due.unwrap_or(wakeup)), if news_due.is_some() => {
-                plane.publish();
-            }
-            Some(request) = requests.recv() => plane.take(request),
-            Some(made) = forecast.recv() => match made {
-                Simulated::Death(made) => plane.controller.show_forecast(made),
-                Simulated::Outdated => plane.controller.withdraw_forecast(),
-                Simulated::Plan(made) => plane.controller.show_simulation(made),
-            },
-            _ = heads.tick() => plane.send_heads(),
-            _ = observe.tick() => {
-                plane.tick(&clusters);
-                if plane.restarts_for_nodes() {
-                    return Ok(());
-                }
-            }
-            () = os::sleep_past(wakeup) => {
-                plane.decide(plane.now().max(wakeup), None);
-                assert!(plane.controller.next_wakeup() > wakeup, "a wake-up must advance its deadline");
-            }
-        }
-    }
+    Ok(Box::new(plane))
 }
 
 /// A timer that does not make up for missed ticks.
@@ -368,6 +383,7 @@ fn begin(
     let saved = Saved::load(|name| Ok(store.document(name)?), unreadable)?;
     let (mut controller, decision) = Controller::start(setup.clone(), saved, now, os::wall());
     controller.commands = config.commands.clone();
+    controller.defer_evaluations();
     controller.restart_journal();
     Ok((controller, decision))
 }
@@ -390,19 +406,16 @@ impl Plane {
             Request::FromAgent(node, FromAgent::Intervened(number, outcome)) => {
                 self.intervened(&node, number, outcome)
             }
-            Request::FromAgent(node, FromAgent::Report(report)) => {
-                if report.member.node == node {
-                    self.observed.unreadable.remove(&node);
-                    self.offer_revision(&report);
-                    self.input(Input::Report(report));
-                    let counted = self.controller.engine().process_of(&node);
-                    self.agents.prefer(node, counted);
-                }
-            }
+            // Reports come through the inbox.
+            Request::FromAgent(_, FromAgent::Report(_)) => {}
             Request::FromAgent(node, FromAgent::Reply(reply)) => {
                 self.input(Input::Reply { node, reply })
             }
-            Request::Vitals(node, vitals) => self.controller.show_vitals(node, os::wall(), vitals),
+            Request::Simulated(made) => match *made {
+                Simulated::Death(made) => self.controller.show_forecast(made),
+                Simulated::Outdated => self.controller.withdraw_forecast(),
+                Simulated::Plan(made) => self.controller.show_simulation(made),
+            },
             Request::Subject(node, subject) => _ = self.observed.subjects.insert(node, subject),
             Request::StoresHeads(node) => self.ask_for_head(node),
             Request::FromAgent(node, FromAgent::AuditHead(head)) => self.compare_head(&node, head),
@@ -430,6 +443,7 @@ impl Plane {
             Request::Certificates(found) => self.input(Input::Certificates(found)),
             Request::Supervisor(event) => self.input(Input::Supervisor(event)),
             Request::Room(found) => self.input(Input::Room(found)),
+            Request::Call { request: CallRequest::View, answer, .. } if answer.is_closed() => {}
             Request::Call { who, from, request, answer } => {
                 self.watch.caller = from.map(|from| (who.clone(), from));
                 self.call(&who, &request, answer);
@@ -498,7 +512,7 @@ impl Plane {
     }
 
     fn now(&self) -> Timestamp {
-        os::now().max(self.last + Span(1))
+        self.last + Span(1)
     }
 
     /// Handles one input: decides, stores the decision, and carries it out.
@@ -519,18 +533,11 @@ impl Plane {
     ) -> bool {
         let now = decision.at();
         self.last = now;
+        self.journal.extend(self.controller.take_journal());
         if decision.is_empty() {
-            if now.since(self.journaled) >= self.idle.journal_interval() {
-                self.flush_journal(now);
-            }
-            // A steady cluster that no client watches is left to the next tick.
-            let is_steady = self.controller.engine().snapshot().phase == Phase::Steady;
-            if (self.feed.is_watched() || !is_steady) && self.is_publication_due(now) {
-                self.publish();
-            }
             return true;
         }
-        let journal = self.controller.take_journal();
+        let journal = self.journal.take();
         self.add_origins(&mut decision);
         let mut documents = self.controller.documents(&decision);
         documents.extend(own);
@@ -585,7 +592,8 @@ impl Plane {
     }
 
     fn flush_journal(&mut self, now: Timestamp) {
-        let journal = self.controller.take_journal();
+        self.journal.extend(self.controller.take_journal());
+        let journal = self.journal.take();
         if journal.is_empty() {
             return;
         }
@@ -627,13 +635,13 @@ impl Plane {
 
     fn full_view(&mut self) -> ClusterView {
         let view = self.assess();
-        self.completed(view, false)
+        self.completed(view, false, true)
     }
 
-    /// Adds what no finding rests on. Metrics and lists need neither runbooks nor old records, so a brief
-    /// view lacks them.
-    fn completed(&self, view: ClusterView, is_brief: bool) -> ClusterView {
-        let mut view = self.controller.complete(view, !is_brief);
+    /// Adds what no finding rests on. A brief view lacks old records, and only one that is shown to a user
+    /// lists the runbooks.
+    fn completed(&self, view: ClusterView, is_brief: bool, is_shown: bool) -> ClusterView {
+        let mut view = self.controller.complete(view, is_shown);
         // An API request may still be waiting for the outcome of the previous plan.
         let is_executing = self.controller.engine().snapshot().run.is_some();
         let records = self.audit_log.recent();
@@ -658,7 +666,7 @@ impl Plane {
         let is_executing = self.controller.engine().snapshot().run.is_some();
         let is_brief =
             !is_watched && (is_executing || self.idle.is_idle_at(self.audit_log.count()));
-        let view = self.completed(view, is_brief);
+        let view = self.completed(view, is_brief, is_watched);
         if is_watched {
             self.feed.publish(&view);
         }

@@ -1,0 +1,297 @@
+//! When a cluster gets a thread, and what it does first.
+//!
+//! A turn begins with all reports that have arrived, and only then is the cluster evaluated. Its clock
+//! never passes an unread report, so a late turn makes no node look silent.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, watch};
+
+use super::inbox::{Arrival, Inbox, Priority};
+use super::{MOVING_INTERVAL, Plane, Request, STEADY_INTERVAL, StartError};
+use crate::engine::Input;
+use crate::model::view::Phase;
+use crate::model::{Span, Timestamp};
+use crate::os;
+use crate::plane::clusters::Clusters;
+use crate::plane::lateness::Lateness;
+use crate::plane::workers::{Place, ROUTINE, STARTS, URGENT};
+use crate::wire::FromAgent;
+
+/// The interval of the periodic work.
+const TICK: Span = Span::millis(500);
+/// An idle cluster's tick waits this long for an evaluation, so that both take one turn.
+const TICK_SLACK: Span = Span::millis(400);
+/// Periodic work that is this late is done even in an urgent turn.
+const TICK_DELAY_MAX: Span = Span::secs(2);
+/// A cluster that stays in a phase for longer, without a running plan, is waiting for something else.
+const URGENT_FOR: Span = Span::secs(30);
+/// The requests that one turn handles.
+const REQUESTS_MAX: usize = 8;
+/// While the plane's connections are read late, a new silence is evaluated at most this much later.
+const POSTPONED_MAX: Span = Span::secs(2);
+const POSTPONED_RETRY: Span = Span::millis(50);
+
+/// What a cluster waits for between its turns.
+pub(super) struct Turns {
+    pub(super) inbox: Arc<Inbox>,
+    requests: mpsc::Receiver<Request>,
+    /// Taken from the channel to see whether it is urgent.
+    next_request: Option<Request>,
+    clusters: Clusters,
+    lateness: Lateness,
+    postponed_since: Option<Timestamp>,
+    tick_at: Timestamp,
+    ticks: u64,
+}
+
+impl Turns {
+    pub(super) fn new(
+        requests: mpsc::Receiver<Request>,
+        clusters: Clusters,
+        lateness: Lateness,
+    ) -> Self {
+        Self {
+            inbox: Arc::default(),
+            requests,
+            next_request: None,
+            clusters,
+            lateness,
+            postponed_since: None,
+            tick_at: os::now(),
+            ticks: 0,
+        }
+    }
+
+    /// Waits for a reason to run, and then for a place.
+    async fn next(
+        &mut self,
+        routine_at: Timestamp,
+        urgent_at: Option<Timestamp>,
+    ) -> (Place, Priority) {
+        if self.postponed_since.is_some() {
+            tokio::time::sleep(POSTPONED_RETRY.std()).await;
+        }
+        let routine = async {
+            tokio::select! {
+                () = self.inbox.routine.notified() => {}
+                () = os::sleep_past(routine_at) => {}
+            }
+            ROUTINE.admit().await
+        };
+        let urgent_request = async {
+            if self.next_request.is_none() {
+                self.next_request = self.requests.recv().await;
+            }
+            if !self.next_request.as_ref().is_some_and(Request::is_urgent) {
+                self.inbox.routine.notify_one();
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            place = routine => return (place, Priority::Routine),
+            () = self.inbox.urgent.notified() => {}
+            () = urgent_request => {}
+            () = os::sleep_past(urgent_at.unwrap_or_default()), if urgent_at.is_some() => {}
+        }
+        (URGENT.admit().await, Priority::Urgent)
+    }
+
+    fn take_request(&mut self) -> Option<Request> {
+        self.next_request.take().or_else(|| self.requests.try_recv().ok())
+    }
+
+    fn postpones(&mut self, now: Timestamp, has_new_silence: bool) -> bool {
+        let since = self.postponed_since.unwrap_or(now);
+        let postpones =
+            has_new_silence && now.since(since) < POSTPONED_MAX && self.lateness.is_late(now);
+        self.postponed_since = postpones.then_some(since);
+        postpones
+    }
+}
+
+impl Request {
+    fn is_urgent(&self) -> bool {
+        match self {
+            Request::Call { request, .. } => request.is_change(),
+            other => matches!(other, Request::FromAgent(_, FromAgent::Reply(_))),
+        }
+    }
+}
+
+/// Runs a cluster until it is told to stop, fails or has a new list of nodes.
+pub(super) async fn run(
+    mut plane: Box<Plane>,
+    mut stop: watch::Receiver<()>,
+) -> Result<(), StartError> {
+    let ended = loop {
+        let priority = plane.priority();
+        plane.turns.inbox.set_priority(priority);
+        let wakeup = plane.controller.next_wakeup();
+        let (routine_at, urgent_at) = match priority {
+            Priority::Urgent => (plane.routine_work_at(), Some(wakeup)),
+            _ => (plane.routine_work_at().min(wakeup), None),
+        };
+        let (place, priority) = tokio::select! {
+            biased;
+            _ = stop.changed() => break Ok(()),
+            turn = plane.turns.next(routine_at, urgent_at) => turn,
+        };
+        plane.monitoring.mark_turn(Some(os::now()));
+        let flow;
+        (flow, plane) = place.run(move || (plane.take_turn(priority), plane)).await?;
+        plane.monitoring.mark_turn(None);
+        if !matches!(flow, Ok(ControlFlow::Continue(()))) {
+            break flow.map(drop);
+        }
+    };
+    plane.supervision = None;
+    // Closing the store writes to it.
+    STARTS.run(move || drop(plane)).await?;
+    ended
+}
+
+impl Plane {
+    /// The priority of evaluations, and of reports without news.
+    fn priority(&self) -> Priority {
+        let engine = self.controller.engine();
+        let state = engine.snapshot();
+        let is_deciding = !matches!(state.phase, Phase::Steady | Phase::Stabilising)
+            && self.last.since(state.phase_since) < URGENT_FOR;
+        if is_deciding || state.run.is_some() {
+            Priority::Urgent
+        } else if engine.awaits_reports() {
+            Priority::Routine
+        } else {
+            Priority::Later
+        }
+    }
+
+    /// When the view is published next, apart from ticks.
+    fn publication_at(&self) -> Option<Timestamp> {
+        let is_steady = self.controller.engine().snapshot().phase == Phase::Steady;
+        let interval = if is_steady { STEADY_INTERVAL } else { MOVING_INTERVAL };
+        self.news_due.or(self.feed.is_watched().then(|| self.published + interval))
+    }
+
+    fn routine_work_at(&self) -> Timestamp {
+        let tick_at =
+            self.turns.tick_at + if self.idle.is_idle() { TICK_SLACK } else { Span::ZERO };
+        self.publication_at().map_or(tick_at, |at| at.min(tick_at))
+    }
+
+    fn take_turn(&mut self, priority: Priority) -> Result<ControlFlow<()>, StartError> {
+        for _ in 0..REQUESTS_MAX {
+            self.check_store()?;
+            if !self.read_inbox() {
+                return Ok(ControlFlow::Continue(()));
+            }
+            let wakeup = self.controller.next_wakeup();
+            if wakeup <= self.now() {
+                self.decide(self.now(), None);
+                assert!(
+                    self.controller.next_wakeup() > wakeup,
+                    "a wake-up must advance its deadline"
+                );
+                self.check_store()?;
+            }
+            let Some(request) = self.turns.take_request() else { break };
+            self.take(request);
+        }
+        self.check_store()?;
+        let mut flow = ControlFlow::Continue(());
+        if priority == Priority::Routine || self.now().since(self.turns.tick_at) > TICK_DELAY_MAX {
+            flow = self.do_routine_work();
+        }
+        self.check_store()?;
+        Ok(flow)
+    }
+
+    fn check_store(&mut self) -> Result<(), StartError> {
+        Ok(self.broken.take().map_or_else(|| self.storage.check(), Err)?)
+    }
+
+    /// Gives the engine each report with the time of its arrival, and then advances the cluster's clock.
+    /// Returns `false` if that has to wait for reports that may still be in their sockets.
+    fn read_inbox(&mut self) -> bool {
+        let (now, unread) = self.turns.inbox.take();
+        for Arrival { at, wall, report } in unread.reports {
+            let node = report.member.node.clone();
+            self.observed.unreadable.remove(&node);
+            self.offer_revision(&report);
+            let decision = self.controller.input(at.max(self.now()), wall, Input::Report(report));
+            self.settle(decision);
+            let counted = self.controller.engine().process_of(&node);
+            self.agents.prefer(node, counted);
+        }
+        for (node, (at, vitals)) in unread.vitals {
+            self.controller.show_vitals(node, at, vitals);
+        }
+        if self.turns.postpones(now, self.controller.engine().has_new_silence(now)) {
+            return false;
+        }
+        self.last = self.last.max(now);
+        true
+    }
+
+    fn do_routine_work(&mut self) -> ControlFlow<()> {
+        let now = self.now();
+        if self.turns.tick_at <= now {
+            // Missed ticks are not made up for.
+            let is_missed = now.since(self.turns.tick_at) >= TICK;
+            self.turns.tick_at = if is_missed { now } else { self.turns.tick_at } + TICK;
+            self.turns.ticks += 1;
+            self.tick(&self.turns.clusters.clone());
+            if self.restarts_for_nodes() {
+                return ControlFlow::Break(());
+            }
+            if self.turns.ticks.is_multiple_of(2) {
+                self.send_heads();
+            }
+        }
+        if self.publication_at().is_some_and(|at| at <= now) {
+            self.publish();
+        }
+        if now.since(self.journaled) >= self.idle.journal_interval() {
+            self.flush_journal(self.now());
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::engine::tests::{report, stepped_down};
+
+    /// Its connections count as late, because nothing checks them.
+    fn turns() -> (mpsc::Sender<Request>, Turns) {
+        let (sender, requests) = mpsc::channel(1);
+        (sender, Turns::new(requests, Clusters::default(), Lateness::default()))
+    }
+
+    #[test]
+    fn lateness_postpones_only_a_new_silence_and_not_for_ever() {
+        let (_sender, mut turns) = turns();
+        let found = [(1, false), (2, true), (3, true), (4, true)].map(|(second, is_silent)| {
+            turns.postpones(Timestamp(0) + Span::secs(second), is_silent)
+        });
+        assert_eq!(found, [false, true, true, false]);
+    }
+
+    #[tokio::test]
+    async fn a_failure_does_not_wait_for_routine_work() {
+        let _taken: Vec<_> = std::iter::from_fn(|| ROUTINE.admit().now_or_never()).collect();
+        let (_sender, mut turns) = turns();
+        let inbox = Arc::clone(&turns.inbox);
+        inbox.add_report(report("n1").into());
+        let mut next = Box::pin(turns.next(Timestamp(0), None));
+        assert!((&mut next).now_or_never().is_none());
+        inbox.add_report(stepped_down("n1").into());
+        assert_eq!(next.await.1, Priority::Urgent);
+    }
+}

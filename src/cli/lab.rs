@@ -122,6 +122,8 @@ enum Command {
         /// Baseline runs alternate with the lab's. Available for `kill` and `switchover`.
         #[arg(long)]
         floor: bool,
+        #[command(flatten)]
+        workload: crate::lab::workload::Workload,
         /// Output format: `table` or `json`.
         #[arg(long, default_value = "table")]
         output: String,
@@ -346,7 +348,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 say!("overlaps        {:>10}", report.overlaps);
             }
         }
-        Command::Measure { event, runs, floor, output } => {
+        Command::Measure { event, runs, floor, workload, output } => {
             let mut lab = open()?;
             let message = |i: usize, r: &load::Report| {
                 eprintln!(
@@ -354,8 +356,8 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                     r.longest_outage_ms, r.lost, r.overlaps
                 )
             };
-            let figures =
-                super::runtime()?.block_on(measure::run(&mut lab, event, runs, floor, message))?;
+            let figures = super::runtime()?
+                .block_on(measure::run_under(workload, &mut lab, event, runs, floor, message))?;
             if output == "json" {
                 super::output::json(&figures);
             } else {

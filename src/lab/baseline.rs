@@ -1,5 +1,6 @@
 //! The baseline for downtime measurements: three unmanaged servers that replicate like a lab's
-//! (`ANY 1`), and a script that knows of the event at once and promotes a standby.
+//! (`ANY 1`), and a script that knows of the event at once, waits for the old server to stop, and
+//! promotes a standby.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -15,19 +16,21 @@ use super::layout::User;
 use super::load::{self, Report};
 use super::measure::{Event, reach};
 use super::ports::{Block, Ports};
+use super::workload::Workload;
 use super::{LabError, Target, process};
 use crate::agent::adapter::postgres::Programs;
 use crate::os;
 
 const PRIMARY: &str = "node-1";
 const STANDBYS: [&str; 2] = ["node-2", "node-3"];
-const STARTS_WITHIN: Duration = Duration::from_secs(30);
+const STARTS_WITHIN: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(1);
 /// The end of a standby's WAL; returns no row while the standby is still receiving.
 const RECEIVED: &str = "SELECT (pg_last_wal_receive_lsn() - '0/0')::int8 \
     WHERE NOT EXISTS (SELECT FROM pg_stat_wal_receiver WHERE sender_port IS NOT NULL)";
 const BOTH_SYNCHRONOUS: &str = "SELECT count(*) FROM pg_stat_replication \
-    WHERE sync_state = 'quorum' AND state = 'streaming' HAVING count(*) = 2";
+    WHERE sync_state = 'quorum' AND state = 'streaming' \
+    AND pg_current_wal_lsn() - replay_lsn < 1e6 HAVING count(*) = 2";
 
 /// A primary and two standbys, either of which can acknowledge a commit. Stopped on drop.
 struct Servers {
@@ -48,22 +51,30 @@ fn error_in(what: &str) -> impl Fn(&dyn std::fmt::Display) -> LabError + '_ {
 /// # Errors
 /// If a server fails or data is lost, or if the event is not a kill or a switchover. The other
 /// events have no baseline, because the lease determines their downtime.
-pub async fn once(
+pub(super) async fn once(
     dir: &Path,
     programs: Option<&Path>,
     user: Option<User>,
     event: Event,
+    workload: Workload,
+    settings: &str,
 ) -> Result<Report, LabError> {
     let programs = Programs::find(programs).map_err(|e| error_in("baseline")(&e))?;
-    let servers = Servers::make(&dir.join("floor"), programs, user).await?;
+    let servers = Servers::make(&dir.join("floor"), programs, user, settings).await?;
     let target = Target { nodes: servers.ports.postgres.clone(), simulated: false, redis: None };
+    workload.prepare(&target).await?;
+    first(&servers.connect(PRIMARY).await?, BOTH_SYNCHRONOUS).await?;
     target.prepare(STARTS_WITHIN).await.map_err(LabError)?;
+    let workload = workload.start(&target).await?;
     let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let running = tokio::spawn({
         let (stop, count) = (Arc::clone(&stop), Arc::clone(&count));
         async move { load::run(&target, stop, count).await }
     });
     reach(&count, 200).await?;
+    if let Some(workload) = &workload {
+        workload.check().await?;
+    }
     let primary = servers.connect(PRIMARY).await?;
     let standbys = [servers.connect(STANDBYS[0]).await?, servers.connect(STANDBYS[1]).await?];
     for standby in &standbys {
@@ -71,21 +82,24 @@ pub async fn once(
         standby.simple_query(RECEIVED).await.map_err(|e| error_in("baseline")(&e))?;
     }
     let failed = error_in("baseline");
+    let processes = os::processes::with_descendants([servers.pids[0]].into_iter());
     match event {
         Event::Kill => os::signal(servers.pids[0], Signal::KILL),
         Event::Switchover => {
             primary.batch_execute("CHECKPOINT").await.map_err(|e| failed(&e))?;
             drop(primary);
             os::signal(servers.pids[0], Signal::INT);
-            let end = Instant::now() + STARTS_WITHIN;
-            while os::runs(servers.pids[0]) {
-                if Instant::now() > end {
-                    return Err(LabError("baseline: the primary did not stop".into()));
-                }
-                tokio::time::sleep(PAUSE).await;
-            }
         }
         _ => is_for(event)?,
+    }
+    let end = Instant::now() + STARTS_WITHIN;
+    for pid in processes {
+        while os::runs(pid) {
+            if Instant::now() > end {
+                return Err(LabError("baseline: the primary did not stop".into()));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
     }
     let ends = tokio::try_join!(first(&standbys[0], RECEIVED), first(&standbys[1], RECEIVED))?;
     let (furthest, other) = if ends.0 >= ends.1 { (0, 1) } else { (1, 0) };
@@ -133,7 +147,12 @@ pub fn is_for(event: Event) -> Result<(), LabError> {
 }
 
 impl Servers {
-    async fn make(dir: &Path, programs: Programs, user: Option<User>) -> Result<Self, LabError> {
+    async fn make(
+        dir: &Path,
+        programs: Programs,
+        user: Option<User>,
+        settings: &str,
+    ) -> Result<Self, LabError> {
         let failed = error_in("baseline");
         if dir.exists() {
             std::fs::remove_dir_all(dir).map_err(|e| failed(&e))?;
@@ -152,7 +171,7 @@ impl Servers {
         // With the default retry interval, a standby could sleep for 5 s during the promotion.
         let shared =
             "synchronous_standby_names = 'ANY 1 (*)'\nwal_retrieve_retry_interval = 20ms\n";
-        servers.configure(PRIMARY, shared)?;
+        servers.configure(PRIMARY, &format!("{shared}{settings}wal_keep_size = 8GB\n"))?;
         servers.start(PRIMARY)?;
         let primary = servers.connect(PRIMARY).await?;
         for standby in STANDBYS {

@@ -354,9 +354,27 @@ impl Lab {
     }
 
     /// Measures the baseline: one event on three unmanaged servers, with this lab's binaries.
-    pub(super) async fn floor(&self, event: Event) -> Result<Report, LabError> {
+    pub(super) async fn floor(
+        &self,
+        event: Event,
+        workload: super::workload::Workload,
+    ) -> Result<Report, LabError> {
+        let target = self.target();
+        let settings = if target.simulated {
+            String::new()
+        } else {
+            super::workload::settings_of(&target).await?
+        };
         let options = &self.state.options;
-        baseline::once(&self.dir, options.postgres.as_deref(), self.state.user.clone(), event).await
+        baseline::once(
+            &self.dir,
+            options.postgres.as_deref(),
+            self.state.user.clone(),
+            event,
+            workload,
+            &settings,
+        )
+        .await
     }
 
     /// `host:port` of the HTTP health checks of `node`.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::load::{self, Report};
+use super::workload::Workload;
 use super::{Lab, LabError, What};
 use crate::config::Identity;
 use crate::engine::PersonOrder;
@@ -183,17 +184,34 @@ pub async fn once(
     identity: &Identity,
     event: Event,
 ) -> Result<Report, LabError> {
-    let steady =
-        until(client, Duration::from_secs(90), "a healthy, steady cluster", is_calm).await?;
+    once_under(Workload::default(), lab, client, identity, event).await
+}
+
+async fn until_steady(client: &Client) -> Result<ClusterView, LabError> {
+    until(client, Duration::from_secs(300), "a healthy, steady cluster", is_calm).await
+}
+
+async fn once_under(
+    workload: Workload,
+    lab: &mut Lab,
+    client: &Client,
+    identity: &Identity,
+    event: Event,
+) -> Result<Report, LabError> {
+    let steady = until_steady(client).await?;
     let primary = steady.primary.clone().ok_or_else(|| LabError("no primary".into()))?;
     let target = lab.target();
     target.prepare(Duration::from_secs(20)).await.map_err(LabError)?;
+    let workload = workload.start(&target).await?;
     let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let running = tokio::spawn({
         let (target, stop, count) = (target, Arc::clone(&stop), Arc::clone(&count));
         async move { load::run(&target, stop, count).await }
     });
     reach(&count, 200).await?;
+    if let Some(workload) = &workload {
+        workload.check().await?;
+    }
     let node = primary.as_str();
     let home = lab.state.options.region_of(node);
     let elsewhere = steady.nodes.iter().find(|other| {
@@ -317,8 +335,24 @@ pub async fn run(
     event: Event,
     runs: usize,
     floor: bool,
+    progress: impl FnMut(usize, &Report),
+) -> Result<Figures, LabError> {
+    run_under(Workload::default(), lab, event, runs, floor, progress).await
+}
+
+pub(crate) async fn run_under(
+    workload: Workload,
+    lab: &mut Lab,
+    event: Event,
+    runs: usize,
+    floor: bool,
     mut progress: impl FnMut(usize, &Report),
 ) -> Result<Figures, LabError> {
+    let is_redis =
+        matches!(lab.state.options.engine, super::Engine::Redis | super::Engine::Sentinel);
+    if workload != Workload::default() && (is_redis || lab.target().simulated) {
+        return Err(LabError("--sessions and --pgbench need a lab with PostgreSQL".into()));
+    }
     if floor && lab.state.options.engine != super::Engine::Postgres {
         return Err(LabError("the baseline is for --engine postgres".into()));
     }
@@ -328,6 +362,7 @@ pub async fn run(
     let identity = Identity::read(&lab.identity("operator")).map_err(lab_error)?;
     let client = Client::of(&identity).map_err(lab_error)?.about(lab.cluster().as_ref());
     let (mut reports, mut floors) = (Vec::new(), Vec::new());
+    workload.prepare(&lab.target()).await?;
     for i in 0..runs {
         // The repeated failovers are intentional, so reset the policy's cooldown and rate limit.
         let reason = format!("measuring {event:?}, run {} of {runs}", i + 1);
@@ -339,13 +374,13 @@ pub async fn run(
         if floor {
             lab.target().begin_segment().await;
         }
-        let report = once(lab, &client, &identity, event).await?;
+        let report = once_under(workload, lab, &client, &identity, event).await?;
         progress(i + 1, &report);
         reports.push(report);
         if floor {
             // A node that is still rejoining would slow the baseline run down.
-            until(&client, Duration::from_secs(90), "a healthy, steady cluster", is_calm).await?;
-            floors.push(lab.floor(event).await?);
+            until_steady(&client).await?;
+            floors.push(lab.floor(event, workload).await?);
         }
     }
     let (outages, floors) = (outages(&reports), outages(&floors));

@@ -29,6 +29,7 @@ mod process;
 mod redis;
 mod regions;
 mod supervisors;
+pub(crate) mod workload;
 
 pub use client::Target;
 pub use cluster::{Lab, LabError, NodeState, State, What};

@@ -1,29 +1,34 @@
 //! One plane with many clusters, a failover beside a flapping cluster, and a change of leader.
-//! `cargo bench --bench fleet -- [scale|flapping|takeover]`. `CLUSTERS="200 1000"` sets the sizes of
+//! `cargo bench --bench fleet -- [scale|flapping|takeover]`. `CLUSTERS="1 200 1000"` sets the sizes of
 //! `scale`, and `QUORATE` may name another build of the program.
 //!
 //! The planes are real processes. A simulated agent has its own TLS connection, and repeats a real
-//! agent's report at a real agent's rate.
+//! agent's reports and vitals at a real agent's rate.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark that fails has no result")]
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate::config::{Identity, TlsFiles};
-use quorate::engine::PersonOrder;
+use quorate::engine::journal::{self, Entry};
+use quorate::engine::{Input, PersonOrder};
 use quorate::lab::measure::{self, Event};
 use quorate::lab::ports::Block;
 use quorate::lab::{Lab, Options, What};
 use quorate::model::ClusterId;
+use quorate::model::command::Order;
 use quorate::model::observation::{NodeReport, ResourceState};
-use quorate::model::view::{ClusterState, ClusterView};
+use quorate::model::view::{ClusterState, ClusterView, NodeView};
 use quorate::setup::authority::Usage;
 use quorate::setup::{Authority, FileSet};
+use quorate::store::{Sqlite, Store as _};
 use quorate::wire::proto::attach_client::AttachClient;
-use quorate::wire::{self, CallReply, CallRequest, Client, FromAgent, tls};
+use quorate::wire::{self, CallReply, CallRequest, Client, FromAgent, ReportEncoder, ToAgent, tls};
 use tokio::runtime::Runtime;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// The default lease, which sets the agents' rates.
@@ -32,7 +37,14 @@ const HEARTBEAT: Duration = Duration::from_millis(500);
 const PING_AFTER: Duration = Duration::from_millis(2_500);
 /// A flapping standby changes its state this often.
 const FLAP: Duration = Duration::from_millis(50);
-const MEASURED: Duration = Duration::from_secs(30);
+/// An idle cluster's journal has one checkpoint in this time.
+const MEASURED: Duration = Duration::from_secs(60);
+/// Vitals accompany one in this many reports.
+const VITALS_EVERY: usize = 10;
+/// The heartbeats of a real agent that are repeated.
+const RECORDED: u32 = 40;
+/// The clusters that lose their primaries at once.
+const FAILING: usize = 100;
 const RUNS: usize = 15;
 
 fn program() -> PathBuf {
@@ -78,37 +90,111 @@ fn tls_in(directory: PathBuf) -> TlsFiles {
     TlsFiles { ca, cert, key }
 }
 
+/// What a simulated agent sends.
+struct Script {
+    interval: Duration,
+    reports: Vec<NodeReport>,
+    after_failure: Option<NodeReport>,
+    vitals: serde_json::Value,
+}
+
+impl Script {
+    fn of(view: &ClusterView, node: &NodeView) -> Self {
+        let vitals = serde_json::json!(view.assessment)["vitals"][node.node.as_str()].take();
+        let reports = vec![node.report.clone().unwrap()];
+        Self { interval: HEARTBEAT, reports, after_failure: None, vitals }
+    }
+}
+
+/// The failure of one cluster's primary.
+#[derive(Clone, Default)]
+struct Failure {
+    has_happened: watch::Sender<bool>,
+    /// When an agent was first told to take over.
+    decided: watch::Sender<Option<Instant>>,
+}
+
 async fn agent(
     plane: String,
     (id, files): (ClusterId, TlsFiles),
-    mut report: NodeReport,
-    flaps: bool,
+    script: Arc<Script>,
+    failure: Failure,
 ) {
     let credentials = tls::Credentials::read(&files).unwrap();
     let client = Client::with(&plane, "plane", &credentials, PING_AFTER).unwrap().about(Some(&id));
-    let (usual, interval) = (report.resource.state.clone(), if flaps { FLAP } else { HEARTBEAT });
+    let mut has_failed = failure.has_happened.subscribe();
+    let mut beat = tokio::time::interval(script.interval);
+    beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let mut sequence = quorate::os::wall().0.unsigned_abs();
     loop {
         let (up, stream) = tokio::sync::mpsc::channel(16);
         let request = client.request(tokio_stream::wrappers::ReceiverStream::new(stream));
         if let Ok(mut down) = AttachClient::new(client.channel()).attach(request).await {
             // A cluster is not healthy until its settings have been compared.
             let _ = up.send(wire::seal("from-agent", &FromAgent::Settings(Box::default()))).await;
-            let mut beat = tokio::time::interval(interval);
-            loop {
+            let mut encoder = ReportEncoder::new(down.metadata());
+            for (count, usual) in script.reports.iter().cycle().enumerate() {
                 tokio::select! {
                     _ = beat.tick() => {}
-                    message = down.get_mut().message() => if matches!(message, Ok(Some(_))) { continue } else { break },
+                    _ = has_failed.changed() => {}
+                    message = down.get_mut().message() => {
+                        let Ok(Some(message)) = message else { break };
+                        if let Ok(ToAgent::Command(command)) = wire::open("to-agent", &message)
+                            && matches!(command.order, Order::Arm { .. })
+                        {
+                            failure.decided.send_modify(|at| _ = at.get_or_insert(Instant::now()));
+                        }
+                        continue;
+                    }
                 }
-                (report.sequence, report.sent) = (report.sequence + 1, quorate::os::wall());
-                let is_down = flaps && report.sequence.is_multiple_of(2);
-                report.resource.state = if is_down { ResourceState::Hung } else { usual.clone() };
-                let _ = up
-                    .send(wire::seal("from-agent", &FromAgent::Report(Box::new(report.clone()))))
-                    .await;
+                sequence += 1;
+                let report =
+                    script.after_failure.as_ref().filter(|_| *has_failed.borrow()).unwrap_or(usual);
+                let report = NodeReport { sequence, sent: quorate::os::wall(), ..report.clone() };
+                let _ = up.send(encoder.seal(report)).await;
+                if count % VITALS_EVERY == 0 {
+                    let _ = up.send(wire::seal("vitals", &script.vitals)).await;
+                }
             }
         }
         tokio::time::sleep(quorate::agent::runtime::ATTACH_RETRY).await;
     }
+}
+
+/// Records a lab's agents while they are idle, and after the primary's crash. Copies its files to `top`.
+async fn record(top: &Path) -> Vec<Arc<Script>> {
+    let lab = Running::start(Options { lease_ms: LEASE_MS, ..Options::default() });
+    for name in ["cluster.yaml", "policy.yaml", "allowlist.yaml"] {
+        std::fs::copy(lab.0.dir().join(name), top.join(name)).unwrap();
+    }
+    let client = Client::of(&lab.identity("lab")).unwrap();
+    steady(&client).await;
+    tokio::time::sleep(HEARTBEAT * (RECORDED + 4)).await;
+    let view = steady(&client).await;
+    lab.0.kill(view.primary.as_ref().unwrap().as_str(), What::Postgres).unwrap();
+    measure::until(&client, MEASURED, "a failover", |now| now.epoch > view.epoch).await.unwrap();
+    let store = lab.0.dir().join("plane/state/plane.sqlite");
+    let text = Sqlite::open_read_only(&store).unwrap().journal().unwrap().join("\n");
+    let report = |entry| match &entry {
+        Entry::Input { input, .. } if let Input::Report(report) = &**input => {
+            Some((**report).clone())
+        }
+        _ => None,
+    };
+    let reports = journal::parse(&store, &text).unwrap().into_iter().filter_map(report);
+    let is_before_plan = |report: &NodeReport| {
+        report.sent < view.made || report.armed.is_none() && report.vote.epoch == view.epoch
+    };
+    let reports: Vec<_> = reports.take_while(is_before_plan).collect();
+    let script = |node: &NodeView| {
+        let mut own: Vec<_> =
+            reports.iter().filter(|r| r.member.node == node.node).cloned().collect();
+        let after_failure = own.last().cloned();
+        own.retain(|report| report.sent < view.made);
+        let reports = own.split_off(own.len() - RECORDED as usize);
+        Arc::new(Script { reports, after_failure, ..Script::of(&view, node) })
+    };
+    view.nodes.iter().map(script).collect()
 }
 
 /// Writes the files of a plane whose clusters are all like the lab's.
@@ -135,88 +221,147 @@ fn write_fleet(top: &Path, lab: &Path, ids: &[ClusterId], listen: &str) {
         .for_each(|name| files.add(name.into(), read(name)));
     let plane = format!(
         "clusters: clusters\npolicy: policy.yaml\nallowlist: allowlist.yaml\nstate_dir: state\n\
+         max_concurrent_failovers: {FAILING}\n\
          listen: {listen}\ntls: {{ca: plane/ca.pem, cert: plane/cert.pem, key: plane/key.pem}}\n"
     );
     files.add("plane.yaml".into(), plane);
     files.write(top).unwrap();
 }
 
-/// A process's processor time in seconds, and its resident memory in MB.
-fn usage(pid: u32) -> (f64, f64) {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    let fields: Vec<&str> = stat.rsplit(") ").next().unwrap().split(' ').collect();
-    let field = |at: usize| fields[at].parse::<f64>().unwrap();
-    ((field(11) + field(12)) / 100.0, field(21) * 4_096.0 / 1e6)
+/// What a plane has used so far. Sizes are in MB.
+struct Cost {
+    processor_s: f64,
+    memory: f64,
+    written: f64,
+    stored: f64,
+    records: f64,
+}
+
+impl Cost {
+    fn of(plane: &Plane, stores: &[PathBuf]) -> Self {
+        let read =
+            |name| std::fs::read_to_string(format!("/proc/{}/{name}", plane.0.id())).unwrap();
+        let [stat, io] = ["stat", "io"].map(read);
+        let fields: Vec<&str> = stat.rsplit(") ").next().unwrap().split(' ').collect();
+        let field = |at: usize| fields[at].parse::<f64>().unwrap();
+        let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap();
+        let sum = |query| {
+            let open = |path| rusqlite::Connection::open(path).unwrap();
+            let ask = |path| open(path).query_row(query, [], |row| row.get::<_, f64>(0)).unwrap();
+            stores.iter().map(ask).sum::<f64>()
+        };
+        Self {
+            processor_s: (field(11) + field(12)) / 100.0,
+            memory: field(21) * 4_096.0 / 1e6,
+            written: written.parse::<f64>().unwrap() / 1e6,
+            stored: sum(
+                "SELECT page_count * page_size / 1e6 FROM pragma_page_count, pragma_page_size",
+            ),
+            records: sum("SELECT count(*) FROM record"),
+        }
+    }
 }
 
 async fn until_healthy(client: &Client, count: usize) {
     let began = Instant::now();
     loop {
-        let listed = client.call(&CallRequest::Clusters).await;
-        if let Ok(CallReply::Clusters(listed)) = &listed
-            && listed.iter().filter(|cluster| cluster.state == ClusterState::Healthy).count()
-                == count
-        {
-            return;
-        }
-        assert!(began.elapsed() < Duration::from_secs(120), "{listed:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        let problem = match client.call(&CallRequest::Clusters).await {
+            Ok(CallReply::Clusters(mut listed)) if listed.len() == count => {
+                listed.retain(|cluster| cluster.state != ClusterState::Healthy);
+                let Some(first) = listed.first() else { return };
+                format!("{} clusters are not healthy: {first:?}", listed.len())
+            }
+            other => format!("{other:?}"),
+        };
+        assert!(began.elapsed() < Duration::from_secs(120), "{problem}");
+        tokio::time::sleep(HEARTBEAT).await;
     }
 }
 
+/// The time until the last of these clusters has told a standby to take over.
+async fn fail_together(failures: &[Failure]) -> Duration {
+    let failed = Instant::now();
+    for failure in failures {
+        assert!(failure.decided.borrow().is_none(), "a healthy cluster failed over");
+        failure.has_happened.send_replace(true);
+    }
+    let mut last = failed;
+    for failure in failures {
+        let mut decided = failure.decided.subscribe();
+        let at = tokio::time::timeout(MEASURED, decided.wait_for(Option::is_some)).await;
+        last = last.max(at.unwrap().unwrap().unwrap());
+    }
+    last - failed
+}
+
+/// The plane has the first core, and the agents the second.
 async fn scale() {
-    let (top, view) = (tempfile::tempdir().unwrap(), {
-        let lab = Running::start(Options { lease_ms: LEASE_MS, ..Options::default() });
-        let view = steady(&Client::of(&lab.identity("lab")).unwrap()).await;
-        let read = |name| (name, std::fs::read(lab.0.dir().join(name)).unwrap());
-        (view, ["cluster.yaml", "policy.yaml", "allowlist.yaml"].map(read))
-    });
-    let (view, files) = view;
-    files.iter().for_each(|(name, text)| std::fs::write(top.path().join(name), text).unwrap());
+    let top = tempfile::tempdir().unwrap();
+    let scripts = record(top.path()).await;
+    let pin = ["--all-tasks", "--cpu-list", "--pid", "1", &std::process::id().to_string()];
+    assert!(Command::new("taskset").args(pin).output().unwrap().status.success());
     let mut ports = Block::reserve().unwrap();
     let counts = std::env::var("CLUSTERS").unwrap_or("200".into());
     for count in counts.split_whitespace().map(|count| count.parse::<usize>().unwrap()) {
-        let (home, listen) =
-            (top.path().join(count.to_string()), format!("127.0.0.1:{}", ports.take().unwrap()));
+        let home = top.path().join(count.to_string());
+        let listen = format!("127.0.0.1:{}", ports.take().unwrap());
         let ids: Vec<_> = (0..count).map(|n| ClusterId::new(format!("c{n}"))).collect();
         write_fleet(&home, top.path(), &ids, &listen);
         let start = || {
-            let mut command = Command::new(program());
-            command
-                .args(["plane", "--config", "plane.yaml"])
-                .current_dir(&home)
-                .stderr(Stdio::null());
-            Plane(command.spawn().unwrap())
+            let mut command = Command::new("taskset");
+            command.args(["--cpu-list", "0"]).arg(program()).args([
+                "plane",
+                "--config",
+                "plane.yaml",
+            ]);
+            let log = std::fs::File::create(home.join("plane.log")).unwrap();
+            Plane(command.current_dir(&home).stderr(log).spawn().unwrap())
         };
-        let (plane, mut agents) = (start(), JoinSet::new());
-        for (id, node) in ids.iter().flat_map(|id| view.nodes.iter().map(move |node| (id, node))) {
-            let files = tls_in(home.join(format!("nodes/{id}/{}", node.node)));
-            agents.spawn(agent(
-                listen.clone(),
-                (id.clone(), files),
-                node.report.clone().unwrap(),
-                false,
-            ));
-            // Real agents do not report in step.
-            tokio::time::sleep(Duration::from_millis(3)).await;
+        let plane = start();
+        let mut agents = JoinSet::new();
+        let failures: Vec<_> = ids.iter().map(|_| Failure::default()).collect();
+        for (id, failure) in ids.iter().zip(&failures) {
+            for script in &scripts {
+                let files =
+                    tls_in(home.join(format!("nodes/{id}/{}", script.reports[0].member.node)));
+                agents.spawn(agent(
+                    listen.clone(),
+                    (id.clone(), files),
+                    Arc::clone(script),
+                    failure.clone(),
+                ));
+                // Real agents do not report in step.
+                tokio::time::sleep(Duration::from_millis(3)).await;
+            }
         }
         let client = Client::new(&listen, "plane", &tls_in(home.join("operator"))).unwrap();
         until_healthy(&client, count).await;
         // Until the windows of samples have filled.
-        tokio::time::sleep(2 * MEASURED).await;
-        let (before, _) = usage(plane.0.id());
         tokio::time::sleep(MEASURED).await;
-        let (after, memory) = usage(plane.0.id());
-        drop(plane);
-        let (killed, _plane) = (Instant::now(), start());
-        until_healthy(&client, count).await;
-        let cores = (after - before) / MEASURED.as_secs_f64();
+        let stores: Vec<_> =
+            ids.iter().map(|id| home.join(format!("state/clusters/{id}/plane.sqlite"))).collect();
+        let end = tokio::time::sleep(MEASURED);
+        let before = Cost::of(&plane, &stores);
+        end.await;
+        let after = Cost::of(&plane, &stores);
+        let daily = 86_400.0 / MEASURED.as_secs_f64() / count as f64;
         println!(
-            "{count} clusters: {cores:.3} cores ({:.2} ms/s each), {memory:.0} MB ({:.2} each), all healthy {:.1?} after kill -9",
-            1e3 * cores / count as f64,
-            memory / count as f64,
-            killed.elapsed()
+            "{count} clusters: {:.3} cores, {:.0} MB, {} audit records; each stores {:.0} MB and writes {:.0} MB a day",
+            (after.processor_s - before.processor_s) / MEASURED.as_secs_f64(),
+            after.memory,
+            after.records - before.records,
+            (after.stored - before.stored) * daily,
+            (after.written - before.written) * daily,
         );
+        drop(plane);
+        let killed = Instant::now();
+        let _plane = start();
+        until_healthy(&client, count).await;
+        println!("all healthy {:.1} s after kill -9", killed.elapsed().as_secs_f64());
+        tokio::time::sleep(MEASURED / 3).await;
+        let failing = &failures[..count.min(FAILING)];
+        let took = fail_together(failing).await;
+        println!("{} failovers decided within {} ms", failing.len(), took.as_millis());
     }
 }
 
@@ -244,8 +389,13 @@ async fn flapping() {
         let mut agents = JoinSet::new();
         for node in &view.nodes {
             let own = ("lab-2".into(), tls_in(other.dir().join(node.node.as_str()).join("tls")));
-            let flaps = flaps && view.primary.as_ref() != Some(&node.node);
-            agents.spawn(agent(identity.plane.clone(), own, node.report.clone().unwrap(), flaps));
+            let mut script = Script::of(&view, node);
+            if flaps && view.primary.as_ref() != Some(&node.node) {
+                script.interval = FLAP;
+                script.reports.extend_from_within(..);
+                script.reports[1].resource.state = ResourceState::Hung;
+            }
+            agents.spawn(agent(identity.plane.clone(), own, script.into(), Failure::default()));
         }
         steady(&client).await;
         reset(&client).await;
@@ -290,13 +440,14 @@ fn main() {
     let (wanted, runtime) =
         (|name: &str| named.is_empty() || named.iter().any(|n| n == name), Runtime::new().unwrap());
     quorate::os::raise_file_limit();
-    if wanted("scale") {
-        runtime.block_on(scale());
-    }
     if wanted("flapping") {
         runtime.block_on(flapping());
     }
     if wanted("takeover") {
         runtime.block_on(takeover());
+    }
+    // Last, because it confines this process to one core.
+    if wanted("scale") {
+        runtime.block_on(scale());
     }
 }

@@ -264,6 +264,25 @@ impl Controller {
         transaction.decision
     }
 
+    /// A report while evaluations are deferred, with the JSON of its `Input` if the caller has that.
+    pub(crate) fn report(
+        &mut self,
+        now: Timestamp,
+        wall: WallTime,
+        report: Box<crate::model::observation::NodeReport>,
+        json: Option<&str>,
+    ) -> Decision {
+        let Some(journal) = &mut self.journal else {
+            return self.input(now, wall, Input::Report(report));
+        };
+        let now = now.max(self.engine.snapshot().at + Span(1));
+        journal.handle_parsed(&mut self.engine, now, wall, Input::Report(report), json)
+    }
+
+    pub(crate) fn has_open_runs(&self) -> bool {
+        self.runs.any_open()
+    }
+
     /// When [`Controller::wake`] is due.
     pub fn next_wakeup(&self) -> Timestamp {
         let (engine, _) = self.engine.next_wakeup();

@@ -25,6 +25,19 @@ impl Engine {
             || self.nodes.values().any(|node| node.verdict != Verdict::Healthy)
     }
 
+    /// The shortest silence after which a heartbeat is overdue; `None` if anything else needs evaluations.
+    pub(crate) fn allowed_silence(&self) -> Option<Span> {
+        let is_steady = self.durable.phase == Phase::Steady
+            && self.durable.pending.is_none()
+            && self.supervisor().is_none()
+            && !self.awaits_reports();
+        let allowed = |node: &NodeEvidence| {
+            node.detector.interval().filter(|_| node.detector.due() > self.now)?;
+            Some((node.detector.due() + node.detector.age(self.now)?).since(self.now))
+        };
+        self.nodes.values().map(allowed).min()?.filter(|_| is_steady)
+    }
+
     /// Whether an evaluation at `now` would begin to suspect a node for its silence.
     pub(crate) fn has_new_silence(&self, now: Timestamp) -> bool {
         let is_new = |node: &NodeEvidence| {

@@ -13,14 +13,14 @@ use super::certificates::Certificates;
 use super::clusters::{Cluster, NotFound};
 use super::runtime::{AGENT_SILENCE_MAX, Request as Inward, StartError};
 use super::supervisor::Host;
-use super::workers::ROUTINE;
+use super::workers::LISTS;
 use crate::config::allowlist::Permission;
 use crate::config::rbac::Privilege;
 use crate::config::{Allowlist, pins};
 use crate::model::NodeId;
 use crate::model::fleet::ClusterSummary;
 use crate::wire::feed::{AUDITOR, EventStream, MAY, PERMISSIONS};
-use crate::wire::heartbeats::{ReportDecoder, TAKES_CHANGES};
+use crate::wire::heartbeats::{CHANGE, ReportDecoder, TAKES_CHANGES};
 use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
 use crate::wire::proto::attach_server::{Attach, AttachServer};
 use crate::wire::proto::console_server::{Console, ConsoleServer};
@@ -119,7 +119,7 @@ impl Service {
         let clusters = self.host.clusters.clone();
         let chain = request.peer_certs().unwrap_or_default();
         let name_in = move |cluster: &Cluster| cluster.credentials.name_in(chain.first()?).ok();
-        let listed = ROUTINE.run(move || clusters.list(name_in, sees_all)).await;
+        let listed = LISTS.run(move || clusters.list(name_in, sees_all)).await;
         match listed.map_err(|error| Status::internal(error.to_string()))? {
             none if none.is_empty() && !sees_all => {
                 Err(self.deny(&name, format!("{name} has no role in any cluster")))
@@ -188,7 +188,12 @@ async fn receive(
         && is_allowed()
         && !cluster.requests.is_closed()
     {
+        let is_heartbeat = envelope.kind == CHANGE && unidentified.is_none();
         let envelope = match reports.complete(envelope) {
+            Ok(envelope) if is_heartbeat => {
+                cluster.inbox.add_heartbeat(node.clone(), envelope);
+                continue;
+            }
             Ok(envelope) => envelope,
             Err(gap) => return cluster.requests.try_send(unreadable(gap)).ok(),
         };

@@ -18,6 +18,8 @@ use crate::os;
 pub(super) static URGENT: LazyLock<Pool> = LazyLock::new(|| Pool::new("urgent", 4, 50, 0));
 /// Ordinary heartbeats, views and periodic work.
 pub(super) static ROUTINE: LazyLock<Pool> = LazyLock::new(|| Pool::new("routine", 1, 100, 0));
+/// The list of all clusters, which an operator needs most when routine work is late.
+pub(super) static LISTS: LazyLock<Pool> = LazyLock::new(|| Pool::new("list", 1, 2_000, 0));
 /// Opening and closing a cluster.
 pub(super) static STARTS: LazyLock<Pool> = LazyLock::new(|| Pool::new("start", 2, 500, 0));
 /// Audit pages, exports and history. A user waits for them, so this is not the lowest priority.

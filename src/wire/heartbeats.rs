@@ -1,4 +1,5 @@
-//! An agent's reports on one stream: the first is whole, and each later one has only what changed.
+//! An agent's reports on one stream: the first and those with news are whole, and the others have only
+//! what changed. The plane can therefore leave a change unread for a moment.
 //!
 //! The body of a change is the CRC-32 of the resulting message as four big-endian bytes, and then
 //! [`edits`] of the previous one. The sequence number and the ages change, so every heartbeat has them.
@@ -9,12 +10,13 @@ use tonic::metadata::MetadataMap;
 use super::FromAgent;
 use super::channel::DOCUMENT_BYTES_MAX;
 use super::proto::Envelope;
+use crate::engine::evidence::node::may_change_decision;
 use crate::model::edits;
 use crate::model::observation::NodeReport;
 
 /// The metadata key with which a plane announces that it takes changes.
 pub(crate) const TAKES_CHANGES: &str = "quorate-takes-changes";
-const CHANGE: &str = "report-change";
+pub(crate) const CHANGE: &str = "report-change";
 const WHOLE: &str = "from-agent";
 
 fn checksum(bytes: &[u8]) -> [u8; 4] {
@@ -28,7 +30,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 #[non_exhaustive]
 pub struct ReportEncoder {
     sends_changes: bool,
-    previous: Option<String>,
+    previous: Option<(NodeReport, String)>,
 }
 
 impl ReportEncoder {
@@ -39,11 +41,15 @@ impl ReportEncoder {
 
     /// The next envelope. All must be sent, in order.
     pub fn seal(&mut self, report: NodeReport) -> Envelope {
-        let whole = super::seal(WHOLE, &FromAgent::Report(Box::new(report)));
+        let message = FromAgent::Report(Box::new(report));
+        let whole = super::seal(WHOLE, &message);
+        let FromAgent::Report(report) = message else { return whole };
         let Some(new) = str::from_utf8(&whole.body).ok().filter(|_| self.sends_changes) else {
             return whole;
         };
-        let edits = self.previous.replace(new.to_owned()).map(|old| edits::between(&old, new));
+        let old = self.previous.as_ref().filter(|(old, _)| !may_change_decision(old, &report));
+        let edits = old.map(|(_, old)| edits::between(old, new));
+        self.previous = Some((*report, new.to_owned()));
         let Some(edits) = edits.filter(|edits| edits.len() < new.len()) else { return whole };
         let body = [&checksum(&whole.body), edits.as_bytes()].concat();
         Envelope { kind: CHANGE.into(), body, ..whole }
@@ -100,6 +106,14 @@ mod tests {
             assert_eq!(decoder.complete(change).unwrap(), whole);
             decoder.complete(crate::wire::seal(WHOLE, &FromAgent::AuditHead(None))).unwrap();
         }
+    }
+
+    #[test]
+    fn news_is_sent_whole() {
+        use crate::engine::tests::{report, stepped_down};
+        let mut encoder = ReportEncoder { sends_changes: true, previous: None };
+        let kinds = [report, report, stepped_down].map(|of| encoder.seal(of("n1")).kind);
+        assert_eq!(kinds, [WHOLE, CHANGE, WHOLE]);
     }
 
     #[test]

@@ -11,6 +11,7 @@
 mod reworded;
 pub(super) mod version_0;
 
+use std::borrow::Cow;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -96,16 +97,30 @@ impl Writer {
         wall: WallTime,
         input: Input,
     ) -> Decision {
+        self.handle_parsed(engine, at, wall, input, None)
+    }
+
+    /// The same, without serialising an input again that was parsed from `json`.
+    pub(crate) fn handle_parsed(
+        &mut self,
+        engine: &mut Engine,
+        at: Timestamp,
+        wall: WallTime,
+        input: Input,
+        json: Option<&str>,
+    ) -> Decision {
         if self.checkpoint_in == 0 {
             self.checkpoint_in = CHECKPOINT_EVERY;
             self.lines.push(Entry::Format(VERSION).line());
             self.lines.push(Entry::Checkpoint(Box::new(engine.clone())).line());
         }
         self.checkpoint_in -= 1;
-        let entry = Entry::Input { at, wall, input: Box::new(input) };
-        self.lines.push(entry.line());
-        let Entry::Input { input, .. } = entry else { unreachable!("it was just made") };
-        let decision = engine.handle(at, wall, *input);
+        let json = json.filter(|json| !json.contains('\n'));
+        let json = json
+            .map_or_else(|| serde_json::to_string(&input).unwrap_or_default().into(), Cow::from);
+        let start = format!(r#"{{"input":{{"at":{},"wall":{},"input":"#, at.0, wall.0);
+        self.lines.push([&start, &*json, "}}"].concat());
+        let decision = engine.handle(at, wall, input);
         if !decision.is_empty() {
             self.lines.push(Entry::decided(&decision).line());
         }

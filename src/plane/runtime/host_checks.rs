@@ -11,6 +11,7 @@ use crate::engine::evidence::disk_space::is_short;
 use crate::model::observation::Room;
 use crate::os;
 use crate::plane::running::Running;
+use crate::plane::workers::READS;
 use crate::wire::tls::Credentials;
 
 /// How often the certificate files are checked.
@@ -56,7 +57,7 @@ pub(super) async fn watch_disk_space(
     loop {
         interval.tick().await;
         let asked = state_dir.clone();
-        let Ok((free, total)) = tokio::task::spawn_blocking(move || os::disk(&asked)).await else {
+        let Ok((free, total)) = READS.run(move || os::disk(&asked)).await else {
             return;
         };
         let path = state_dir.display().to_string();

@@ -1,5 +1,5 @@
 //! Slows the periodic work of an idle cluster: one that is healthy, has no console, and has written no
-//! audit record for 10 s. Reports and deadlines are handled as promptly as ever.
+//! audit record for 10 s. News and overdue heartbeats are handled as promptly as ever.
 
 use crate::model::Span;
 
@@ -20,7 +20,7 @@ impl Idle {
         self.ticks_without_news = if is_quiet { self.ticks_without_news + 1 } else { 0 };
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    fn is_idle(&self) -> bool {
         self.ticks_without_news >= IDLE_AFTER
     }
 
@@ -29,14 +29,9 @@ impl Idle {
         self.is_idle() && self.records == records
     }
 
-    /// The view is then drawn every 2 s, or every second if a link's other cluster reads it.
-    pub(super) fn skips_tick(&self, is_unlinked: bool) -> bool {
-        self.is_idle() && !self.ticks_without_news.is_multiple_of(if is_unlinked { 4 } else { 2 })
-    }
-
-    /// Whether to leave out this second's check of the store's last record. It then runs every 5 s.
+    /// Whether to leave out this check of the store's last record.
     pub(super) fn skips_head_check(&self) -> bool {
-        self.is_idle() && self.ticks_without_news % 10 >= 2
+        self.is_idle() && !self.ticks_without_news.is_multiple_of(2)
     }
 
     /// Inputs that decide nothing are journaled together at least this often.
@@ -62,9 +57,7 @@ mod tests {
             (0..=IDLE_AFTER).for_each(|_| idle.tick(true, 7));
             assert!(idle.is_idle_at(7) && !idle.is_idle_at(8));
             idle.tick(is_steady_and_unwatched, records);
-            assert!(
-                !idle.is_idle_at(records) && !idle.skips_tick(true) && !idle.skips_head_check()
-            );
+            assert!(!idle.is_idle_at(records) && !idle.skips_head_check());
         }
     }
 }

@@ -11,11 +11,12 @@ use tokio::sync::Notify;
 use crate::engine::evidence::node::may_change_decision;
 use crate::model::observation::NodeReport;
 use crate::model::vitals::Vitals;
-use crate::model::{NodeId, Timestamp, WallTime};
+use crate::model::{NodeId, Span, Timestamp, WallTime};
 use crate::os;
+use crate::wire::proto::Envelope;
 
 /// The reports of one node that may wait.
-const WAITING_MAX: usize = 16;
+const WAITING_MAX: usize = 12;
 
 /// How soon a report is read. One with news is always urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +31,14 @@ pub(super) enum Priority {
 pub(super) struct Arrival {
     pub(super) at: Timestamp,
     pub(super) wall: WallTime,
-    pub(super) report: Box<NodeReport>,
+    pub(super) node: NodeId,
+    pub(super) report: Report,
+}
+
+pub(super) enum Report {
+    Parsed(Box<NodeReport>),
+    /// It has no news. Parsing is most of a connection's work, so that is left to the cluster's turn.
+    Heartbeat(Envelope),
 }
 
 #[derive(Default)]
@@ -46,6 +54,7 @@ struct State {
     priority: Priority,
     /// Each node's last report that had news.
     known: BTreeMap<NodeId, Box<NodeReport>>,
+    last_seen: BTreeMap<NodeId, Timestamp>,
 }
 
 #[derive(Default)]
@@ -69,23 +78,45 @@ impl Inbox {
     }
 
     pub(in crate::plane) fn add_report(&self, report: Box<NodeReport>) {
-        let State { unread: Unread { reports, .. }, priority, known } = &mut *self.lock();
-        let node = &report.member.node;
-        let own = match known.get(node) {
+        let mut state = self.lock();
+        let node = report.member.node.clone();
+        let priority = match state.known.get(&node) {
             // After a restart of the plane, every node sends a first report.
             None => Priority::Routine,
             Some(known) if may_change_decision(known, &report) => Priority::Urgent,
             Some(_) => Priority::Later,
         };
-        if own != Priority::Later {
-            known.insert(node.clone(), report.clone());
+        if priority != Priority::Later {
+            state.known.insert(node.clone(), report.clone());
         }
-        let mut same = (0..reports.len()).filter(|at| reports[*at].report.member.node == *node);
+        self.add(&mut state, node, Report::Parsed(report), priority);
+    }
+
+    pub(in crate::plane) fn add_heartbeat(&self, node: NodeId, envelope: Envelope) {
+        self.add(&mut self.lock(), node, Report::Heartbeat(envelope), Priority::Later);
+    }
+
+    fn add(&self, state: &mut State, node: NodeId, report: Report, priority: Priority) {
+        let reports = &mut state.unread.reports;
+        let mut same = (0..reports.len()).filter(|at| reports[*at].node == node);
+        if same.clone().count() >= WAITING_MAX / 2 {
+            self.wake(Priority::Routine);
+        }
         if let Some(oldest) = same.nth_back(WAITING_MAX - 1) {
             reports.remove(oldest);
         }
-        reports.push(Arrival { at: os::now(), wall: os::wall(), report });
-        self.wake(own.max(*priority));
+        let at = os::now();
+        state.last_seen.insert(node.clone(), at);
+        reports.push(Arrival { at, wall: os::wall(), node, report });
+        self.wake(priority.max(state.priority));
+    }
+
+    /// Returns once any node has sent nothing for this long.
+    pub(super) async fn silence_of(&self, allowed: Span) {
+        let due = || self.lock().last_seen.values().copied().min().unwrap_or_default() + allowed;
+        while os::now() < due() {
+            os::sleep_past(due()).await;
+        }
     }
 
     pub(in crate::plane) fn add_vitals(&self, node: NodeId, vitals: Vitals) {
@@ -124,8 +155,22 @@ mod tests {
         }
         let arrived = os::now();
         let (_, Unread { reports, .. }) = inbox.take();
-        assert!(reports.iter().map(|one| one.report.sequence).eq((0..=0).chain(85..=100)));
+        let sequence = |one: &Arrival| match &one.report {
+            Report::Parsed(report) => report.sequence,
+            Report::Heartbeat(_) => panic!(),
+        };
+        assert!(reports.iter().map(sequence).eq((0..=0).chain(89..=100)));
         assert!(reports.iter().all(|one| one.at <= arrived));
+    }
+
+    #[tokio::test]
+    async fn one_nodes_heartbeats_do_not_hide_the_silence_of_another() {
+        let inbox = Inbox::default();
+        inbox.add_report(report("n1").into());
+        let is_silent = || inbox.silence_of(Span::secs(10)).now_or_never().is_some();
+        assert!(!is_silent());
+        inbox.lock().last_seen.insert("n2".into(), Timestamp(0));
+        assert!(is_silent());
     }
 
     #[test]

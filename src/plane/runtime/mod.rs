@@ -459,9 +459,6 @@ impl Plane {
         self.finish_command();
         let is_steady = matches!(self.told, (ClusterState::Healthy, Phase::Steady, ..));
         self.idle.tick(is_steady && !self.feed.is_watched(), self.audit_log.count());
-        if self.idle.skips_tick(self.controller.engine().cluster().links.is_empty()) {
-            return self.monitoring.mark_alive();
-        }
         self.tend_probes();
         self.watch_links(clusters);
         self.observed.clusters = clusters.count();

@@ -8,21 +8,21 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
-use super::inbox::{Arrival, Inbox, Priority};
+use super::inbox::{Arrival, Inbox, Priority, Report};
 use super::{MOVING_INTERVAL, Plane, Request, STEADY_INTERVAL, StartError};
-use crate::engine::Input;
 use crate::model::view::Phase;
 use crate::model::{Span, Timestamp};
 use crate::os;
 use crate::plane::clusters::Clusters;
 use crate::plane::lateness::Lateness;
 use crate::plane::workers::{Place, ROUTINE, STARTS, URGENT};
-use crate::wire::FromAgent;
+use crate::wire::{self, FromAgent};
 
 /// The interval of the periodic work.
 const TICK: Span = Span::millis(500);
-/// An idle cluster's tick waits this long for an evaluation, so that both take one turn.
-const TICK_SLACK: Span = Span::millis(400);
+/// The same for an idle cluster, and for an idle one whose view a link's other cluster reads.
+const IDLE_TICK: Span = Span::secs(2);
+const LINKED_TICK: Span = Span::secs(1);
 /// Periodic work that is this late is done even in an urgent turn.
 const TICK_DELAY_MAX: Span = Span::secs(2);
 /// A cluster that stays in a phase for longer, without a running plan, is waiting for something else.
@@ -42,7 +42,7 @@ pub(super) struct Turns {
     clusters: Clusters,
     lateness: Lateness,
     postponed_since: Option<Timestamp>,
-    tick_at: Timestamp,
+    ticked: Timestamp,
     ticks: u64,
 }
 
@@ -59,7 +59,7 @@ impl Turns {
             clusters,
             lateness,
             postponed_since: None,
-            tick_at: os::now(),
+            ticked: os::now() - TICK,
             ticks: 0,
         }
     }
@@ -69,6 +69,7 @@ impl Turns {
         &mut self,
         routine_at: Timestamp,
         urgent_at: Option<Timestamp>,
+        allowed_silence: Option<Span>,
     ) -> (Place, Priority) {
         if self.postponed_since.is_some() {
             tokio::time::sleep(POSTPONED_RETRY.std()).await;
@@ -77,6 +78,7 @@ impl Turns {
             tokio::select! {
                 () = self.inbox.routine.notified() => {}
                 () = os::sleep_past(routine_at) => {}
+                () = self.inbox.silence_of(allowed_silence.unwrap_or_default()), if allowed_silence.is_some() => {}
             }
             ROUTINE.admit().await
         };
@@ -130,14 +132,18 @@ pub(super) async fn run(
         let priority = plane.priority();
         plane.turns.inbox.set_priority(priority);
         let wakeup = plane.controller.next_wakeup();
+        // While an idle cluster's heartbeats are on time, it is evaluated only with its ticks.
+        let allowed_silence =
+            plane.controller.engine().allowed_silence().filter(|_| plane.is_idle());
         let (routine_at, urgent_at) = match priority {
+            _ if allowed_silence.is_some() => (plane.routine_work_at(), None),
             Priority::Urgent => (plane.routine_work_at(), Some(wakeup)),
             _ => (plane.routine_work_at().min(wakeup), None),
         };
         let (place, priority) = tokio::select! {
             biased;
             _ = stop.changed() => break Ok(()),
-            turn = plane.turns.next(routine_at, urgent_at) => turn,
+            turn = plane.turns.next(routine_at, urgent_at, allowed_silence) => turn,
         };
         plane.monitoring.mark_turn(Some(os::now()));
         let flow;
@@ -176,9 +182,21 @@ impl Plane {
         self.news_due.or(self.feed.is_watched().then(|| self.published + interval))
     }
 
+    fn is_idle(&self) -> bool {
+        self.idle.is_idle_at(self.audit_log.count())
+            && !self.feed.is_watched()
+            && !self.controller.has_open_runs()
+            && self.turns.postponed_since.is_none()
+    }
+
+    fn tick_at(&self) -> Timestamp {
+        let is_linked = !self.controller.engine().cluster().links.is_empty();
+        let idle = if is_linked { LINKED_TICK } else { IDLE_TICK };
+        self.turns.ticked + if self.is_idle() { idle } else { TICK }
+    }
+
     fn routine_work_at(&self) -> Timestamp {
-        let tick_at =
-            self.turns.tick_at + if self.idle.is_idle() { TICK_SLACK } else { Span::ZERO };
+        let tick_at = self.tick_at();
         self.publication_at().map_or(tick_at, |at| at.min(tick_at))
     }
 
@@ -202,7 +220,7 @@ impl Plane {
         }
         self.check_store()?;
         let mut flow = ControlFlow::Continue(());
-        if priority == Priority::Routine || self.now().since(self.turns.tick_at) > TICK_DELAY_MAX {
+        if priority == Priority::Routine || self.now().since(self.tick_at()) > TICK_DELAY_MAX {
             flow = self.do_routine_work();
         }
         self.check_store()?;
@@ -217,15 +235,7 @@ impl Plane {
     /// Returns `false` if that has to wait for reports that may still be in their sockets.
     fn read_inbox(&mut self) -> bool {
         let (now, unread) = self.turns.inbox.take();
-        for Arrival { at, wall, report } in unread.reports {
-            let node = report.member.node.clone();
-            self.observed.unreadable.remove(&node);
-            self.offer_revision(&report);
-            let decision = self.controller.input(at.max(self.now()), wall, Input::Report(report));
-            self.settle(decision);
-            let counted = self.controller.engine().process_of(&node);
-            self.agents.prefer(node, counted);
-        }
+        unread.reports.into_iter().for_each(|arrival| self.read_report(arrival));
         for (node, (at, vitals)) in unread.vitals {
             self.controller.show_vitals(node, at, vitals);
         }
@@ -236,18 +246,39 @@ impl Plane {
         true
     }
 
+    fn read_report(&mut self, Arrival { at, wall, node, report }: Arrival) {
+        let (report, json) = match report {
+            Report::Parsed(report) => (report, None),
+            Report::Heartbeat(envelope) => match wire::open("from-agent", &envelope) {
+                Ok(FromAgent::Report(report)) if report.member.node == node => {
+                    // A later release's fields would count in a replay, although they did not here.
+                    let is_own = envelope.program.split('+').next() == Some(wire::PROGRAM);
+                    (report, String::from_utf8(envelope.body).ok().filter(|_| is_own))
+                }
+                Ok(_) => return,
+                Err(status) => {
+                    return self.take(Request::Unreadable(node, status.message().into()));
+                }
+            },
+        };
+        self.observed.unreadable.remove(&node);
+        self.offer_revision(&report);
+        let decision = self.controller.report(at.max(self.now()), wall, report, json.as_deref());
+        self.settle(decision);
+        let counted = self.controller.engine().process_of(&node);
+        self.agents.prefer(node, counted);
+    }
+
     fn do_routine_work(&mut self) -> ControlFlow<()> {
         let now = self.now();
-        if self.turns.tick_at <= now {
-            // Missed ticks are not made up for.
-            let is_missed = now.since(self.turns.tick_at) >= TICK;
-            self.turns.tick_at = if is_missed { now } else { self.turns.tick_at } + TICK;
+        if self.tick_at() <= now {
+            self.turns.ticked = now;
             self.turns.ticks += 1;
             self.tick(&self.turns.clusters.clone());
             if self.restarts_for_nodes() {
                 return ControlFlow::Break(());
             }
-            if self.turns.ticks.is_multiple_of(2) {
+            if self.is_idle() || self.turns.ticks.is_multiple_of(2) {
                 self.send_heads();
             }
         }
@@ -289,7 +320,7 @@ mod tests {
         let (_sender, mut turns) = turns();
         let inbox = Arc::clone(&turns.inbox);
         inbox.add_report(report("n1").into());
-        let mut next = Box::pin(turns.next(Timestamp(0), None));
+        let mut next = Box::pin(turns.next(Timestamp(0), None, None));
         assert!((&mut next).now_or_never().is_none());
         inbox.add_report(stepped_down("n1").into());
         assert_eq!(next.await.1, Priority::Urgent);

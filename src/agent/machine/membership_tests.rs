@@ -252,7 +252,7 @@ fn departures(is_streaming: bool, agent: Option<bool>, stalled: &[&str]) -> [Opt
 #[test]
 fn only_a_standby_that_is_known_to_be_down_leaves_the_set_early() {
     assert_eq!(departures(false, Some(false), &[]), [Some(2); 2], "its server has stopped");
-    assert_eq!(departures(true, None, &["n3"]), [Some(3), None], "its host vanishes twice");
+    assert_eq!(departures(true, None, &["n3"]), [Some(2), None], "its host vanishes twice");
     assert_eq!(departures(true, None, &[]), [None; 2], "only its agent is silent");
     assert_eq!(departures(false, Some(true), &["n3"]), [None; 2], "it is reconnecting");
     assert_eq!(departures(true, None, &["n2", "n3"]), [None; 2], "the fault may be the primary's");

@@ -17,6 +17,8 @@ use crate::model::{Member, Members, Span, SyncSet, Timestamp};
 const OFFLINE_GRACE: Span = Span::secs(10);
 /// The same if it is known to be down.
 const DOWN_GRACE: Span = Span::secs(1);
+/// An agent is silent if it has answered no hello for this long. Under writes, that is at least three.
+const SILENT_AFTER: Span = Span::millis(1_500);
 /// For this long after a silent standby's return, its silence may again be that of a poor network.
 const RETURNED_LATELY: Span = Span::secs(300);
 
@@ -30,19 +32,19 @@ pub(super) struct Presence {
 
 impl Machine {
     fn is_silent(&self, now: Timestamp, member: &Member) -> bool {
-        self.met.get(&member.node).is_some_and(|met| now.since(met.at) > REACHABLE_WITHIN)
+        self.met.get(&member.node).is_some_and(|met| now.since(met.at) > SILENT_AFTER)
     }
 
     /// Whether `member` acknowledges nothing although another standby does, and its agent is silent too or
     /// reports that the server has stopped. A host that vanishes still seems to stream for a while.
-    fn is_down(&self, now: Timestamp, member: &Member) -> bool {
+    fn is_down(&self, now: Timestamp, member: &Member, sync: &SyncSet) -> bool {
         let Presence { streamed, away } = self.received[member];
         let waited = |member| self.stall(member).unwrap_or_default();
         let keeps_up = |other| self.receives(now, other) && waited(other) == Span::ZERO;
         let has_stopped = self.met.get(&member.node).is_some_and(|met| !met.runs);
-        let has_vanished =
-            self.is_silent(now, member) && away.is_none_or(|at| now.since(at) >= RETURNED_LATELY);
-        (has_stopped || has_vanished)
+        let has_returned =
+            sync.members.contains(member) && away.is_some_and(|at| now.since(at) < RETURNED_LATELY);
+        (has_stopped || self.is_silent(now, member) && !has_returned)
             && now.since(streamed).max(waited(member)) >= DOWN_GRACE
             && self.received.keys().any(keeps_up)
     }
@@ -71,10 +73,9 @@ impl Machine {
             }
         }
         let stays = |m: &&Member| {
-            self.receives(now, m)
-                || sync.members.contains(m)
-                    && now.since(self.received[*m].streamed) < OFFLINE_GRACE
-                    && !self.is_down(now, m)
+            let is_in_grace =
+                sync.members.contains(m) && now.since(self.received[*m].streamed) < OFFLINE_GRACE;
+            (self.receives(now, m) || is_in_grace) && !self.is_down(now, m, sync)
         };
         let left: Members = all.members.iter().filter(stays).cloned().collect();
         let next = if self.awaits_first_standby() { all.k.min(1) } else { all.k };

@@ -80,6 +80,7 @@ fn three_clusters_lose_their_primaries_at_once_and_all_recover() {
 #[test]
 fn a_late_plane_suspects_no_node_and_still_notices_a_lost_one() {
     let mut cluster = Cluster::start(Options { simulated: true, ..quick() });
+    cluster.invariants.take().unwrap().broken();
     let primary = cluster.steady().primary.unwrap();
     // The detector needs some samples.
     let before = cluster.until("ten heartbeats", 60, |view| {

@@ -2,9 +2,9 @@
 
 use super::evidence::detector::Silence;
 use super::evidence::node::NodeEvidence;
-use super::{Engine, JUDGE_INTERVAL, JUDGE_INTERVAL_CALM};
+use super::{Engine, JUDGE_INTERVAL, JUDGE_INTERVAL_CALM, STALL};
 use crate::model::view::{Phase, Verdict};
-use crate::model::{Span, Timestamp};
+use crate::model::{Span, Timestamp, freshness};
 
 /// The evaluation interval while something is unsettled, but no role change depends on the next moments.
 const UNHURRIED: Span = Span::millis(250);
@@ -38,13 +38,20 @@ impl Engine {
         self.nodes.values().map(allowed).min()?.filter(|_| is_steady)
     }
 
-    /// Whether an evaluation at `now` would begin to suspect a node for its silence.
+    /// Whether an evaluation at `now` would hold a node's silence against it for the first time.
     pub(crate) fn has_new_silence(&self, now: Timestamp) -> bool {
         let is_new = |node: &NodeEvidence| {
             !matches!(node.verdict, Verdict::Suspect | Verdict::Failed)
-                && node.detector.silence(now) >= Silence::Suspect
+                && (node.detector.silence(now) >= Silence::Suspect
+                    || node.age(now) > Some(freshness::DECISION))
         };
         self.nodes.values().any(is_new)
+    }
+
+    /// Whether the whole plane has just been paused, so that its agents may still have to reconnect.
+    pub(crate) fn is_after_stall(&self, now: Timestamp) -> bool {
+        now.since(self.now) > STALL
+            || self.plane.stalled && now.since(self.plane.started) < freshness::DECISION
     }
 
     /// When to evaluate next. In a steady cluster, that is when the first heartbeat becomes overdue.
@@ -101,6 +108,17 @@ mod tests {
         assert!(world.orders().is_empty() && world.engine.next_wakeup().0 <= world.now);
         world.input(Input::Wakeup);
         assert_eq!(world.orders(), ["arm"]);
+    }
+
+    #[test]
+    fn silence_is_the_planes_own_until_current_reports_follow_a_long_pause() {
+        let mut world = world();
+        for (ms, is_silent) in [(5_000, true), (300, true), (300, false)] {
+            world.now = world.now + Span::millis(ms);
+            ["n1", "n2", "n3"].into_iter().for_each(|node| world.receive(report(node)));
+            assert!(world.engine.is_after_stall(world.now));
+            assert_eq!(world.engine.has_new_silence(world.now), is_silent);
+        }
     }
 
     #[test]

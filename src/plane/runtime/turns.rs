@@ -105,10 +105,9 @@ impl Turns {
         self.next_request.take().or_else(|| self.requests.try_recv().ok())
     }
 
-    fn postpones(&mut self, now: Timestamp, has_new_silence: bool) -> bool {
+    fn postpones(&mut self, now: Timestamp, is_silence_in_doubt: bool) -> bool {
         let since = self.postponed_since.unwrap_or(now);
-        let postpones =
-            has_new_silence && now.since(since) < POSTPONED_MAX && self.lateness.is_late(now);
+        let postpones = is_silence_in_doubt && now.since(since) < POSTPONED_MAX;
         self.postponed_since = postpones.then_some(since);
         postpones
     }
@@ -239,7 +238,9 @@ impl Plane {
         for (node, (at, vitals)) in unread.vitals {
             self.controller.show_vitals(node, at, vitals);
         }
-        if self.turns.postpones(now, self.controller.engine().has_new_silence(now)) {
+        let engine = self.controller.engine();
+        let is_late = self.turns.lateness.is_late(now) || engine.is_after_stall(now);
+        if self.turns.postpones(now, is_late && engine.has_new_silence(now)) {
             return false;
         }
         self.last = self.last.max(now);
@@ -299,7 +300,6 @@ mod tests {
     use super::*;
     use crate::engine::tests::{report, stepped_down};
 
-    /// Its connections count as late, because nothing checks them.
     fn turns() -> (mpsc::Sender<Request>, Turns) {
         let (sender, requests) = mpsc::channel(1);
         (sender, Turns::new(requests, Clusters::default(), Lateness::default()))

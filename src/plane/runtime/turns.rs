@@ -69,16 +69,24 @@ impl Turns {
         &mut self,
         routine_at: Timestamp,
         urgent_at: Option<Timestamp>,
-        allowed_silence: Option<Span>,
+        allowed_silence: Option<(Timestamp, Span)>,
     ) -> (Place, Priority) {
         if self.postponed_since.is_some() {
             tokio::time::sleep(POSTPONED_RETRY.std()).await;
         }
+        let overdue = async {
+            let Some((wakeup, allowed)) = allowed_silence else {
+                return std::future::pending().await;
+            };
+            // The shortest allowance may not be that of the silent node.
+            os::sleep_past(wakeup).await;
+            self.inbox.silence_of(allowed).await;
+        };
         let routine = async {
             tokio::select! {
                 () = self.inbox.routine.notified() => {}
                 () = os::sleep_past(routine_at) => {}
-                () = self.inbox.silence_of(allowed_silence.unwrap_or_default()), if allowed_silence.is_some() => {}
+                () = overdue => {}
             }
             ROUTINE.admit().await
         };
@@ -142,7 +150,7 @@ pub(super) async fn run(
         let (place, priority) = tokio::select! {
             biased;
             _ = stop.changed() => break Ok(()),
-            turn = plane.turns.next(routine_at, urgent_at, allowed_silence) => turn,
+            turn = plane.turns.next(routine_at, urgent_at, Some(wakeup).zip(allowed_silence)) => turn,
         };
         plane.monitoring.mark_turn(Some(os::now()));
         let flow;
@@ -314,8 +322,17 @@ mod tests {
         assert_eq!(found, [false, true, true, false]);
     }
 
+    /// Part of the next test, because both use the same pool.
+    async fn a_slow_agent_causes_no_turn_before_an_evaluation_is_due() {
+        let (_sender, mut turns) = turns();
+        let later = os::now() + Span::secs(60);
+        assert!(turns.next(later, None, Some((later, Span::ZERO))).now_or_never().is_none());
+        turns.next(Timestamp(u64::MAX), None, Some((os::now(), Span::ZERO))).await;
+    }
+
     #[tokio::test]
     async fn a_failure_does_not_wait_for_routine_work() {
+        a_slow_agent_causes_no_turn_before_an_evaluation_is_due().await;
         let _taken: Vec<_> = std::iter::from_fn(|| ROUTINE.admit().now_or_never()).collect();
         let (_sender, mut turns) = turns();
         let inbox = Arc::clone(&turns.inbox);

@@ -29,8 +29,8 @@ const WAITING_MAX: usize = 256;
 /// The samples from before an incident that are kept with it: five minutes.
 const LEAD_SAMPLES: usize = 60;
 
-/// Held while a recording is extended, or replaced by one with another key.
-static WRITING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+/// Shared while recordings are extended, and exclusive while one gets another key.
+static WRITING: std::sync::RwLock<()> = std::sync::RwLock::new(());
 
 fn path(state_dir: &Path, incident: u64) -> PathBuf {
     state_dir.join("incidents").join(format!("inc-{incident}.journal"))
@@ -139,7 +139,7 @@ fn writer<T: Send + 'static>(
 
 /// Opens a recording for appending, without the half line that a crash may have left.
 fn prepare(path: &Path, is_resumed: bool) -> std::io::Result<()> {
-    let _writing = WRITING.lock();
+    let _writing = WRITING.read();
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     // A store that was restored from a backup uses the numbers of lost incidents again.
     if !is_resumed && path.exists() {
@@ -168,7 +168,7 @@ fn copy(store: &Location, ids: Range<i64>, path: &Path) -> std::io::Result<()> {
 }
 
 fn append(path: &Path, keys: &Keys, lines: &[String]) -> std::io::Result<()> {
-    let _writing = WRITING.lock();
+    let _writing = WRITING.read();
     let mut file = File::options().append(true).open(path)?;
     let text: std::io::Result<String> = lines.iter().map(|line| stored(keys, line)).collect();
     file.write_all(text?.as_bytes())?;
@@ -193,7 +193,7 @@ pub(crate) fn reencrypt(state_dir: &Path, keys: &Keys) -> std::io::Result<()> {
         entries => entries?.collect::<Result<Vec<_>, _>>()?,
     };
     for path in entries.iter().map(std::fs::DirEntry::path) {
-        let _writing = WRITING.lock();
+        let _writing = WRITING.write();
         let text = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
         let whole = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
         let lines = whole.map(|line| stored(keys, &plain(keys, line)?));

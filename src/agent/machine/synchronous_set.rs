@@ -61,7 +61,13 @@ impl Machine {
         let streaming: Members = all.members.iter().filter(streams).cloned().collect();
         self.received.retain(|m, _| all.members.contains(m));
         for member in all.members.iter() {
-            let is_away = self.is_silent(now, member) && !sync.members.contains(member);
+            // An idle primary sends fewer hellos, so a short silence alone means nothing.
+            let is_lost =
+                self.met.get(&member.node).is_some_and(|met| now.since(met.at) > REACHABLE_WITHIN)
+                    || self.is_silent(now, member)
+                        && streaming.contains(member)
+                        && self.stall(member) >= Some(DOWN_GRACE);
+            let is_away = is_lost && !sync.members.contains(member);
             let seen = self
                 .received
                 .entry(member.clone())

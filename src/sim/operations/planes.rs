@@ -47,7 +47,7 @@ fn a_shared_host_a_crowd_and_an_expiry_are_findings() {
     for (host, is_bad) in [("b", false), ("a", true)] {
         site.0.plane_input(0, Input::PlaneHost { host: host.into(), is_only: true });
         assert_eq!(finds(site, Facts::default(), Code::PrimaryWithOnlyPlane), is_bad);
-        let clusters = if is_bad { 1_001 } else { 1_000 };
+        let clusters = if is_bad { 1_000 } else { 200 };
         assert_eq!(
             finds(site, Facts { clusters, ..Facts::default() }, Code::TooManyClusters),
             is_bad

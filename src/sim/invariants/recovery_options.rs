@@ -49,7 +49,7 @@ impl World {
         }
         // Force an evaluation now, because a report with no changes does not trigger one.
         let mut judged = engine.clone();
-        let _ = judged.handle(here.last + Span(1), wall, Input::Wakeup);
+        let _ = judged.handle(here.last.max(engine.snapshot().at) + Span(1), wall, Input::Wakeup);
         let view = judged.view();
         let runs = view.run.as_ref().is_some_and(|r| r.outcome.is_none());
         if is_steady(view) {

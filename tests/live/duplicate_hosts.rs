@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate::lab::{Options, What, measure};
+use quorate::model::recovery::Act;
 use quorate::model::view::ClusterState;
 use quorate::os;
 use rustix::process::Signal;
@@ -132,7 +133,9 @@ fn a_primarys_host_that_comes_back_twice_loses_no_acknowledged_write() {
     println!("acknowledged: {acknowledged:?}");
     drop(second);
     let view = cluster.until("a primary or a recovery option", 60, |v| {
-        measure::is_calm(v) || !v.phase.ways_out.is_empty()
+        let mut options = v.phase.ways_out.iter();
+        measure::is_calm(v)
+            || options.any(|way| matches!(way.act, Act::Propose(_) | Act::Execute { .. }))
     });
     if !measure::is_calm(&view) {
         cluster.take_the_way_shown();

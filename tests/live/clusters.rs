@@ -93,7 +93,7 @@ fn a_late_plane_suspects_no_node_and_still_notices_a_lost_one() {
             quorate::os::signal(plane, signal);
             stopped.recv_timeout(Duration::from_millis(ms)) == Err(RecvTimeoutError::Timeout)
         };
-        // Shorter than the pause that the engine recognises by itself.
+        // Shorter than the pause that the engine treats as a stall.
         while goes_on(Signal::STOP, 850) & goes_on(Signal::CONT, 700) {}
     });
     let late = cluster.until("ten pauses", 60, |view| view.made.0 > before.made.0 + 15_000);

@@ -1,5 +1,5 @@
 //! The main loop's part in incidents: it lets the controller observe, hands the journal to the
-//! recorder, and passes questions about the past to the history thread.
+//! recorder, and passes questions about the past to the historian.
 
 use super::{Caller, Plane};
 use crate::config::rbac::Privilege;

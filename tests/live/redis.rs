@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::api::Service;
 use crate::fencing::edit;
-use crate::{Cluster, NODES, free_port, nothing_lost, quick, short_lease};
+use crate::{Cluster, NODES, free_port, nothing_lost, quick};
 
 /// redis-py's Sentinel client, writing without pause.
 pub(crate) struct Python(Child, Lines<BufReader<ChildStdout>>);
@@ -286,7 +286,7 @@ impl Drop for Killed {
 
 #[test]
 fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
-    let options = Options { engine: Engine::PostgresRedis, regions: 3, ..short_lease() };
+    let options = Options { engine: Engine::PostgresRedis, regions: 3, ..quick() };
     let mut cluster = Cluster::prepared(options, without_opt_in);
     cluster.steady_at("node-1");
     let (api, load) = (Service::of(&mut cluster), cluster.load());
@@ -351,7 +351,7 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
 
 #[test]
 fn an_accepted_loss_covers_one_plan() {
-    let options = Options { engine: Engine::PostgresRedis, ..short_lease() };
+    let options = Options { engine: Engine::PostgresRedis, ..quick() };
     let mut cluster = Cluster::prepared(options, without_opt_in);
     let primary = cluster.switch_over(&["--accept-unknown-loss"]).primary.unwrap();
     let replica = NODES.into_iter().find(|node| *node != primary.as_str()).unwrap();

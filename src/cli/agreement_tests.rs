@@ -164,7 +164,7 @@ pub(super) struct Plane {
 }
 
 impl Plane {
-    pub(super) fn start(is_supervised: bool, policy: &str) -> Self {
+    fn new(is_supervised: bool, policy: &str) -> Self {
         let cluster = format!("{CLUSTER}{}", if is_supervised { SUPERVISED } else { MANAGED });
         let cluster = config::cluster::parse("cluster".as_ref(), &cluster).unwrap();
         let policy =
@@ -181,7 +181,11 @@ impl Plane {
         let (allowlist, library) = (Arc::new(allowlist.unwrap()), Arc::default());
         let setup = Setup { cluster, policy, allowlist, library, sends_messages: false, jobs };
         let controller = Controller::start(setup, None, Timestamp(1), WallTime(0)).0;
-        let mut plane = Self { controller, now: Timestamp(1), sequence: 0 };
+        Self { controller, now: Timestamp(1), sequence: 0 }
+    }
+
+    pub(super) fn start(is_supervised: bool, policy: &str) -> Self {
+        let mut plane = Self::new(is_supervised, policy);
         let mut starting = Evidence::good(is_supervised);
         starting
             .reports
@@ -684,4 +688,20 @@ fn a_node_that_keeps_failing_stays_a_finding_between_its_failures() {
     );
     assert_eq!(incidents.open().unwrap().title, causes[3]);
     assert_eq!(plane.pass(&good, Span::secs(60)).state, ClusterState::Healthy);
+}
+
+#[test]
+fn a_new_plane_that_cannot_reach_the_primary_claims_an_outage_only_once_its_lease_is_over() {
+    let mut evidence = Evidence::good(false);
+    evidence.reports.remove(0);
+    for report in &mut evidence.reports {
+        report.peers = vec![parsed(json!({"node": "n1", "answered": 0, "resource_runs": true}))];
+        report.vote.lease_left = Span::secs(1);
+    }
+    let mut plane = Plane::new(false, "");
+    let view = plane.pass(&evidence, Span::secs(15));
+    assert_eq!((view.state, view.writes()), (ClusterState::Degraded, Writes::Unknown));
+    evidence.reports.iter_mut().for_each(|report| report.vote.lease_left = Span::ZERO);
+    let view = plane.pass(&evidence, Span::secs(2));
+    assert_eq!((view.state, view.writes()), (ClusterState::Critical, Writes::No));
 }

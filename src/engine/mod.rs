@@ -370,6 +370,7 @@ impl Engine {
                 started: now,
                 omits_stale_quorum: true,
                 decides_as_0_13: true,
+                doubts_unheard_primary: true,
                 ..PlaneState::default()
             },
             last_primary: PrimaryHistory {

@@ -48,6 +48,10 @@ pub(super) struct PlaneState {
     /// releases, which must replay as they were recorded.
     #[serde(default)]
     pub(super) decides_as_0_13: bool,
+    /// Whether a primary that has never reported, but that others see, may be serving. It is false only in
+    /// earlier checkpoints, where that was an outage.
+    #[serde(default)]
+    pub(super) doubts_unheard_primary: bool,
     /// See `Engine::defer_evaluations`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) defers_evaluations: bool,

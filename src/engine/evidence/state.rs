@@ -388,8 +388,14 @@ impl Assessor<'_> {
         let sees = |of: &NodeId| {
             observers::votes(self.cluster, self.nodes, of, self.now).iter().any(|(_, sees)| *sees)
         };
+        // A plane that started during a partition knows no less than one that lost the primary in it.
+        let is_unheard = self.plane.doubts_unheard_primary
+            && evidence.why == NodeReason::NeverHeard
+            && sees(&primary)
+            && self.lease_left() != LastLease::Over;
+        let is_suspect = evidence.verdict == Verdict::Suspect || is_unheard;
         // A suspect primary must not hide another writable server.
-        if let Some(why) = self.second_writer().filter(|_| evidence.verdict == Verdict::Suspect) {
+        if let Some(why) = self.second_writer().filter(|_| is_suspect) {
             return (ClusterState::Critical, why);
         }
         let grant_duration = crate::lease::Terms::for_duration(self.cluster.lease).promise();
@@ -401,7 +407,7 @@ impl Assessor<'_> {
             let why = format!("Redis on {primary} accepts no writes: {why}");
             return (ClusterState::Critical, StateReason::Words(why));
         }
-        if evidence.verdict == Verdict::Suspect {
+        if is_suspect {
             // If its agent still reports, it is the server that does not respond.
             let because = self.evidence().has_fresh_report(&primary).then(|| evidence.why.clone());
             return (ClusterState::Degraded, StateReason::Suspect { node: primary, because });

@@ -116,6 +116,11 @@ fn symptom(case: &Case<'_>) -> Option<Finding> {
                 Writes::No
             })
         }
+        (StateReason::NoLease { node, writes: LastWrites::Until, .. }, _)
+            if case.node(node)?.report.is_none() =>
+        {
+            failed(case, case.node(node)?).writes(Writes::Unknown)
+        }
         (StateReason::NoLease { node, .. }, _) => failed(case, case.node(node)?),
         (StateReason::LetsNobodyIn { node, said }, _) => {
             let summary = format!("primary {node} rejects all connections");

@@ -1,4 +1,4 @@
-//! `quorate attach`: the console on a cluster that Patroni, Sentinel or etcd runs.
+//! `quorate attach`: the console on any PostgreSQL, or on a cluster that another tool runs.
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,15 @@ use super::Outcome;
 use super::console::{AppearanceArguments, runtime};
 use super::identity::refused;
 use super::output::{self, Format, say};
-use crate::console::{self, Options, Source};
+use crate::console::{self, Local, Options, Source};
 use crate::model::plan::Proposal;
 use crate::model::supervised::{Attempt, Supervisor, Tool};
 use crate::model::view::ClusterView;
 use crate::model::{NodeId, NotDone};
-use crate::supervised::{Observer, POLL_INTERVAL};
+use crate::supervised::{Logins, Observer, POLL_INTERVAL};
 use crate::wire::redis::host_and_port;
+
+const GOODBYE: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -29,10 +31,27 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Show any PostgreSQL server, or a primary and its standbys.
+    ///
+    /// The role needs `pg_monitor`. What a URL leaves out comes from the service file, the `PG*` variables and
+    /// `~/.pgpass`, as with psql.
+    Postgres {
+        /// URL or `keyword=value` string, such as `postgres://monitor@db1,db2/postgres`.
+        #[arg(value_name = "URL")]
+        urls: Vec<String>,
+        /// Never prompt for a password.
+        #[arg(long, short = 'w')]
+        no_password: bool,
+        #[command(flatten)]
+        common: Common,
+    },
     /// Show a PostgreSQL cluster that Patroni runs.
     Patroni {
         /// URL of a member's REST API, such as `http://db1:8008`; separate several with commas.
         url: String,
+        /// Also query each member's server with this login, such as `user=monitor dbname=postgres`.
+        #[arg(long, value_name = "LOGIN", conflicts_with = "print_config")]
+        postgres: Option<String>,
         #[command(flatten)]
         common: Common,
     },
@@ -66,10 +85,9 @@ enum Command {
         common: Common,
     },
     /// Show the shards, slot coverage and lag of a Redis Cluster.
-    #[command(mut_arg("print_config", |flag| flag.hide(true)))]
     RedisCluster {
         /// One node, or several separated by commas; the others are discovered.
-        #[arg(value_name = "HOST:PORT", conflicts_with = "print_config")]
+        #[arg(value_name = "HOST:PORT")]
         address: String,
         #[command(flatten)]
         common: Common,
@@ -78,13 +96,13 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Common {
-    /// User for the tool's API.
+    /// User to log in as.
     #[arg(long)]
     user: Option<String>,
-    /// File with the password for the tool's API.
+    /// File with that user's password.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// CA certificate (PEM). For Sentinel, this turns TLS on.
+    /// CA certificate (PEM). For Redis and PostgreSQL, this turns verified TLS on.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Client certificate (PEM).
@@ -96,6 +114,9 @@ struct Common {
     /// Print the state once instead of opening the console; the default without a terminal is `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
+    /// Print one line, and exit 6 if the cluster is degraded, or 7 if it is critical or unknown.
+    #[arg(long, conflicts_with = "print_config")]
+    check: bool,
     /// Print a cluster.yaml that adds this cluster to a control plane.
     #[arg(long, conflicts_with = "output")]
     print_config: bool,
@@ -121,8 +142,15 @@ impl Common {
 }
 
 pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
-    let (common, supervisor) = match command {
-        Command::Patroni { url, common } => (common, common.supervisor(Tool::Patroni, url)),
+    let (common, mut supervisor) = match command {
+        Command::Postgres { urls, common, .. } => {
+            let mut supervisor = common.supervisor(Tool::Postgres, "");
+            if !urls.is_empty() {
+                supervisor.endpoints.clone_from(urls);
+            }
+            (common, supervisor)
+        }
+        Command::Patroni { url, common, .. } => (common, common.supervisor(Tool::Patroni, url)),
         Command::RedisCluster { address, common } => {
             (common, common.supervisor(Tool::RedisCluster, address))
         }
@@ -141,20 +169,52 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
             )
         }
     };
+    let logins = match command {
+        Command::Postgres { .. } => {
+            let logins = Logins::of(&supervisor).map_err(|why| eyre!(why))?;
+            supervisor.endpoints = logins.endpoints();
+            Some(logins)
+        }
+        Command::Patroni { postgres: Some(login), .. } => {
+            Some(Logins::of_members(login).map_err(|why| eyre!(why))?)
+        }
+        _ => None,
+    };
     let supervisor =
         crate::config::supervisor::check(Path::new(""), supervisor).map_err(|why| eyre!(why))?;
     let runtime = runtime()?;
-    let mut observer =
-        runtime.block_on(Observer::connect(supervisor.clone())).map_err(|why| eyre!(why))?;
+    let may_prompt = std::io::stdin().is_terminal()
+        && !matches!(command, Command::Postgres { no_password: true, .. });
+    let mut observer = match runtime.block_on(connect(&supervisor, logins, may_prompt)) {
+        Err(why) if common.check => {
+            let line = format!("UNKNOWN: {}", output::text(&why));
+            match common.output {
+                Some(Format::Json) => eprintln!("{line}"),
+                _ => say!("{line}"),
+            }
+            return Ok(Outcome::Critical);
+        }
+        connected => connected.map_err(|why| eyre!(why))?,
+    };
+    let servers = observer.servers();
     if let Command::Etcd { move_leader: Some(to), confirm: Some(leader), .. } = command {
         return runtime.block_on(move_leader(&mut observer, leader, to));
     }
     if common.print_config {
-        say!("{}", cluster_file(&supervisor, &observer.view())?);
-    } else if common.output.is_some() || !std::io::stdout().is_terminal() {
-        match Format::or_default(common.output) {
-            Format::Json => output::json(&observer.view()),
-            Format::Table => super::status::table(&observer.view(), false),
+        let mut view = observer.view();
+        if let Some(listed) = servers.map(|servers| servers.addresses()) {
+            view.nodes.retain(|node| listed.contains_key(&node.node));
+        }
+        say!("{}", cluster_file(&supervisor, &view)?);
+    } else if common.check || common.output.is_some() || !std::io::stdout().is_terminal() {
+        let is_strict = common.check || servers.is_some();
+        let view = if is_strict { observer.view_without_grace() } else { observer.view() };
+        super::status::print(&view, common.output, common.check, false);
+        // A server logs a connection that ends without its goodbye.
+        drop((observer, servers));
+        runtime.block_on(async { tokio::time::sleep(GOODBYE).await });
+        if common.check {
+            return Ok(Outcome::of_check(view.state));
         }
     } else {
         super::console::need_terminal()?;
@@ -169,10 +229,40 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
                 observer.poll().await;
             }
         });
-        let source = Source::Views(supervisor.endpoints.join(","), inbox);
-        runtime.block_on(console::run(source, options)).map_err(|why| eyre!(why))?;
+        let places = match servers.as_ref().filter(|_| supervisor.tool == Tool::Postgres) {
+            Some(servers) => servers.addresses().into_values().collect(),
+            None => supervisor.endpoints,
+        };
+        let local = Local { servers, lab: None };
+        let console = console::run_with(Source::Views(places.join(","), inbox), options, local);
+        runtime.block_on(console).map_err(|why| eyre!(why))?;
     }
     Ok(Outcome::Done)
+}
+
+/// Asks once for the password of each user who needs one.
+async fn connect(
+    supervisor: &Supervisor,
+    mut logins: Option<Logins>,
+    may_prompt: bool,
+) -> Result<Observer, String> {
+    let mut asked = vec![];
+    loop {
+        let observer = Observer::log_in(supervisor.clone(), logins.clone()).await?;
+        let Some((servers, logins)) = observer.servers().zip(logins.as_mut()) else {
+            return Ok(observer);
+        };
+        let user = servers.user_without_password();
+        let Some(user) = user.filter(|user| may_prompt && !asked.contains(user)) else {
+            // Patroni has something to show even if all its servers are down.
+            let failure = servers.failure().filter(|_| supervisor.tool == Tool::Postgres);
+            return failure.map_or(Ok(observer), Err);
+        };
+        let password =
+            rpassword::prompt_password(format!("Password for user {}: ", output::text(&user)));
+        logins.add_password(&user, &password.map_err(|error| error.to_string())?);
+        asked.push(user);
+    }
 }
 
 async fn move_leader(observer: &mut Observer, leader: &str, to: &str) -> Result<Outcome> {
@@ -225,6 +315,7 @@ fn cluster_file(supervisor: &Supervisor, view: &ClusterView) -> Result<String> {
             Tool::Sentinel | Tool::RedisCluster => {
                 (plain(address), format!(", redis_port: {port}"))
             }
+            Tool::Postgres => (plain(node.node.as_str()), format!(", postgres_port: {port}")),
             Tool::Patroni | Tool::Etcd => (node.node.to_string(), String::new()),
         };
         let (name, host) = (serde_json::json!(name), serde_json::json!(host));

@@ -177,7 +177,11 @@ pub(super) fn alone(arguments: &DemoArguments) -> Result<Outcome> {
         })
     };
     let left = runtime()?
-        .block_on(console::run_with_lab(Source::Starting(inbox), options, Some(stage)))
+        .block_on(console::run_with(
+            Source::Starting(inbox),
+            options,
+            console::Local { lab: Some(stage), servers: None },
+        ))
         .map_err(|e| eyre!(e));
     // If the user quits early, wait for the lab's startup so that it can be shut down.
     let lab = decision

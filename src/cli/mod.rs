@@ -146,7 +146,7 @@ enum Command {
     },
     /// Open the interactive console.
     Console(console::Arguments),
-    /// Open the console, read-only, on a cluster that Patroni, Sentinel or etcd runs.
+    /// Open the console, read-only, on any PostgreSQL, or on a cluster that another tool runs.
     Attach(attach::Arguments),
     /// List, show or check console themes.
     Theme(appearance::Arguments),

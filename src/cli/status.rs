@@ -80,25 +80,23 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if let Some(ending) = &own {
         eprintln!("quorate: {ending}");
     }
-    match arguments.output {
-        None if arguments.check => say!("{}", line(&view)),
-        asked => match Format::or_default(asked) {
-            Format::Json => {
-                let next_step::NextStep { text, shell: command, .. } = next(&view);
-                output::json(&Status {
-                    view: &view,
-                    writes: view.writes(),
-                    next: Next { text, command },
-                })
-            }
-            Format::Table => table(&view, warm.is_none()),
-        },
-    }
+    print(&view, arguments.output, arguments.check, warm.is_none());
     Ok(match Outcome::of_check(view.state) {
         _ if !arguments.check => Outcome::Done,
         Outcome::Done if own.is_some() => Outcome::Degraded,
         outcome => outcome,
     })
+}
+
+pub(super) fn print(view: &ClusterView, format: Option<Format>, is_check: bool, from_plane: bool) {
+    match Format::or_default(format) {
+        _ if format.is_none() && is_check => say!("{}", line(view)),
+        Format::Json => {
+            let next_step::NextStep { text, shell: command, .. } = next(view);
+            output::json(&Status { view, writes: view.writes(), next: Next { text, command } })
+        }
+        Format::Table => table(view, from_plane),
+    }
 }
 
 impl Outcome {
@@ -193,10 +191,11 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
     let who = if shares.is_empty() {
         let primary = view.primary.as_ref().map_or("none", |p| p.as_str());
         let (have, word) = votes(view, Span::ZERO);
-        format!(
-            "primary {primary}  quorum {have} of {} {word}, {} needed",
-            view.voters, view.quorum
-        )
+        let count = format!("{have} of {} {word}", view.voters);
+        match view.is_only_queried() {
+            true => format!("primary {primary}  {count} answer"),
+            false => format!("primary {primary}  quorum {count}, {} needed", view.quorum),
+        }
     } else {
         format!("shares {}", shares.join(", "))
     };

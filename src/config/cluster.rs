@@ -334,20 +334,13 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         ));
     }
     let checked = |section: &Spanned<Supervisor>| {
-        if section.value.tool == Tool::RedisCluster {
-            return Err(Problem::at(
-                path,
-                section,
-                "only `quorate attach` observes a Redis Cluster",
-            ));
-        }
         super::supervisor::check(path, section.value.clone())
             .map_err(|what| Problem::at(path, section, what))
     };
     let supervisor = file.supervisor.as_ref().map(checked).transpose()?;
     let engine = match supervisor.as_ref().map(|supervisor| supervisor.tool) {
         Some(Tool::Sentinel | Tool::RedisCluster) => DatabaseKind::Redis,
-        Some(Tool::Patroni | Tool::Etcd) => DatabaseKind::Postgres,
+        Some(Tool::Patroni | Tool::Etcd | Tool::Postgres) => DatabaseKind::Postgres,
         None => file.engine,
     };
     let waits = engine.capabilities().durable_writes;

@@ -14,6 +14,7 @@ pub mod allowlist;
 mod backup;
 pub mod cluster;
 pub mod commands;
+pub(crate) mod conninfo;
 mod constraints;
 pub mod drift;
 pub(crate) mod hba;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::conninfo::Conninfo;
 use super::relative_to;
 use crate::model::supervised::{Supervisor, Tool};
 
@@ -12,12 +13,19 @@ use crate::model::supervised::{Supervisor, Tool};
 pub fn check(file: &Path, mut section: Supervisor) -> Result<Supervisor, String> {
     let is_sentinel = section.tool == Tool::Sentinel;
     let is_redis = is_sentinel || section.tool == Tool::RedisCluster;
+    let is_postgres = section.tool == Tool::Postgres;
     for endpoint in &section.endpoints {
         let url = reqwest::Url::parse(endpoint)
             .ok()
             .filter(|url| matches!(url.scheme(), "http" | "https"));
         let port = endpoint.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-        if endpoint.contains('@') {
+        if is_postgres {
+            let options = Conninfo::parse(endpoint)?;
+            options.each_host()?;
+            if options.get("password").is_some() {
+                return Err("an endpoint must not contain a password; use password_file".into());
+            }
+        } else if endpoint.contains('@') {
             return Err(
                 "an endpoint must not contain a user or password; use user and password_file"
                     .into(),
@@ -39,7 +47,7 @@ pub fn check(file: &Path, mut section: Supervisor) -> Result<Supervisor, String>
             "name, redis_user and redis_password_file apply only to Sentinel",
         ),
         (
-            !is_redis && section.user.is_some() != section.password_file.is_some(),
+            !is_redis && !is_postgres && section.user.is_some() != section.password_file.is_some(),
             "user and password_file must be given together",
         ),
         (section.cert.is_some() != section.key.is_some(), "cert and key must be given together"),

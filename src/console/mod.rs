@@ -36,5 +36,5 @@ pub use {
 mod tests;
 
 pub use output::screenshot::still;
-pub(crate) use runner::run_with_lab;
+pub(crate) use runner::{Local, run_with};
 pub use runner::{Options, Source, Step, run};

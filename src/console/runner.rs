@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::StreamExt as _;
 
-use super::connection::reader::Reader;
+use super::connection::reader::{Reader, without_plane};
 use super::connection::requests::CommandExecutor;
 use super::connection::{link, proofs};
 use super::event::{Command, Event, Moment, Proof};
@@ -36,6 +36,7 @@ use crate::model::view::{ClusterState, ClusterView, Phase};
 use crate::model::{ClusterId, Span, Timestamp};
 use crate::os;
 use crate::presentation::votes::HEARD;
+use crate::supervised::Servers;
 
 /// Where cluster views come from.
 pub enum Source {
@@ -104,6 +105,7 @@ struct Runner {
     terminal: Terminal<Paint<std::io::Stdout>>,
     /// One for each entry of `Model::doors`.
     connections: Vec<PlaneConnection>,
+    servers: Option<Arc<Servers>>,
     read_only: bool,
     events: mpsc::Sender<Event>,
     /// Receives the clusters that each plane lists.
@@ -122,14 +124,22 @@ struct Runner {
 /// # Errors
 /// If the theme or keymap is invalid, or there is no terminal.
 pub async fn run(source: Source, options: Options) -> Result<(), String> {
-    run_with_lab(source, options, None).await
+    run_with(source, options, Local::default()).await
 }
 
-/// The same, with the means to stage incidents in a lab that this process has started.
-pub(crate) async fn run_with_lab(
+/// What this process can do without a plane.
+#[derive(Default)]
+pub(crate) struct Local {
+    /// Stages incidents in a lab that it has started.
+    pub(crate) lab: Option<mpsc::Sender<Incident>>,
+    /// The servers that it queries itself.
+    pub(crate) servers: Option<Arc<Servers>>,
+}
+
+pub(crate) async fn run_with(
     source: Source,
     options: Options,
-    lab: Option<mpsc::Sender<Incident>>,
+    Local { lab, servers }: Local,
 ) -> Result<(), String> {
     let depth =
         Depth::of(env("NO_COLOR").as_deref(), env("COLORTERM").as_deref(), env("TERM").as_deref());
@@ -181,6 +191,7 @@ pub(crate) async fn run_with_lab(
         model,
         terminal,
         connections: vec![],
+        servers,
         read_only: options.read_only,
         events,
         discoveries,
@@ -570,7 +581,11 @@ impl Runner {
                         events.send(Event::Read(reading, found)).await
                     });
                 } else {
-                    self.model.on_read(&reading, Err("this needs a control plane".into()));
+                    let (servers, events) = (self.servers.clone(), self.events.clone());
+                    tokio::spawn(async move {
+                        let found = without_plane(servers.as_deref(), &reading).await;
+                        events.send(Event::Read(reading, found.map(Box::new))).await
+                    });
                 }
             }
             Command::Drill(input) => {

@@ -5,6 +5,7 @@ use crate::engine::regions::after_regional_failover;
 use crate::health::{self, Facts, History, Sources, Trends};
 use crate::model::outlook::IfDied;
 use crate::model::protection::Domain;
+use crate::model::queried::QueriedServers;
 use crate::model::resilience::{DomainLoss, Places};
 use crate::model::view::ClusterView;
 use crate::model::vitals::Vitals;
@@ -16,6 +17,7 @@ pub(super) struct Health {
     facts: Option<Facts>,
     history: History,
     trends: Trends,
+    queried: QueriedServers,
 }
 
 impl Controller {
@@ -28,9 +30,14 @@ impl Controller {
         self.health.trends.note(node, at, vitals);
     }
 
+    pub(crate) fn show_queried(&mut self, servers: QueriedServers) {
+        self.health.trends.note_queried(&servers);
+        self.health.queried = servers;
+    }
+
     /// The engine's view with its findings, and everything that they rest on.
     pub(crate) fn assessed(&self) -> ClusterView {
-        let (mut view, Health { facts, history, trends }) =
+        let (mut view, Health { facts, history, trends, queried }) =
             (self.engine.view().clone(), &self.health);
         (view.probes, view.links) = (self.probes.clone(), self.links.clone());
         (view.residency_violations, view.jobs) = (self.survey().violations(), self.job_statuses());
@@ -51,6 +58,7 @@ impl Controller {
             plane: facts.as_ref(),
             history: Some(history),
             trends: Some(trends),
+            queried: Some(queried),
         };
         health::assess(&mut view, sources);
         view

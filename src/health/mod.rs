@@ -28,6 +28,7 @@ pub(crate) use self::trends::Trends;
 use crate::engine::Engine;
 use crate::model::finding::{Answer, Assessment, Code, Finding, Part, Silence};
 use crate::model::notification::Severity;
+use crate::model::queried::QueriedServers;
 use crate::model::reason::StateReason;
 use crate::model::view::{ClusterState, ClusterView};
 use crate::model::writes::Writes;
@@ -40,6 +41,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) plane: Option<&'a Facts>,
     pub(crate) history: Option<&'a History>,
     pub(crate) trends: Option<&'a Trends>,
+    pub(crate) queried: Option<&'a QueriedServers>,
 }
 
 /// Gives a view its findings, and the state that follows from them.
@@ -61,6 +63,9 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
     let (case, mut answers) = (Case::new(view, sources), Answers::default());
     Part::ALL.iter().for_each(|part| checks::ask(*part, &case, &mut answers));
     let (mut findings, mut parts, unknown) = answers.finish();
+    if view.supervisor.is_some() {
+        findings = findings.into_iter().map(checks::by_hand).collect();
+    }
     findings.extend(unexplained(view, &findings));
     if let Some(history) = sources.history {
         history.complete(&mut findings, &unknown, view.made);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::model::queried::QueriedServers;
 use crate::model::vitals::{INTERVAL, Vital, Vitals};
 use crate::model::{NodeId, Span, WallTime};
 
@@ -40,6 +41,16 @@ impl Trends {
             }
         }
         (trend.at, trend.now) = (at, vitals);
+    }
+
+    pub(crate) fn note_queried(&mut self, servers: &QueriedServers) {
+        for (node, server) in servers {
+            match &server.vitals {
+                Some((at, _)) if self.of(node).is_some_and(|known| known.at == *at) => {}
+                Some((at, vitals)) => self.note(node.clone(), *at, vitals.clone()),
+                None => drop(self.0.remove(node)),
+            }
+        }
     }
 
     pub(super) fn of(&self, node: &NodeId) -> Option<&Trend> {

@@ -159,7 +159,9 @@ impl Incidents {
             self.begin(now, run.body.diversion.as_ref().map_or(title, ToString::to_string));
         } else if state == ClusterState::Critical {
             let limit = if self.watch.served { CRITICAL_FOR } else { DEGRADED_FOR };
-            if lasts >= limit && running.is_none() && view.last_primary.is_some() {
+            // A Redis Cluster never has a single primary.
+            let has_begun = view.last_primary.is_some() || view.supervisor.is_some();
+            if lasts >= limit && running.is_none() && has_begun {
                 self.begin(now, title(view, &view.why)).stop_writes(now.view, since);
             }
         } else if let Some(cause) = lasting.filter(|_| !was_open) {

@@ -49,6 +49,7 @@ pub mod plan;
 pub mod position;
 pub mod probe;
 pub mod protection;
+pub(crate) mod queried;
 pub mod readiness;
 pub mod reason;
 pub mod record;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::loss::LossAccount;
-use super::view::Verdict;
+use super::view::{ClusterView, Maker, Verdict};
 use super::{Digest, NodeId, Position, Span};
 
 /// The tool that runs a cluster.
@@ -20,9 +20,10 @@ pub enum Tool {
     Sentinel,
     /// etcd, which runs itself.
     Etcd,
-    /// Redis Cluster, which only `quorate attach` observes.
-    #[cfg_attr(test, schemars(skip))]
+    /// Redis Cluster, which is only observed.
     RedisCluster,
+    /// Any PostgreSQL, which is only observed, through SQL.
+    Postgres,
 }
 
 impl Tool {
@@ -33,6 +34,7 @@ impl Tool {
             Self::Sentinel => "Sentinel",
             Self::Etcd => "etcd",
             Self::RedisCluster => "Redis Cluster",
+            Self::Postgres => "PostgreSQL",
         }
     }
 
@@ -41,13 +43,14 @@ impl Tool {
         match self {
             Self::Patroni | Self::Etcd => "leader",
             Self::Sentinel | Self::RedisCluster => "master",
+            Self::Postgres => "primary",
         }
     }
 
     /// Its word for the number that rises with each new leader.
     pub fn epoch(self) -> &'static str {
         match self {
-            Self::Patroni => "timeline",
+            Self::Patroni | Self::Postgres => "timeline",
             Self::Sentinel => "config epoch",
             Self::Etcd => "term",
             Self::RedisCluster => "epoch",
@@ -61,7 +64,30 @@ impl Tool {
             Self::Sentinel => "Sentinels",
             Self::Etcd => "voters",
             Self::RedisCluster => "masters",
+            Self::Postgres => "servers",
         }
+    }
+
+    /// Whether quorate can ask it for a switchover.
+    pub(crate) fn switches_over(self) -> bool {
+        !matches!(self, Self::RedisCluster | Self::Postgres)
+    }
+}
+
+impl ClusterView {
+    /// Whether all that is known comes from SQL.
+    pub(crate) fn is_only_queried(&self) -> bool {
+        self.supervisor.as_ref().is_some_and(|by| by.tool == Tool::Postgres)
+    }
+
+    /// Whether `quorate attach` made it.
+    pub(crate) fn is_attached(&self) -> bool {
+        self.supervisor.is_some() && matches!(self.source, Maker::Words(_))
+    }
+
+    /// Whether that command has a login to the servers, without which it would not know their slots.
+    pub(crate) fn has_own_login(&self) -> bool {
+        self.is_attached() && self.answer(super::finding::Part::Slots).is_some()
     }
 }
 
@@ -75,10 +101,10 @@ pub(crate) fn patroni_slot(member: &NodeId) -> String {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Supervisor {
-    /// `patroni`, `sentinel` or `etcd`. Required.
+    /// `patroni`, `sentinel`, `etcd`, `redis_cluster` or `postgres`. Required.
     pub tool: Tool,
-    /// URLs of Patroni's REST API or of etcd members, or the `host:port` of Sentinels. The others are
-    /// discovered from them. Required.
+    /// URLs of Patroni's REST API or of etcd members, or the `host:port` of Sentinels or Redis nodes. The
+    /// others are discovered from them. For `postgres`, a connection string for each server. Required.
     pub endpoints: Vec<String>,
     /// The master name. Required for Sentinel.
     pub name: Option<String>,
@@ -90,7 +116,7 @@ pub struct Supervisor {
     pub redis_user: Option<String>,
     /// Under Sentinel, a file that contains the Redis servers' password. Default: none.
     pub redis_password_file: Option<PathBuf>,
-    /// The CA certificate (PEM). Under Sentinel it turns TLS on. Default: the system's, for `https`.
+    /// The CA certificate (PEM). For Redis and PostgreSQL it turns verified TLS on. Default: the system's, for `https`.
     pub ca: Option<PathBuf>,
     /// A client certificate (PEM). Default: none.
     pub cert: Option<PathBuf>,
@@ -139,6 +165,9 @@ pub struct Server {
 }
 
 impl Server {
+    /// The state of a queried standby that has no upstream.
+    pub(crate) const WAITING: &str = "waiting";
+
     /// Whether it leads a Patroni cluster that replicates from another.
     pub(crate) fn is_standby_leader(&self) -> bool {
         self.role == "standby leader"

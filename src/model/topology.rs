@@ -122,6 +122,11 @@ impl Node {
         }
     }
 
+    /// Whether it was made by [`Node::undeclared`].
+    pub(crate) fn is_undeclared(&self) -> bool {
+        self.agent_address.is_empty() && self.region == "unknown"
+    }
+
     /// `host:port` of its database, or only the host for a witness.
     pub fn address(&self) -> String {
         self.address_at(self.service_port.unwrap_or(self.postgres_port))

@@ -72,6 +72,9 @@ pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
         {
             Said::new().say(Ink::Strong, "This is a standby cluster, so applications can only read")
         }
+        (Writes::Yes, Some(primary), _) if view.is_only_queried() => Said::new()
+            .say(Ink::Strong, format!("{primary} is open for writes"))
+            .say(Ink::Text, "; no write was tested"),
         (Writes::Yes, Some(primary), _) if view.nodes.iter().all(|node| node.share.is_none()) => {
             // Nothing writes to a supervised cluster as a test.
             let tool =
@@ -283,6 +286,15 @@ fn restorable(view: &ClusterView) -> Option<String> {
 
 /// What a failure of the primary would cost now, or what its failure costs.
 fn risk(view: &ClusterView) -> (Ink, String) {
+    if view.supervisor.is_some() && view.finding(Code::SecondWriter).is_some() {
+        return (Ink::Bad, "At risk: the writes of two primaries diverge".into());
+    }
+    if view.is_only_queried() {
+        return match restorable(view) {
+            Some(text) => (Ink::Warn, format!("At risk: {text}")),
+            None => (Ink::Unknown, "Unknown: quorate does not manage failover here".into()),
+        };
+    }
     if let Some(supervisor) = &view.supervisor {
         return (
             Ink::Unknown,

@@ -236,6 +236,8 @@ fn addresses(view: &ClusterView, run: &RunbookRun, finding: &Finding) -> bool {
 fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep {
     let may = match &finding.action {
         Action::Wait => return NextStep::note(sentence(view, &finding.remedy)),
+        // There is no other operator to wait for.
+        _ if view.is_attached() => true,
         Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
         Action::DropSlot { .. } | Action::Rebuild { .. } => user.may.has(Permission::Plan),
         _ => user.may.has(Permission::Operate),
@@ -262,7 +264,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         report.and_then(|report| report.backup.as_ref()?.unwritable.as_ref()).is_some();
     let intervene =
         |node, remedy| Target::Intervene(Intervention { node, remedy, reason: String::new() });
-    Some(match finding.action.clone() {
+    let target = match finding.action.clone() {
         Action::AllowWrites { node, database } => intervene(node, Remedy::AllowWrites(database)),
         Action::ReloadServer { node } => intervene(node, Remedy::Reload),
         Action::DropSlot { node, slot } => {
@@ -310,7 +312,12 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
             Target::Log(NodeId::new(&view.finding(Code::ArchiveFailing)?.subject))
         }
         _ => return None,
-    })
+    };
+    let needs_agent = match target {
+        Target::Activity(_) => !view.has_own_login(),
+        _ => matches!(target, Target::Log(_)),
+    };
+    (!needs_agent || view.supervisor.is_none()).then_some(target)
 }
 
 fn follows_the_plan(run: &RunbookRun) -> bool {

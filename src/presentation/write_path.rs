@@ -142,6 +142,7 @@ impl WritePath {
 
 fn clients(view: &ClusterView, now: &Sample) -> Part {
     let status = match view.writes() {
+        Writes::Yes if view.is_only_queried() => "not tested",
         Writes::Yes => "can write",
         Writes::Partly => "some fail",
         Writes::Unknown => "unknown",
@@ -258,9 +259,10 @@ fn fault(view: &ClusterView, node: &NodeView) -> Option<(State, String)> {
         }
         Some(WritesRefused | SomeWritesRefused) => "refuses writes",
         Some(DatabaseReadOnly) => "read-only",
-        Some(CommitsBlocked | CommitsSlow | WritesOverdue) => "commits wait",
+        Some(CommitsBlocked | StandbyLacking | CommitsSlow | WritesOverdue) => "commits wait",
         Some(ConnectionsFull) => "sessions full",
         Some(RecoveryFailing) => "cannot start",
+        Some(PrivilegeMissing) => "unknown",
         Some(DataCorrupt) => "damaged",
         Some(MemberUnhealthy | ServerUnhealthy) => word,
         _ => &found.code.trim_start_matches("successor_").replace('_', " "),

@@ -1,5 +1,5 @@
 //! Clients for the tools that run a supervised cluster: Patroni, Redis Sentinel, Redis Cluster
-//! and etcd.
+//! and etcd. `postgres` asks the servers themselves.
 //!
 //! A [`Client`] turns a tool's answers into one `Observation`, and asks the tool for a switchover
 //! after a new observation has confirmed the plan. It decides nothing else: `engine::supervised`
@@ -10,24 +10,28 @@ mod http;
 mod import;
 mod observer;
 mod patroni;
+mod postgres;
 mod redis_cluster;
 mod sentinel;
 mod sentinel_switchover;
 
 pub(crate) use import::Import;
 pub use observer::Observer;
+pub(crate) use postgres::{Logins, Servers};
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use secrecy::SecretString;
 
 use crate::config::secret::Secret;
+use crate::model::NodeId;
 use crate::model::plan::Plan;
+use crate::model::queried::QueriedServers;
 use crate::model::supervised::{Attempt, Observation, Server, Setting, Supervisor, Tool};
 use crate::model::topology::Cluster;
 use crate::model::view::Verdict;
-use crate::model::{DatabaseKind, NodeId};
 
 /// How often a cluster is polled.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +39,9 @@ pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const ASKED_MAX: usize = 64;
 
 enum Api {
-    Patroni(patroni::Patroni),
+    Postgres(Arc<Servers>),
+    /// With the connections to its members, if there is a login.
+    Patroni(patroni::Patroni, Option<Arc<Servers>>),
     Sentinel(sentinel::Sentinels),
     Etcd(etcd::Etcd),
     RedisCluster(redis_cluster::RedisCluster),
@@ -44,7 +50,7 @@ enum Api {
 /// The connection to one supervised cluster.
 pub struct Client {
     api: Api,
-    /// The declared names of Redis servers, by address. Sentinel has no names for them.
+    /// The declared names by address, for servers that their tool has no names for.
     names: Vec<(String, NodeId)>,
 }
 
@@ -72,20 +78,48 @@ impl Client {
     /// # Errors
     /// A message, if a file cannot be used.
     pub fn new(supervisor: &Supervisor, cluster: Option<&Cluster>) -> Result<Self, String> {
+        Self::with_logins(supervisor, cluster, None)
+    }
+
+    /// The same, with logins to PostgreSQL that may contain passwords.
+    fn with_logins(
+        supervisor: &Supervisor,
+        cluster: Option<&Cluster>,
+        logins: Option<Logins>,
+    ) -> Result<Self, String> {
+        let unnamed = cluster.filter(|_| !matches!(supervisor.tool, Tool::Patroni | Tool::Etcd));
+        let names = Vec::from_iter(unnamed.iter().flat_map(|cluster| {
+            cluster
+                .nodes
+                .iter()
+                .map(|node| (node.address_for(cluster.engine), node.node_id.clone()))
+        }));
+        let servers = |logins| Arc::new(Servers::new(logins, &names));
         let api = match supervisor.tool {
-            Tool::Patroni => Api::Patroni(patroni::Patroni::new(http::Http::new(supervisor)?)),
+            Tool::Postgres => {
+                Api::Postgres(servers(logins.map_or_else(|| Logins::of(supervisor), Ok)?))
+            }
+            Tool::Patroni => Api::Patroni(
+                patroni::Patroni::new(http::Http::new(supervisor)?),
+                logins.map(servers),
+            ),
             Tool::RedisCluster => Api::RedisCluster(redis_cluster::RedisCluster::new(supervisor)?),
             Tool::Etcd => Api::Etcd(etcd::Etcd::new(http::Http::new(supervisor)?)),
             Tool::Sentinel => Api::Sentinel(sentinel::Sentinels::new(supervisor)?),
         };
-        let nodes = cluster
-            .iter()
-            .flat_map(|cluster| &cluster.nodes)
-            .filter(|_| supervisor.tool == Tool::Sentinel);
-        let names = nodes
-            .map(|node| (node.address_for(DatabaseKind::Redis), node.node_id.clone()))
-            .collect();
         Ok(Self { api, names })
+    }
+
+    fn servers(&self) -> Option<&Arc<Servers>> {
+        match &self.api {
+            Api::Postgres(servers) | Api::Patroni(_, Some(servers)) => Some(servers),
+            _ => None,
+        }
+    }
+
+    /// What SQL showed in the last poll.
+    pub(crate) fn queried(&self) -> QueriedServers {
+        self.servers().map(|servers| servers.queried()).unwrap_or_default()
     }
 
     /// Polls the cluster.
@@ -94,7 +128,14 @@ impl Client {
     /// A message, if the tool is unreachable, refuses the login or is not what it should be.
     pub async fn observe(&self) -> Result<Observation, String> {
         let mut observation = match &self.api {
-            Api::Patroni(patroni) => patroni.observe().await?,
+            Api::Postgres(servers) => return Ok(servers.observe().await),
+            Api::Patroni(patroni, servers) => {
+                let observation = patroni.observe().await?;
+                if let Some(servers) = servers {
+                    servers.follow(&observation).await;
+                }
+                observation
+            }
             Api::Sentinel(sentinels) => sentinels.observe().await?,
             Api::RedisCluster(cluster) => cluster.observe().await?,
             Api::Etcd(etcd) => etcd.observe().await?,
@@ -112,9 +153,9 @@ impl Client {
     /// Describes the cluster for `quorate init`.
     pub(crate) async fn import(self) -> Result<Import, String> {
         match self.api {
-            Api::Patroni(patroni) => patroni.import().await,
+            Api::Patroni(patroni, _) => patroni.import().await,
             Api::Sentinel(sentinels) => sentinels.import().await,
-            Api::Etcd(_) | Api::RedisCluster(_) => Err("agents cannot run this database".into()),
+            _ => Err("only Patroni and Sentinel can be imported".into()),
         }
     }
 
@@ -141,8 +182,10 @@ impl Client {
             Err(why) => return Attempt::Refused(format!("nothing was started: {why}")),
         };
         match &self.api {
-            Api::Patroni(patroni) => patroni.switch_over(&from, &to).await,
-            Api::RedisCluster(_) => Attempt::Refused("a Redis Cluster is only observed".into()),
+            Api::Patroni(patroni, _) => patroni.switch_over(&from, &to).await,
+            Api::RedisCluster(_) | Api::Postgres(_) => {
+                Attempt::Refused("this cluster is only observed".into())
+            }
             Api::Etcd(etcd) => etcd.transfer(&from, &to).await,
             Api::Sentinel(sentinels) => {
                 let restore = now.preconditions(&to.node).restore;
@@ -162,7 +205,7 @@ impl Client {
     pub async fn restore(&self, settings: &[Setting]) -> Result<(), String> {
         match &self.api {
             Api::Sentinel(sentinels) => sentinels.restore(settings).await,
-            Api::Patroni(_) | Api::Etcd(_) | Api::RedisCluster(_) => Ok(()),
+            _ => Ok(()),
         }
     }
 }

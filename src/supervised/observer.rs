@@ -2,10 +2,11 @@
 //! engine in memory, so its views are the same. Nothing is stored.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use super::Client;
+use super::{Client, Logins, Servers};
 use crate::engine::{Engine, Input, PersonOrder};
-use crate::health::{self, History, Sources};
+use crate::health::{self, History, Sources, Trends};
 use crate::model::plan::{Plan, Proposal};
 use crate::model::record::ChainedRecord;
 use crate::model::supervised::{Attempt, Event, Observation, Supervisor, Tool};
@@ -22,6 +23,7 @@ pub struct Observer {
     client: Client,
     engine: Engine,
     history: History,
+    trends: Trends,
     records: VecDeque<ChainedRecord>,
 }
 
@@ -67,20 +69,38 @@ impl Observer {
     /// # Errors
     /// As [`Client::new`] and [`Client::observe`].
     pub async fn connect(supervisor: Supervisor) -> Result<Self, String> {
-        let client = Client::new(&supervisor, None)?;
-        // The first poll finds the other Sentinels.
+        Self::log_in(supervisor, None).await
+    }
+
+    /// The same, with logins to PostgreSQL. It succeeds even if they all fail.
+    pub(crate) async fn log_in(
+        supervisor: Supervisor,
+        logins: Option<Logins>,
+    ) -> Result<Self, String> {
+        let client = Client::with_logins(&supervisor, None, logins)?;
+        // It takes two polls to find the other Sentinels, or to be sure of two primaries.
         client.observe().await?;
         let first = client.observe().await?;
         let cluster = cluster(supervisor, &first);
         let policy = crate::config::policy::of_observer(&cluster).map_err(|e| e.to_string())?;
         let engine = Engine::new(cluster, policy, os::now(), os::wall());
-        let mut observer =
-            Self { client, engine, history: History::default(), records: VecDeque::new() };
+        let mut observer = Self {
+            client,
+            engine,
+            history: History::default(),
+            trends: Trends::default(),
+            records: VecDeque::new(),
+        };
         observer.feed(Input::Supervisor(Event::Observed(Ok(first.into()))));
         Ok(observer)
     }
 
+    pub(crate) fn servers(&self) -> Option<Arc<Servers>> {
+        self.client.servers().cloned()
+    }
+
     fn feed(&mut self, input: Input) {
+        self.trends.note_queried(&self.client.queried());
         let now = os::now().max(self.engine.snapshot().at + Span(1));
         for record in self.engine.handle(now, os::wall(), input).records() {
             let last = self.records.back().map(|last| (last.number, last.hash.clone()));
@@ -99,13 +119,24 @@ impl Observer {
 
     /// The cluster as of the last poll.
     pub fn view(&self) -> ClusterView {
+        self.assessed(Some(&self.history))
+    }
+
+    /// The same for a single look, which cannot wait to see whether a problem lasts.
+    pub(crate) fn view_without_grace(&self) -> ClusterView {
+        self.assessed(None)
+    }
+
+    fn assessed(&self, history: Option<&History>) -> ClusterView {
         let mut view = self.engine.view().clone();
         view.source = Maker::Words(self.engine.supervisor().map_or("", Tool::name).into());
         view.records = self.records.iter().cloned().collect();
         view.record_count = view.records.last().map_or(0, |last| last.number);
         let sources = Sources {
             engine: Some(&self.engine),
-            history: Some(&self.history),
+            history,
+            trends: Some(&self.trends),
+            queried: Some(&self.client.queried()),
             ..Sources::default()
         };
         health::assess(&mut view, sources);

@@ -19,6 +19,7 @@ pub mod http;
 pub mod incidents;
 pub(crate) mod inspection;
 pub mod leader;
+pub(crate) mod libpq_tls;
 pub mod message;
 pub mod metrics;
 pub mod node_changes;

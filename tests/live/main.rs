@@ -11,6 +11,7 @@ mod adopt;
 mod api;
 mod archive;
 mod async_commits;
+mod attach;
 mod backups;
 mod bad_input;
 mod busy;

@@ -43,6 +43,11 @@ fn the_maintenance_runbook_switches_patroni_over_with_an_approval() {
     let console = Terminal::start(80, 24, &format!("{PROGRAM} attach patroni {url}"));
     console.wait(&format!("Applications can write to {old}"));
     console.wait("─ sync ");
+    cluster.ask(old.as_str(), "CREATE ROLE plain LOGIN").unwrap();
+    let queried = ["patroni", &url, "--postgres", "user=plain dbname=postgres"];
+    attached(&queried, |view| view.findings.iter().any(|one| one.code == "privilege_missing"));
+    cluster.ask(old.as_str(), "GRANT pg_monitor TO plain").unwrap();
+    attached(&queried, |view| view.state == ClusterState::Healthy);
 
     let load = cluster.load();
     let id = "planned-maintenance";
@@ -211,6 +216,7 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
     let console = Terminal::start(80, 24, &format!("{PROGRAM} attach redis-cluster {first}"));
     console.wait("Applications can write");
     console.wait("<1 KiB");
+    let plane = Cluster::watching(&attach(&["redis-cluster", &first, "--print-config"]).1);
 
     // The first shard has the only node that the console was given.
     let (_, shard) = view.supervisor.unwrap().facts.remove(1);
@@ -220,6 +226,7 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
     console.wait("Shard 1 (slots 0-5460) is down");
     console.wait("Applications cannot write");
     console.wait("10923 of 16384");
+    plane.until_in("watched", "an incident", |view| view.incidents.open().is_some());
     console.keys(&["v"]);
     console.wait("s!");
 

@@ -16,6 +16,7 @@ use crate::model::revision::RevisionQuery;
 use crate::runbook::{Library, Runbook};
 use crate::sim::recording;
 use crate::sim::recording::Failure;
+use crate::supervised::Servers;
 use crate::wire::inspection::Agents;
 use crate::wire::{CallReply, CallRequest, Client};
 
@@ -82,6 +83,20 @@ impl Reader {
                 Found::Settings(join_all(calls).await)
             }
         })
+    }
+}
+
+/// What `quorate attach` can read.
+pub(crate) async fn without_plane(
+    servers: Option<&Servers>,
+    reading: &Reading,
+) -> Result<Found, String> {
+    match (servers, reading) {
+        (Some(servers), Reading::Node(node, what)) => {
+            servers.inspect(node, what).await.map(Found::Node)
+        }
+        (Some(servers), Reading::Settings) => Ok(Found::Settings(servers.settings().await)),
+        _ => Err("this needs a control plane".into()),
     }
 }
 

@@ -161,6 +161,9 @@ pub(crate) fn quorum(model: &Model, view: &ClusterView) -> (Ink, String) {
     let (have, word) = votes(view, model.since());
     let dots: String = (0..view.voters).map(|i| model.glyphs.vote(i < have)).collect();
     let ink = if have >= view.quorum { Ink::Text } else { Ink::Bad };
+    if view.is_only_queried() {
+        return (ink, format!("{have} of {} {word} answer", view.voters));
+    }
     (ink, format!("quorum {dots} {have} of {} {word}, {} needed", view.voters, view.quorum))
 }
 

@@ -30,13 +30,12 @@ pub(crate) fn tool<'a>(
     width: usize,
 ) -> Panel<'a> {
     let tool = supervisor.tool;
-    facts(
-        model,
-        ("move", format!("RUN BY {}", tool.name().to_uppercase())),
-        &supervisor.facts,
-        width,
-    )
-    .fact(Ink::Muted, format!("{} {}", tool.epoch(), view.epoch))
+    let title = match view.is_only_queried() {
+        true => "OBSERVED THROUGH SQL".into(),
+        false => format!("RUN BY {}", tool.name().to_uppercase()),
+    };
+    facts(model, ("move", title), &supervisor.facts, width)
+        .fact(Ink::Muted, format!("{} {}", tool.epoch(), view.epoch))
 }
 
 /// The Node screen.

@@ -300,6 +300,8 @@ pub(crate) fn panel(
         let gauges = Some(gauges(model, view)).filter(|line| line.width() > 0 || lines.len() == 3);
         lines.extend(gauges);
         lines.push(states::phases(model, view));
+    } else {
+        lines.extend(Some(gauges(model, view)).filter(|line| line.width() > 0));
     }
     let rows = lines.len();
     let first_node = marks.iter().position(|(_, key)| key.starts_with("Node "));

@@ -296,14 +296,18 @@ const DIVERGED_WAL_BYTES_MIN: u64 = 512 << 20;
 
 /// The maintenance notes of a healthy node, if any.
 fn maintenance_notes(report: &NodeReport) -> NodeReason {
-    let mut list = report.resource.serving.as_ref().map_or(vec![], |s| chores(report, s));
+    let mut list = report
+        .resource
+        .serving
+        .as_ref()
+        .map_or(vec![], |s| chores(&report.member.node, &report.resource.version, s));
     if !report.stale.is_empty() {
         list.push(Chore::Stale { files: report.stale.clone() });
     }
     if list.is_empty() { NodeReason::Well } else { NodeReason::Chores { list } }
 }
 
-pub(crate) fn chores(report: &NodeReport, serving: &Serving) -> Vec<Chore> {
+pub(crate) fn chores(node: &NodeId, runs: &str, serving: &Serving) -> Vec<Chore> {
     let mut list: Vec<Chore> = serving.archive.iter().cloned().map(Chore::Archive).collect();
     list.extend(serving.slots.iter().filter(|s| s.is_left()).cloned().map(Chore::Slot));
     list.extend(serving.owed.clone().map(Chore::Owes));
@@ -312,10 +316,10 @@ pub(crate) fn chores(report: &NodeReport, serving: &Serving) -> Vec<Chore> {
     if let Some(reach) = refused.filter(|_| serving.missing_database.is_empty()) {
         list.push(Chore::NoRebuild { from: reach.node.clone(), said: reach.no_session.clone() });
     }
-    let (runs, installed) = (&report.resource.version, &serving.installed);
+    let installed = &serving.installed;
     if !installed.is_empty() && !runs.is_empty() && installed != runs {
-        let (runs, installed) = (runs.clone(), installed.clone());
-        list.push(Chore::Replaced { runs, installed, node: report.member.node.clone() });
+        let (runs, installed) = (runs.to_owned(), installed.clone());
+        list.push(Chore::Replaced { runs, installed, node: node.clone() });
     }
     if !serving.libraries.is_empty() {
         list.push(Chore::Libraries { missing: serving.libraries.clone() });
@@ -327,7 +331,7 @@ pub(crate) fn chores(report: &NodeReport, serving: &Serving) -> Vec<Chore> {
         list.push(Chore::Unread { files: serving.unread.clone() });
     }
     if !serving.restart_for.is_empty() {
-        let (settings, node) = (serving.restart_for.clone(), report.member.node.clone());
+        let (settings, node) = (serving.restart_for.clone(), node.clone());
         list.push(Chore::Restart { settings, node });
     }
     list.extend(serving.gaps.then_some(Chore::Gaps));

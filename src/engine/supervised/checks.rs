@@ -5,7 +5,7 @@ use crate::engine::handlers::Planner;
 use crate::model::NotDone;
 use crate::model::plan::{Candidate, Check};
 use crate::model::supervised::{Observation, Server, Tool};
-use crate::model::view::Verdict;
+use crate::model::view::{ClusterState, Verdict};
 use crate::model::words::{Finding, Part, PartName, Refusal};
 
 fn tool_check(obstacles: &[String]) -> Check {
@@ -19,8 +19,11 @@ impl Engine {
     /// That refusal.
     pub fn needs_agents(&self, request: &str) -> Result<(), NotDone> {
         let refusal = |tool: Tool| {
-            let why =
-                format!("{request} needs quorate's agents, but {} runs this cluster", tool.name());
+            let why = match tool {
+                Tool::Postgres => "this cluster is only observed".into(),
+                _ => format!("{} runs this cluster", tool.name()),
+            };
+            let why = format!("{request} needs quorate's agents, but {why}");
             Err(Refusal::Supervised { why }.into())
         };
         self.supervisor().map_or(Ok(()), refusal)
@@ -92,12 +95,18 @@ impl Planner<'_> {
             tool.voters(),
             observation.quorum
         );
-        vec![
-            (
-                PartName::Consistency,
+        let (serves, leads) = match tool.switches_over() {
+            true => (
                 leader.is_some_and(|l| matches!(l.verdict, Verdict::Healthy | Verdict::Degraded)),
                 leads,
             ),
+            false => {
+                let (state, why) = self.supervised_state(tool, Some(observation));
+                (matches!(state, ClusterState::Healthy | ClusterState::Degraded), why)
+            }
+        };
+        vec![
+            (PartName::Consistency, serves, leads),
             (PartName::Quorum, observation.votes >= observation.quorum, answer),
             (PartName::Freshness, true, format!("from {name}'s API; no test write was made")),
         ]

@@ -7,7 +7,7 @@ use crate::engine::{Engine, rules};
 use crate::model::outlook::{Answer, IfDied, Next, Outlook};
 use crate::model::reason::{NodeReason, StateReason};
 use crate::model::supervised::Slots;
-use crate::model::supervised::{Observation, SupervisorView, Tool};
+use crate::model::supervised::{Observation, Server, SupervisorView, Tool};
 use crate::model::topology::{Node, Role};
 use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
 use crate::model::{Epoch, Member, NodeId};
@@ -26,6 +26,9 @@ impl Engine {
         let observation = self.planner().observation().cloned();
         if let Some(observation) = &observation {
             self.assessor().add_undeclared(observation);
+            if !tool.switches_over() {
+                self.assessor().drop_undeclared(observation);
+            }
             if let Some(leader) = &observation.leader {
                 let before = (self.durable.epoch, self.durable.holder.replace(member(leader)));
                 self.durable.epoch = Epoch(observation.epoch);
@@ -76,6 +79,15 @@ impl Assessor<'_> {
         }
     }
 
+    /// Forgets the servers that are neither declared nor listed any more.
+    fn drop_undeclared(&mut self, observation: &Observation) {
+        let is_gone =
+            |node: &mut Node| node.is_undeclared() && observation.server(&node.node_id).is_none();
+        for gone in self.cluster.nodes.extract_if(.., is_gone) {
+            self.nodes.remove(&gone.node_id);
+        }
+    }
+
     fn take_verdicts(
         &mut self,
         decision: &mut DecisionBuilder,
@@ -105,7 +117,7 @@ impl Assessor<'_> {
 }
 
 impl Planner<'_> {
-    fn supervised_state(
+    pub(super) fn supervised_state(
         &self,
         tool: Tool,
         observation: Option<&Observation>,
@@ -122,6 +134,7 @@ impl Planner<'_> {
             self.nodes.iter().filter(|(_, evidence)| evidence.verdict != Verdict::Healthy);
         problems.extend(unhealthy.map(|(node, evidence)| format!("{node}: {}", evidence.why)));
         let (state, first) = match observation.leading() {
+            _ if tool == Tool::Postgres => queried_state(observation, problems.is_empty()),
             None if let Some(Slots { total, served, unknown }) = observation.slots => {
                 let state = match problems.is_empty() {
                     _ if served + unknown < total => ClusterState::Critical,
@@ -149,6 +162,22 @@ impl Planner<'_> {
             problems.push("all members healthy".into());
         }
         (state, std::iter::once(first).chain(problems).collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// The state of servers that are known only through SQL. One that cannot be asked may be the primary.
+fn queried_state(observation: &Observation, is_healthy: bool) -> (ClusterState, String) {
+    let servers = || observation.servers.iter();
+    let primaries = Vec::from_iter(servers().filter(|own| own.role == Tool::Postgres.leader()));
+    let is_out = |own: &Server| own.verdict == Verdict::Failed || own.state == Server::WAITING;
+    match primaries[..] {
+        [one] if is_healthy => (ClusterState::Healthy, format!("{} is the primary", one.node)),
+        [one] => (ClusterState::Degraded, format!("{} is the primary", one.node)),
+        [] if servers().all(is_out) => (ClusterState::Critical, "no server is a primary".into()),
+        [] => (ClusterState::Unknown, "no primary answers".into()),
+        [one, other, ..] => {
+            (ClusterState::Critical, format!("{} and {} both accept writes", one.node, other.node))
+        }
     }
 }
 
@@ -194,6 +223,7 @@ impl Status<'_> {
             "asks it only for switchovers"
         };
         let waits = match observation {
+            _ if tool == Tool::Postgres => "quorate only observes these servers".into(),
             Some(Observation { votes, voters, quorum, .. }) if votes < quorum && *voters > 0 => {
                 format!(
                     "{votes} of {voters} {} reachable, and a failover needs {quorum}",
@@ -206,7 +236,7 @@ impl Status<'_> {
             Some(left) => Next::Pending { left },
             None => Next::Words(waits.clone()),
         };
-        let switchable = observation.filter(|_| slots.is_none());
+        let switchable = observation.filter(|_| tool.switches_over());
         view.outlook = Outlook {
             next,
             answer: Answer::Words(format!("{}; {waits}", view.why)),

@@ -5,7 +5,7 @@ use crate::engine::evidence::{certificates, disk_space};
 use crate::engine::status::without_plane::chores;
 use crate::health::answers::{Answers, Evidence, Fresh, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::observation::{Certificate, NodeReport, ResourceState, Room};
+use crate::model::observation::{Certificate, ResourceFacts, ResourceState, Room};
 use crate::model::readiness::Serving;
 use crate::model::reason::{Amiss, Chore, NodeReason};
 use crate::model::view::{NodeView, Verdict};
@@ -15,17 +15,21 @@ use crate::model::{DatabaseKind, NodeId, Span, freshness, revision};
 /// A file system with fewer free bytes counts as full.
 const FULL_BELOW: u64 = 1 << 20;
 
-/// The report with the agent's periodic checks of a running PostgreSQL; `None` if the node has none.
+/// A running PostgreSQL with its periodic checks; `None` if the node has none.
 fn surveyed<'a>(
     case: &Case<'a>,
     node: &'a NodeView,
-) -> Option<Evidence<(&'a NodeReport, &'a Serving)>> {
-    node.report.as_ref()?.resource.serving.as_ref()?;
-    let of_server = |report: &'a NodeReport| {
-        let runs = matches!(report.resource.state, ResourceState::Standby | ResourceState::Primary);
-        Some((report, report.resource.serving.as_ref().filter(|_| runs)?))
+) -> Option<Evidence<(&'a ResourceFacts, &'a Serving)>> {
+    let was_queried = case.view.supervisor.is_some()
+        && (case.queried(node).is_some() || case.trends?.of(&node.node).is_some());
+    if !was_queried {
+        node.report.as_ref()?.resource.serving.as_ref()?;
+    }
+    let of_server = |server: &'a ResourceFacts| {
+        let runs = matches!(server.state, ResourceState::Standby | ResourceState::Primary);
+        Some((server, server.serving.as_ref().filter(|_| runs)?))
     };
-    let Some(fresh) = case.fresh(node).and_then(|report| report.part(of_server)) else {
+    let Some(fresh) = case.server(node).and_then(|server| server.part(of_server)) else {
         return Some(Err(Missing::Explained));
     };
     // An older agent does not date them.
@@ -38,12 +42,16 @@ fn surveyed<'a>(
 fn by_chores(case: &Case<'_>, answers: &mut Answers, part: Part) {
     for node in &case.view.nodes {
         let Some(evidence) = surveyed(case, node) else { continue };
-        answers.judge((part, Some(node.node.as_str())), evidence, |(report, serving)| {
-            let found = chores(report, serving).into_iter().filter_map(|chore| {
-                let since =
-                    if let Chore::Archive(fails) = &chore { case.began(fails.age) } else { None };
-                Some(Finding { since, ..of_chore(&node.node, &chore)? })
-            });
+        answers.judge((part, Some(node.node.as_str())), evidence, |(server, serving)| {
+            let found =
+                chores(&node.node, &server.version, serving).into_iter().filter_map(|chore| {
+                    let since = if let Chore::Archive(fails) = &chore {
+                        case.began(fails.age)
+                    } else {
+                        None
+                    };
+                    Some(Finding { since, ..of_chore(&node.node, &chore)? })
+                });
             found.filter(move |finding| finding.part == part.word())
         });
     }
@@ -103,8 +111,9 @@ fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
 }
 
 pub(super) fn archive(case: &Case<'_>, answers: &mut Answers) {
-    let mut servers =
-        case.view.nodes.iter().filter_map(|node| node.report.as_ref()?.resource.serving.as_ref());
+    let reported = case.view.nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.resource));
+    let queried = case.queried.into_iter().flatten().map(|(_, own)| &own.facts);
+    let mut servers = reported.chain(queried).filter_map(|server| server.serving.as_ref());
     if case.view.backup.is_some() || servers.any(Serving::archives) {
         by_chores(case, answers, Part::Archive);
     }
@@ -240,7 +249,9 @@ pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
             })
         });
     }
-    by_chores(case, answers, Part::Disks);
+    if view.supervisor.is_none() {
+        by_chores(case, answers, Part::Disks);
+    }
     if let Some((room, policy)) = case.engine.and_then(|engine| engine.own_host().1).zip(policy) {
         answers.judge((Part::Disks, Some("plane")), case.current(room), |room| {
             disk_space::is_short(room, policy)

@@ -6,6 +6,7 @@ mod hosts;
 mod nodes;
 mod plane;
 mod primary;
+mod queried;
 mod replication;
 mod resources;
 mod supervised;
@@ -14,13 +15,15 @@ mod writes;
 use std::collections::BTreeMap;
 
 pub(crate) use self::nodes::role;
+pub(super) use self::queried::by_hand;
 pub(super) use self::writes::failing_since;
 use super::answers::{Answers, Evidence, Fresh, Missing};
 use super::trends::Trend;
 use super::{Facts, History, Sources, Trends};
 use crate::engine::Engine;
 use crate::model::finding::{Code, Concern, Finding, Part};
-use crate::model::observation::NodeReport;
+use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
+use crate::model::queried::{Gap, Queried, QueriedServers};
 use crate::model::reason::NodeReason;
 use crate::model::view::{ClusterView, NodeView, RunView};
 use crate::model::vitals::Vitals;
@@ -35,6 +38,7 @@ pub(super) struct Case<'a> {
     plane: Option<&'a Facts>,
     history: Option<&'a History>,
     trends: Option<&'a Trends>,
+    queried: Option<&'a QueriedServers>,
     concerns: Vec<Concern>,
     /// Why it is not certain that there is a primary that commits.
     outage: Option<Finding>,
@@ -48,14 +52,15 @@ pub(super) fn ask(part: Part, case: &Case<'_>, answers: &mut Answers) {
         Part::Agents if is_managed => nodes::agents,
         Part::Nodes if is_managed => nodes::servers,
         Part::Successors if is_managed => replication::successors,
-        Part::Archive if is_managed => hosts::archive,
-        Part::Slots if is_managed => hosts::slots,
+        Part::Archive => hosts::archive,
+        Part::Slots => hosts::slots,
         Part::Configuration if is_managed => hosts::configuration,
+        Part::Primary if case.view.is_only_queried() => queried::primary,
         Part::Primary => supervised::leader,
         Part::Successors => supervised::successors,
         Part::Members if !is_managed => supervised::members,
-        Part::Agents | Part::Nodes | Part::Archive | Part::Slots | Part::Configuration => return,
-        Part::Members => return,
+        Part::Nodes => queried::servers,
+        Part::Agents | Part::Configuration | Part::Members => return,
         Part::Replication => replication::check,
         Part::Certificates => hosts::certificates,
         Part::Disks => hosts::disks,
@@ -91,9 +96,10 @@ pub(super) fn ask(part: Part, case: &Case<'_>, answers: &mut Answers) {
 
 impl<'a> Case<'a> {
     pub(super) fn new(view: &'a ClusterView, sources: Sources<'a>) -> Self {
-        let Sources { engine, plane, history, trends } = sources;
+        let Sources { engine, plane, history, trends, queried } = sources;
         let concerns = engine.map_or(vec![], Engine::concerns);
-        let mut case = Self { view, engine, plane, history, trends, concerns, outage: None };
+        let mut case =
+            Self { view, engine, plane, history, trends, queried, concerns, outage: None };
         case.outage = view.supervisor.is_none().then(|| primary::outage(&case)).flatten();
         case
     }
@@ -115,6 +121,24 @@ impl<'a> Case<'a> {
         self.fresh(node).ok_or(Missing::Explained)
     }
 
+    /// What SQL has lately shown of a server that has no agent.
+    fn queried(&self, node: &NodeView) -> Option<Fresh<&'a Queried>> {
+        let own = self.queried?.get(&node.node)?;
+        Fresh::within(own, Some(own.at.until(self.view.made)), freshness::SUPERVISOR)
+    }
+
+    /// The present facts of the node's server, from either source.
+    fn server(&self, node: &'a NodeView) -> Option<Fresh<&'a ResourceFacts>> {
+        let whole = |own: &'a Queried| {
+            let is_denied = matches!(own.gap, Some(Gap::Privilege(_)));
+            (!is_denied && own.facts.state != ResourceState::Unknown).then_some(&own.facts)
+        };
+        match self.queried(node) {
+            Some(queried) => queried.part(whole),
+            None => self.fresh(node)?.part(|report| Some(&report.resource)),
+        }
+    }
+
     /// The primary's fresh report.
     fn primary(&self) -> Option<Fresh<&'a NodeReport>> {
         self.fresh(self.node(self.view.primary.as_ref()?)?)
@@ -122,7 +146,7 @@ impl<'a> Case<'a> {
 
     /// The node's vitals, if they describe the present.
     fn vitals(&self, node: &NodeId) -> Option<&'a Trend> {
-        self.fresh(self.node(node)?)?;
+        self.server(self.node(node)?)?;
         self.trends?.of(node).filter(|trend| trend.at.until(self.view.made) <= freshness::VITALS)
     }
 

@@ -28,7 +28,11 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         }),
     };
     answers.judge((Part::Primary, None), evidence, |report| {
-        if shares_traffic { vec![] } else { super::writes::check(case, report) }
+        if shares_traffic {
+            vec![]
+        } else {
+            super::writes::check(case, &report.member.node, &report.resource)
+        }
     });
     let running = plan(case).filter(|_| case.outage.is_none()).map(|plan| {
         plan.at(if view.state == ClusterState::Healthy {

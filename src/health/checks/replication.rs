@@ -3,7 +3,7 @@
 use super::{Case, named, own_reason};
 use crate::health::answers::{Answers, Fresh, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
 use crate::model::protection::Domain;
 use crate::model::reason::{Chore, NodeReason, Unaccounted};
 use crate::model::resilience::Hint;
@@ -28,6 +28,10 @@ fn standbys<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a NodeView> {
 pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
     for node in standbys(case) {
         let key = (Part::Replication, Some(node.node.as_str()));
+        if let Some(server) = queried_standby(case, node) {
+            answers.judge(key, Ok(server), |server| standby(case, node, server));
+            continue;
+        }
         if case.view.supervisor.is_some() {
             let age = node.heartbeat_age.filter(|_| node.verdict == Verdict::Healthy);
             let evidence =
@@ -43,7 +47,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         let report =
             case.fresh(node).and_then(|fresh| fresh.part(|report| Some(report).filter(is_standby)));
         answers.judge(key, report.filter(|_| is_judged).ok_or(Missing::Explained), |report| {
-            standby(case, node, report)
+            standby(case, node, &report.resource)
         });
     }
     let holding = case.primary().and_then(|report| report.get().holding.as_ref());
@@ -62,14 +66,27 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
     }
 }
 
+/// The facts of a standby without an agent, if they say more than its tool. Only a tool knows which members
+/// need not stream.
+pub(super) fn queried_standby<'a>(
+    case: &Case<'a>,
+    node: &'a NodeView,
+) -> Option<Fresh<&'a ResourceFacts>> {
+    case.queried(node).and(case.server(node))?.part(|server| {
+        let is_held = server.serving.as_ref().is_some_and(|serving| serving.held.is_some());
+        let says_more = is_held || case.view.is_only_queried();
+        (server.state == ResourceState::Standby && says_more).then_some(server)
+    })
+}
+
 fn is_partitioned(case: &Case<'_>, node: &NodeView) -> bool {
     let both = case.fresh(node).zip(case.view.primary.as_ref());
     node.verdict != Verdict::Healthy
         && both.is_some_and(|(report, primary)| report.get().cannot_reach(primary))
 }
 
-fn standby(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Finding> {
-    let (id, server) = (&node.node, &report.resource);
+fn standby(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Option<Finding> {
+    let id = &node.node;
     let detail = || format!("{id}: {}", own_reason(node));
     if let Some(held) = server.serving.as_ref().and_then(|serving| serving.held.as_ref()) {
         let found = Code::ReplayBlocked
@@ -120,7 +137,7 @@ fn standby(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Find
     }
     match node.total_lag() {
         Some(lag) => lagging(case, node, lag),
-        None => Some(Code::LagUnknown.about(id)),
+        None => case.view.primary.as_ref().map(|_| Code::LagUnknown.about(id)),
     }
 }
 

@@ -39,15 +39,15 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         // An older agent sends none.
         let Some(trend) = case.trends.and_then(|all| all.of(&node.node)) else { continue };
         let id = &node.node;
-        let evidence = case.report(node).and_then(|report| {
+        let evidence = case.server(node).ok_or(Missing::Explained).and_then(|server| {
             let age = Some(trend.at.until(case.view.made));
             let unchecked = || Missing::from(Code::NotChecked.about(id));
-            Fresh::within(report.get(), age, freshness::VITALS).ok_or_else(unchecked)
+            Fresh::within(server.get(), age, freshness::VITALS).ok_or_else(unchecked)
         });
-        answers.judge((Part::Vitals, Some(id.as_str())), evidence, |report| {
+        answers.judge((Part::Vitals, Some(id.as_str())), evidence, |server| {
             let is_primary = case.view.primary.as_ref() == Some(id);
             let of_primary = is_primary.then(|| [ages(id, trend), memory(id, trend)]);
-            let of_any = [connections(report, trend), overload(id, trend), pool(case, trend)];
+            let of_any = [connections(node, server, trend), overload(id, trend), pool(case, trend)];
             of_primary.into_iter().flatten().chain(of_any).flatten()
         });
     }
@@ -214,12 +214,13 @@ pub(super) fn commonest_sessions(case: &Case<'_>, node: &NodeId) -> Option<Strin
     (count > 0).then(|| format!(", {count} of them {state}"))
 }
 
-fn connections(report: &NodeReport, trend: &Trend) -> Option<Finding> {
+fn connections(node: &NodeView, server: &ResourceFacts, trend: &Trend) -> Option<Finding> {
     let (used, limit) = (trend.now.sum(Vital::Sessions)?, trend.now.get(Vital::SessionLimit)?);
-    let is_full = matches!(report.resource.blocked, Some(Blocked::Full { .. }));
+    let is_full = matches!(server.blocked, Some(Blocked::Full { .. }));
     let (state, count) = trend.now.largest(Vital::Sessions).filter(|_| !is_full)?;
-    // The agent's own sessions count against the limit too.
-    let (node, used) = (&report.member.node, used + 4);
+    // quorate's own sessions count against the limit too.
+    let used = used + if node.report.is_some() { 4 } else { 1 };
+    let node = &node.node;
     (percent(used, limit) >= NEARLY_FULL).then(|| {
         Code::ConnectionsFilling.about(node).saying(format!(
             "{} of {limit} connections of {node} are in use, {count} of them {state}",

@@ -21,7 +21,7 @@ fn observed(case: &Case<'_>) -> Option<Fresh<()>> {
     let age = case.view.nodes.iter().filter_map(|node| node.heartbeat_age).min();
     Fresh::within(
         (),
-        age.filter(|_| case.view.state != ClusterState::Unknown),
+        age.filter(|_| case.view.state != ClusterState::Unknown || case.view.is_only_queried()),
         freshness::SUPERVISOR,
     )
 }
@@ -109,9 +109,15 @@ pub(super) fn members(case: &Case<'_>, answers: &mut Answers) {
         };
         answers.judge((Part::Members, Some(id.as_str())), evidence, |server| match node.verdict {
             Verdict::Healthy => server.and_then(|server| source(case, node, server)),
+            Verdict::Degraded if has_own_finding(case, node) => None,
             _ => Some(Code::MemberUnhealthy.about(id).quoting(&format!("{id}: {}", node.why))),
         });
     }
+}
+
+fn has_own_finding<'a>(case: &Case<'a>, node: &'a NodeView) -> bool {
+    super::replication::queried_standby(case, node).is_some()
+        || case.queried(node).is_some_and(|own| own.get().writes_beside.is_some())
 }
 
 /// Whether the leader of a standby cluster receives WAL. Patroni before 3.0.4 does not say whether it
@@ -130,7 +136,8 @@ fn source(case: &Case<'_>, node: &NodeView, server: &Server) -> Option<Finding> 
 }
 
 pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
-    let Some(leader) = case.view.primary.as_ref().filter(|_| tool(case) != Some(Tool::Etcd)) else {
+    let promotes = !matches!(tool(case), Some(Tool::Etcd | Tool::Postgres));
+    let Some(leader) = case.view.primary.as_ref().filter(|_| promotes) else {
         return;
     };
     let others = Vec::from_iter(case.view.nodes.iter().filter(|node| node.node != *leader));

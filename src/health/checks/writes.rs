@@ -3,7 +3,7 @@
 
 use super::{Case, resources};
 use crate::model::finding::{Action, Code, Finding};
-use crate::model::observation::{Blocked, LockWaits, NodeReport, ResourceFacts};
+use crate::model::observation::{Blocked, LockWaits, ResourceFacts};
 use crate::model::reason::StateReason;
 use crate::model::text::{counted, shortened};
 use crate::model::writes::{WriteRecord, Writes};
@@ -16,8 +16,7 @@ const RECENT: Span = Span::secs(10);
 /// The most characters of a server's error in a summary.
 const ERROR_MAX: usize = 160;
 
-pub(super) fn check(case: &Case<'_>, report: &NodeReport) -> Vec<Finding> {
-    let (node, server) = (&report.member.node, &report.resource);
+pub(super) fn check(case: &Case<'_>, node: &NodeId, server: &ResourceFacts) -> Vec<Finding> {
     let redis = server.companion.as_ref().map(|redis| &redis.facts);
     let measured = [server].into_iter().chain(redis).filter_map(|own| measured(case, node, own));
     let mut found = Vec::from_iter(measured);
@@ -119,7 +118,7 @@ fn of_setting(case: &Case<'_>, node: &NodeId, blocked: &Blocked) -> Finding {
                 .detailed(detail);
             match source == Blocked::FOR_ALL_ROLES || source.contains("postgresql.auto.conf") {
                 true => allow(found, None),
-                false if source == "command line" => found,
+                false if source == "command line" || case.view.supervisor.is_some() => found,
                 false => found.remedied(format!(
                     "turn it off in {source}, and run quorate node reload {node}"
                 )),

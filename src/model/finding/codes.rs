@@ -117,6 +117,8 @@ codes! {
     PrimarySuspect "primary_suspect" Primary =>
         warning("primary {} may have failed", "wait for the verdict of the observers").unknown().writes(Unknown).engine(),
     CommitsBlocked "commits_blocked" Primary => critical("commits on {} wait for a standby", "bring a standby back"),
+    StandbyLacking "standby_lacking" Primary =>
+        critical("{} lacks a synchronous standby, so its commits wait", "bring a standby back, or change synchronous_standby_names").beyond_engine(),
     Wraparound "wraparound" Primary =>
         critical("{} refuses writes to avoid transaction id wraparound", "run VACUUM in every database").beyond_engine(),
     WritesRefused "writes_refused" Primary =>
@@ -178,6 +180,8 @@ codes! {
     ServerRecovering "server_recovering" Nodes => warning("{} is recovering", "wait for {} to recover").weakens().engine().failure(),
     ServerUnchecked "server_unchecked" Nodes =>
         warning("the server of {} is not checked yet", "wait for its agent").unknown().engine(),
+    PrivilegeMissing "privilege_missing" Members =>
+        warning("the role may not read the statistics of {}", "grant it pg_monitor").unknown(),
     SupervisorWarning "supervisor_warning" Members => warning("{} reports a problem", "check {}").weakens().engine(),
     MemberUnhealthy "member_unhealthy" Members =>
         warning("member {} is unhealthy", "read the logs of {}").weakens().engine().failure(),

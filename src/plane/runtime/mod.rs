@@ -117,6 +117,8 @@ pub(super) enum Request {
     Reviewed(Box<Reviewed>),
     /// News from the tool that runs a supervised cluster.
     Supervisor(crate::model::supervised::Event),
+    /// A poll of that cluster, with what SQL has shown.
+    Polled(crate::model::supervised::Event, crate::model::queried::QueriedServers),
     /// The process received SIGHUP.
     Hangup,
     /// A change outside the main loop, for the audit log. `stored` is told whether it was recorded.
@@ -442,6 +444,10 @@ impl Plane {
             }
             Request::Certificates(found) => self.input(Input::Certificates(found)),
             Request::Supervisor(event) => self.input(Input::Supervisor(event)),
+            Request::Polled(event, servers) => {
+                self.controller.show_queried(servers);
+                self.input(Input::Supervisor(event));
+            }
             Request::Room(found) => self.input(Input::Room(found)),
             Request::Call { request: CallRequest::View, answer, .. } if answer.is_closed() => {}
             Request::Call { who, from, request, answer } => {

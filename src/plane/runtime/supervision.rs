@@ -21,7 +21,7 @@ pub(super) struct Supervision {
 async fn observe(client: &Client, requests: &mpsc::Sender<Request>) {
     let observed = Event::Observed(client.observe().await.map(Box::new));
     // The send fails only while the loop is ending.
-    let _ = requests.send(Request::Supervisor(observed)).await;
+    let _ = requests.send(Request::Polled(observed, client.queried())).await;
 }
 
 impl Supervision {

@@ -59,7 +59,7 @@ const ARCHIVER: &str = "SELECT last_archived_wal, last_failed_wal, \
     (extract(epoch FROM last_failed_time) * 1e3)::bigint AS failed, \
     CASE current_setting('archive_mode') WHEN 'on' THEN NOT pg_is_in_recovery() \
         WHEN 'always' THEN true ELSE false END AS archives, \
-    (SELECT count(*) FROM pg_ls_dir('pg_wal/archive_status') f WHERE f LIKE '%.ready') AS waiting \
+    (SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready') AS waiting \
     FROM pg_stat_archiver";
 const TERMINATE: &str = with_sessions!(
     "SELECT usename::text, datname::text, protected, \
@@ -67,16 +67,15 @@ const TERMINATE: &str = with_sessions!(
     FROM sessions WHERE pid = $1 AND started = $2"
 );
 
+/// Other sessions' text is in the encodings of their databases. It is passed on unconverted only if the
+/// client's encoding is the server's. The parameter limits that to the transaction.
+pub(super) const UNCONVERTED: &str =
+    "SELECT set_config('client_encoding', current_setting('server_encoding'), $1)";
+
 async fn connect(config: &PostgresConfig) -> Result<Session, LookError> {
     let session = Session::connect(config).await?;
-    // Other sessions' text is in the encodings of their databases. It is passed on unconverted only if the
-    // client's encoding is the server's.
-    session
-        .execute(
-            "SET statement_timeout = '2s'; SET jit = off; \
-        SELECT set_config('client_encoding', current_setting('server_encoding'), false)",
-        )
-        .await?;
+    session.execute("SET statement_timeout = '2s'; SET jit = off").await?;
+    session.query(UNCONVERTED, &[&false]).await?;
     Ok(session)
 }
 
@@ -100,11 +99,16 @@ fn number(row: &Row, column: &str) -> Option<u64> {
 
 pub(in crate::agent) async fn sessions(config: &PostgresConfig) -> Result<Activity, LookError> {
     let session = connect(config).await?;
-    // Both queries share the transaction's one copy of the statistics.
     session.execute("BEGIN").await?;
+    let found = sessions_of(&session).await?;
+    session.execute("COMMIT").await?;
+    Ok(found)
+}
+
+/// Needs a transaction, so that both queries share one copy of the statistics.
+pub(super) async fn sessions_of(session: &Session) -> Result<Activity, LookError> {
     let rows = session.query(SESSIONS, &[&(ROWS_MAX as i64)]).await?;
     let totals = session.query_one(TOTALS, &[]).await?;
-    session.execute("COMMIT").await?;
     let backend = |row: &Row| Backend {
         id: SessionId {
             pid: row.get("pid"),
@@ -139,7 +143,10 @@ pub(in crate::agent) async fn sessions(config: &PostgresConfig) -> Result<Activi
 pub(in crate::agent) async fn replication(
     config: &PostgresConfig,
 ) -> Result<Replication, LookError> {
-    let session = connect(config).await?;
+    replication_of(&connect(config).await?).await
+}
+
+pub(super) async fn replication_of(session: &Session) -> Result<Replication, LookError> {
     let slot = |row: &Row| Slot {
         name: text(row, "slot_name"),
         kind: text(row, "slot_type"),

@@ -21,6 +21,14 @@ pub(in crate::agent) struct Damage {
     pub(super) at: WallTime,
 }
 
+impl std::fmt::Display for Damage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let place = self.database.as_ref().map(|name| format!("database {name}"));
+        let place = place.as_deref().unwrap_or("a shared catalog");
+        write!(f, "a page checksum failed in {place} at {}", self.at.seconds())
+    }
+}
+
 /// The contents of [`FILE`] in the state directory.
 #[derive(Default, Serialize, Deserialize)]
 struct Saved {
@@ -49,9 +57,7 @@ pub(in crate::agent) fn known(state_dir: &Path, last: Option<Damage>) -> Option<
             tracing::error!("cannot write {FILE}: {error}");
         }
     }
-    let Damage { database, at } = saved.damage?;
-    let place = database.map_or("a shared catalog".into(), |name| format!("database {name}"));
-    Some(format!("a page checksum failed in {place} at {}", at.seconds()))
+    saved.damage.map(|damage| damage.to_string())
 }
 
 /// Forgets the damage that was found so far.

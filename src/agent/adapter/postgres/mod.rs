@@ -24,6 +24,7 @@ mod parts;
 pub(crate) mod passfile;
 pub mod rebuild;
 pub(in crate::agent) mod remedies;
+pub(crate) mod remote;
 pub mod replication;
 mod secrets;
 pub mod session;

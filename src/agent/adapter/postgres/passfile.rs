@@ -13,10 +13,21 @@ use crate::os;
 /// The password for a Unix-socket connection; `None` if no line matches or the file is unreadable.
 pub(crate) fn password(config: &PostgresConfig, user: &str) -> Option<String> {
     let file = config.replication_passfile.as_ref()?;
+    look_up(file, &config.socket_dir, config.port, &config.database, user)
+}
+
+/// The same for any host or socket directory.
+pub(crate) fn look_up(
+    file: &Path,
+    host: &Path,
+    port: u16,
+    database: &str,
+    user: &str,
+) -> Option<String> {
     // libpq ignores a file that group or others can access.
     std::fs::metadata(file).ok().filter(|found| found.mode() & 0o077 == 0)?;
     let text = os::read_text(file).ok()?;
-    find(&text, &config.socket_dir, config.port, &config.database, user)
+    find(text.trim_start_matches('\u{feff}'), host, port, database, user)
 }
 
 /// Whether a role with this `rolpassword` accepts the password (RFC 5803); `None` if that is not known.

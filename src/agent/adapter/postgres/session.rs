@@ -6,11 +6,12 @@ use std::fmt::Display;
 use std::future::poll_fn;
 use std::sync::Arc;
 
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSql, ToSql, Type};
-use tokio_postgres::{AsyncMessage, Client, Error, NoTls, Statement};
+use tokio_postgres::{AsyncMessage, Client, Connection, Error, NoTls, Socket, Statement};
 
 use super::sql::{LookError, bounded};
 use super::{files, passfile};
@@ -159,9 +160,10 @@ pub struct Session {
     /// The version of the running server, without the distributor's suffix. The installed binaries
     /// may have been replaced since it started.
     pub version: String,
-    /// The server process.
+    /// The server process, if it is on this host.
     pub(super) pid: Option<u32>,
     client: Client,
+    task: tokio::task::AbortHandle,
     /// The last warning from the server.
     warned: Arc<Mutex<String>>,
     prepared: Mutex<HashMap<&'static str, Statement>>,
@@ -220,13 +222,22 @@ impl Session {
         if let Some(password) = passfile::password(config, &config.user) {
             settings.password(password);
         }
-        let (client, mut connection) = bounded(settings.connect(NoTls)).await?;
+        let (client, connection) = bounded(settings.connect(NoTls)).await?;
+        let pid = backend_pid(&client).await;
+        Ok(Self { pid, ..Self::over(client, connection).await? })
+    }
+
+    /// Takes over a connection that has logged in.
+    pub(crate) async fn over(
+        client: Client,
+        mut connection: Connection<Socket, impl AsyncRead + AsyncWrite + Unpin + Send + 'static>,
+    ) -> Result<Self, LookError> {
         let version = connection.parameter("server_version").unwrap_or_default();
         let version = version.split(' ').next().unwrap_or_default().to_owned();
         let unchecked = connection.parameter("server_encoding") == Some("SQL_ASCII");
         let warned: Arc<Mutex<String>> = Arc::default();
         let kept = warned.clone();
-        tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
                 if let AsyncMessage::Notice(notice) = message
                     && *notice.code() == SqlState::WARNING
@@ -242,8 +253,9 @@ impl Session {
         }
         Ok(Self {
             version,
-            pid: backend_pid(&client).await,
+            pid: None,
             client,
+            task: task.abort_handle(),
             warned,
             prepared: Mutex::default(),
         })
@@ -257,6 +269,11 @@ impl Session {
     /// Whether the connection is closed.
     pub fn is_closed(&self) -> bool {
         self.client.is_closed()
+    }
+
+    /// Closes the connection. Dropping the session would wait for the server's outstanding replies.
+    pub(super) fn abort(&self) {
+        self.task.abort();
     }
 
     async fn statement(&self, sql: &'static str) -> Result<Statement, Error> {

@@ -8,10 +8,13 @@ use crate::model::vitals::{Vital, Vitals};
 use crate::model::{Timestamp, WallTime};
 use crate::os;
 
-/// One statement, because the statistics are copied once for each transaction.
-const VITALS: &str = "\
+/// One statement, because the statistics are copied once for each transaction. `$statuses` lists the
+/// archiver's status files.
+macro_rules! vitals {
+    ($statuses:literal) => { concat!("\
     WITH clients AS MATERIALIZED (SELECT pid, state, xact_start, application_name FROM pg_stat_get_activity(NULL) \
-        WHERE backend_type = 'client backend' AND NOT (application_name = 'quorate' AND client_addr IS NULL)), \
+        WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() \
+        AND NOT (application_name = 'quorate' AND client_addr IS NULL)), \
     databases AS MATERIALIZED (SELECT oid, datname::text AS name, age(datfrozenxid)::bigint AS transactions, \
         mxid_age(datminmxid)::bigint AS multixacts FROM pg_database), \
     failures AS MATERIALIZED (SELECT name, pg_stat_get_db_checksum_failures(oid) AS count, \
@@ -25,7 +28,7 @@ const VITALS: &str = "\
             - coalesce(current_setting('reserved_connections', true), '0')::bigint AS session_limit, \
         (SELECT sum(count)::bigint FROM failures) AS checksum_failures, \
         CASE WHEN current_setting('archive_mode') <> 'off' THEN \
-            (SELECT count(*) FROM pg_ls_dir('pg_wal/archive_status') f WHERE f LIKE '%.ready') \
+            (SELECT count(*) FROM ", $statuses, " WHERE name LIKE '%.ready') \
             * pg_size_bytes(current_setting('wal_segment_size')) END AS archive, \
         totals.*, states.*, slots.*, xid.*, multi.*, oldest.*, prepared.*, damage.* \
     FROM wal \
@@ -45,7 +48,11 @@ const VITALS: &str = "\
     LEFT JOIN (SELECT (extract(epoch FROM now() - prepared) * 1000)::bigint AS prepared, left(gid, 80) AS gid \
         FROM pg_prepared_xact() ORDER BY 1 DESC LIMIT 1) prepared ON true \
     LEFT JOIN (SELECT name AS damaged, (extract(epoch FROM at) * 1000)::bigint AS damaged_at \
-        FROM failures WHERE at IS NOT NULL ORDER BY at DESC LIMIT 1) damage ON true";
+        FROM failures WHERE at IS NOT NULL ORDER BY at DESC LIMIT 1) damage ON true") };
+}
+const VITALS: &str = vitals!("pg_ls_dir('pg_wal/archive_status') name");
+/// This function needs no superuser, but is slower with a long backlog.
+const VITALS_OF_MONITOR: &str = vitals!("pg_ls_archive_statusdir()");
 
 /// The counters whose rates are vitals.
 const RATES: [(Vital, &str); 4] = [
@@ -94,7 +101,21 @@ impl Reader {
         let row = self.session.as_ref()?.query_one(VITALS, &[]).await;
         let row =
             row.inspect_err(|error| tracing::debug!("cannot read the vitals: {error}")).ok()?;
-        self.add_rates(&row, vitals);
+        self.add(row, sql::own_transactions(), vitals)
+    }
+
+    /// The same over a session that has committed `own_transactions`.
+    pub(super) async fn read_as_monitor(
+        &mut self,
+        session: &Session,
+        own_transactions: u64,
+        vitals: &mut Vitals,
+    ) -> Result<Option<Damage>, LookError> {
+        Ok(self.add(session.query_one(VITALS_OF_MONITOR, &[]).await?, own_transactions, vitals))
+    }
+
+    fn add(&mut self, row: Row, own_transactions: u64, vitals: &mut Vitals) -> Option<Damage> {
+        self.add_rates(&row, own_transactions, vitals);
         vitals.set_each(Vital::Sessions, pairs(&row, "states", "sessions"));
         vitals.set_each(Vital::SlotWal, pairs(&row, "slots", "retained"));
         for (vital, column) in [
@@ -120,9 +141,9 @@ impl Reader {
         Some(Damage { database: row.get("damaged"), at })
     }
 
-    fn add_rates(&mut self, row: &Row, vitals: &mut Vitals) {
+    fn add_rates(&mut self, row: &Row, own_transactions: u64, vitals: &mut Vitals) {
         let values = RATES.map(|(_, column)| number(row, column));
-        let now = Counters { at: os::now(), values, own_transactions: sql::own_transactions() };
+        let now = Counters { at: os::now(), values, own_transactions };
         if let Some(before) = &self.last {
             for (index, (vital, _)) in RATES.into_iter().enumerate() {
                 // A counter that was reset has no rate.

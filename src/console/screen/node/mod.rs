@@ -54,6 +54,7 @@ impl Tab {
     fn of(view: &ClusterView, node: &NodeView) -> &'static [Tab] {
         use Tab::*;
         match view.engine {
+            _ if view.has_own_login() => &[Health, Activity, Replication, Settings],
             _ if view.supervisor.is_some() => &[Health],
             _ if node.declared == Role::Witness => &[Health, AgentLog],
             DatabaseKind::Postgres => &[Health, Activity, Log, AgentLog, Replication, Settings],
@@ -194,7 +195,7 @@ impl Component for NodeScreen {
     fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         let Some(node) = model.node_view() else { return Page::new(vec![]) };
         let mut page = match (inspection(model), model.found()) {
-            _ if view.supervisor.is_some() => {
+            _ if view.supervisor.is_some() && tab(model) == Tab::Health => {
                 return view::supervised::node_page(model, view, node);
             }
             _ if tab(model) == Tab::Health => return health::page(model, view, node),
@@ -216,10 +217,16 @@ impl Component for NodeScreen {
     }
 
     fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
-        let Some(node) = model.node_view().filter(|_| view.supervisor.is_none()) else {
+        let Some(node) =
+            model.node_view().filter(|_| view.supervisor.is_none() || view.has_own_login())
+        else {
             return view::zones::of_cluster(model, view);
         };
-        let (mut lines, current) = (health::summary_lines(view, node), tab(model));
+        let current = tab(model);
+        let mut lines = match view.supervisor {
+            Some(_) => crate::presentation::answers::lines(view, model.since()),
+            None => health::summary_lines(view, node),
+        };
         if current != Tab::Health {
             let own = inspection(model).and_then(activity::summary);
             lines.splice(1.., own.unwrap_or_else(|| vec![super::runbook::cluster_line(view)]));

@@ -60,8 +60,11 @@ pub(super) fn page<'a>(model: &'a Model, found: &'a Replication) -> Page<'a> {
             Said::new().say(ink, format!("{label}: {file} at {}", model.clock(*at)))
         }));
     }
-    let foot = Said::new()
-        .say(Ink::Muted, "the agent advances the quorate_ slots, which are normally inactive");
+    let foot = match found.slots.iter().any(|slot| slot.name.starts_with("quorate_")) {
+        true => Said::new()
+            .say(Ink::Muted, "the agent advances the quorate_ slots, which are normally inactive"),
+        false => Said::new(),
+    };
     Page {
         foot,
         ..Page::new(vec![list::text(model, "archive", "ARCHIVE", &archive).least(4), slots])

@@ -179,7 +179,7 @@ impl Procedure for SupervisedSwitchover {
             Tool::Sentinel | Tool::RedisCluster => {
                 proved.unwrap_or_else(|| Basis::NoFinalOffset.unknown())
             }
-            Tool::Patroni | Tool::Etcd => run.plan.loss.clone(),
+            Tool::Patroni | Tool::Etcd | Tool::Postgres => run.plan.loss.clone(),
         };
         let mut parts = planner.verify_supervised(tool);
         // A second election in between may have lost what the first one kept.

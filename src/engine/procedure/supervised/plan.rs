@@ -20,6 +20,9 @@ pub(super) fn draft_supervised(
     tool: Tool,
 ) -> Result<Plan, NoPlan> {
     let (what, name) = (&request.what, tool.name());
+    if !tool.switches_over() {
+        return Err(unsupported(format!("quorate only observes this {name}, and changes no role")));
+    }
     let observation =
         planner.observation().ok_or_else(|| unsupported(planner.state_why.to_string()))?;
     let serving = observation
@@ -48,7 +51,7 @@ pub(super) fn draft_supervised(
     let to = choose(&candidates, wanted.as_ref())?;
     let mut blast_radius = vec![match tool {
         Tool::Etcd => "writes wait during the election; connections stay open".to_owned(),
-        Tool::Patroni | Tool::Sentinel | Tool::RedisCluster => {
+        _ => {
             format!("client sessions on {from} are closed; they reconnect to {to}")
         }
     }];
@@ -95,7 +98,7 @@ pub(super) fn draft_supervised(
 
 fn expected_loss(tool: Tool, from: &NodeId, to: &NodeId) -> LossAccount {
     match tool {
-        Tool::Patroni => Basis::PatroniStops.unknown(),
+        Tool::Patroni | Tool::Postgres => Basis::PatroniStops.unknown(),
         Tool::Sentinel | Tool::RedisCluster => {
             Basis::HandsOver { from: from.clone(), to: to.clone() }.proves(vec![from.clone()], &[])
         }
@@ -116,7 +119,7 @@ fn steps(tool: Tool, from: &NodeId, to: &NodeId, is_standby: bool) -> Vec<Step> 
         budget: Span::secs(seconds),
     };
     let ask = match tool {
-        Tool::Patroni => format!("ask Patroni to switch over from {from} to {to}"),
+        Tool::Patroni | Tool::Postgres => format!("ask {name} to switch over from {from} to {to}"),
         Tool::Sentinel | Tool::RedisCluster => format!(
             "raise the priority of {to}, pause {from} until {to} has its writes, run SENTINEL FAILOVER, demote {from}"
         ),

@@ -25,7 +25,12 @@ impl Archiver {
         let file = files::unarchived(data_dir).into_iter().next()?;
         let ready = data_dir.join(format!("pg_wal/archive_status/{file}.ready"));
         let since = ready.metadata().ok()?.modified().ok()?.elapsed().ok()?;
-        let age = Span(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)).min(self.took);
+        self.stall(file, Span(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)))
+    }
+
+    /// The failure that shows only in how long the oldest file has waited.
+    pub(crate) fn stall(&self, file: String, waited: Span) -> Option<ArchiveFails> {
+        let age = waited.min(self.took);
         let ends = self.lives.is_some_and(|lives| lives < HANGS_MIN && age >= lives + ENDS_MIN);
         let fails = ArchiveFails { file, age, times: 0, ends, said: String::new() };
         (ends || age >= HANGS_MIN).then_some(fails)

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::agent::adapter::catch_up::nth;
 use crate::agent::adapter::postgres::sql::PrimaryLook;
-use crate::model::observation::StandbyFacts;
+use crate::model::observation::{Blocked, StandbyFacts};
 use crate::model::{Lsn, NodeId, Span, SyncSet, Timestamp};
+
+/// A commit that has waited this long for its standbys counts as blocked.
+pub(crate) const WAIT_MAX: Span = Span::secs(2);
 
 /// The waiting commits as of the last poll.
 #[derive(Debug, Default)]
@@ -37,6 +40,27 @@ impl CommitWaits {
     /// The longest wait; `None` if no commit waits.
     pub(crate) fn longest(&self, now: Timestamp) -> Option<Span> {
         self.waiting.values().map(|(since, _)| now.since(*since)).max()
+    }
+
+    /// Why clients cannot write. `read_only` is the result of `read_only_databases`.
+    pub(crate) fn blocked_writes(
+        &self,
+        now: Timestamp,
+        poll: &PrimaryLook,
+        read_only: &[String],
+    ) -> Option<Blocked> {
+        let for_all = read_only.iter().any(String::is_empty).then(|| Blocked::FOR_ALL_ROLES.into());
+        let longest = self.longest(now).filter(|longest| *longest >= WAIT_MAX);
+        Some(match (poll.guarded.read_only.clone().or(for_all), poll.full, longest) {
+            (Some(source), ..) => Blocked::ReadOnly { source },
+            (_, Some(limit), _) => Blocked::Full { limit },
+            (.., Some(longest)) => Blocked::Waiting {
+                sessions: u32::try_from(poll.waiters.len()).unwrap_or(u32::MAX),
+                // Round to whole seconds, because every change makes the report count as new.
+                longest: Span::secs(longest.0 / 1_000_000_000),
+            },
+            _ => Blocked::Database { database: read_only.first()?.clone() },
+        })
     }
 
     /// Up to where each streaming standby lets commits return.

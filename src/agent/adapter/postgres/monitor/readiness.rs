@@ -31,7 +31,7 @@ const SENDERS: &str = "SELECT DISTINCT application_name, \
     LEFT JOIN pg_stat_ssl USING (pid) LEFT JOIN pg_stat_gssapi USING (pid) \
     WHERE state <> 'startup' ORDER BY 2, 1 LIMIT 100";
 /// Shorter recovery conflicts are normal on a standby and are not reported.
-const CONFLICT_MIN: Span = Span::secs(2);
+pub(crate) const CONFLICT_MIN: Span = Span::secs(2);
 /// How often to look up what is blocking replay.
 const ASK_INTERVAL: Span = Span::secs(1);
 /// The minimum time between restarts of a standby that is broken or has too low settings.
@@ -77,6 +77,32 @@ impl ReplayBlock {
     pub(crate) fn is_any(&self) -> bool {
         self.since.is_some()
     }
+}
+
+/// What blocks replay on a standby that was paused, and how to fix it.
+pub(crate) fn manual_pause(node: &NodeId) -> (String, String) {
+    let hint =
+        format!("SELECT pg_wal_replay_resume() on {node}, once the pause is no longer needed");
+    ("a manual pause (pg_wal_replay_pause)".into(), hint)
+}
+
+/// The same for a recovery conflict. `wait` gets the first of the sessions.
+pub(crate) fn held_by_sessions(
+    holders: &[sql::Holder],
+    node: &NodeId,
+    wait: &mut Option<LockWaits>,
+) -> (String, String) {
+    let Some(first) = holders.first() else {
+        return ("a conflict that has ended or is not visible".into(), String::new());
+    };
+    *wait = Some(LockWaits { sessions: 1, blocker: Some((first.pid, first.who.clone())) });
+    let who: Vec<&str> = holders.iter().take(3).map(|h| h.who.as_str()).collect();
+    let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
+    let hint = match pids[..] {
+        [pid] => format!("SELECT pg_terminate_backend({pid}) on {node}"),
+        _ => format!("SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {node}"),
+    };
+    (format!("{} ({})", counted(holders.len(), "session"), who.join("; ")), hint)
 }
 
 /// The latest results of the test replication connections to the peers.
@@ -447,29 +473,12 @@ impl Driver {
                 let by = format!("settings lower than the primary's: {}", short.join(", "));
                 return Ok((by, format!("a restart of {me}'s database by its agent"), true));
             }
-            let hint = format!(
-                "SELECT pg_wal_replay_resume() on {me}, once the pause is no longer needed"
-            );
-            return Ok(("a manual pause (pg_wal_replay_pause)".into(), hint, false));
+            let (by, hint) = manual_pause(&me);
+            return Ok((by, hint, false));
         }
         if poll.conflicts {
             let holders = sql::holders(self.client().await?).await?;
-            let who: Vec<&str> = holders.iter().take(3).map(|h| h.who.as_str()).collect();
-            if who.is_empty() {
-                return Ok((
-                    "a conflict that has ended or is not visible".into(),
-                    String::new(),
-                    false,
-                ));
-            }
-            let by = format!("{} ({})", counted(holders.len(), "session"), who.join("; "));
-            let blocker = holders.first().map(|first| (first.pid, first.who.clone()));
-            self.upstream.replay_block.wait = Some(LockWaits { sessions: 1, blocker });
-            let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
-            let hint = match pids[..] {
-                [pid] => format!("SELECT pg_terminate_backend({pid}) on {me}"),
-                _ => format!("SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {me}"),
-            };
+            let (by, hint) = held_by_sessions(&holders, &me, &mut self.upstream.replay_block.wait);
             return Ok((by, hint, false));
         }
         let by = format!("recovery_min_apply_delay = {}", poll.delay);

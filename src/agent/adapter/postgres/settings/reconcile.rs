@@ -14,6 +14,7 @@ use crate::agent::adapter::catch_up::{CatchUp, followers, nth};
 use crate::agent::adapter::postgres::archive::Archive;
 use crate::agent::adapter::postgres::monitor::cancelled_waits::{Confirmed, Sampled, ServerLog};
 use crate::agent::adapter::postgres::monitor::commit_waits::CommitWaits;
+use crate::agent::adapter::postgres::monitor::commit_waits::WAIT_MAX;
 use crate::agent::adapter::postgres::replication::receivers::Connection;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::session::Session;
@@ -49,8 +50,6 @@ const UNFILLED_MIN_FREE_BYTES: u64 = 2 << 30;
 /// How long a notice, such as one about a reverted setting, stays on the screen.
 const NOTED_MAX: Span = Span::secs(12);
 
-/// A commit that has waited this long for its standbys counts as blocked.
-const WAIT_MAX: Span = Span::secs(2);
 /// How long polls of a live primary may fail before its settings count as unknown.
 const UNSEEN_MAX: Span = Span::secs(1);
 
@@ -655,24 +654,8 @@ impl Driver {
 
     /// Determines whether client writes are blocked, and why.
     fn check_blocked_writes(&mut self, poll: &PrimaryLook) {
-        let longest = self.settings.monitor.waits.longest(os::now());
-        let sessions = u32::try_from(poll.waiters.len()).unwrap_or(u32::MAX);
-        let for_all = self.settings.monitor.read_only.iter().any(String::is_empty);
-        let for_all = for_all.then(|| Blocked::FOR_ALL_ROLES.to_owned());
-        let read_only = poll.guarded.read_only.clone().or(for_all);
-        self.settings.monitor.blocked = match longest.filter(|longest| *longest >= WAIT_MAX) {
-            _ if read_only.is_some() => read_only.map(|source| Blocked::ReadOnly { source }),
-            _ if poll.full.is_some() => poll.full.map(|limit| Blocked::Full { limit }),
-            Some(longest) => {
-                // Round to whole seconds, because every change makes the report count as new.
-                let longest = Span::secs(longest.0 / 1_000_000_000);
-                Some(Blocked::Waiting { sessions, longest })
-            }
-            None => {
-                let database = self.settings.monitor.read_only.first().cloned();
-                database.map(|database| Blocked::Database { database })
-            }
-        };
+        let monitor = &mut self.settings.monitor;
+        monitor.blocked = monitor.waits.blocked_writes(os::now(), poll, &monitor.read_only);
     }
 
     /// The standbys that have acknowledged nothing for as long as blocked commits have waited.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Kind;
 use crate::agent::adapter::postgres::session::{Row, Session};
+use crate::agent::adapter::postgres::sql::LookError;
 use crate::agent::adapter::postgres::{settings, without_secrets};
 use crate::config::agent::PostgresConfig;
 use crate::config::drift;
@@ -53,25 +54,33 @@ pub(in crate::agent) async fn add(postgres: &PostgresConfig, found: &mut Setting
     }
 }
 
+/// The settings that can be compared between servers.
+pub(crate) async fn values(session: &Session) -> Result<BTreeMap<String, Setting>, LookError> {
+    let mut section = BTreeMap::new();
+    for row in session.query(QUERY, &[]).await? {
+        let [name, value, kind, source] =
+            ["name", "value", "vartype", "source"].map(|at| row.get::<_, String>(at));
+        // A connection's options hide the server's own value.
+        if source != "client" && !PER_NODE.contains(&&*name) {
+            let value = shown(&name, &value, kind == "string");
+            section.insert(name, value);
+        }
+    }
+    Ok(section)
+}
+
 async fn of_server(
     postgres: &PostgresConfig,
 ) -> Result<(BTreeMap<String, Setting>, Option<Vec<HbaRule>>), String> {
     let session = Session::connect(postgres).await.map_err(|error| error.to_string())?;
-    let rows = session.query(QUERY, &[]).await.map_err(|error| error.to_string())?;
-    let version = rows.iter().find(|row| row.get::<_, String>("name") == "server_version_num");
-    let version = version.and_then(|row| row.get::<_, String>("value").parse::<u32>().ok());
+    let mut section = values(&session).await.map_err(|error| error.to_string())?;
+    let version = match section.get("server_version_num") {
+        Some(Setting::Text(number)) => number.parse::<u32>().ok(),
+        _ => None,
+    };
     let known = settings::known(version.ok_or("the server reported no version")? / 10_000);
-    let managed: Vec<_> = known.filter(|s| s.kind == Kind::Moving).map(|s| s.name).collect();
-    let mut section = BTreeMap::new();
-    for row in rows {
-        let [name, value, kind, source] =
-            ["name", "value", "vartype", "source"].map(|at| row.get::<_, String>(at));
-        // The agent's connection options hide the server's own value.
-        if source == "client" || PER_NODE.contains(&&*name) || managed.contains(&&*name) {
-            continue;
-        }
-        let value = shown(&name, &value, kind == "string");
-        section.insert(name, value);
+    for managed in known.filter(|setting| setting.kind == Kind::Moving) {
+        section.remove(managed.name);
     }
     let rules = session.query(HBA, &[]).await.map_err(|error| error.to_string())?;
     let mappings = match version >= Some(150_000) {

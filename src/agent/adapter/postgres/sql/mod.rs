@@ -164,7 +164,7 @@ pub async fn write_path(client: &Session) -> Result<(), LookError> {
     client.query(sql, &[]).await.map(drop)
 }
 
-fn millis(row: &Row, column: &str) -> Option<Span> {
+pub(super) fn millis(row: &Row, column: &str) -> Option<Span> {
     row.try_get::<_, Option<i64>>(column)
         .ok()
         .flatten()

@@ -200,7 +200,7 @@ const STANDBYS: &str = "\
     coalesce(host(client_addr), 'the local socket') AS place \
     FROM pg_stat_replication ORDER BY application_name";
 
-fn lsn(row: &Row, column: &str) -> Lsn {
+pub(crate) fn lsn(row: &Row, column: &str) -> Lsn {
     row.try_get::<_, Option<String>>(column)
         .ok()
         .flatten()
@@ -220,12 +220,19 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
     if recovery {
         return Ok(Look::Standby(look_standby(client).await?));
     }
+    look_primary(client, own_settings(client)).await.map(Look::Primary)
+}
+
+pub(crate) async fn look_primary(
+    client: &Session,
+    overrides: impl Future<Output = Result<Vec<OwnSetting>, LookError>>,
+) -> Result<PrimaryLook, LookError> {
     // Read the acknowledgements before the waiting sessions; see `cancelled_waits`.
     let (rows, row, own) = tokio::try_join!(
         biased;
         client.query(STANDBYS, &[]),
         client.query_one(PRIMARY, &[]),
-        own_settings(client)
+        overrides
     )?;
     let full = is_full(client, &row).await?;
     let written = lsn(&row, "written");
@@ -247,7 +254,7 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
             }
         })
         .collect();
-    Ok(Look::Primary(PrimaryLook {
+    Ok(PrimaryLook {
         written,
         flushed: lsn(&row, "flushed"),
         inserted: lsn(&row, "inserted"),
@@ -273,7 +280,7 @@ pub async fn look(client: &Session) -> Result<Look, LookError> {
             .unwrap_or_default(),
         sessions: sessions(&row),
         standbys,
-    }))
+    })
 }
 
 /// Advisory locks and `CREATE INDEX CONCURRENTLY` wait by design, and are not counted. The blocker is

@@ -1,0 +1,107 @@
+//! What is particular to servers that are known only through SQL. The other checks judge their facts as they
+//! do an agent's.
+
+use super::Case;
+use crate::health::answers::{Answers, Missing};
+use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::link::sql::{identifier, literal};
+use crate::model::queried::Gap;
+use crate::model::view::{ClusterState, NodeView, Verdict};
+use crate::model::writes::Writes;
+
+/// Whether there is a primary, where no tool names one.
+pub(super) fn primary(case: &Case<'_>, answers: &mut Answers) {
+    let view = case.view;
+    let Some(node) = view.primary.as_ref().and_then(|id| case.node(id)) else {
+        return answers.add(Part::Primary, without_primary(case));
+    };
+    let evidence = case.queried(node).ok_or(Missing::Explained);
+    answers.judge((Part::Primary, None), evidence, |_| None);
+}
+
+fn without_primary(case: &Case<'_>) -> Finding {
+    let view = case.view;
+    if view.state == ClusterState::Critical {
+        let found = Code::NoPrimary.about("cluster").quoting(&view.why);
+        return found.remedied("start the primary, or promote a standby");
+    }
+    let upstream = |node| case.server(node)?.get().receiving_from.as_ref();
+    let found = Code::PrimaryUnknown.about("cluster").quoting(&view.why);
+    match view.nodes.iter().find_map(upstream) {
+        Some(upstream) => {
+            found.remedied(format!("add or check the URL of the upstream, {upstream}"))
+        }
+        None => found.remedied("check the servers, the login and the network"),
+    }
+}
+
+pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
+    for node in &case.view.nodes {
+        let Some(own) = case.queried(node).map(|fresh| fresh.get()) else { continue };
+        let id = &node.node;
+        let is_primary = case.view.primary.as_ref() == Some(id);
+        let mut found = vec![];
+        found.extend(own.writes_beside.as_ref().map(|other| {
+            (Code::SecondWriter.about(id))
+                .saying(format!("{id} and {other} both accept writes"))
+                .remedied("stop the one that applications should not use")
+        }));
+        if is_primary && own.lacks_standbys {
+            found.push(Code::StandbyLacking.about(id));
+        } else if is_primary {
+            found.extend(super::writes::check(case, id, &own.facts));
+        }
+        found.into_iter().for_each(|one| answers.add(Part::Primary, one));
+        let damage = own.facts.corruption.as_ref().map(|what| {
+            (Code::DataCorrupt.about(id).saying(format!("{id} is damaged: {what}")))
+                .remedied(format!("repair or replace {id}, then reset its statistics"))
+        });
+        let gap = own.gap.as_ref().and_then(|gap| of_gap(node, gap, is_primary));
+        damage.into_iter().chain(gap).for_each(|one| answers.add(Part::Members, one));
+    }
+}
+
+fn of_gap(node: &NodeView, gap: &Gap, is_primary: bool) -> Option<Finding> {
+    let id = &node.node;
+    Some(match gap {
+        Gap::Privilege(role) => (Code::PrivilegeMissing.about(id))
+            .saying(format!("role {role} may not read the statistics"))
+            .detailed(format!("role {role} may not read the statistics of {id}"))
+            .remedied(format!("run {}", Gap::grant(role)))
+            .writes(if is_primary { Writes::Unknown } else { Writes::Yes }),
+        Gap::Failure(_) if matches!(node.verdict, Verdict::Failed | Verdict::Suspect) => {
+            return None;
+        }
+        Gap::Failure(why) => {
+            Code::NotChecked.about(id).quoting(&format!("cannot query {id}: {why}"))
+        }
+    })
+}
+
+/// Replaces a remedy that an agent would carry out with what the operator can do.
+pub(in crate::health) fn by_hand(finding: Finding) -> Finding {
+    const SETTING: &str = "default_transaction_read_only";
+    let remedy = match &finding.action {
+        Action::TerminateSession { node, pid } => {
+            format!("run SELECT pg_terminate_backend({pid}) on {node}")
+        }
+        Action::ResumeReplay { node } => format!("run SELECT pg_wal_replay_resume() on {node}"),
+        Action::DropSlot { node, slot } => {
+            let slot = literal(slot);
+            format!("if it is unused, run SELECT pg_drop_replication_slot({slot}) on {node}")
+        }
+        Action::AllowWrites { database: Some(name), .. } => {
+            format!("run ALTER DATABASE {} RESET {SETTING}", identifier(name))
+        }
+        Action::AllowWrites { .. } => {
+            let detail = finding.detail.clone();
+            return finding.detailed(detail).by(Action::Manual);
+        }
+        Action::RestartServer { node } => format!("read the server's log on {node}"),
+        _ if finding.is(Code::LagUnknown) => {
+            format!("check that {} follows the primary's timeline", finding.subject)
+        }
+        _ => return finding,
+    };
+    finding.remedied(remedy).by(Action::Manual)
+}

@@ -8,6 +8,7 @@ use sha2::{Digest as _, Sha256};
 use super::sources::Texts;
 use crate::model::ClusterId;
 use crate::model::drift::{Drift, Setting, Settings};
+use crate::model::link::Link;
 use crate::model::notification::Severity;
 use crate::model::text::counted;
 
@@ -132,6 +133,45 @@ pub(crate) fn critical(mut settings: Settings) -> Settings {
     Settings { hba: None, ..settings }
 }
 
+/// What a server's linked peers are compared with.
+pub(crate) fn for_peers(settings: &Settings) -> Settings {
+    let server = settings.sections.get_key_value("postgresql");
+    let sections =
+        server.map(|(name, values)| (name.clone(), values.clone())).into_iter().collect();
+    Settings { hba: settings.hba.clone(), ..critical(Settings { sections, ..Settings::default() }) }
+}
+
+/// How the primary at this end of a link differs from that of its peer. Both are the results of `for_peers`.
+/// The rules of `link_users` name the other end's hosts, and so differ by design.
+pub(crate) fn of_link(
+    link: &Link,
+    link_users: &[&str],
+    own: &Settings,
+    peer: &Settings,
+) -> Vec<String> {
+    let of_clients = |settings: &Settings| {
+        let mut hba = settings.hba.clone();
+        for rule in hba.iter_mut().flatten() {
+            rule.users.retain(|user| !link_users.contains(&user.as_str()));
+            rule.databases.retain(|name| ["all", "replication", &link.database].contains(&&**name));
+        }
+        Settings { hba, ..Settings::default() }
+    };
+    let lacking = super::access_rules::lacking(&of_clients(peer), &of_clients(own));
+    let lacking = lacking.iter().map(|rule| format!("{} lacks {rule} of {}", link.own, link.peer));
+    let mut found = Vec::from_iter(lacking);
+    for (own, peer) in own.sections.values().zip(peer.sections.values()) {
+        // Only a publisher needs logical WAL, and its link fails without it.
+        let differing =
+            own.iter().filter(|(key, value)| *key != "wal_level" && peer.get(*key) != Some(value));
+        found.extend(
+            differing
+                .map(|(key, _)| format!("{key} differs between {} and {}", link.own, link.peer)),
+        );
+    }
+    found
+}
+
 /// Compares each process with the first that has the same section. The most severe come first.
 pub fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
     let shown = |value: Option<&Setting>| {
@@ -246,6 +286,29 @@ mod tests {
                 ("cluster.nodes.b.region", Some("z"), Severity::Critical),
                 ("policy.stabilise_s", None, Severity::Warning),
                 ("agent.postgres.replication_options", Some("(hidden)"), Severity::Info),
+            ]
+        );
+    }
+
+    #[test]
+    fn linked_clusters_differ_only_in_what_their_clients_depend_on() {
+        let link = serde_json::json!({"name": "l", "own": "east", "peer": "west", "publishes": true,
+            "subscribes": true, "database": "shop", "tables": [], "hosts": [], "user": "link",
+            "max_retained_bytes": 0, "max_lag": 0});
+        let server = |value: &str, network: &str| {
+            let value = serde_json::json!({ "text": value });
+            let all = serde_json::json!({
+                "sections": {"postgresql": {"fsync": value, "work_mem": value}, "cluster": {"name": value}},
+                "hba": [{"kind": "host", "databases": ["shop", "other"], "users": ["link", "app"],
+                    "address": network, "method": "md5"}]});
+            for_peers(&serde_json::from_value(all).unwrap())
+        };
+        let (own, peer) = (server("on", "10.1.0.0/16"), server("off", "10.2.0.0/16"));
+        assert_eq!(
+            of_link(&serde_json::from_value(link).unwrap(), &["link"], &own, &peer),
+            [
+                "east lacks the pg_hba.conf rule \"host shop app 10.2.0.0/16 md5\" of west",
+                "fsync differs between east and west"
             ]
         );
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::model::leader::PlaneStatus;
+use crate::model::link::Link;
 use crate::model::notification::ChannelStatus;
 use crate::model::outlook::IfDied;
 use crate::model::reason::NodeReason;
@@ -51,6 +52,8 @@ pub(crate) struct Facts {
     pub(crate) probe_age_max: Span,
     /// An estimate of the time that a failover would lose.
     pub(crate) exposure: Option<Span>,
+    /// How this cluster differs from the peer of a link.
+    pub(crate) link_differences: Vec<(Link, Vec<String>)>,
     pub(crate) error_budget: Budget,
 }
 

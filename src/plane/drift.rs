@@ -52,6 +52,10 @@ impl Drift {
         });
     }
 
+    pub(super) fn for_peers(&self, node: &NodeId) -> Option<Settings> {
+        self.agents.get(node).map(drift::for_peers)
+    }
+
     /// What each server lacks to admit the clients of each other.
     pub(super) fn access(&self, cluster: &Cluster) -> Vec<Difference> {
         let known =

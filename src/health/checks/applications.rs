@@ -205,6 +205,14 @@ pub(super) fn jobs(case: &Case<'_>, answers: &mut Answers) {
 }
 
 pub(super) fn links(case: &Case<'_>, answers: &mut Answers) {
+    for (link, differences) in case.plane.iter().flat_map(|facts| &facts.link_differences) {
+        let Some(first) = differences.first() else { continue };
+        let found =
+            Code::PeerDiffers.about(&link.peer).quoting(first).detailed(differences.join("; "));
+        // Clients are diverted only between clusters that both accept writes.
+        let is_mutual = link.publishes && link.subscribes;
+        answers.add(Part::Links, if is_mutual { found } else { found.into_advice() });
+    }
     for link in case.view.own_links() {
         let label = link.label();
         let evidence = match link.problem().filter(|_| link.state == LinkState::Unknown) {

@@ -290,6 +290,8 @@ codes! {
         warning("link {} is not streaming properly", "see quorate link status").alerts(LinkUnhealthy).listed().failure(),
     LinkUnknown "link_unknown" Links =>
         warning("the state of link {} is unknown", "check the primaries of both clusters").unknown().alerts(LinkUnhealthy).listed(),
+    PeerDiffers "peer_differs" Links =>
+        warning("linked cluster {} has other access rules or settings", "configure this cluster and {} alike").after(30),
     LinkCopying "link_copying" Links => warning("link {} is making its first copy", "wait for the copy").recorded(),
     LinkConflicts "link_conflicts" Links =>
         info("link {} has new conflicts", "let only one cluster write each row").alerts(LinkConflict),

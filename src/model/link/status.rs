@@ -152,6 +152,10 @@ pub struct PeerFacts {
     pub(crate) copies: Vec<Flow>,
     /// When it last may have lost commits, however long ago.
     pub(crate) last_loss: Option<WallTime>,
+    /// The access rules and critical settings of its primary.
+    pub(crate) settings: Option<crate::model::drift::Settings>,
+    /// The roles with which it subscribes.
+    pub(crate) users: Vec<String>,
     /// Its poolers that lead to a peer.
     pub(crate) poolers: Vec<super::PeerPooler>,
 }

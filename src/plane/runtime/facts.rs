@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Plane;
 use crate::health::Facts;
+use crate::model::link::Link;
 use crate::model::view::ClusterView;
 use crate::model::{NodeId, Span, WallTime};
 use crate::os;
@@ -19,6 +20,7 @@ pub(super) struct Observed {
     pub(super) subjects: BTreeMap<NodeId, String>,
     /// Why an agent's messages cannot be read, until its next readable report.
     pub(super) unreadable: BTreeMap<NodeId, String>,
+    pub(super) link_differences: Vec<(Link, Vec<String>)>,
     pub(super) last_loss: Option<WallTime>,
 }
 
@@ -84,6 +86,7 @@ impl Plane {
             unsettled_probes: unsettled.map(|probe| probe.status.name).collect(),
             probe_age_max: Span(probes.max().unwrap_or_default().0 * 3),
             exposure: observed.exposure.time,
+            link_differences: observed.link_differences.clone(),
             error_budget: self.error_budget(),
         }
     }

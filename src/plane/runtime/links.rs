@@ -2,9 +2,10 @@
 
 use super::Plane;
 use super::reload::document;
+use crate::config::drift;
 use crate::engine::Input;
 use crate::engine::links::{assess, lasting_loss, news};
-use crate::model::link::PeerFacts;
+use crate::model::link::{Link, PeerFacts};
 use crate::os;
 use crate::plane::clusters::Clusters;
 use crate::store::{self, StoreError};
@@ -19,6 +20,16 @@ impl Plane {
         let views = Vec::from_iter(views.iter().map(|view| &**view));
         let own = views.iter().find(|view| view.cluster == engine.cluster().cluster_id);
         let loss = own.and_then(|own| lasting_loss(own));
+        let compare = |link: &Link| {
+            let own = &own?.for_peers;
+            let peer = &views.iter().find(|view| view.cluster == link.peer)?.for_peers;
+            let users = Vec::from_iter(own.users.iter().chain(&peer.users).map(String::as_str));
+            let found =
+                drift::of_link(link, &users, own.settings.as_ref()?, peer.settings.as_ref()?);
+            Some((link.clone(), found))
+        };
+        self.observed.link_differences =
+            engine.cluster().links.iter().filter_map(compare).collect();
         let links = assess(engine.cluster(), engine.policy(), &views);
         let peers = news(engine.cluster(), &links, &views, engine.peers());
         let is_new = peers != engine.peers().cloned().unwrap_or_default();
@@ -48,11 +59,18 @@ impl Plane {
     }
 
     pub(super) fn peer_facts(&self) -> PeerFacts {
-        let subscribes =
-            self.controller.engine().cluster().links.iter().any(|link| link.subscribes);
-        let copies = if subscribes { self.controller.survey().outside_copies() } else { vec![] };
+        let engine = self.controller.engine();
+        let links = &engine.cluster().links;
+        let users = Vec::from_iter(
+            links.iter().filter(|link| link.subscribes).map(|link| link.user.clone()),
+        );
+        let copies =
+            if users.is_empty() { vec![] } else { self.controller.survey().outside_copies() };
+        let primary = links.first().and_then(|_| engine.view().last_primary.as_ref());
         PeerFacts {
             copies,
+            settings: primary.and_then(|node| self.observed.drift.for_peers(node)),
+            users,
             last_loss: self.observed.last_loss,
             poolers: self.controller.engine().diverted_poolers(),
         }

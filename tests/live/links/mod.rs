@@ -459,3 +459,22 @@ fn the_first_creation_wins_and_a_slow_subscriber_is_named() {
     cluster.change(1, "DROP TRIGGER slow ON notes");
     cluster.both_steady();
 }
+
+#[test]
+fn a_client_that_only_the_peer_admits_is_a_finding() {
+    let cluster = linked_pair();
+    let differs = |what: &str| {
+        cluster.until_in("lab", what, |view| format!("{:?}", view.findings).contains(what))
+    };
+    let primary = cluster.both_steady()[1].primary.clone().unwrap();
+    let file = format!("lab-2/{primary}/data/pg_hba.conf");
+    let rules = "host all app 192.0.2.0/24 md5\nhost other report 192.0.2.0/24 md5\n";
+    cluster.edit_file(&file, "", rules);
+    cluster.pooled(1, "SELECT pg_reload_conf()");
+    assert!(!format!("{:?}", differs("host all app").findings).contains("other report"));
+    cluster.edit_file(&file, rules, "");
+    cluster.pooled(1, "SELECT pg_reload_conf()");
+    cluster.until_in("lab", "its end", |view| {
+        view.findings.iter().all(|one| one.code != "peer_differs")
+    });
+}

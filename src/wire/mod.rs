@@ -20,6 +20,7 @@ pub mod incidents;
 pub(crate) mod inspection;
 pub mod leader;
 pub(crate) mod libpq_tls;
+pub(crate) mod links;
 pub mod message;
 pub mod metrics;
 pub mod node_changes;

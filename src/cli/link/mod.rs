@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use color_eyre::Result;
-use color_eyre::eyre::eyre;
 
 use super::Outcome;
 use super::identity::{IdentityArguments, refused};
@@ -15,13 +14,12 @@ use super::output::{self, Format, say};
 use super::submission::{Submission, submit};
 use crate::config::Identity;
 use crate::model::link::schema::End;
-use crate::model::link::{Action, Divert, LinkReply, LinkRequest, LinkState, LinkStatus, key};
+use crate::model::link::{Divert, LinkState, LinkStatus};
 use crate::model::plan::Proposal;
 use crate::model::view::ClusterView;
 use crate::model::{ClusterId, NotDone};
 use crate::presentation::{links, number};
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::wire::links::{Refusal, Side, describe, differences, pairs};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -103,10 +101,6 @@ struct Named {
     person: IdentityArguments,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Refusal(String);
-
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let runtime = super::runtime()?;
     let result = match &arguments.command {
@@ -155,104 +149,25 @@ fn warn(ends: &[[End; 2]]) {
     print_distinct("warning: ", &Vec::from_iter(ends.iter().flatten().flat_map(End::notices)));
 }
 
-/// One cluster of a pair.
-#[derive(Clone)]
-struct Side {
-    plane: Client,
-    /// The agent of its primary.
-    agent: Client,
-    view: ClusterView,
-    name: String,
-    /// In a link of three, the cluster that is not in this pair.
-    third: Option<ClusterId>,
-}
-
-impl Side {
-    async fn open(identity: &Identity, name: &str) -> Result<Self> {
-        let plane = IdentityArguments::client(identity)?;
-        let view = IdentityArguments::view(&plane).await?;
-        directions(&view, Some(name))?;
-        let mut agents = plane.agents(identity).await?.into_iter();
-        let agent = agents.find(|(node, _)| {
-            view.primary.as_ref().is_some_and(|primary| primary.as_str() == node)
-        });
-        let (_, agent) =
-            agent.ok_or_else(|| Refusal(format!("{} has no primary", view.cluster)))?;
-        Ok(Self { plane, agent, view, name: name.into(), third: None })
-    }
-
-    fn peers(&self) -> BTreeSet<&ClusterId> {
-        let named = self.view.links.iter().filter(|link| link.name == self.name);
-        named.filter_map(|link| link.peer_of(&self.view.cluster)).collect()
-    }
-
-    fn toward(&self, peer: &ClusterId) -> Self {
-        Self { third: self.peers().into_iter().find(|id| *id != peer).cloned(), ..self.clone() }
-    }
-
-    async fn ask(&self, action: Action) -> Result<LinkReply> {
-        match self
-            .agent
-            .call(&CallRequest::Link(LinkRequest {
-                link: key(&self.name, self.third.as_ref()),
-                action,
-            }))
-            .await?
-        {
-            CallReply::Link(reply) => Ok(*reply),
-            CallReply::Refused(refusal) => {
-                Err(Refusal(format!("{}: {}", self.view.cluster, refusal.why)).into())
-            }
-            other => Err(eyre!("unexpected answer: {other:?}")),
-        }
-    }
-
-    fn links(&self) -> impl Iterator<Item = &LinkStatus> {
-        self.view.links.iter().filter(|link| link.name == self.name && link.third == self.third)
-    }
-
-    /// The direction in which it publishes.
-    fn outgoing(&self) -> Option<&LinkStatus> {
-        self.links().find(|link| link.from == self.view.cluster)
-    }
-
-    fn subscribes(&self) -> bool {
-        self.links().any(|link| link.to == self.view.cluster)
-    }
+async fn open(identity: &Identity, name: &str) -> Result<Side> {
+    let plane = IdentityArguments::client(identity)?;
+    let view = IdentityArguments::view(&plane).await?;
+    directions(&view, Some(name))?;
+    let mut agents = plane.agents(identity).await?.into_iter();
+    let agent = agents
+        .find(|(node, _)| view.primary.as_ref().is_some_and(|primary| primary.as_str() == node));
+    let (_, agent) = agent.ok_or_else(|| Refusal(format!("{} has no primary", view.cluster)))?;
+    Ok(Side { agent, view, name: name.into(), third: None })
 }
 
 impl Named {
     /// Every pair of the link, or only the one with `peer`. The cluster that was named comes first.
     async fn pairs(&self, peer: Option<&str>) -> Result<Vec<[Side; 2]>> {
         let identity = self.person.identity()?;
-        let own = Side::open(&identity, &self.name).await?;
-        let (mut sides, mut pairs) = (vec![own.clone()], vec![]);
-        for id in own.peers().into_iter().filter(|id| peer.is_none_or(|peer| peer == id.as_str())) {
-            let new = Side::open(&identity.clone().for_cluster(id.clone()), &self.name).await?;
-            pairs
-                .extend(sides.iter().map(|side| [side.toward(id), new.toward(&side.view.cluster)]));
-            sides.push(new);
-        }
-        pairs.first().ok_or_else(|| Refusal("the link has no such peer".into()))?;
-        Ok(pairs)
+        let other =
+            async |id: &ClusterId| open(&identity.for_cluster(id.clone()), &self.name).await;
+        pairs(open(&identity, &self.name).await?, peer, other).await
     }
-}
-
-/// The ends of each pair, if they are declared alike.
-async fn describe(pairs: &[[Side; 2]]) -> Result<Vec<[End; 2]>> {
-    let why = "the cluster.yaml files differ in the link's peers, direction, database, tables or conflicts";
-    let mut all = vec![];
-    for [own, peer] in pairs {
-        let (own, peer) = tokio::try_join!(own.ask(Action::Describe), peer.ask(Action::Describe))?;
-        let ends =
-            own.end.zip(peer.end).filter(|(own, peer)| own.link.terms() == peer.link.terms());
-        all.push(ends.ok_or_else(|| Refusal(why.into()))?.into());
-    }
-    Ok(all)
-}
-
-fn differences(ends: &[[End; 2]]) -> impl Iterator<Item = String> {
-    ends.iter().flat_map(|[own, peer]| own.differences(peer))
 }
 
 fn directions<'a>(

@@ -76,11 +76,12 @@ pub(super) async fn create(link: &Named, is_dry_run: bool, no_copy: bool) -> Res
         side.ask(Action::Subscribe { copies, is_exact }).await?;
         say!("{} subscribes to {publisher}.", side.view.cluster);
     }
+    let plane = IdentityArguments::client(&link.person.identity()?)?;
     let began = Instant::now();
     loop {
         // Long enough for the plane to hear of the change.
         tokio::time::sleep(Duration::from_secs(4)).await;
-        let view = IdentityArguments::view(&sides[0].plane).await?;
+        let view = IdentityArguments::view(&plane).await?;
         let found = directions(&view, Some(&link.name))?;
         if found.iter().all(|link| link.state == LinkState::Streaming || link.needs_verify)
             || began.elapsed() > START_MAX
@@ -100,7 +101,7 @@ pub(super) async fn remove(link: &Named, confirmed: &str, is_local: bool) -> Res
     }
     let sides: Vec<Side> = match is_local {
         true => {
-            let own = Side::open(&link.person.identity()?, &link.name).await?;
+            let own = super::open(&link.person.identity()?, &link.name).await?;
             own.peers().into_iter().map(|peer| own.toward(peer)).collect()
         }
         false => link.pairs(None).await?.into_flattened(),

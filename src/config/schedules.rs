@@ -30,7 +30,7 @@ pub(super) struct File {
     /// The time zone of the expressions, such as `Europe/Berlin`. Default: `UTC`.
     #[serde(alias = "timezone")]
     time_zone: Option<Spanned<String>>,
-    /// Each cluster's backups, restore tests and drift checks start later by a fixed part of this, in
+    /// Each cluster's backups, restore tests and checks start later by a fixed part of this, in
     /// seconds, up to a day. Default: 1800 in a file that clusters share, otherwise 0.
     spread_s: Option<SecondsUpTo<86_400>>,
 }
@@ -44,7 +44,7 @@ struct JobEntry {
     /// Minute, hour, day, month and weekday, in quotes, such as `"30 2 * * *"`. A sixth field in front
     /// gives the seconds. Required.
     cron: Spanned<String>,
-    /// `backup`, `restore_test`, `drift_check`, `key_rotation` or `runbook`. Required.
+    /// `backup`, `restore_test`, `drift_check`, `link_verify`, `key_rotation` or `runbook`. Required.
     run: Kind,
     /// For a backup: `full`, `diff` or `incr`. Default: `incr`.
     #[serde(rename = "type")]
@@ -74,6 +74,7 @@ enum Kind {
     Backup,
     RestoreTest,
     DriftCheck,
+    LinkVerify,
     KeyRotation,
     Runbook,
 }
@@ -107,6 +108,7 @@ impl JobEntry {
             (Kind::Backup, _) => Work::Backup(BackupTask::Incr),
             (Kind::RestoreTest, _) => Work::Backup(BackupTask::Verify),
             (Kind::DriftCheck, _) => Work::DriftCheck,
+            (Kind::LinkVerify, _) => Work::LinkVerify,
             (Kind::KeyRotation, _) => Work::KeyRotation,
             (Kind::Runbook, _) => Work::Runbook(
                 self.runbook.clone().ok_or("runbook is missing")?,
@@ -215,6 +217,7 @@ impl PlaneConfig {
             Work::Backup(_) if cluster.backup.is_none() => {
                 Some("cluster.yaml has no backup section")
             }
+            Work::LinkVerify if cluster.links.is_empty() => Some("cluster.yaml has no link"),
             Work::DriftCheck if cluster.supervisor.is_some() => Some("a drift check needs agents"),
             _ => None,
         };

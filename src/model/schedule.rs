@@ -15,6 +15,8 @@ pub(crate) enum Work {
     Backup(BackupTask),
     DriftCheck,
     KeyRotation,
+    /// A comparison of the tables of every link.
+    LinkVerify,
     /// A runbook's id, and its parameters.
     Runbook(String, BTreeMap<String, String>),
 }
@@ -26,6 +28,7 @@ impl Work {
             Self::Backup(_) => "backup",
             Self::DriftCheck => "drift_check",
             Self::KeyRotation => "key_rotation",
+            Self::LinkVerify => "link_verify",
             Self::Runbook(..) => "runbook",
         }
     }

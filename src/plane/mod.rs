@@ -26,6 +26,7 @@ mod history;
 mod lag_history;
 mod lateness;
 mod leadership;
+mod link_check;
 mod monitoring;
 pub(crate) mod recorder;
 mod resignation;

@@ -249,6 +249,12 @@ impl Console for Service {
             {
                 true
             }
+            false
+                if matches!(call, Ok(CallRequest::Link(_)))
+                    && list.allows(name, &[Permission::Plane]) =>
+            {
+                true
+            }
             false => list.may(name, Privilege::ReadStatus),
         })?;
         let reply = match call? {
@@ -313,7 +319,9 @@ impl Console for Service {
                     Privilege::Operate
                 };
                 let who = self.allow(&request, |list, name| {
-                    list.may(name, needed) || list.may(name, Privilege::ManageCluster)
+                    list.may(name, needed)
+                        || list.may(name, Privilege::ManageCluster)
+                        || !asked.action.is_change() && list.allows(name, &[Permission::Plane])
                 })?;
                 self.logical
                     .call(who, asked)

@@ -63,7 +63,7 @@ impl Controller {
         }
     }
 
-    /// Why a runbook or a restore test should not start now.
+    /// Why a runbook, a restore test or a comparison should not start now.
     pub(super) fn postponement(&self, job: &Job) -> Option<String> {
         let is_backing_up = self
             .schedule
@@ -72,7 +72,7 @@ impl Controller {
             .any(|entry| entry.running.is_some() && entry.kind == "backup");
         match job.work {
             Work::Backup(BackupTask::Verify) if is_backing_up => Some("a backup is running".into()),
-            Work::Backup(BackupTask::Verify) | Work::Runbook(..) => {
+            Work::Backup(BackupTask::Verify) | Work::Runbook(..) | Work::LinkVerify => {
                 let hold = self.engine.view().automation_off.as_ref();
                 let incident =
                     self.open_incident().map(|open| format!("incident {} is open", open.id));
@@ -96,6 +96,7 @@ impl Controller {
             _ if self.engine.view().state == ClusterState::Unknown => {
                 Err("the cluster's state is unknown".into())
             }
+            Work::LinkVerify => Ok((Task::Plane { is_own: true }, "on the plane".into())),
             &Work::Backup(task) => {
                 // The agent's report does not show a task that was only just sent.
                 let chosen = self.engine.backup_node(task, None).map_err(|refusal| refusal.why)?;

@@ -1,4 +1,4 @@
-//! The main loop's part in scheduled jobs: it checks for drift, and has the store's key rotated.
+//! The main loop's part in scheduled jobs: it checks for drift, compares links, and has the store's key rotated.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,20 @@ use super::Plane;
 use crate::model::schedule::{JobRun, Work};
 use crate::model::{Span, WallTime};
 use crate::os;
+use crate::plane::clusters::Clusters;
+use crate::plane::link_check;
 
 /// A drift check fails only after this long, because agents report their settings every 15 s.
 const DRIFT_PATIENCE: Span = Span::secs(20);
 
-/// The rotations that have been asked for, by when they were due.
-pub(super) type Rotations = BTreeMap<WallTime, oneshot::Receiver<Result<String, String>>>;
+type Outcome = Result<String, String>;
+
+/// The work that is done outside the main loop, by its job and when it was due.
+pub(super) type Delegated = BTreeMap<(String, WallTime), oneshot::Receiver<Outcome>>;
 
 impl Plane {
     /// Called on a timer.
-    pub(super) fn tend_jobs(&mut self) {
+    pub(super) fn tend_jobs(&mut self, clusters: &Clusters) {
         if self.storage.unwritable().is_some() {
             return;
         }
@@ -29,7 +33,7 @@ impl Plane {
             let result = if run.kind == Work::DriftCheck.word() {
                 self.check_drift(&run)
             } else {
-                self.rotate_key(run.due)
+                self.delegate(&run, clusters)
             };
             if let Some(result) = result {
                 let decision = self.controller.finish_job(self.now(), os::wall(), &run.job, result);
@@ -38,23 +42,33 @@ impl Plane {
         }
     }
 
-    fn check_drift(&self, run: &JobRun) -> Option<Result<String, String>> {
+    fn check_drift(&self, run: &JobRun) -> Option<Outcome> {
         let result = self.observed.drift.check(self.controller.engine().view());
         (result.is_ok() || run.started?.until(os::wall()) > DRIFT_PATIENCE).then_some(result)
     }
 
-    fn rotate_key(&mut self, due: WallTime) -> Option<Result<String, String>> {
-        let pending = self.rotations.entry(due).or_insert_with(|| {
+    fn delegate(&mut self, run: &JobRun, clusters: &Clusters) -> Option<Outcome> {
+        let key = (run.job.clone(), run.due);
+        let is_rotation = run.kind == Work::KeyRotation.word();
+        let pending = self.delegated.entry(key.clone()).or_insert_with(|| {
             let (answer, pending) = oneshot::channel();
-            let _ = self.storage.rotations.send((due, answer));
+            match is_rotation {
+                true => drop(self.storage.rotations.send((run.due, answer))),
+                false => link_check::start(
+                    clusters.clone(),
+                    self.config.cluster.cluster_id.clone(),
+                    answer,
+                ),
+            }
             pending
         });
         let result = match pending.try_recv() {
             Ok(result) => result,
             Err(TryRecvError::Empty) => return None,
-            Err(TryRecvError::Closed) => Err("the plane was started without a key".into()),
+            Err(_) if is_rotation => Err("the plane was started without a key".into()),
+            Err(_) => Err("the comparison ended without a result".into()),
         };
-        self.rotations.remove(&due);
+        self.delegated.remove(&key);
         Some(result)
     }
 }

@@ -213,7 +213,7 @@ struct Plane {
     /// A failure of the store, after which the loop ends.
     broken: Option<StoreError>,
     commands: commands::Started,
-    rotations: jobs::Rotations,
+    delegated: jobs::Delegated,
     logged: crate::notify::event::Context,
     watch: credentials::CredentialWatch,
 }
@@ -313,7 +313,7 @@ fn open(
         transfers: Default::default(),
         watch: Default::default(),
         commands: Default::default(),
-        rotations: Default::default(),
+        delegated: Default::default(),
         logged: Default::default(),
         trouble: String::new(),
         broken: None,
@@ -477,7 +477,7 @@ impl Plane {
         }
         self.tend_notifications(&view);
         self.tend_evacuation(clusters);
-        self.tend_jobs();
+        self.tend_jobs(clusters);
         self.record_transfers();
         self.avoid_primary(&view);
         self.day.note(self.controller.engine().view());

@@ -461,12 +461,29 @@ fn the_first_creation_wins_and_a_slow_subscriber_is_named() {
 }
 
 #[test]
-fn a_client_that_only_the_peer_admits_is_a_finding() {
+fn a_job_finds_a_row_that_differs_and_the_plane_a_client_that_only_the_peer_admits() {
     let cluster = linked_pair();
+    let primary = cluster.both_steady()[1].primary.clone().unwrap();
+    let jobs = "jobs: [{name: compare, cron: 0 0 29 2 *, run: link_verify}]";
+    cluster.edit_file("plane/clusters/lab/schedules.yaml", "", jobs);
+    cluster.runs(&["reload", "--cluster", "lab", "--reason", "a job"]);
+    let compare = ["schedule", "run", "compare", "--cluster", "lab"];
+    cluster.change(0, "INSERT INTO notes (id, body) VALUES (987654321, 'a')");
+    assert!(cluster.runs(&compare).contains("no difference"));
+    // A link does not pass on what has an origin.
+    cluster.pooled(1, "SELECT pg_replication_origin_create('local')");
+    cluster.pooled(
+        1,
+        "SELECT pg_replication_origin_session_setup('local'); UPDATE notes SET body = 'b'; COMMIT; \
+         SELECT pg_replication_origin_session_reset()",
+    );
+    let (code, out, error) = cluster.quorate(&compare);
+    assert!(code != 0 && format!("{out}{error}").contains("1 different"), "{out}{error}");
+    assert!(!cluster.runs(&["audit", "--cluster", "lab"]).contains("987654321"));
+
     let differs = |what: &str| {
         cluster.until_in("lab", what, |view| format!("{:?}", view.findings).contains(what))
     };
-    let primary = cluster.both_steady()[1].primary.clone().unwrap();
     let file = format!("lab-2/{primary}/data/pg_hba.conf");
     let rules = "host all app 192.0.2.0/24 md5\nhost other report 192.0.2.0/24 md5\n";
     cluster.edit_file(&file, "", rules);

@@ -95,6 +95,11 @@ pub struct Incidents {
     pub past: Vec<Incident>,
 }
 
+/// Whether a region was taken out of service on purpose.
+fn is_drained(view: &ClusterView, region: &str) -> bool {
+    view.nodes.iter().filter(|node| node.region() == region).all(|node| node.drained.is_some())
+}
+
 impl Incidents {
     /// The part of the cluster view.
     pub fn view(&self) -> IncidentsView {
@@ -152,7 +157,11 @@ impl Incidents {
         let running = view.run.as_ref().filter(|run| run.outcome.is_none());
         let unplanned = running.or(ended.filter(|_| !first_call));
         let lasting = causes(view).find(|cause| {
-            state == ClusterState::Degraded && (lasts >= DEGRADED_FOR || cause.is(Code::Flapping))
+            let is_grave = cause.is(Code::Flapping)
+                || cause.is(Code::RegionLost)
+                    && self.watch.served
+                    && !is_drained(view, &cause.subject);
+            state == ClusterState::Degraded && (lasts >= DEGRADED_FOR || is_grave)
         });
         if let Some(run) = unplanned.filter(|run| run.body.is_emergency()) {
             let title = format!("{} {}", run.body.kind.word(), run.body.nodes("→"));

@@ -165,3 +165,15 @@ fn a_forbidden_standby_is_shown_a_layer_allows_it_and_drift_is_found() {
         ]
     );
 }
+
+#[test]
+fn a_lost_region_of_standbys_opens_an_incident_at_once() {
+    let layout = Some("2+2+w".parse().unwrap());
+    let mut cluster =
+        Cluster::start(Options { simulated: true, nodes: 5, regions: 3, layout, ..quick() });
+    assert!(cluster.steady_at("node-1").incidents.open().is_none());
+    cluster.lab().kill_region("region-2").unwrap();
+    let view = cluster.until("an incident", 60, |view| view.incidents.open().is_some());
+    let incident = view.incidents.open().unwrap();
+    assert_eq!((&*incident.title, incident.outages.len()), ("region-2 is lost", 0));
+}

@@ -108,9 +108,10 @@ impl Finding {
     pub(super) fn by(self, action: Action) -> Self {
         let privilege = match action {
             Action::Wait | Action::Manual => None,
-            Action::Recover | Action::DropSlot { .. } | Action::Rebuild { .. } => {
-                Some(Privilege::GeneratePlan)
-            }
+            Action::Recover
+            | Action::Evacuate { .. }
+            | Action::DropSlot { .. }
+            | Action::Rebuild { .. } => Some(Privilege::GeneratePlan),
             Action::Reload => Some(Privilege::ConfigurePolicy),
             Action::RestartServer { .. }
             | Action::ResumeReplay { .. }

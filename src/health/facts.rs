@@ -8,6 +8,7 @@ use crate::model::notification::ChannelStatus;
 use crate::model::outlook::IfDied;
 use crate::model::reason::NodeReason;
 use crate::model::record::ChainVerdict;
+use crate::model::region::RegionPlan;
 use crate::model::resilience::{Hint, Places, Returns};
 use crate::model::revision::RevisionState;
 use crate::model::view::ClusterView;
@@ -54,6 +55,8 @@ pub(crate) struct Facts {
     pub(crate) exposure: Option<Span>,
     /// How this cluster differs from the peer of a link.
     pub(crate) link_differences: Vec<(Link, Vec<String>)>,
+    /// The advice to move this cluster out of its region, from all clusters of the plane.
+    pub(crate) evacuation: Option<RegionPlan>,
     pub(crate) error_budget: Budget,
 }
 

@@ -1,7 +1,7 @@
 //! The clusters of a plane, as its servers find them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use tokio::sync::{mpsc, watch};
 
@@ -11,10 +11,10 @@ use super::runtime::{Inbox, Request};
 use crate::config::Allowlist;
 use crate::config::rbac::Privilege;
 use crate::engine::regions;
-use crate::model::ClusterId;
 use crate::model::fleet::ClusterSummary;
-use crate::model::region::RegionHealth;
+use crate::model::region::{RegionDecision, RegionHealth, RegionPlan};
 use crate::model::view::ClusterView;
+use crate::model::{ClusterId, Span, Timestamp};
 use crate::presentation::summary::{self, Summary};
 use crate::wire::feed::Feed;
 use crate::wire::tls::Credentials;
@@ -60,12 +60,18 @@ pub(super) enum NotFound {
 
 /// Every cluster, shared by the supervisor and the servers.
 #[derive(Clone, Default)]
-pub(super) struct Clusters(Arc<RwLock<BTreeMap<ClusterId, Slot>>>);
+pub(super) struct Clusters {
+    slots: Arc<RwLock<BTreeMap<ClusterId, Slot>>>,
+    /// The regions to evacuate, and when that was worked out. It takes every view, so the clusters share it.
+    advice: Arc<Mutex<(Timestamp, Vec<RegionPlan>)>>,
+}
+
+const ADVICE_INTERVAL: Span = Span::secs(2);
 
 impl Clusters {
     /// Replaces a cluster's entry; `None` removes it.
     pub(super) fn set(&self, id: &ClusterId, slot: Option<Slot>) {
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.slots.write().unwrap_or_else(PoisonError::into_inner);
         match slot {
             Some(slot) => _ = all.insert(id.clone(), slot),
             None => _ = all.remove(id),
@@ -73,20 +79,26 @@ impl Clusters {
     }
 
     pub(super) fn count(&self) -> usize {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).len()
+        self.slots.read().unwrap_or_else(PoisonError::into_inner).len()
     }
 
     pub(super) fn all(&self) -> BTreeMap<ClusterId, Slot> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.slots.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn running(&self) -> Vec<Arc<Cluster>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).values().flatten().cloned().collect()
+        self.slots
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .flatten()
+            .cloned()
+            .collect()
     }
 
     /// The cluster with this id, or the only one.
     pub(super) fn find(&self, id: Option<&str>) -> Result<Arc<Cluster>, NotFound> {
-        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.slots.read().unwrap_or_else(PoisonError::into_inner);
         let (id, slot) = match id {
             Some(id) => all
                 .get_key_value(&ClusterId::new(id))
@@ -111,6 +123,22 @@ impl Clusters {
         let mut views = self.views();
         views.retain(|view| visible.iter().any(|listed| listed.cluster == view.cluster));
         regions::assess(&views.iter().map(|view| &**view).collect::<Vec<_>>())
+    }
+
+    /// The recommended evacuation that would move this cluster.
+    pub(super) fn evacuation_advice(&self, id: &ClusterId, now: Timestamp) -> Option<RegionPlan> {
+        let (made, plans) = &mut *self.advice.lock().unwrap_or_else(PoisonError::into_inner);
+        if now >= *made + ADVICE_INTERVAL {
+            let views = self.views();
+            let all = regions::assess(&Vec::from_iter(views.iter().map(|view| &**view)));
+            *made = now;
+            *plans = all.into_iter().map(|region| region.plan).collect();
+            plans.retain(|plan| {
+                matches!(plan.decision, RegionDecision::Immediate | RegionDecision::Graceful)
+            });
+        }
+        let plan = plans.iter().find(|plan| plan.clusters.contains(id))?;
+        Some(RegionPlan { clusters: vec![id.clone()], ..plan.clone() })
     }
 
     /// The clusters that a user may see, those that need attention first. `name_in` identifies the

@@ -46,6 +46,8 @@ pub(crate) enum Target {
     /// Without a reason yet.
     Intervene(Intervention),
     Repair(Repair),
+    /// The plan of its evacuation.
+    Region(String),
     EndHold,
     Backups,
     Jobs,
@@ -239,7 +241,9 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
         // There is no other operator to wait for.
         _ if view.is_attached() => true,
         Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
-        Action::DropSlot { .. } | Action::Rebuild { .. } => user.may.has(Permission::Plan),
+        Action::DropSlot { .. } | Action::Rebuild { .. } | Action::Evacuate { .. } => {
+            user.may.has(Permission::Plan)
+        }
         _ => user.may.has(Permission::Operate),
     };
     let task = NextStep::task(may, &finding.remedy, target_of(view, finding))
@@ -274,6 +278,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         Action::RestartServer { node } => Target::Restart(node),
         Action::Undrain { node } => Target::Undrain(node),
         Action::ResumeReplay { node } => Target::ResumeReplay(node),
+        Action::Evacuate { region } => Target::Region(region),
         Action::EndHold => Target::EndHold,
         Action::RunBackup => Target::Backups,
         Action::RunJob { .. } => Target::Jobs,

@@ -177,3 +177,22 @@ fn a_lost_region_of_standbys_opens_an_incident_at_once() {
     let incident = view.incidents.open().unwrap();
     assert_eq!((&*incident.title, incident.outages.len()), ("region-2 is lost", 0));
 }
+
+#[test]
+fn advice_to_evacuate_is_a_finding_that_opens_the_plan() {
+    let cluster = Cluster::start(Options { simulated: true, regions: 3, ..quick() });
+    cluster.steady_at("node-1");
+    let closed = format!("127.0.0.1:{}", crate::free_port());
+    let probe = |name| serde_json::json!({"name": name, "tcp": closed, "region": "region-1", "interval_ms": 200});
+    let probes = serde_json::json!({"probes": [probe("shop"), probe("cart")]});
+    cluster.edit_file("probes.yaml", "", &probes.to_string());
+    cluster.runs(&["reload", "--reason", "probes"]);
+    let is_advised =
+        |view: &ClusterView| view.findings.iter().any(|one| one.code == "evacuation_advised");
+    cluster.until("the advice", 30, is_advised);
+    let console = cluster.console_of("operator");
+    console.open("evacuate region-1 to region-2");
+    console.wait(":evacuate region-1");
+    cluster.runs(&["evacuate", "--leave", "region-1", "--confirm", "region-1"]);
+    cluster.until("its end", 30, |view| !is_advised(view));
+}

@@ -118,6 +118,7 @@ impl From<Target> for Intent {
             Target::ResumeReplay(node) => screen::node::resume_replay(&node),
             Target::Intervene(asked) => screen::node::intervene(asked),
             Target::Repair(repair) => screen::node::repair(repair),
+            Target::Region(name) => Action::Region.on(Subject::Text(name)),
             Target::EndHold => Action::Hold.on(Subject::CurrentHold),
             Target::Backups => Action::Backups.into(),
             Target::Jobs => Action::Jobs.into(),

@@ -2,7 +2,7 @@
 //! objectives.
 
 use super::Case;
-use crate::engine::regions::after_regional_failover;
+use crate::engine::regions::{after_regional_failover, primary_region};
 use crate::health::answers::{Answers, Fresh, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::link::{LinkState, LinkStatus};
@@ -294,8 +294,25 @@ pub(super) fn residency(case: &Case<'_>, answers: &mut Answers) {
     }
 }
 
+/// The plane's advice, unless the cluster is leaving the region already.
+fn evacuation(case: &Case<'_>) -> Option<Finding> {
+    let view = case.view;
+    let plan = case.plane?.evacuation.as_ref()?;
+    let (region, target) = (&plan.source_region, plan.target_region.as_ref()?);
+    let is_leaving = case.run().is_some()
+        || view.plan.is_some()
+        || view.diverted_to.is_some()
+        || view.evacuation.as_ref().is_some_and(|part| !part.standing.has_ended());
+    (primary_region(view) == Some(region) && !is_leaving).then(|| {
+        (Code::EvacuationAdvised.about(region))
+            .remedied(format!("evacuate {region} to {target}"))
+            .by(Action::Evacuate { region: region.clone() })
+    })
+}
+
 pub(super) fn objectives(case: &Case<'_>, answers: &mut Answers) {
     let view = case.view;
+    evacuation(case).into_iter().for_each(|advice| answers.add(Part::Objectives, advice));
     if let Some((text, _)) = after_regional_failover(view) {
         answers.add(
             Part::Objectives,

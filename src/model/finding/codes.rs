@@ -321,6 +321,8 @@ codes! {
         warning("the policy's survive is not met", "see quorate resilience").weakens().alerts_as(ResilienceLost, "cluster").listed().after(5),
     RpoExceeded "rpo_exceeded" Objectives =>
         warning("a failover may lose more than rpo_target_ms", "check the standbys' lag").data(AtRisk).alerts_as(RpoExceeded, "cluster").listed().after(5),
+    EvacuationAdvised "evacuation_advised" Objectives =>
+        warning("region {} is unhealthy, and has the primary", "evacuate {}").after(10),
     JobFailed "job_failed" Jobs => warning("job {} has failed", "remove the cause, and run job {} again").recorded(),
     ProbeFailing "probe_failing" Probes => warning("probe {} fails", "check the service behind probe {}").alerts(ProbeFailing).failure(),
     ProbeSlow "probe_slow" Probes =>

@@ -130,6 +130,9 @@ pub(crate) enum Action {
     Undrain {
         node: NodeId,
     },
+    Evacuate {
+        region: String,
+    },
     EndHold,
     Reload,
     RunBackup,
@@ -147,6 +150,9 @@ impl Action {
         Some(match self {
             Self::RestartServer { node } => format!("quorate node restart {node}"),
             Self::Undrain { node } => format!("quorate node undrain {node}"),
+            Self::Evacuate { region } => {
+                format!("quorate evacuate --leave {}", shell_words::quote(region))
+            }
             Self::EndHold => "quorate hold --end".into(),
             Self::Reload => "quorate reload".into(),
             Self::RunBackup => "quorate backup run".into(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::Plane;
 use crate::health::Facts;
 use crate::model::link::Link;
+use crate::model::region::RegionPlan;
 use crate::model::view::ClusterView;
 use crate::model::{NodeId, Span, WallTime};
 use crate::os;
@@ -21,6 +22,7 @@ pub(super) struct Observed {
     /// Why an agent's messages cannot be read, until its next readable report.
     pub(super) unreadable: BTreeMap<NodeId, String>,
     pub(super) link_differences: Vec<(Link, Vec<String>)>,
+    pub(super) evacuation: Option<RegionPlan>,
     pub(super) last_loss: Option<WallTime>,
 }
 
@@ -87,6 +89,7 @@ impl Plane {
             probe_age_max: Span(probes.max().unwrap_or_default().0 * 3),
             exposure: observed.exposure.time,
             link_differences: observed.link_differences.clone(),
+            evacuation: observed.evacuation.clone(),
             error_budget: self.error_budget(),
         }
     }

@@ -21,6 +21,10 @@ pub(super) type Transfers = BTreeMap<NodeId, Transfer>;
 impl Plane {
     /// Called on a timer.
     pub(super) fn tend_evacuation(&mut self, clusters: &Clusters) {
+        let cluster = self.controller.engine().cluster();
+        let can_move = cluster.regions.len() > 1 || !cluster.links.is_empty();
+        self.observed.evacuation =
+            can_move.then(|| clusters.evacuation_advice(&cluster.cluster_id, os::now())).flatten();
         if !self.controller.needs_others() {
             return;
         }

@@ -137,6 +137,9 @@ struct ClassEntry {
     /// defined in `residency.countries`. Default: none.
     #[serde(default)]
     countries: Vec<String>,
+    /// Makes no [clone or backup](sovereignty.md#refusing-new-copies) in another region. Default: false.
+    #[serde(default)]
+    refuse_new_copies: bool,
 }
 
 #[derive(Deserialize)]
@@ -265,5 +268,7 @@ pub(super) fn check(
                 .nearest(first, cluster.regions.iter().map(String::as_str)));
         }
     }
-    Ok(Residency { classes, exceptions, countries })
+    let enforced = entry.classes.iter().filter(|(_, class)| class.value.refuse_new_copies);
+    let enforced = enforced.map(|(name, _)| name.clone()).collect();
+    Ok(Residency { classes, exceptions, countries, enforced })
 }

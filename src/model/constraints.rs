@@ -240,6 +240,9 @@ pub struct Residency {
     /// The countries that have rules, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub countries: BTreeMap<String, Country>,
+    /// The classes of which no new copy is made in a forbidden region.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub enforced: Vec<String>,
 }
 
 /// What a country demands of the data classes that name it.
@@ -319,6 +322,19 @@ impl Residency {
             Some(exception) => Resides::Under(exception.clone()),
             None => Resides::Refused(allowed),
         }
+    }
+
+    /// Why no clone or backup of these classes may be made in `region`.
+    pub(crate) fn refusal_of_copy(
+        &self,
+        classes: &[String],
+        region: &str,
+        now: WallTime,
+    ) -> Option<String> {
+        let mut enforced = classes.iter().filter(|class| self.enforced.contains(class));
+        let class =
+            enforced.find(|class| matches!(self.of(class, region, now), Resides::Refused(_)))?;
+        Some(format!("the residency rule of {class} refuses a new copy in {region}"))
     }
 
     /// The countries whose rules bind a class.
@@ -407,7 +423,7 @@ mod tests {
         let residency = Residency {
             classes: [("gdpr_eu".to_owned(), vec!["eu-west-1".to_owned()])].into_iter().collect(),
             exceptions: vec![exception.clone()],
-            countries: Default::default(),
+            ..Residency::default()
         };
         assert_eq!(residency.of("gdpr_eu", "eu-west-1", WallTime(0)), Resides::Allowed);
         assert_eq!(residency.of("gdpr_eu", "us-east-1", WallTime(99)), Resides::Under(exception));

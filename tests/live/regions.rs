@@ -168,9 +168,9 @@ fn a_forbidden_standby_is_shown_a_layer_allows_it_and_drift_is_found() {
 
 #[test]
 fn a_lost_region_of_standbys_opens_an_incident_at_once() {
-    let layout = Some("2+2+w".parse().unwrap());
-    let mut cluster =
-        Cluster::start(Options { simulated: true, nodes: 5, regions: 3, layout, ..quick() });
+    let options =
+        Options { synchronous_standbys: 0, ..quick() }.with_layout("2+2+w".parse().unwrap());
+    let mut cluster = Cluster::start(options);
     assert!(cluster.steady_at("node-1").incidents.open().is_none());
     cluster.lab().kill_region("region-2").unwrap();
     let view = cluster.until("an incident", 60, |view| view.incidents.open().is_some());
@@ -180,12 +180,12 @@ fn a_lost_region_of_standbys_opens_an_incident_at_once() {
 
 #[test]
 fn advice_to_evacuate_is_a_finding_that_opens_the_plan() {
-    let cluster = Cluster::start(Options { simulated: true, regions: 3, ..quick() });
+    let mut cluster = Cluster::start(Options { regions: 3, ..quick() });
     cluster.steady_at("node-1");
     let closed = format!("127.0.0.1:{}", crate::free_port());
     let probe = |name| serde_json::json!({"name": name, "tcp": closed, "region": "region-1", "interval_ms": 200});
     let probes = serde_json::json!({"probes": [probe("shop"), probe("cart")]});
-    cluster.edit_file("probes.yaml", "", &probes.to_string());
+    cluster.edit_file("plane/probes.yaml", "", &probes.to_string());
     cluster.runs(&["reload", "--reason", "probes"]);
     let is_advised =
         |view: &ClusterView| view.findings.iter().any(|one| one.code == "evacuation_advised");
@@ -195,4 +195,39 @@ fn advice_to_evacuate_is_a_finding_that_opens_the_plan() {
     console.wait(":evacuate region-1");
     cluster.runs(&["evacuate", "--leave", "region-1", "--confirm", "region-1"]);
     cluster.until("its end", 30, |view| !is_advised(view));
+}
+
+#[test]
+fn a_rule_refuses_a_new_clone_and_leaves_a_running_standby_alone() {
+    let allowed_regions = vec!["region-1".into(), "region-2".into()];
+    let options = Options {
+        engine: quorate::lab::Engine::PostgresRedis,
+        regions: 3,
+        allowed_regions,
+        ..quick()
+    };
+    let (lenient, strict) = ("{regions:", "{refuse_new_copies: true, regions:");
+    let mut cluster = Cluster::start(Options { agents: false, ..options });
+    cluster.edit_file("policy.yaml", lenient, strict);
+    crate::NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
+    cluster.until("both refusals", 90, |view| {
+        let server = view.nodes[2].report.as_ref().map(|report| &report.resource);
+        [server, server.and_then(|own| own.redis())].iter().all(|own| {
+            own.is_some_and(|own| own.trouble.contains("refuses a new copy in region-3"))
+        })
+    });
+    assert!(!cluster.dir("node-3").join("data/PG_VERSION").exists());
+    assert_eq!(cluster.redis("node-3", &["DBSIZE"]), Ok(0));
+
+    for (old, new) in [(strict, lenient), (lenient, strict)] {
+        cluster.edit_file("policy.yaml", old, new);
+        cluster.runs(&["reload", "--reason", "another rule"]);
+        cluster.steady();
+    }
+    let primary = cluster.switch_over(&[]).primary.unwrap();
+    cluster.ask(primary.as_str(), "CREATE TABLE later ()").unwrap();
+    comes_true("node-3 follows", 30, || cluster.ask("node-3", "TABLE later").is_ok());
+    cluster.steady();
+    let (code, out, error) = cluster.quorate(&["node", "rebuild", "node-3", "--reason", "test"]);
+    assert!(code == 3 && format!("{out}{error}").contains("refuses a new copy"), "{out}{error}");
 }

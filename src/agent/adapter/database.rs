@@ -48,6 +48,9 @@ pub(in crate::agent) trait Database: Send + Sync {
         None
     }
 
+    /// Takes the running configuration, before the start and after each reload.
+    fn adopt(&self, _config: &AgentConfig) {}
+
     /// Starts the adapter's task.
     fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()>;
 

@@ -14,6 +14,7 @@
 mod background;
 mod catch_up;
 pub mod combined;
+mod copy_rule;
 pub(super) mod database;
 mod idle;
 pub mod none;

@@ -234,6 +234,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let peers = Peers::start(&config, &credentials, &answers_in)?;
     let (adapter, port) = adapter::pair();
     adapter.backup.send_replace(config.cluster.backup.clone());
+    database.adopt(&config);
     database.spawn(&config, port).map_err(|e| other("cannot start the agent's threads", e))?;
     let (requests_in, mut requests) = mpsc::channel(64);
     let (shown, shown_out) = watch::channel(Shown::default());

@@ -216,6 +216,7 @@ impl Agent {
         self.setup.lag_limits = self.config.cluster.accept_estimated_loss;
         self.machine.adopt_lag_limits(self.setup.lag_limits);
         self.adapter.unsynchronised.send_replace(Some(policy.unsynchronised.clone()));
+        self.database.adopt(&self.config);
         self.adapter.backup.send_replace(self.config.cluster.backup.clone());
         let started = [
             self.routing.adopt(&self.config, &self.routers),

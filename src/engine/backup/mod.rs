@@ -105,21 +105,33 @@ impl<'a> Backups<'a> {
             .fresh_reports()
             .find(|report| report.holding.is_some())
             .map(|report| report.member.node.clone());
+        let refusal = |region: &str| {
+            self.policy.constraints.residency.refusal_of_copy(
+                &self.cluster.data_classes,
+                region,
+                self.wall,
+            )
+        };
+        let refusal_on = |node: &NodeId| refusal(&self.cluster.node(node)?.region);
         let can_read = |node: &&NodeId| {
             self.backup_report(node).is_some_and(|report| matches!(report.repository, Some(Ok(_))))
         };
         let node = match task {
             BackupTask::Verify => wanted
-                .or(self
-                    .nodes
-                    .keys()
-                    .filter(can_read)
-                    .min_by_key(|node| Some(*node) == primary.as_ref()))
+                .or(self.nodes.keys().filter(can_read).min_by_key(|node| {
+                    (refusal_on(node).is_some(), Some(*node) == primary.as_ref())
+                }))
                 .cloned()
                 .or(primary),
             _ => primary,
         };
         let node = node.ok_or_else(|| refused("no reachable node is primary".into()))?;
+        let mut repositories = self.cluster.backup.iter().flat_map(|settings| &settings.regions);
+        let forbidden = match task {
+            BackupTask::Verify => refusal_on(&node),
+            _ => repositories.find_map(|(_, region)| refusal(region)),
+        };
+        forbidden.map_or(Ok(()), |why| Err(refused(why)))?;
         let report = self.backup_report(&node).filter(|_| self.evidence().is_data(&node));
         let report = report.ok_or_else(|| {
             refused(format!(

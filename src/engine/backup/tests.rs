@@ -169,3 +169,31 @@ fn a_recovery_ends_with_the_archive_only_where_the_plan_says_so() {
     assert!(!draft(true, false, false) && !draft(false, true, false));
     assert!(draft(false, false, false) && draft(true, true, true));
 }
+
+#[test]
+fn the_example_classes_forbid_other_countries_and_two_of_them_refuse_a_backup_there() {
+    use crate::model::constraints::Resides;
+    let mut world = with_backups();
+    receive(&mut world, &[("n1", None), ("n2", None), ("n3", None)]);
+    let engine = &mut world.engine;
+    let example = "packaging/examples/policy-residency.yaml.example".as_ref();
+    let rules =
+        crate::config::policy::read(example, &engine.cluster).unwrap().constraints.residency;
+    engine.policy.constraints.residency = rules.clone();
+    for (class, home, refuses) in [
+        ("ccpa", "us-west-2", false),
+        ("glba", "us-east-1", true),
+        ("pipeda", "ca-central-1", false),
+        ("pipl", "cn-north-1", true),
+    ] {
+        engine.cluster.data_classes = vec![class.into()];
+        for region in [home, "eu-west-1"] {
+            assert_eq!(rules.of(class, region, WallTime(0)) == Resides::Allowed, region == home);
+            engine.cluster.backup.as_mut().unwrap().regions = vec![(1, region.into())];
+            let backup = engine.backup_node(BackupTask::Full, None);
+            assert_eq!(backup.is_err(), refuses && region != home, "{class} in {region}");
+        }
+        // A restore test makes a copy on a node, and none of them is at home.
+        assert_eq!(engine.backup_node(BackupTask::Verify, None).is_err(), refuses, "{class}");
+    }
+}

@@ -28,6 +28,10 @@ fn admit(planner: &Planner<'_>, Repair { node, task }: &Repair) -> Result<Member
     let serving =
         own.resource.serving.as_ref().ok_or_else(|| format!("{node} has no PostgreSQL"))?;
     let source = &primary.member.node;
+    let forbidden = planner.cluster.node(node).and_then(|declared| {
+        let rules = &planner.policy.constraints.residency;
+        rules.refusal_of_copy(&planner.cluster.data_classes, &declared.region, planner.wall)
+    });
     let obstacle = match task {
         Task::DropSlot(name) => match serving.slots.iter().find(|slot| slot.name == *name) {
             // Reports leave out the standbys' slots.
@@ -40,6 +44,7 @@ fn admit(planner: &Planner<'_>, Repair { node, task }: &Repair) -> Result<Member
         Task::Rebuild if node == source => {
             Some(format!("{node} is the primary; switch over first"))
         }
+        Task::Rebuild if forbidden.is_some() => forbidden,
         Task::Rebuild if primary.resource.corruption.is_some() => {
             Some(format!("the primary {source} is damaged, so a copy of it would be too"))
         }

@@ -63,6 +63,11 @@ impl Database for Both {
         self.postgres.searched_for_copies()
     }
 
+    fn adopt(&self, config: &AgentConfig) {
+        self.postgres.adopt(config);
+        self.redis.adopt(config);
+    }
+
     fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()> {
         let (combined, postgres_port, redis_port) =
             Combined::new(config.node.node_id.clone(), self.redis.peers().cloned().collect(), port);

@@ -4,6 +4,7 @@ use futures_util::future::BoxFuture;
 
 use crate::agent::adapter;
 use crate::agent::adapter::Port;
+use crate::agent::adapter::copy_rule::CopyRule;
 use crate::agent::adapter::database::Database;
 use crate::agent::adapter::write_log::WriteLog;
 use crate::agent::fencing::managed_server::{ManagedServer, Server};
@@ -25,6 +26,7 @@ pub(in crate::agent) struct Postgres {
     programs: Option<super::Programs>,
     progress: super::Progress,
     writes: WriteLog,
+    copies: CopyRule,
 }
 
 impl Postgres {
@@ -34,6 +36,7 @@ impl Postgres {
             config: config.postgres.clone()?,
             resource,
             server: None,
+            copies: CopyRule::default(),
             programs: None,
             progress: Default::default(),
             writes: Default::default(),
@@ -72,6 +75,10 @@ impl Database for Postgres {
         self.server.as_ref()
     }
 
+    fn adopt(&self, config: &AgentConfig) {
+        self.copies.adopt(config);
+    }
+
     fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()> {
         let me = config.node.node_id.clone();
         if self.resource == ResourceKind::None {
@@ -102,7 +109,10 @@ impl Database for Postgres {
         };
         let progress = self.progress.clone();
         let writes = self.writes.clone();
-        os::on_own_thread("database", move || super::run_sharing(setup, port, progress, writes))
+        let copies = self.copies.clone();
+        os::on_own_thread("database", move || {
+            super::run_sharing(setup, port, progress, writes, copies)
+        })
     }
 
     fn add_writes(&self, facts: &mut ResourceFacts) {

@@ -166,10 +166,16 @@ struct Driver {
 
 /// Runs the adapter until the runtime shuts down. The server keeps running; only a goal stops it.
 pub async fn run(setup: Setup, port: Port) {
-    run_sharing(setup, port, Progress::default(), WriteLog::default()).await;
+    run_sharing(setup, port, Progress::default(), WriteLog::default(), Default::default()).await;
 }
 
-async fn run_sharing(setup: Setup, mut port: Port, progress: Progress, writes: WriteLog) {
+async fn run_sharing(
+    setup: Setup,
+    mut port: Port,
+    progress: Progress,
+    writes: WriteLog,
+    copies: super::copy_rule::CopyRule,
+) {
     let kind = "postgres".to_owned();
     let mut driver = Driver {
         facts: ResourceFacts { kind, since: os::wall(), ..ResourceFacts::default() },
@@ -191,6 +197,7 @@ async fn run_sharing(setup: Setup, mut port: Port, progress: Progress, writes: W
     };
     driver.checks.liveness.progress = progress;
     driver.checks.test_writer.log = writes;
+    driver.rebuilds.rule = copies;
     driver.recall();
     // If the server is already running, ignore what its logs contain so far.
     driver.server.starting.log = driver.log_ends();

@@ -3,6 +3,7 @@
 use futures_util::future::BoxFuture;
 
 use crate::agent::adapter::Port;
+use crate::agent::adapter::copy_rule::CopyRule;
 use crate::agent::adapter::database::Database;
 use crate::agent::adapter::write_log::WriteLog;
 use crate::agent::fencing::managed_server::ManagedServer;
@@ -21,6 +22,7 @@ pub(in crate::agent) struct Redis {
     /// Set by `prepare`.
     setup: Option<super::Setup>,
     writes: WriteLog,
+    copies: CopyRule,
 }
 
 impl Redis {
@@ -28,6 +30,7 @@ impl Redis {
         Some(Self {
             config: config.redis.clone()?,
             server: None,
+            copies: CopyRule::default(),
             setup: None,
             writes: WriteLog::default(),
         })
@@ -71,8 +74,13 @@ impl Database for Redis {
         self.server.as_ref()?.foreign().filter(|_| !super::was_managed(&self.config))
     }
 
+    fn adopt(&self, config: &AgentConfig) {
+        self.copies.adopt(config);
+    }
+
     fn spawn(&mut self, _config: &AgentConfig, port: Port) -> std::io::Result<()> {
         let setup = self.setup.take().ok_or(std::io::Error::other("Redis is not prepared"))?;
+        let setup = super::Setup { copies: self.copies.clone(), ..setup };
         self.writes = setup.writes.clone();
         os::on_own_thread("redis", move || super::run(setup, port))
     }

@@ -82,6 +82,7 @@ pub struct Setup {
     state_dir: PathBuf,
     managed: ManagedServer,
     writes: super::write_log::WriteLog,
+    copies: super::copy_rule::CopyRule,
 }
 
 /// The credentials for the local server and for its peers.
@@ -127,6 +128,7 @@ impl Setup {
             lease: agent.cluster.lease,
             state_dir: agent.state_dir.clone(),
             managed: server,
+            copies: Default::default(),
             writes: Default::default(),
         })
     }

@@ -151,7 +151,11 @@ impl Driver {
             return Err(format!("the server at {route} is not a primary"));
         }
         // After an adoption the data has no position yet.
-        if self.resource.has_data || !super::diverged::continues(&id, &info) {
+        let is_new = !self.resource.has_data && !super::diverged::continues(&id, &info);
+        if is_new {
+            self.setup.copies.check()?;
+        }
+        if self.resource.has_data || is_new {
             self.save_if_diverged(&info, &id, node).await?;
         }
         self.update_lineage(|lineage| {

@@ -58,6 +58,7 @@ impl Driver {
     /// Clones `upstream`. Any incomplete clone is discarded, and the old data is removed only once
     /// the new clone is complete.
     pub(crate) async fn clone_from(&mut self, upstream: &Upstream) -> Done {
+        self.rebuilds.rule.check().map_err(Failed)?;
         self.state(ResourceState::Rebuilding);
         self.facts.trouble = format!("cloning from {}", upstream.node);
         self.tell().await;

@@ -19,6 +19,7 @@ pub(crate) struct Rebuilds {
     pub(crate) rewinding: Option<RunningRewind>,
     /// The upstream from which the data for the next start was rebuilt.
     pub(crate) source: Option<Upstream>,
+    pub(crate) rule: crate::agent::adapter::copy_rule::CopyRule,
     failure: Option<Failure>,
 }
 

@@ -319,6 +319,7 @@ impl File {
             .postgres
             .as_ref()
             .is_some_and(|p| p.manage_pg_hba && p.replication_passfile.is_none())
+            && self.passwords.replication_from.is_none()
         {
             "manage_pg_hba needs replication_passfile, because the nodes' lines ask for a password"
                 .into()

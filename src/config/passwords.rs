@@ -21,6 +21,11 @@ pub(super) struct PasswordsEntry {
     redis_from: Option<Spanned<SecretEntry>>,
     /// The secret that takes the place of `sentinel.password_file`.
     sentinel_from: Option<Spanned<SecretEntry>>,
+    /// The password that takes the place of `postgres.replication_passfile`.
+    pub(super) replication_from: Option<Spanned<SecretEntry>>,
+    /// The passwords that take the place of the links' `passfile`, by the link's name.
+    #[serde(default)]
+    links: BTreeMap<String, LinkPassword>,
     /// The passwords of the routes in `cluster.yaml`, by the route's name.
     #[serde(default)]
     routes: BTreeMap<String, RoutePasswords>,
@@ -36,6 +41,14 @@ struct RoutePasswords {
     admin_from: Option<Spanned<SecretEntry>>,
 }
 
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+struct LinkPassword {
+    /// The password of the link's role, in every peer. Required.
+    password_from: Spanned<SecretEntry>,
+}
+
 /// A password of which the agent keeps a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -46,6 +59,18 @@ pub struct Password {
     pub(crate) copy: PathBuf,
     /// Whether a new value needs a restart of the agent.
     pub(crate) is_read_at_start: bool,
+    /// Whether libpq reads the copy.
+    is_passfile: bool,
+}
+
+impl Password {
+    /// The contents of the copy.
+    pub(crate) fn written(&self, value: &str) -> String {
+        match self.is_passfile {
+            true => format!("*:*:*:*:{}\n", value.replace('\\', "\\\\").replace(':', "\\:")),
+            false => value.to_owned(),
+        }
+    }
 }
 
 impl PasswordsEntry {
@@ -63,6 +88,7 @@ impl PasswordsEntry {
                     source,
                     copy: copy.clone(),
                     is_read_at_start,
+                    is_passfile: false,
                 }),
             }
             Ok(copy)
@@ -103,6 +129,37 @@ impl PasswordsEntry {
                 pooler.admin.password_file = admin.or(shared).or(pooler.admin.password_file.take());
             }
             route.client.password_file = client.or(route.client.password_file.take());
+        }
+        self.apply_passfiles(path, agent)
+    }
+
+    fn apply_passfiles(&self, path: &Path, mut agent: AgentConfig) -> Result<AgentConfig, Problem> {
+        let mut file = |name: String, entry| {
+            let source = Secret::check(path, entry)?;
+            let copy = agent.state_dir.join("passwords").join(&name);
+            agent.passwords.push(Password {
+                name,
+                source,
+                copy: copy.clone(),
+                is_read_at_start: false,
+                is_passfile: true,
+            });
+            Ok::<_, Problem>(copy)
+        };
+        if let Some(entry) = &self.replication_from {
+            let absent = || Problem::at(path, entry, "the file has no postgres: section");
+            let postgres = agent.postgres.as_mut().ok_or_else(absent)?;
+            postgres.replication_passfile = Some(file("replication".into(), entry)?);
+        }
+        for (name, LinkPassword { password_from: entry }) in &self.links {
+            names::id(path, &Spanned::new(name.clone(), entry.referenced, entry.defined), "link")?;
+            let copy = file(format!("links.{name}"), entry)?;
+            if agent.cluster.links.iter().all(|link| link.name != *name) {
+                Problem::at(path, entry, format!("the cluster has no link {name}")).warn();
+            }
+            for link in agent.cluster.links.iter_mut().filter(|link| link.name == *name) {
+                link.passfile = Some(copy.clone());
+            }
         }
         Ok(agent)
     }

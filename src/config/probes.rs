@@ -99,6 +99,8 @@ struct HttpEntry {
 struct SqlEntry {
     /// The server and the login. Required.
     client: LoginEntry,
+    /// The secret that takes the place of `client.password_file`. Default: that file.
+    password_from: Option<Spanned<SecretEntry>>,
     /// The query. It runs with all of the user's privileges. Required.
     query: Spanned<String>,
 }
@@ -162,6 +164,8 @@ pub struct Probe {
     pub region: Option<String>,
     /// What it asks.
     pub check: Check,
+    /// The password of an SQL check, unless it is in the file of its login.
+    pub password: Option<Secret>,
     /// The limits for its value.
     pub limits: Limits,
     /// The time between checks.
@@ -250,7 +254,9 @@ fn probe(path: &Path, entry: &ProbeEntry) -> Result<Probe, Problem> {
     if !what.is_empty() {
         return Err(Problem::at(path, &entry.name, what));
     }
+    let password = entry.sql.as_ref().and_then(|sql| sql.password_from.as_ref());
     Ok(Probe {
+        password: password.map(|secret| Secret::check(path, secret)).transpose()?,
         name: entry.name.value.clone(),
         region: entry.region.as_ref().map(|region| region.value.clone()),
         budget: entry

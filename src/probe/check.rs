@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use reqwest::header::{AUTHORIZATION, HeaderValue};
-use secrecy::ExposeSecret as _;
+use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::Value;
 
 use crate::config::probes::{Check, Probe, Request};
@@ -18,7 +18,10 @@ const MESSAGE_CHARS_MAX: usize = 200;
 /// Checks one probe repeatedly. Its secret and certificates are read again after every result that is not
 /// healthy.
 #[derive(Debug, Default)]
-pub struct Checker(Option<(reqwest::Client, Option<HeaderValue>)>);
+pub struct Checker {
+    http: Option<(reqwest::Client, Option<HeaderValue>)>,
+    password: Option<SecretString>,
+}
 
 impl Checker {
     /// Asks the service, within the probe's time limit.
@@ -26,12 +29,17 @@ impl Checker {
         let answer = tokio::time::timeout(probe.timeout.std(), self.ask(probe)).await;
         let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {}", probe.timeout)));
         let reading = answer.unwrap_or_else(|why| Reading::of(ProbeState::Unknown, why));
-        self.0.take_if(|_| reading.state != ProbeState::Healthy);
+        if reading.state != ProbeState::Healthy {
+            *self = Self::default();
+        }
         Reading { why: visible(&reading.why).chars().take(MESSAGE_CHARS_MAX).collect(), ..reading }
     }
 
     /// The error is why there is no answer.
-    async fn ask(&mut self, Probe { check, limits, .. }: &Probe) -> Result<Reading, String> {
+    async fn ask(
+        &mut self,
+        Probe { check, limits, password, .. }: &Probe,
+    ) -> Result<Reading, String> {
         let (healthy, failed) =
             (Reading::of(ProbeState::Healthy, ""), |why| Reading::of(ProbeState::Failed, why));
         match check {
@@ -45,7 +53,14 @@ impl Checker {
                 }
             }
             Check::Sql(login, query) => {
-                match Postgres::connect(login).await?.first_value(query).await {
+                if let (Some(secret), None) = (password, &self.password) {
+                    self.password = Some(secrets::read(secret).await?);
+                }
+                match Postgres::connect_with(login, self.password.clone())
+                    .await?
+                    .first_value(query)
+                    .await
+                {
                     Ok(Some(value)) => Ok(limits.judge(&value)),
                     Ok(None) if *limits == Limits::default() => Ok(healthy),
                     Ok(None) => Err("the query returned no value".into()),
@@ -75,11 +90,11 @@ impl Checker {
     }
 
     async fn get(&mut self, request: &Request) -> Result<reqwest::Response, String> {
-        let known = match self.0.take() {
+        let known = match self.http.take() {
             Some(known) => known,
             None => prepare(request).await?,
         };
-        let (client, authorization) = self.0.insert(known);
+        let (client, authorization) = self.http.insert(known);
         let headers = authorization.iter().map(|value| (AUTHORIZATION, value.clone())).collect();
         client
             .get(request.url.clone())

@@ -89,15 +89,25 @@ impl Postgres {
     /// # Errors
     /// The cause, with the server's address.
     pub async fn connect(login: &Login) -> Result<Self, String> {
-        let Login { host, port, .. } = login;
-        Self::open(login).await.map_err(|why| format!("cannot connect to {host}:{port}: {why}"))
+        Self::connect_with(login, None).await
     }
 
-    async fn open(login: &Login) -> Result<Self, String> {
+    /// The same, with a password in place of the login's file.
+    pub(crate) async fn connect_with(
+        login: &Login,
+        given: Option<SecretString>,
+    ) -> Result<Self, String> {
+        let Login { host, port, .. } = login;
+        Self::open(login, given)
+            .await
+            .map_err(|why| format!("cannot connect to {host}:{port}: {why}"))
+    }
+
+    async fn open(login: &Login, given: Option<SecretString>) -> Result<Self, String> {
         let mut config = tokio_postgres::Config::new();
         config.user(login.user.as_deref().unwrap_or("postgres")).application_name("quorate");
         config.dbname(login.database.as_deref().unwrap_or("postgres"));
-        if let Some(password) = password(login)? {
+        if let Some(password) = if given.is_some() { given } else { password(login)? } {
             config.password(password.expose_secret());
         }
         let mut tcp =

@@ -39,6 +39,7 @@ pub(in crate::agent) async fn check(
     let probe = Probe {
         name,
         region: None,
+        password: None,
         check,
         limits,
         interval: INTERVAL.into(),

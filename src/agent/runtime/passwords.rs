@@ -51,7 +51,8 @@ async fn refresh(
     let Password { name, source, copy, .. } = password;
     let value = secrets::read_within(source, limit).await;
     let value = value.map_err(|why| format!("cannot read the password {name}: {why}"))?;
-    if saved(password).as_deref() == Some(value.expose_secret()) {
+    let text = password.written(value.expose_secret());
+    if saved(password).as_ref() == Some(&text) {
         return Ok(());
     }
     if let Some(server) =
@@ -59,8 +60,7 @@ async fn refresh(
     {
         check_accepted(server, &value).await?;
     }
-    save(copy, value.expose_secret())
-        .map_err(|error| format!("cannot write {}: {error}", copy.display()))
+    save(copy, &text).map_err(|error| format!("cannot write {}: {error}", copy.display()))
 }
 
 /// Waits for a command only if the agent cannot start without its password, and has no copy yet.
@@ -75,7 +75,7 @@ pub(super) async fn prepare(config: &AgentConfig, limit: Duration) -> Result<(),
     for password in &config.passwords {
         if password.is_read_at_start && !password.copy.exists() {
             refresh(password, None, limit).await?;
-        } else if let Secret::Env(_) = password.source {
+        } else if !matches!(password.source, Secret::Command(..)) {
             // The first check reports a failure.
             let _ = refresh(password, config.redis.as_ref(), CHECK_MAX).await;
         }

@@ -495,3 +495,56 @@ fn a_job_finds_a_row_that_differs_and_the_plane_a_client_that_only_the_peer_admi
         view.findings.iter().all(|one| one.code != "peer_differs")
     });
 }
+
+#[test]
+fn replication_a_link_and_a_probe_log_in_with_a_password_from_a_command() {
+    let cluster = linked_pair();
+    let secret = r"{command: [printf, '%s', 'a:b\c']}";
+    let section = format!(
+        "passwords: {{replication_from: {secret}, links: {{notes: {{password_from: {secret}}}}}}}\n"
+    );
+    let primary = cluster.both_steady()[0].primary.clone().unwrap();
+    for (at, home) in [(0, "."), (1, "lab-2")] {
+        for node in crate::NODES {
+            cluster.edit_file(&format!("{home}/{node}/agent.yaml"), "", &section);
+            let mut lab = cluster.side(at);
+            let ended = lab.kill(node, What::Agent).unwrap();
+            comes_true("the agent has ended", 10, || {
+                !ended.iter().any(|pid| quorate::os::runs(*pid))
+            });
+            lab.start_agent(node).unwrap();
+        }
+    }
+    cluster.both_steady();
+    let port = cluster.side(0).postgres_ports()[primary.as_str()];
+    let login = Login { port, ..cluster.pooler_login(0) };
+    let session = cluster.runtime.block_on(Postgres::connect(&login)).unwrap();
+    let run = |sql: &str| cluster.runtime.block_on(session.rows(sql)).unwrap().len();
+    run(r"ALTER ROLE postgres PASSWORD 'a:b\c'");
+    cluster.invariants.as_ref().unwrap().client_is_silent();
+    let rule = "host all,replication all all scram-sha-256\n";
+    cluster.edit_file(&format!("{primary}/data/pg_hba.conf"), "", rule);
+    run("SELECT pg_reload_conf()");
+    comes_true("a password is needed", 10, || {
+        cluster.runtime.block_on(Postgres::connect(&login)).is_err()
+    });
+    run("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_replication");
+    let streaming = "SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'";
+    comes_true("both standbys and the peer are back", 60, || run(streaming) == 3);
+
+    let sql = format!(
+        "{{client: {{address: '127.0.0.1:{port}'}}, query: SELECT 1, password_from: {secret}}}"
+    );
+    cluster.edit_file(
+        "plane/clusters/lab/probes.yaml",
+        "",
+        &format!("probes: [{{name: p, sql: {sql}}}]"),
+    );
+    cluster.runs(&["reload", "--cluster", "lab", "--reason", "a probe"]);
+    let healthy = quorate::model::probe::ProbeState::Healthy;
+    cluster.until_in("lab", "the probe", |view| {
+        view.probes.iter().any(|probe| probe.state == healthy)
+    });
+    cluster.edit_file(&format!("{primary}/data/pg_hba.conf"), rule, "");
+    run("SELECT pg_reload_conf()");
+}

@@ -139,6 +139,7 @@ rules! {
     JOB_FAILED = 918, "A scheduled job was missed or interrupted, has failed, or is overdue.";
     JOB_NOTICE = 919, "A scheduled runbook has started, and needs operators or approvers.";
     INTERVENTION = 920, "An operator asked to terminate a session or to resume replay. A second record has the outcome.";
+    NODE_READ = 921, "A user read a node's queries or logs. Further reads within five minutes have no record of their own.";
 }
 
 /// The description of a rule; `None` if the number is unknown.

@@ -51,6 +51,7 @@ pub mod probe;
 pub mod protection;
 pub(crate) mod queried;
 pub mod readiness;
+pub(crate) mod reads;
 pub mod reason;
 pub mod record;
 pub mod recovery;

@@ -204,6 +204,12 @@ async fn receive(
             }
             continue;
         }
+        if envelope.kind == wire::READS {
+            let reads = wire::open(wire::READS, &envelope);
+            let request = reads.map_or_else(unreadable, |reads| Inward::Reads(node.clone(), reads));
+            cluster.requests.send(request).await.ok()?;
+            continue;
+        }
         let request = match wire::open("from-agent", &envelope) {
             Ok(FromAgent::Report(report)) => {
                 let process = report.process;
@@ -282,6 +288,7 @@ impl Attach for Service {
         response.metadata_mut().insert(wire::RECORDS_RELOADS, MetadataValue::from_static("1"));
         response.metadata_mut().insert(wire::COMPARES_SETTINGS, MetadataValue::from_static("all"));
         response.metadata_mut().insert(wire::TAKES_VITALS, MetadataValue::from_static("1"));
+        response.metadata_mut().insert(wire::RECORDS_READS, MetadataValue::from_static("1"));
         response.metadata_mut().insert(TAKES_CHANGES, MetadataValue::from_static("1"));
         leader::add_token(response.metadata_mut(), token);
         Ok(response)

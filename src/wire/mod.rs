@@ -99,6 +99,10 @@ pub(crate) const COMPARES_SETTINGS: &str = "quorate-compares-settings";
 pub(crate) const TAKES_VITALS: &str = "quorate-takes-vitals";
 pub(crate) const VITALS: &str = "vitals";
 
+/// The same for the kind [`READS`].
+pub(crate) const RECORDS_READS: &str = "quorate-records-reads";
+pub(crate) const READS: &str = "reads";
+
 /// The metadata key with the id of the cluster that a request is for.
 const CLUSTER: &str = "quorate-cluster";
 

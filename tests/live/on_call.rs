@@ -221,3 +221,25 @@ fn redis_shows_its_clients_and_slow_log() {
             .contains("accept connections")
     );
 }
+
+#[test]
+fn a_read_without_a_plane_is_audited_once_and_without_its_text() {
+    let mut cluster = Cluster::start(quick());
+    cluster.lab().kill_plane().unwrap();
+    for filter in ["ready", "card-number"] {
+        cluster.runs(&["node", "log", "node-2", "--filter", filter]);
+    }
+    let ended = cluster.lab().kill("node-2", quorate::lab::What::Agent).unwrap();
+    crate::fencing::comes_true("the agent has ended", 10, || !quorate::os::runs(ended[0]));
+    cluster.lab().start_agent("node-2").unwrap();
+    cluster.lab().start_plane().unwrap();
+    let first = "operator read the server's log of node-2";
+    cluster.until_recorded(first);
+    cluster.lab().kill_plane().unwrap();
+    cluster.lab().start_plane().unwrap();
+    cluster.steady();
+    cluster.runs(&["node", "activity", "node-2"]);
+    cluster.until_recorded("operator read the sessions and queries of node-2");
+    let log = cluster.runs(&["audit", "--output", "table"]);
+    assert!(log.matches(first).count() == 1 && !log.contains("card-number"), "{log}");
+}

@@ -19,7 +19,7 @@ impl Cluster {
         std::fs::write(path, text.replacen(old, new, 1)).unwrap();
     }
 
-    fn until_recorded(&self, text: &str) {
+    pub(crate) fn until_recorded(&self, text: &str) {
         self.until(text, 30, |view| view.records.iter().any(|r| r.record.text.contains(text)));
     }
 }

@@ -55,6 +55,7 @@ impl Obeyed {
 pub(super) struct Feeds {
     pub(super) shown: watch::Receiver<Shown>,
     pub(super) vitals: super::vitals::Collector,
+    pub(super) reads: super::reads::ReadLog,
 }
 
 /// Maintains the stream, and tries each plane in turn when it breaks. `leaderless` gets the reason
@@ -104,7 +105,7 @@ pub(super) fn start(
 async fn session(
     client: &wire::Client,
     requests: &mpsc::Sender<Inward>,
-    (Feeds { mut shown, vitals }, reloader): (Feeds, &Reloader),
+    (Feeds { mut shown, vitals, reads }, reloader): (Feeds, &Reloader),
     heads: &AuditHeads,
     (obeyed, leaderless): (&mut Obeyed, &watch::Sender<Option<String>>),
 ) -> Result<(), Status> {
@@ -126,6 +127,9 @@ async fn session(
     }
     if announced.contains_key(wire::TAKES_VITALS) {
         tasks.spawn(vitals.report(up.clone()));
+    }
+    if announced.contains_key(wire::RECORDS_READS) {
+        tasks.spawn(reads.report(up.clone()));
     }
     let mut applied = reloader.applied();
     applied.mark_changed();

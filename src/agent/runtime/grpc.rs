@@ -8,6 +8,7 @@ use tonic::{Request, Response, Status};
 
 use super::audit_heads::AuditHeads;
 use super::logical::Logical;
+use super::reads::ReadLog;
 use super::reload::Reloader;
 use super::{Request as Inward, Shown, StartError, maintenance};
 use crate::access::reload;
@@ -46,6 +47,7 @@ struct Service {
     watched: Notify,
     refusals: Refusals,
     logical: Logical,
+    reads: ReadLog,
     recipient: Arc<Recipient>,
 }
 
@@ -108,14 +110,14 @@ impl Service {
 }
 
 /// Serves until the process exits.
-pub(crate) fn start(
+pub(super) fn start(
     reloader: &Reloader,
     listener: std::net::TcpListener,
     credentials: &tls::Credentials,
     requests: mpsc::Sender<Inward>,
     shown: watch::Receiver<Shown>,
     leaderless: watch::Receiver<Option<String>>,
-    logical: Logical,
+    (logical, reads): (Logical, ReadLog),
 ) -> Result<(), StartError> {
     let config = reloader.config();
     let other =
@@ -138,6 +140,7 @@ pub(crate) fn start(
         shown,
         leaderless,
         logical,
+        reads,
         feed,
         watched: Notify::new(),
         recipient: Arc::new(Recipient::new(credentials.clone(), None)),
@@ -282,7 +285,8 @@ impl Console for Service {
             CallRequest::Inspect(inquiry) => {
                 let who = self.credentials.caller(&request)?;
                 return Ok(Response::new(
-                    super::inspection::answer(self.reloader.config(), &who, inquiry).await,
+                    super::inspection::answer(self.reloader.config(), &self.reads, &who, inquiry)
+                        .await,
                 ));
             }
             CallRequest::Backups => {

@@ -69,7 +69,12 @@ fn postgres(config: &AgentConfig) -> Result<&PostgresConfig, &'static str> {
 }
 
 /// The reply is encoded on the other thread too, because it can be large.
-pub(super) async fn answer(config: Arc<AgentConfig>, who: &str, inquiry: Inquiry) -> Envelope {
+pub(super) async fn answer(
+    config: Arc<AgentConfig>,
+    reads: &super::reads::ReadLog,
+    who: &str,
+    inquiry: Inquiry,
+) -> Envelope {
     let refusal = |check, why| wire::seal("call", &CallReply::Refused(NotDone::new(check, why)));
     if inquiry != Inquiry::Replication && !config.allowlist.may(who, Privilege::ViewActivity) {
         return refusal(
@@ -80,6 +85,7 @@ pub(super) async fn answer(config: Arc<AgentConfig>, who: &str, inquiry: Inquiry
             ),
         );
     }
+    reads.note(who, &inquiry).await;
     let turns = if matches!(inquiry, Inquiry::Log(..) | Inquiry::RotatedLog(..)) {
         &FILES
     } else {

@@ -22,7 +22,8 @@ mod maintenance;
 mod node_list;
 mod passwords;
 pub mod peers;
-pub(super) mod reload;
+pub(super) mod reads;
+mod reload;
 mod restore;
 mod revisions;
 mod settings;
@@ -242,6 +243,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let logical =
         logical::Logical::start(reloader.running(), requests_in.clone(), shown_out.clone())
             .map_err(|e| other("cannot start the agent's threads", e))?;
+    let reads = reads::ReadLog::open(&config.state_dir);
     grpc::start(
         &reloader,
         listener,
@@ -249,7 +251,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         requests_in.clone(),
         shown_out.clone(),
         reason,
-        logical.clone(),
+        (logical.clone(), reads.clone()),
     )?;
     let unmanaged = beside.as_ref().map(UnmanagedServer::facts);
     let routers = watch::Sender::new(RouterFacts { unmanaged, ..RouterFacts::new(&config) });
@@ -275,7 +277,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let vitals = vitals::Collector::start(reloader.running(), shown_out.clone())
         .map_err(|e| other("cannot start the agent's threads", e))?;
     if let Some(plane) = &config.plane {
-        let feeds = attach::Feeds { shown: shown_out, vitals: vitals.clone() };
+        let feeds = attach::Feeds { shown: shown_out, vitals: vitals.clone(), reads };
         attach::start(plane, &reloader, &credentials, requests_in, feeds, leaderless)?;
     }
     let routing = Routing::start(&config, &routers)

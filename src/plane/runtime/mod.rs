@@ -18,6 +18,7 @@ mod links;
 mod notifications;
 mod placement;
 mod probes;
+mod reads;
 mod regions;
 mod reload;
 mod revisions;
@@ -103,6 +104,8 @@ pub(super) enum Request {
     Intervenes(NodeId, u32),
     /// A message from an agent, other than a report.
     FromAgent(NodeId, FromAgent),
+    /// Who has read that node's queries and logs.
+    Reads(NodeId, crate::model::reads::Reads),
     /// The result of a simulation.
     Simulated(Box<Simulated>),
     /// An agent sent something that cannot be read, and why.
@@ -214,6 +217,7 @@ struct Plane {
     broken: Option<StoreError>,
     commands: commands::Started,
     delegated: jobs::Delegated,
+    reads: reads::ReadRecords,
     logged: crate::notify::event::Context,
     watch: credentials::CredentialWatch,
 }
@@ -314,6 +318,7 @@ fn open(
         watch: Default::default(),
         commands: Default::default(),
         delegated: Default::default(),
+        reads: Default::default(),
         logged: Default::default(),
         trouble: String::new(),
         broken: None,
@@ -330,6 +335,7 @@ fn open(
     plane.tend_probes();
     plane.resume_notifications()?;
     plane.resume_transfers()?;
+    plane.resume_reads()?;
     plane.resume_links()?;
     plane.settle(first);
     plane.record_election();
@@ -448,6 +454,7 @@ impl Plane {
                 self.controller.show_queried(servers);
                 self.input(Input::Supervisor(event));
             }
+            Request::Reads(node, reads) => drop(self.reads.received.insert(node, reads)),
             Request::Room(found) => self.input(Input::Room(found)),
             Request::Call { request: CallRequest::View, answer, .. } if answer.is_closed() => {}
             Request::Call { who, from, request, answer } => {
@@ -479,6 +486,7 @@ impl Plane {
         self.tend_evacuation(clusters);
         self.tend_jobs(clusters);
         self.record_transfers();
+        self.record_reads();
         self.avoid_primary(&view);
         self.day.note(self.controller.engine().view());
         if self.news_due.is_none() && self.is_publication_due(self.now()) {

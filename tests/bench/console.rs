@@ -1,6 +1,6 @@
 //! Measures the console against a live plane in a pseudo-terminal: startup time, key latency, exit
 //! time, and resource use when idle and busy. `cargo bench --bench console`. With `-- on-call`, only the
-//! cost of an open Activity tab, and how soon a simulation plays.
+//! cost of an open Activity tab, and how soon a simulation plays. With `-- attach`, only `quorate attach postgres`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark that fails has no result")]
 
@@ -94,6 +94,39 @@ fn node_load(dir: &Path) -> [f64; 2] {
     [0, 1].map(|i| (ticks()[i] - before[i]) as f64 / 60.0)
 }
 
+/// `quorate attach postgres` on the lab's servers, beside one query with psql.
+fn attached(lab: &Lab, home: &Path) {
+    let ports = lab.postgres_ports();
+    let hosts = Vec::from_iter(ports.values().map(|port| format!("127.0.0.1:{port}")));
+    let url = format!("postgres://postgres@{}?application_name=attached", hosts.join(","));
+    let backend = || {
+        let own = "SELECT pid FROM pg_stat_activity WHERE application_name = 'attached' AND pid <> pg_backend_pid()";
+        let found = std::process::Command::new("psql").args([&url, "-XAtc", own]).output();
+        String::from_utf8(found.unwrap().stdout).unwrap()
+    };
+    let open = || {
+        let terminal = Pty::start((120, 40), home, PROGRAM, &["attach", "postgres", &url]);
+        terminal.wait("is open for writes");
+        terminal
+    };
+    let (mut own, mut psql) = (vec![], vec![]);
+    for _ in 0..10 {
+        let began = Instant::now();
+        let _terminal = open();
+        own.push(began.elapsed());
+        let began = Instant::now();
+        backend();
+        psql.push(began.elapsed());
+    }
+    print_times("attach postgres to its first screen", own);
+    print_times("one query with psql", psql);
+    let _terminal = open();
+    let pid = backend().trim().parse().unwrap();
+    let before = spent(pid).1;
+    std::thread::sleep(Duration::from_secs(30));
+    println!("its backend on the primary: {:.2} % of a core", (spent(pid).1 - before) / 0.3);
+}
+
 fn on_call(lab: &Lab, mut terminal: Pty) {
     terminal.wait("● HEALTHY");
     terminal.write("x");
@@ -137,6 +170,11 @@ fn main() {
     let console = ["console", "--identity", &identity];
     if std::env::args().any(|a| a == "on-call") {
         on_call(&lab, Pty::start((200, 60), home.path(), PROGRAM, &console));
+        return lab.down(false).unwrap();
+    }
+    if std::env::args().any(|a| a == "attach") {
+        Pty::start((200, 60), home.path(), PROGRAM, &console).wait("● HEALTHY");
+        attached(&lab, home.path());
         return lab.down(false).unwrap();
     }
     let sizes = [("80x24", (80, 24)), ("200x60", (200, 60))];

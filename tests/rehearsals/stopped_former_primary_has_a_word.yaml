@@ -1,6 +1,7 @@
 scenario: stopped_former_primary_has_a_word
 story: >
-  The primary is partitioned and stops. A new primary takes over and then loses power permanently.
+  The primary is partitioned and stops. A new primary takes over and loses power permanently,
+  while the former one is still in its synchronous set.
   The former primary never learned of it, so it starts without an upstream and reports the end of
   its WAL. That proves that no acknowledged commit is missing, and a primary is elected.
 cluster: |
@@ -20,6 +21,6 @@ policy: |
 run_for: 60s
 events:
   - {at: 0s, do: {cut: {from: node-1, to: "others, plane, clients"}}}
-  - {at: 5s, do: {power_off: node-2}}
-  - {at: 5s, do: heal}
+  - {at: 2900ms, do: {power_off: node-2}}
+  - {at: 2900ms, do: heal}
 expect: [moved, writable, nothing_lost]

@@ -38,12 +38,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         return Ok(Outcome::Done);
     }
     let row = |health: &RegionHealth| {
-        let healthy = format!("{} of {}", health.nodes - health.failed_checks.len(), health.nodes);
         let decision = health.plan.decision.word().into();
         [
             health.region.clone(),
             health.score_text(),
-            healthy,
+            health.healthy_nodes(),
             health.primaries.to_string(),
             decision,
         ]

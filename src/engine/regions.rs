@@ -145,10 +145,15 @@ pub fn assess(views: &[&ClusterView]) -> Vec<RegionHealth> {
         let failed =
             unhealthy.map(|(view, node)| format!("{}/{}: {}", view.cluster, node.node, node.why));
         let failing = probes(name).into_iter().filter(|probe| probe.state != ProbeState::Healthy);
-        let failed =
-            failed.chain(failing.map(|probe| {
-                format!("probe {} is {}: {}", probe.name, probe.state.word(), probe.why)
-            }));
+        let failed = failed.chain(failing.map(|probe| {
+            format!(
+                "{}{} is {}: {}",
+                RegionHealth::PROBE,
+                probe.name,
+                probe.state.word(),
+                probe.why
+            )
+        }));
         RegionHealth {
             region: (*name).to_owned(),
             healthy: scores[name]

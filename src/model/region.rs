@@ -13,7 +13,7 @@ pub struct RegionHealth {
     pub healthy: bool,
     /// The mean health score of its nodes, from 0 to 1; `None` if none is known.
     pub score: Option<f64>,
-    /// Its nodes that are not healthy, each with the reason.
+    /// Its nodes and probes that are not healthy, each with the reason.
     pub failed_checks: Vec<String>,
     /// When the oldest of the views behind it was made, in RFC 3339.
     pub last_check_time: String,
@@ -85,6 +85,14 @@ impl RegionDecision {
 }
 
 impl RegionHealth {
+    /// How the failed check of a probe begins. No cluster's name contains a space.
+    pub(crate) const PROBE: &str = "probe ";
+
+    pub(crate) fn healthy_nodes(&self) -> String {
+        let failed = self.failed_checks.iter().filter(|check| !check.starts_with(Self::PROBE));
+        format!("{} of {}", self.nodes.saturating_sub(failed.count()), self.nodes)
+    }
+
     /// The score with two decimals, rounded down, or `unknown`.
     pub fn score_text(&self) -> String {
         self.score.map_or("unknown".into(), |score| {

@@ -192,7 +192,7 @@ fn advice_to_evacuate_is_a_finding_that_opens_the_plan() {
     cluster.until("the advice", 30, is_advised);
     let console = cluster.console_of("operator");
     console.open("evacuate region-1 to region-2");
-    console.wait(":evacuate region-1");
+    assert!(console.wait(":evacuate region-1").contains("of 1 nodes are healthy"));
     cluster.runs(&["evacuate", "--leave", "region-1", "--confirm", "region-1"]);
     cluster.until("its end", 30, |view| !is_advised(view));
 }

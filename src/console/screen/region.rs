@@ -122,7 +122,7 @@ impl Component for RegionScreen {
             ];
         }
         let (mark, ink, word) = state(&health);
-        let (score, nodes) = (health.score_text(), healthy_nodes(&health));
+        let (score, nodes) = (health.score_text(), health.healthy_nodes());
         let mut lines = vec![
             Line::badge(
                 mark,
@@ -194,13 +194,9 @@ fn state(health: &RegionHealth) -> (Mark, Ink, &'static str) {
     }
 }
 
-fn healthy_nodes(health: &RegionHealth) -> String {
-    format!("{} of {}", health.nodes - health.failed_checks.len(), health.nodes)
-}
-
 fn region_row(model: &Model, health: &RegionHealth) -> Row<'static> {
     let (mark, ink, _) = state(health);
-    let (score, nodes) = (right(&health.score_text(), 7), right(&healthy_nodes(health), 14));
+    let (score, nodes) = (right(&health.score_text(), 7), right(&health.healthy_nodes(), 14));
     let rest = format!("{score} {nodes} {:>10}  {}", health.primaries, health.plan.decision.word());
     Row::from(vec![
         piece(model, ink, format!(" {} ", model.glyphs.mark(mark))),

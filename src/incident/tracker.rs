@@ -18,6 +18,8 @@ use crate::model::{Digest, Span, WallTime};
 
 /// A cluster that is critical without a known cause, as after a start of the plane, gets this long.
 const CRITICAL_FOR: Span = Span::secs(3);
+/// How long servers that are only observed may give no answer. No failover will open their incident.
+const UNKNOWN_FOR: Span = Span::secs(10);
 /// A cluster without a drained node may be degraded for this long, and a new one unavailable.
 const DEGRADED_FOR: Span = Span::secs(300);
 /// After this long, being degraded is no longer part of the next incident.
@@ -172,6 +174,10 @@ impl Incidents {
             let has_begun = view.last_primary.is_some() || view.supervisor.is_some();
             if lasts >= limit && running.is_none() && has_begun {
                 self.begin(now, title(view, &view.why)).stop_writes(now.view, since);
+            }
+        } else if view.is_only_observed() && view.engine_state() == ClusterState::Unknown {
+            if lasts >= if self.watch.served { UNKNOWN_FOR } else { DEGRADED_FOR } {
+                self.begin(now, "no primary answers".into());
             }
         } else if let Some(cause) = lasting.filter(|_| !was_open) {
             let records = &mut self.begin(now, cause.summary.clone()).records;
@@ -425,6 +431,7 @@ fn title(view: &ClusterView, why: &str) -> String {
             cause.summary.split([':', ',']).next()
         }
         Some(cause) if matches!(view.reason, StateReason::Blocked { .. }) => Some(&*cause.summary),
+        _ if view.is_only_observed() => why.split("; ").next(),
         _ => why.split(": ").next(),
     };
     first.unwrap_or_default().to_owned()

@@ -36,3 +36,10 @@ impl Gap {
         format!("GRANT pg_monitor TO {}", super::link::sql::identifier(role))
     }
 }
+
+impl super::view::ClusterView {
+    /// Whether no plan can change its primary.
+    pub(crate) fn is_only_observed(&self) -> bool {
+        self.supervisor.as_ref().is_some_and(|own| !own.tool.switches_over())
+    }
+}

@@ -276,4 +276,10 @@ fn a_plane_opens_an_incident_while_commits_wait_on_a_server_that_it_only_watches
     wait_for("s2");
     cluster.until_in("watched", "its end", |view| !is_open(view));
     assert_eq!(group.sql(0, waiting), "0");
+
+    group.sql(0, "ALTER ROLE monitor NOLOGIN");
+    group
+        .sql(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'monitor'");
+    let view = cluster.until_in("watched", "an incident without an answer", is_open);
+    assert_eq!(view.incidents.open().unwrap().title, "no primary answers");
 }

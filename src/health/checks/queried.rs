@@ -27,7 +27,9 @@ fn without_primary(case: &Case<'_>) -> Finding {
     }
     let upstream = |node| case.server(node)?.get().receiving_from.as_ref();
     let found = Code::PrimaryUnknown.about("cluster").quoting(&view.why);
-    match view.nodes.iter().find_map(upstream) {
+    let answers =
+        |at: &str| view.nodes.iter().any(|own| own.address == at && case.server(own).is_some());
+    match view.nodes.iter().filter_map(upstream).find(|at| !answers(at.as_str())) {
         Some(upstream) => {
             found.remedied(format!("add or check the URL of the upstream, {upstream}"))
         }

@@ -251,6 +251,7 @@ impl Cluster {
         let view =
             cluster.until_in("watched", "health", |view| view.state == ClusterState::Healthy);
         assert!(view.incidents.recent.is_empty());
+        cluster.runs(&["reload", "--reason", "it has no agents"]);
         let (code, _, why) = cluster.quorate(&["plan", "--cluster", "watched"]);
         assert!(code == 3 && why.contains("only observes"), "{why}");
         cluster

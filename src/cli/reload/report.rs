@@ -155,6 +155,9 @@ impl Report {
     /// An agent that the identity does not list would silently keep its old files.
     async fn add_unlisted_agents(&mut self, plane: &Client) {
         let Ok(CallReply::View(view)) = plane.call(&CallRequest::View).await else { return };
+        if view.supervisor.is_some() {
+            return;
+        }
         for node in view.nodes.iter().map(|node| node.node.to_string()) {
             if !self.results.iter().any(|(name, _)| *name == node) {
                 let why = "its address is not under agents in your identity.yaml".into();

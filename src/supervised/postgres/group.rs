@@ -84,9 +84,18 @@ fn writers<'a>(answers: &[Answer<'a>]) -> Vec<Answer<'a>> {
 fn take_row(rows: &mut Vec<(Stream, StandbyFacts)>, own: &Stream) -> Option<StandbyFacts> {
     let apart = |row: &Stream| row.age.0.abs_diff(own.age.0);
     let (index, _) = (rows.iter().map(|(row, _)| row).enumerate())
-        .filter(|(_, row)| row.name == own.name && apart(row) < SAME_AGE.0)
+        .filter(|(_, row)| row.is_named(&own.name) && apart(row) < SAME_AGE.0)
         .min_by_key(|(_, row)| (row.ip != own.ip, apart(row)))?;
     Some(rows.remove(index).1)
+}
+
+/// Whether a standby that claims to stream can only be doing so from this primary. A receiver that hangs
+/// keeps its claim after the primary has dropped it.
+fn must_list((seen, primary): Answer<'_>, standby: &Polled) -> bool {
+    let upstream = standby.queried.facts.receiving_from.as_ref().map(NodeId::as_str);
+    standby.receiver.as_ref().is_some_and(|stream| stream.age > ANSWER_AGE_MAX)
+        && !matches!(primary.queried.gap, Some(Gap::Privilege(_)))
+        && (primary.senders.is_empty() || upstream == Some(&seen.address))
 }
 
 fn server(node: &NodeId, address: &str, role: &str, state: &str) -> Server {
@@ -189,7 +198,12 @@ impl Group {
                         own.receiver.iter().map(|own| (seen.node.clone(), own.name.clone()));
                     self.stream_names.extend(names);
                     let row = own.receiver.as_ref().and_then(|stream| take_row(&mut rows, stream));
-                    standby((seen, own), end, row)
+                    if row.is_none() && primary.is_some_and(|primary| must_list(primary, own)) {
+                        let why = "the primary sends it no WAL";
+                        marked(shown("standby", Server::WAITING), Verdict::Degraded, why)
+                    } else {
+                        standby((seen, own), end, row)
+                    }
                 }
             };
             let position = seen.result.as_ref().ok().map(|own| own.queried.facts.position);
@@ -230,7 +244,7 @@ impl Group {
             }
             is_certain = false;
             let name = self.stream_names.get(&seen.node);
-            let row = rows.iter().position(|(row, _)| Some(&row.name) == name);
+            let row = rows.iter().position(|(row, _)| name.is_some_and(|name| row.is_named(name)));
             if let Some(index) = row.filter(|_| !seen.fails_with(Cause::Down)) {
                 rows.remove(index);
             }
@@ -365,6 +379,8 @@ mod tests {
         );
         let silent = shown(group, &[primary(&rows), own.clone().at(at(9))], 9);
         assert_eq!((silent.len(), &*silent[1]), (3, "b unknown no answer"));
+        let dropped = shown(&mut Group::default(), &[primary(&[]), own.clone()], 0);
+        assert_eq!(dropped[1], "b standby waiting");
         let later = [primary(&rows[1..]), own];
         assert_eq!(shown(group, &later, 10)[2], "10.0.0.9 standby gone");
         assert_eq!(shown(group, &later, 4_000).len(), 2);

@@ -24,6 +24,7 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; \
     SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off; \
     SET LOCAL statement_timeout = '1500ms'; SET LOCAL idle_in_transaction_session_timeout = '5s'";
 /// What an agent knows from the data directory and from its own configuration. Any role may run it.
+/// After a change of timeline, `conninfo` is the setting as it was typed, so its password must stay on the server.
 const IDENTITY: &str = "SELECT recovery, current_user::text AS role, \
     pg_has_role('pg_read_all_stats', 'USAGE') AND pg_has_role('pg_read_all_settings', 'USAGE') AS monitors, \
     (pg_control_system()).system_identifier AS system, host(inet_server_addr()) AS ip, \
@@ -34,8 +35,10 @@ const IDENTITY: &str = "SELECT recovery, current_user::text AS role, \
     r.status, concat(r.sender_host, ':', r.sender_port) AS upstream, \
     (SELECT (extract(epoch FROM clock_timestamp() - backend_start) * 1e3)::bigint \
         FROM pg_stat_get_activity(r.pid) WHERE r.pid IS NOT NULL) AS receiver_age, \
-    coalesce(substring(r.conninfo FROM ' application_name=(.*?) \\w+='), \
-        substring(r.conninfo FROM 'fallback_application_name=(.*?) \\w+=')) AS receiver_name \
+    coalesce(clock_timestamp() - r.last_msg_receipt_time \
+        > nullif(current_setting('wal_receiver_timeout'), '0')::interval, false) AS is_overdue, \
+    coalesce(substring(r.conninfo FROM '(?:^|[ ?&])application_name *= *''?([^ &'']+)'), \
+        nullif(current_setting('cluster_name'), ''), 'walreceiver') AS receiver_name \
     FROM pg_is_in_recovery() recovery LEFT JOIN pg_stat_wal_receiver r ON true";
 const OLDEST_UNARCHIVED: &str = "SELECT replace(name, '.ready', '') AS file, \
     (extract(epoch FROM clock_timestamp() - modification) * 1e3)::bigint AS age \
@@ -61,6 +64,13 @@ pub(crate) struct Stream {
     /// The standby's IP address.
     pub(crate) ip: String,
     pub(crate) age: Span,
+}
+
+impl Stream {
+    /// A standby's own view does not show where a name with spaces ends.
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.name.split(' ').next() == name.split(' ').next()
+    }
 }
 
 /// What is read less often than the poll.
@@ -247,7 +257,9 @@ impl Remote {
         let text = |column| identity.get::<_, Option<String>>(column).unwrap_or_default();
         let facts = &mut polled.queried.facts;
         // `poll.streaming` expects the keepalives that an agent configures.
-        if text("status") == STREAMING {
+        if text("status") == STREAMING && identity.get::<_, bool>("is_overdue") {
+            facts.trouble = "it has received nothing within wal_receiver_timeout".into();
+        } else if text("status") == STREAMING {
             facts.receiving_from = Some(NodeId::new(text("upstream")));
             let age = millis(identity, "receiver_age").unwrap_or_default();
             polled.receiver = Some(Stream { name: text("receiver_name"), ip: text("ip"), age });

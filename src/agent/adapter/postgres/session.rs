@@ -167,6 +167,8 @@ pub struct Session {
     /// The last warning from the server.
     warned: Arc<Mutex<String>>,
     prepared: Mutex<HashMap<&'static str, Statement>>,
+    /// A pooler may give each transaction another backend, so no statement is kept.
+    may_be_pooled: bool,
 }
 
 impl Session {
@@ -224,7 +226,7 @@ impl Session {
         }
         let (client, connection) = bounded(settings.connect(NoTls)).await?;
         let pid = backend_pid(&client).await;
-        Ok(Self { pid, ..Self::over(client, connection).await? })
+        Ok(Self { pid, may_be_pooled: false, ..Self::over(client, connection).await? })
     }
 
     /// Takes over a connection that has logged in.
@@ -258,6 +260,7 @@ impl Session {
             task: task.abort_handle(),
             warned,
             prepared: Mutex::default(),
+            may_be_pooled: true,
         })
     }
 
@@ -277,6 +280,9 @@ impl Session {
     }
 
     async fn statement(&self, sql: &'static str) -> Result<Statement, Error> {
+        if self.may_be_pooled {
+            return self.client.prepare(sql).await;
+        }
         let mut prepared = self.prepared.lock().await;
         if let Some(statement) = prepared.get(sql) {
             return Ok(statement.clone());
@@ -295,7 +301,12 @@ impl Session {
         sql: &'static str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, LookError> {
-        let asked = async { self.client.query(&self.statement(sql).await?, parameters).await };
+        let asked = async {
+            match parameters {
+                [] if self.may_be_pooled => self.client.query_typed(sql, &[]).await,
+                _ => self.client.query(&self.statement(sql).await?, parameters).await,
+            }
+        };
         Ok(bounded(asked).await?.into_iter().map(Row).collect())
     }
 
@@ -308,7 +319,12 @@ impl Session {
         sql: &'static str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Row, LookError> {
-        let asked = async { self.client.query_one(&self.statement(sql).await?, parameters).await };
+        let asked = async {
+            match parameters {
+                [] if self.may_be_pooled => self.client.query_typed_one(sql, &[]).await,
+                _ => self.client.query_one(&self.statement(sql).await?, parameters).await,
+            }
+        };
         Ok(Row(bounded(asked).await?))
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct Queried {
 pub(crate) enum Gap {
     /// This role lacks `pg_monitor`, so only the server's role and position are known.
     Privilege(String),
+    /// The login has its own value of this setting, which hides the one that applications get.
+    OwnSetting(String),
     /// A query failed with this error.
     Failure(String),
 }

@@ -71,6 +71,10 @@ fn of_gap(node: &NodeView, gap: &Gap, is_primary: bool) -> Option<Finding> {
             .detailed(format!("role {role} may not read the statistics of {id}"))
             .remedied(format!("run {}", Gap::grant(role)))
             .writes(if is_primary { Writes::Unknown } else { Writes::Yes }),
+        Gap::OwnSetting(name) => (Code::NotChecked.about(id))
+            .saying(format!("this login's {name} hides the server's"))
+            .remedied(format!("remove {name} from this role or URL"))
+            .writes(Writes::Unknown),
         Gap::Failure(_) if matches!(node.verdict, Verdict::Failed | Verdict::Suspect) => {
             return None;
         }

@@ -11,7 +11,7 @@ use super::sql::{self, LookError, PrimaryLook, millis};
 use super::{activity, vitals};
 use crate::model::drift::Settings;
 use crate::model::inspection::{Activity, Replication};
-use crate::model::observation::{ResourceFacts, ResourceState, STREAMING, StandbyFacts};
+use crate::model::observation::{Blocked, ResourceFacts, ResourceState, STREAMING, StandbyFacts};
 use crate::model::queried::{Gap, Queried};
 use crate::model::readiness::{Held, Serving};
 use crate::model::vitals::{INTERVAL, Vitals};
@@ -40,6 +40,9 @@ const IDENTITY: &str = "SELECT recovery, current_user::text AS role, \
     coalesce(substring(r.conninfo FROM '(?:^|[ ?&])application_name *= *''?([^ &'']+)'), \
         nullif(current_setting('cluster_name'), ''), 'walreceiver') AS receiver_name \
     FROM pg_is_in_recovery() recovery LEFT JOIN pg_stat_wal_receiver r ON true";
+const OWN_SETTINGS: &str = "SELECT name FROM pg_settings WHERE NOT pg_is_in_recovery() \
+    AND source IN ('user', 'database user', 'client') AND (name = 'default_transaction_read_only' \
+        OR name = 'synchronous_commit' AND current_setting('synchronous_standby_names') <> '')";
 const OLDEST_UNARCHIVED: &str = "SELECT replace(name, '.ready', '') AS file, \
     (extract(epoch FROM clock_timestamp() - modification) * 1e3)::bigint AS age \
     FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' ORDER BY name LIMIT 1";
@@ -177,6 +180,11 @@ impl Remote {
         facts.serving = survey.serving.clone().map(|serving| Serving { held, ..serving });
         facts.blocked =
             primary.and_then(|poll| self.waits.blocked_writes(os::now(), &poll, &survey.read_only));
+        if matches!(survey.gap, Some(Gap::OwnSetting(_))) {
+            facts
+                .blocked
+                .take_if(|own| matches!(own, Blocked::ReadOnly { source } if source == "client"));
+        }
         facts.corruption.clone_from(&survey.corruption);
         vitals.clone_from(&survey.vitals);
         gap.clone_from(&survey.gap);
@@ -302,9 +310,14 @@ impl Remote {
             Err(error) => survey.gap = Some(Gap::Failure(format!("the vitals: {error}"))),
         }
         self.begin().await?;
-        let found = tokio::try_join!(self.serving(), sql::read_only_databases(&self.session));
+        let found = tokio::try_join!(
+            self.serving(),
+            sql::read_only_databases(&self.session),
+            self.session.query(OWN_SETTINGS, &[])
+        );
         match self.end(found).await {
-            Ok((serving, read_only)) => {
+            Ok((serving, read_only, own)) => {
+                survey.gap = survey.gap.or(own.first().map(|row| Gap::OwnSetting(row.get(0))));
                 survey.serving = Some(serving);
                 survey.read_only = read_only;
             }

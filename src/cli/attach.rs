@@ -207,6 +207,7 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
         }
         say!("{}", cluster_file(&supervisor, &view)?);
     } else if common.check || common.output.is_some() || !std::io::stdout().is_terminal() {
+        runtime.block_on(observer.time_waits());
         let is_strict = common.check || servers.is_some();
         let view = if is_strict { observer.view_without_grace() } else { observer.view() };
         super::status::print(&view, common.output, common.check, false);

@@ -18,6 +18,8 @@ pub(crate) struct Queried {
     pub(crate) gap: Option<Gap>,
     /// Fewer synchronous standbys are connected than its commits wait for.
     pub(crate) lacks_standbys: bool,
+    /// A commit or replay waits, which is a problem only if it lasts.
+    pub(crate) has_waits: bool,
     /// Another server of the same system that was writable at the same time.
     pub(crate) writes_beside: Option<NodeId>,
 }

@@ -17,6 +17,8 @@ use crate::os;
 
 /// How many events are shown.
 const RECORDS_MAX: usize = 200;
+/// A little longer than a commit or replay may wait without a finding.
+const WAITS_TIMED_FOR: Span = Span::millis(2_500);
 
 /// One cluster's client and engine.
 pub struct Observer {
@@ -115,6 +117,15 @@ impl Observer {
     pub async fn poll(&mut self) {
         let observed = self.client.observe().await.map(Box::new);
         self.feed(Input::Supervisor(Event::Observed(observed)));
+    }
+
+    /// Polls for as long as it takes to tell a wait that passes from one that lasts.
+    pub(crate) async fn time_waits(&mut self) {
+        let end = os::now() + WAITS_TIMED_FOR;
+        while os::now() < end && self.client.queried().values().any(|own| own.has_waits) {
+            tokio::time::sleep(super::POLL_INTERVAL / 4).await;
+            self.poll().await;
+        }
     }
 
     /// The cluster as of the last poll.

@@ -276,11 +276,49 @@ fn a_plane_opens_an_incident_while_commits_wait_on_a_server_that_it_only_watches
     comes_true("the commit waits", 30, || group.sql(0, waiting) == "1");
     wait_for("s2");
     cluster.until_in("watched", "its end", |view| !is_open(view));
-    assert_eq!(group.sql(0, waiting), "0");
+    // It is released by the next reply of that standby.
+    comes_true("the commit returns", 30, || group.sql(0, waiting) == "0");
 
     group.sql(0, "ALTER ROLE monitor NOLOGIN");
     group
         .sql(0, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'monitor'");
     let view = cluster.until_in("watched", "an incident without an answer", is_open);
     assert_eq!(view.incidents.open().unwrap().title, "no primary answers");
+}
+
+#[test]
+fn a_check_is_not_misled_by_a_hung_receiver_its_own_role_a_pooler_or_a_new_timeline() {
+    let group = Group::start();
+    let set = |server, setting: &str| {
+        group.sql(server, &format!("ALTER SYSTEM SET {setting}"));
+        group.sql(server, "SELECT pg_reload_conf()");
+    };
+    group.sql(0, "ALTER ROLE monitor SET default_transaction_read_only = on");
+    group.checks_as(6, "default_transaction_read_only");
+    group.sql(0, "ALTER ROLE monitor RESET ALL");
+    set(0, "synchronous_standby_names = 's1'");
+    group.checks_as(0, "HEALTHY");
+
+    let receiver = group.sql(1, "SELECT pid FROM pg_stat_wal_receiver").parse().unwrap();
+    quorate::os::signal(receiver, Signal::STOP);
+    let _writer = group.in_background("INSERT INTO orders VALUES (1)");
+    group.checks_as(6, "a commit has waited");
+    quorate::os::signal(receiver, Signal::CONT);
+
+    group.run(0, "pg_ctl stop -D 0; pg_ctl promote -D 1");
+    let (port, pooled) = (group.ports[1], free_port());
+    set(2, &format!("primary_conninfo = 'host=127.0.0.1 port={port} user=postgres'"));
+    let pooler = format!(
+        "[databases]\npostgres = host={} port={port} user=monitor\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+         listen_port = {pooled}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n",
+        group.path("").display()
+    );
+    std::fs::write(group.path("pooler.ini"), pooler).unwrap();
+    let _pooler = Killed(group.shell(0, "exec /usr/sbin/pgbouncer -q pooler.ini").spawn().unwrap());
+    let url = format!("postgres://monitor@127.0.0.1:{pooled},{}/postgres", group.name(2));
+    let check = || group.attach(&[&url, "--check", "--output=json"]);
+    comes_true("the standby follows", 30, || check().0 == 0);
+    let (code, text) = check();
+    let status: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((code, status["nodes"].as_array().unwrap().len()), (0, 2), "{text}");
 }

@@ -243,6 +243,7 @@ impl Remote {
                 polled.senders.push((stream, standby.clone()));
             }
         }
+        polled.queried.has_waits = !poll.waiters.is_empty();
         let Queried { facts, lacks_standbys, .. } = &mut polled.queried;
         facts.sync_setting.clone_from(&poll.moving.sync);
         facts.lock_waits = poll.lock_waits.as_deref().cloned();
@@ -263,6 +264,7 @@ impl Remote {
     ) -> Result<(), LookError> {
         let poll = sql::look_standby(&self.session).await?;
         let text = |column| identity.get::<_, Option<String>>(column).unwrap_or_default();
+        polled.queried.has_waits = poll.conflicts;
         let facts = &mut polled.queried.facts;
         // `poll.streaming` expects the keepalives that an agent configures.
         if text("status") == STREAMING && identity.get::<_, bool>("is_overdue") {

@@ -194,6 +194,14 @@ impl RedisCluster {
     }
 
     pub(super) async fn observe(&self) -> Result<Observation, String> {
+        let known = self.discovered.get();
+        let first = self.ask_known().await?;
+        // A node that was not asked would appear not to answer.
+        let is_complete = first.servers.iter().all(|own| known.contains(&own.address));
+        if is_complete { Ok(first) } else { self.ask_known().await }
+    }
+
+    async fn ask_known(&self) -> Result<Observation, String> {
         let addresses =
             BTreeSet::from_iter(self.configured.iter().cloned().chain(self.discovered.get()));
         let replies =

@@ -28,7 +28,9 @@ impl Run {
             return;
         }
         // A step that would change the primary again, or run a command, has to be read again, so it still pauses.
-        if self.awaits_primary && self.role_change().is_none() && self.attempt.command.is_none() {
+        // Where there are no plans, the run's own commands change the primary.
+        let is_expected = self.awaits_primary || facts.view.is_only_observed();
+        if is_expected && self.role_change().is_none() && self.attempt.command.is_none() {
             self.epoch = facts.view.epoch;
         }
         self.awaits_primary &= !facts.view.database_writes().is_possible();

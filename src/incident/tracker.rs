@@ -520,7 +520,7 @@ impl Incident {
     /// Diverted clients do not depend on this database, so their routes decide.
     fn stop_writes(&mut self, view: &ClusterView, from: WallTime) {
         self.severity = ClusterState::Critical;
-        if view.diverted_to.is_none() {
+        if view.diverted_to.is_none() && !view.problems().any(|one| one.is(Code::SecondWriter)) {
             self.add_outage(Outage { from, until: None });
         }
     }

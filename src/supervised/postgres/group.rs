@@ -61,6 +61,8 @@ type Answer<'a> = (&'a Sighting, &'a Polled);
 /// What is remembered between polls.
 #[derive(Default)]
 pub(super) struct Group {
+    /// It stays the primary beside a second writer.
+    primary: Option<NodeId>,
     /// The standbys without a URL, and when each was last connected.
     unlisted: BTreeMap<NodeId, (Server, Timestamp)>,
     /// The name under which each server with a URL last streamed.
@@ -161,8 +163,10 @@ impl Group {
         let system =
             systems.clone().max_by_key(|one| systems.clone().filter(|own| own == one).count());
         answers.retain(|(_, own)| Some(own.system) == system);
-        let writers = writers(&answers);
+        let mut writers = writers(&answers);
+        writers.sort_by_key(|(seen, _)| Some(&seen.node) != self.primary.as_ref());
         let primary = writers.first().copied();
+        self.primary = primary.map(|(seen, _)| seen.node.clone());
         let end = primary.map(|(_, own)| own.queried.facts.position);
         let mut rows = primary.map_or(vec![], |(_, own)| own.senders.clone());
         let mut queried = QueriedServers::from_iter(

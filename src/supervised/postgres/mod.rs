@@ -193,7 +193,15 @@ impl Servers {
     }
 
     pub(super) async fn observe(&self) -> Observation {
-        let sightings = self.round().await;
+        let mut sightings = self.round().await;
+        let newest = sightings.iter().filter_map(|seen| seen.writable_since).max();
+        // Only a later answer of the old primary tells a failover from a second writer.
+        let mut older = sightings
+            .iter()
+            .filter(|seen| seen.writable_since.is_some_and(|since| Some(since) < newest));
+        if older.any(|seen| Some(seen.asked) < newest) {
+            sightings = self.round().await;
+        }
         let (observation, queried) = locked(&self.group).observe(&sightings, os::now());
         *locked(&self.queried) = queried;
         observation

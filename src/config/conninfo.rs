@@ -160,6 +160,8 @@ impl Conninfo {
 fn check(key: &str, value: &str) -> Result<(), String> {
     match OPTIONS.iter().find(|(name, ..)| *name == key).map(|(.., values)| *values) {
         Some(None) => Ok(()),
+        // It would override a stricter mode of the environment.
+        _ if key == "sslmode" && value.is_empty() => Err("sslmode is empty".into()),
         Some(Some(values)) if value.is_empty() || values.contains(&value) => Ok(()),
         None | Some(Some([])) => Err(format!("the connection option {key:?} is not supported")),
         Some(Some(values)) => Err(format!("{key} must be one of: {}", values.join(", "))),
@@ -217,8 +219,13 @@ fn of_url(url: &str) -> Result<Vec<(String, String)>, String> {
         Vec::from_iter(keys.into_iter().zip([user, password, &hosts, &ports, database]));
     pairs.retain(|(_, value)| !value.is_empty());
     for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
+        let follows_password = pairs.last().is_some_and(|(key, _)| *key == "password");
+        let may_be_secret = follows_password || query.contains('@');
         pairs.push(match parameter.split_once('=').ok_or(ENCODE)? {
             ("ssl", "true") => ("sslmode", "require"),
+            (key, _) if may_be_secret && OPTIONS.iter().all(|own| own.0 != key) => {
+                return Err(ENCODE.into());
+            }
             pair => pair,
         });
     }
@@ -283,6 +290,9 @@ mod tests {
     fn an_error_names_the_option_and_never_the_password() {
         for (text, expected) in [
             ("postgres://u:12/secret@a/d", "%2F"),
+            ("postgres://u:1/2?secret=3@a/d", "%2F"),
+            ("postgres://a/d?password=1&secret=2", "%2F"),
+            ("sslmode=''", "sslmode is empty"),
             ("postgres://u:secret", "a port is not a number"),
             ("mysql://u:secret@a/d?x=1", "expected postgres://"),
             ("password=my secret host=a", "lacks \"=\""),

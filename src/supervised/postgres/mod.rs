@@ -54,6 +54,13 @@ impl Logins {
             for (key, value) in &defaults {
                 value.iter().for_each(|value| options.default_to(key, value));
             }
+            if ca.is_some()
+                && matches!(options.get("sslmode"), Some("disable" | "allow" | "prefer"))
+            {
+                return Err(
+                    "a CA was given, but this sslmode allows a connection without TLS".into()
+                );
+            }
             options.complete(&|name| std::env::var(name).ok())?;
             let target = |options| Target { options, password_file: password_file.clone() };
             targets.extend(options.each_host()?.into_iter().map(target));

@@ -350,6 +350,32 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
 }
 
 #[test]
+fn redis_survives_a_crash_of_postgresql_during_a_change_of_the_synchronous_set() {
+    let options = Options { engine: Engine::PostgresRedis, lease_ms: 15_000, ..quick() };
+    let mut cluster = Cluster::prepared(options, without_opt_in);
+    cluster.steady_at("node-1");
+    let setback = |view: &ClusterView| view.nodes[0].report.as_ref()?.resource.setback.clone();
+    let fails = |cluster: &Cluster, why: &str| {
+        cluster.until(why, 60, |view| setback(view).is_some_and(|it| it.what.contains(why)))
+    };
+    // The change cannot end while the file is invalid.
+    edit(&cluster.dir("node-1").join("data/postgresql.conf"), "\nmax_connections", "\n'");
+    cluster.lab().kill("node-3", What::Host).unwrap();
+    fails(&cluster, "reloads have no effect");
+    cluster.redis::<()>("node-1", &["SET", "kept", "yes"]).unwrap();
+
+    cluster.lab().freeze("node-1", What::Redis, true).unwrap();
+    cluster.lab().kill("node-1", What::Postgres).unwrap();
+    let first = setback(&fails(&cluster, "is not running")).unwrap();
+    cluster.until("a retry", 30, |view| setback(view).is_some_and(|it| it.times > first.times));
+    cluster.lab().freeze("node-1", What::Redis, false).unwrap();
+    cluster.until("the release", 60, |view| {
+        view.nodes[0].report.as_ref().is_some_and(|own| !own.vote.releases.is_empty())
+    });
+    assert_eq!(cluster.redis("node-1", &["GET", "kept"]), Ok("yes".to_owned()));
+}
+
+#[test]
 fn an_accepted_loss_covers_one_plan() {
     let options = Options { engine: Engine::PostgresRedis, ..quick() };
     let mut cluster = Cluster::prepared(options, without_opt_in);

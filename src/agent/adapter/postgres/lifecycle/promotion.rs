@@ -22,10 +22,13 @@ impl Driver {
     /// Promotes in `epoch`: applies the synchronous set, opens the timeline with that number, and
     /// verifies both. On a primary, only applies the synchronous set.
     pub(crate) async fn promote(&mut self, epoch: Epoch, sync: &SyncSet) -> Done {
-        (self.resource.stopped, self.resource.replays_first) = (None, None);
+        self.resource.replays_first = None;
         if !self.adopt() {
+            // The lease may not have been released yet, and that needs the evidence.
+            self.resource.stopped.take_if(|_| self.setup.ours.is_gone().is_none());
             return failed("the database is not running, so it cannot be promoted");
         }
+        self.resource.stopped = None;
         let names =
             |s: &SyncSet| (s.members.iter().map(|m| m.node.clone()).collect::<Vec<_>>(), s.k);
         let before = std::mem::replace(&mut self.downstream.sync, sync.clone());

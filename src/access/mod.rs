@@ -268,6 +268,7 @@ pub fn check_order(
         }
         Order::Restore { plan, approvals, .. }
         | Order::Divert { plan, approvals, .. }
+        | Order::BeginUpgrade { plan, approvals }
         | Order::BeginMaintenance { plan, approvals } => {
             workflow::check_plan(plan, &plan.digest(), approvals, allowlist, now)
         }
@@ -288,6 +289,7 @@ pub fn check_order(
         | Order::Copy { .. }
         | Order::Maintain { .. }
         | Order::CancelRestore { .. }
+        | Order::Upgrade { .. }
         | Order::Unpause { .. }
         | Order::PauseForPeer { .. }
         | Order::Prove

@@ -19,7 +19,18 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Incidents and evidence", &["incident", "audit", "report"]),
     (
         "Maintain",
-        &["reload", "settings", "link", "notify", "hold", "acknowledge", "node", "fork", "store"],
+        &[
+            "reload",
+            "settings",
+            "upgrade",
+            "link",
+            "notify",
+            "hold",
+            "acknowledge",
+            "node",
+            "fork",
+            "store",
+        ],
     ),
     (
         "Set up",

@@ -69,6 +69,7 @@ mod status;
 mod store;
 mod submission;
 mod token;
+mod upgrade;
 mod why;
 #[cfg(test)]
 mod workload_tests;
@@ -184,6 +185,12 @@ enum Command {
     /// the old cluster still serves. Then every node is fenced, and a new cluster is bootstrapped. The
     /// old data is kept.
     Restore(backup::RestoreArguments),
+    /// Upgrade PostgreSQL to a later major version.
+    ///
+    /// Checks every host, and makes one plan. The primary stops and runs `pg_upgrade --link`. The voters
+    /// then commit, and the standbys are cloned beside their old data. After a failure before the commit,
+    /// the cluster returns to the old version with nothing lost.
+    Upgrade(upgrade::Arguments),
     /// List, check, start and follow runbooks.
     Runbook(runbook::Arguments),
     /// Show the plan awaiting approval and open break-glass reviews.
@@ -404,6 +411,7 @@ pub fn main() -> ExitCode {
         Some(Command::Link(arguments)) => link::run(&arguments),
         Some(Command::Backup(arguments)) => backup::run(&arguments),
         Some(Command::Restore(arguments)) => backup::restore(&arguments),
+        Some(Command::Upgrade(arguments)) => upgrade::run(&arguments),
         Some(Command::Runbook(arguments)) => runbook::run(arguments),
         Some(Command::Approvals(arguments)) => approvals::list(&arguments),
         Some(Command::Approve(arguments)) => approvals::decide(&arguments, Verdict::Approve),

@@ -167,6 +167,7 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
         else {
             return Err(eyre!("unexpected answer"));
         };
+        let is_upgrading = view.is_upgrading();
         let runs = view.run.filter(|run| run.outcome.is_none()).map(|run| run.plan);
         let known = [view.plan.map(|plan| plan.digest()), runs].into_iter().flatten();
         let named = |plan: &Digest| plan.as_str().starts_with(&arguments.plan);
@@ -179,6 +180,13 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
         };
         let order = PersonOrder::Dismiss { plan: plan.clone(), reason: arguments.reason.clone() };
         match IdentityArguments::call(&client, CallRequest::Order(order)).await? {
+            CallReply::Accepted { .. } if is_upgrading => {
+                say!(
+                    "asked the agents to abort plan {}; `quorate status` shows their decision",
+                    plan.short()
+                );
+                Ok(Outcome::Done)
+            }
             CallReply::Accepted { .. } => {
                 say!("dismissed plan {}: nothing was changed", plan.short());
                 Ok(Outcome::Done)

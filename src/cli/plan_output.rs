@@ -114,6 +114,13 @@ pub(super) fn print_result(run: &RunView, view: &view::ClusterView) {
         say!("{outcome}: {}", output::text(&repair.result()));
     } else if run.body.kind == PlanKind::Settings {
         say!("{outcome}: the settings are in effect, and the primary was not interrupted");
+    } else if run.body.upgrade.is_some() && run.rto.is_none() && !aborted {
+        let shown =
+            primary.and_then(|primary| view.nodes.iter().find(|node| node.node == *primary));
+        match shown.and_then(|node| Some((&node.node, &node.report.as_ref()?.resource.version))) {
+            Some((node, version)) => say!("{outcome}: {node} is primary, on PostgreSQL {version}"),
+            None => say!("{outcome}: there is no primary; check `quorate status`"),
+        }
     } else if run.interrupted {
         say!(
             "{outcome} after the primary had stopped; `quorate status` shows which node takes over"

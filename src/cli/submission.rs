@@ -306,7 +306,7 @@ async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Res
             if table {
                 print_new_steps(run, &mut told);
             }
-            if run.is_preparing() || run.body.restore.is_some() || run.body.maintenance.is_some() {
+            if run.is_preparing() || run.body.is_long() || run.body.maintenance.is_some() {
                 since = Instant::now();
             }
             if let Some(outcome) = run.outcome {

@@ -130,7 +130,7 @@ pub(super) struct File {
 struct PostgresEntry {
     /// The directory that contains `postgres`, `pg_rewind` and the other PostgreSQL programs.
     /// Default: found on `PATH` or in the Debian and RPM locations, preferring the data directory's
-    /// major version.
+    /// major version. After a major upgrade, that version is used even if this names the old one.
     #[serde(default)]
     bin_dir: Option<PathBuf>,
     /// The server's data directory (`PGDATA`). Required.
@@ -274,10 +274,31 @@ pub struct AgentConfig {
     pub sources: Sources,
 }
 
+/// Marks a directory of Debian's layout that a major upgrade has moved.
+pub(crate) const MOVED_MARKER: &str = "quorate.moved";
+
+/// Turns `/etc/postgresql/15/main` into the same path for another version; `None` for any other form.
+pub(crate) fn with_version(directory: &Path, major: u32) -> Option<PathBuf> {
+    let version = directory.parent()?;
+    version.file_name()?.to_str()?.parse::<u32>().ok()?;
+    Some(version.with_file_name(major.to_string()).join(directory.file_name()?))
+}
+
 impl PostgresConfig {
     /// The path of `postgresql.conf`.
     pub(crate) fn main_file(&self) -> PathBuf {
-        self.config_file.clone().unwrap_or_else(|| self.data_dir.join("postgresql.conf"))
+        self.current_config_file().unwrap_or_else(|| self.data_dir.join("postgresql.conf"))
+    }
+
+    /// `config_file`, or the place to which a major upgrade has moved it.
+    pub(crate) fn current_config_file(&self) -> Option<PathBuf> {
+        let file = self.config_file.as_ref()?;
+        let moved = |major| {
+            let directory = with_version(file.parent()?, major)?;
+            directory.join(MOVED_MARKER).exists().then_some(directory.join(file.file_name()?))
+        };
+        let versions = (!file.exists()).then_some(13..100);
+        versions.into_iter().flatten().find_map(moved).or_else(|| Some(file.clone()))
     }
 
     /// The role that logs in to the other nodes' servers.

@@ -395,7 +395,7 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
         CallRequest::Relay { .. } if allowlist.may_sign(who) || allowlist.is_approver(who) => {
             return Ok(());
         }
-        CallRequest::Relay { .. } => &[GeneratePlan],
+        CallRequest::Relay { .. } | CallRequest::CheckUpgrade { .. } => &[GeneratePlan],
         CallRequest::Revision(_)
             if allowlist.allows(who, &[crate::config::allowlist::Permission::Node]) =>
         {

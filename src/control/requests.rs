@@ -80,6 +80,9 @@ impl Controller {
                 let (parts, confidence) = self.engine.verify();
                 CallReply::Verified { parts, confidence }
             }
+            CallRequest::CheckUpgrade { wanted, .. } => {
+                CallReply::UpgradeChecked(Some(self.engine.survey_upgrade(wanted)))
+            }
             CallRequest::Backups => {
                 return Err(NotDone::new(
                     "plane",

@@ -160,6 +160,7 @@ impl World {
             Order::Backup { .. } | Order::Copy { .. } => "backup",
             Order::Restore { .. } => "restore",
             Order::CancelRestore { .. } => "cancel",
+            Order::BeginUpgrade { .. } | Order::Upgrade { .. } => "upgrade",
         };
         self.sent.iter().map(|(_, c)| kind(c)).collect()
     }

@@ -128,6 +128,9 @@ pub struct ClaimRequest {
     /// Identifies the claimant's agent process; 0 if unknown.
     #[serde(default)]
     pub process: u64,
+    /// The system identifier of the claimant's data; `None` if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub system: Option<u64>,
 }
 
 /// A voter's answer to an ask.

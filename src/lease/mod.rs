@@ -19,6 +19,7 @@ mod duplicate_agents;
 pub mod holder;
 pub mod loss;
 pub mod message;
+pub(crate) mod upgrade;
 pub mod voter;
 
 // Paths of earlier releases.

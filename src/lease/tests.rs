@@ -30,6 +30,7 @@ fn voter(n: u8) -> Voter {
 }
 fn claim(epoch: u64, by: u8, s: SyncSet) -> ClaimRequest {
     ClaimRequest {
+        system: None,
         doubt: Doubt::default(),
         voters: set(),
         epoch: Epoch(epoch),

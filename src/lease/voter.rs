@@ -14,6 +14,7 @@ use super::message::{Ack, Answer, ClaimRequest, Grant, Refusal, Renew, VoterChan
 use crate::model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
 use crate::model::injected_bugs::{Bug, planted};
 use crate::model::share::Shares;
+use crate::model::upgrade::UpgradeState;
 use crate::model::{DataMark, Epoch, Member, Position, Span, TimelineHistory, Timestamp, VoterSet};
 
 #[doc(hidden)]
@@ -74,6 +75,9 @@ pub struct VoterRecord {
     /// The highest write count seen from each peer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub known: Vec<(Member, u64)>,
+    /// Its part in the last major upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Box<UpgradeState>>,
 }
 
 impl VoterRecord {
@@ -98,6 +102,7 @@ impl VoterRecord {
             signed_over: None,
             writes: 0,
             known: vec![],
+            upgrade: None,
         }
     }
     /// The highest write count seen from this peer; 0 if none.
@@ -677,6 +682,11 @@ impl Voter {
     /// Stores the data's identity and high-water mark. Only a rebuild lowers the mark.
     pub fn note_data(&mut self, mark: DataMark) -> VoterRecord {
         self.record.data = mark;
+        self.record.clone()
+    }
+
+    pub(crate) fn note_upgrade(&mut self, state: UpgradeState) -> VoterRecord {
+        self.record.upgrade = Some(Box::new(state));
         self.record.clone()
     }
 

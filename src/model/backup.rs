@@ -114,6 +114,9 @@ pub struct TaskReport {
     /// recovered commit was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<(Span, Span)>,
+    /// When it began; `None` from an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began: Option<WallTime>,
 }
 
 /// What an agent reports about backups and restores.

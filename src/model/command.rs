@@ -143,6 +143,20 @@ pub enum Order {
         /// The digest of the peer's plan.
         plan: Digest,
     },
+    /// Accept a major upgrade, which suspends failover, and check this host.
+    BeginUpgrade {
+        /// The full plan.
+        plan: Box<Plan>,
+        /// Signatures over it.
+        approvals: Vec<Approval>,
+    },
+    /// Go on with the upgrade that was accepted, or abort it.
+    Upgrade {
+        /// The plan's digest.
+        plan: Digest,
+        /// The step to take.
+        step: super::upgrade::UpgradeStep,
+    },
 }
 
 /// Adds, removes or replaces one voter. A reinstalled node replaces its previous incarnation.

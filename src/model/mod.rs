@@ -73,6 +73,7 @@ pub mod supervised;
 pub mod text;
 pub mod time;
 pub mod topology;
+pub mod upgrade;
 pub mod view;
 pub(crate) mod vitals;
 pub mod words;

@@ -257,6 +257,9 @@ pub struct VoteFacts {
     /// With `accept_estimated_loss`: the last renewal that it granted; `None` if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal: Option<super::estimate::LastRenewal>,
+    /// Its part in the last major upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Box<super::upgrade::UpgradeState>>,
 }
 
 fn is_zero(number: &u32) -> bool {

@@ -11,6 +11,7 @@ use super::maintenance::Maintenance;
 use super::restore::{Restore, RestoreRequest};
 use super::rollout::Schedule;
 use super::share::{Conflicts, ShareChange, Shares};
+use super::upgrade::Upgrade;
 use super::words::{CheckName, Finding, Moved, if_known};
 use super::{ClusterId, Digest, Epoch, Member, NodeId, Span, WallTime};
 
@@ -32,6 +33,8 @@ pub enum PlanKind {
     Settings,
     /// The poolers are pointed at the other cluster of an active-active pair, or back.
     Diversion,
+    /// The primary stops, and resumes on a later major version.
+    Upgrade,
 }
 
 impl PlanKind {
@@ -45,6 +48,7 @@ impl PlanKind {
             PlanKind::Restore => "restore",
             PlanKind::Settings => "reconfiguration",
             PlanKind::Diversion => "diversion",
+            PlanKind::Upgrade => "upgrade",
         }
     }
     /// Whether the plan is the answer to an outage.
@@ -53,7 +57,12 @@ impl PlanKind {
     }
     /// Whether the primary is running. If it changes, the old one is stopped cleanly.
     pub fn is_planned(self) -> bool {
-        matches!(self, PlanKind::Switchover | PlanKind::Failback) || self.keeps_primary()
+        matches!(self, PlanKind::Switchover | PlanKind::Failback | PlanKind::Upgrade)
+            || self.keeps_primary()
+    }
+    /// Whether it moves the lease between servers with the same data, which a simulation can predict.
+    pub(crate) fn is_role_change(self) -> bool {
+        !self.keeps_primary() && !matches!(self, PlanKind::Restore | PlanKind::Upgrade)
     }
     pub(crate) fn keeps_primary(self) -> bool {
         matches!(self, PlanKind::Settings | PlanKind::Diversion)
@@ -99,6 +108,9 @@ pub struct Proposal {
     /// The peer to divert them to. Required if the cluster has two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divert_to: Option<ClusterId>,
+    /// Upgrade PostgreSQL to a later major version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Box<Upgrade>>,
 }
 
 impl Proposal {
@@ -109,6 +121,9 @@ impl Proposal {
 
     /// A description for the audit log.
     pub fn words(&self) -> String {
+        if let Some(upgrade) = &self.upgrade {
+            return format!("an upgrade to PostgreSQL {}", upgrade.to);
+        }
         if self.divert.is_some() {
             return "a diversion of clients".into();
         }
@@ -249,6 +264,9 @@ pub struct Plan {
     /// Where the poolers are to lead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diversion: Option<Diversion>,
+    /// The major upgrade that it carries out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Box<Upgrade>>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -289,6 +307,7 @@ impl Plan {
             supervised: None,
             directed: false,
             restore: None,
+            upgrade: None,
             rollout: None,
             diversion: None,
             accept_estimated_loss: None,
@@ -312,6 +331,11 @@ impl Plan {
     /// Whether its data loss is unknown, or may turn out to be. That selects the emergency workflow.
     pub(crate) fn risks_unknown_loss(&self) -> bool {
         self.accept_unknown_loss || matches!(self.loss, LossAccount::Unknown { .. })
+    }
+
+    /// Whether it can run for hours, so that the target for a failover's time does not apply.
+    pub(crate) fn is_long(&self) -> bool {
+        self.restore.is_some() || self.upgrade.is_some()
     }
 
     /// Whether it answers a failure, and so belongs to an incident.
@@ -385,6 +409,9 @@ impl Plan {
         if let Some(restore) = &self.restore {
             return format!("on {} to {}", self.to.node, restore.to_time.seconds());
         }
+        if let Some(upgrade) = &self.upgrade {
+            return format!("from PostgreSQL {} to {}", upgrade.from, upgrade.to);
+        }
         if let Some(diversion) = &self.diversion {
             return format!("to {}", diversion.to.as_ref().unwrap_or(&self.cluster));
         }
@@ -410,7 +437,7 @@ impl Plan {
     }
     /// What [`Plan::demoted`] is in a plan that demotes no node; `None` for any other.
     pub(crate) fn confirmed_instead(&self) -> Option<&'static str> {
-        if self.kind.keeps_primary() || self.restore.is_some() {
+        if !self.kind.is_role_change() {
             Some("the primary")
         } else if self.kind == PlanKind::Resume {
             Some("the node that resumes")
@@ -509,6 +536,14 @@ pub enum StepKind {
     Rejoin,
     /// Make the new settings the cluster's.
     Commit,
+    /// Run `pg_upgrade`, after the fence.
+    Upgrade,
+    /// Wait until the voters have committed the upgrade.
+    Decide,
+    /// Collect the planner's statistics.
+    Analyze,
+    /// Make a full backup.
+    Backup,
 }
 
 impl StepKind {
@@ -529,7 +564,8 @@ impl StepKind {
             )
     }
     pub(crate) fn precedes_promotion(self) -> bool {
-        self.precedes_fence() || matches!(self, Self::Fence | Self::Claim)
+        self.precedes_fence()
+            || matches!(self, Self::Fence | Self::Claim | Self::Upgrade | Self::Decide)
     }
     pub(crate) fn follows_promotion(self) -> bool {
         !self.precedes_promotion() && self != Self::Promote
@@ -556,6 +592,10 @@ impl StepKind {
             StepKind::Restart => "restart",
             StepKind::Rejoin => "rejoin",
             StepKind::Commit => "commit",
+            StepKind::Upgrade => "upgrade",
+            StepKind::Decide => "decide",
+            StepKind::Analyze => "analyze",
+            StepKind::Backup => "backup",
         }
     }
 }

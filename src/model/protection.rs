@@ -7,8 +7,12 @@ use super::{NodeId, Span, SyncSet};
 
 /// The version of the agents' protocol that has synchronous failure domains and fallback.
 pub(crate) const FALLBACK_PROTOCOL: u32 = 1;
-/// The current version, which adds `accept_estimated_loss`.
-pub(crate) const PROTOCOL: u32 = 2;
+/// The first with the lag estimate.
+pub(crate) const ESTIMATE_PROTOCOL: u32 = 2;
+/// The first with major upgrades.
+pub(crate) const UPGRADE_PROTOCOL: u32 = 3;
+/// The version that this agent supports.
+pub(crate) const PROTOCOL: u32 = UPGRADE_PROTOCOL;
 
 /// How long a standby may owe an acknowledgement before its primary falls back.
 pub(crate) fn stall_limit(lease: Span) -> Span {

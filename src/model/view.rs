@@ -757,6 +757,20 @@ impl ClusterView {
         self.run.as_ref().is_some_and(|run| run.outcome.is_none() && run.body.restore.is_some())
     }
 
+    /// Whether a major upgrade is running, and no primary has resumed yet.
+    pub(crate) fn is_upgrading(&self) -> bool {
+        let run = self.run.as_ref().filter(|run| run.outcome.is_none());
+        run.is_some_and(|run| run.body.upgrade.is_some() && !self.has_resumed_after(&run.body))
+    }
+
+    /// Whether `plan` is an upgrade whose outage is over. Its later steps excuse no problem.
+    pub(crate) fn has_resumed_after(&self, plan: &Plan) -> bool {
+        let mut steps =
+            self.run.iter().filter(|run| run.body.number == plan.number).flat_map(|run| &run.steps);
+        plan.upgrade.is_some()
+            && steps.any(|step| step.kind == StepKind::Promote && step.state == StepState::Done)
+    }
+
     /// Sets the state and its reason.
     pub fn say(&mut self, state: ClusterState, reason: StateReason) {
         (self.state, self.why, self.reason) = (state, reason.to_string(), reason);

@@ -12,7 +12,6 @@ use super::monitoring::Published;
 use super::running::Running;
 use super::runtime::Request;
 use crate::model::outlook::{ForecastView, Rehearsed};
-use crate::model::plan::PlanKind;
 use crate::model::view::{ClusterState, ClusterView, NodeView};
 use crate::os;
 use crate::sim::forecast::{self, Sample};
@@ -180,14 +179,11 @@ impl Simulations {
             let is_new = !last
                 .as_ref()
                 .is_some_and(|last| last.view.plan == basis.view.plan && last.is_like(&basis));
-            let plan = basis.view.plan.as_ref().filter(|plan| {
-                is_new
-                    && plan.shares.is_empty()
-                    && !matches!(
-                        plan.kind,
-                        PlanKind::Restore | PlanKind::Settings | PlanKind::Diversion
-                    )
-            });
+            let plan = basis
+                .view
+                .plan
+                .as_ref()
+                .filter(|plan| is_new && plan.shares.is_empty() && plan.kind.is_role_change());
             let Some(plan) = plan.cloned() else { continue };
             last = Some(basis.clone());
             let rest = || std::thread::sleep(RUN_PAUSE.0);

@@ -147,7 +147,10 @@ pub(crate) fn cause(view: &ClusterView) -> Said {
 pub(crate) fn data(view: &ClusterView) -> Said {
     let view = &*view.assessed();
     let running = view.run.as_ref().filter(|run| run.outcome.is_none()).map(|run| &run.body);
-    if let Some(plan) = running.or(view.plan.as_ref()).filter(|plan| plan.shares.is_empty()) {
+    if let Some(plan) = running
+        .or(view.plan.as_ref())
+        .filter(|plan| plan.shares.is_empty() && !view.has_resumed_after(plan))
+    {
         return of_plan(view, plan);
     }
     let is_recent = |ended: crate::model::WallTime| ended.until(view.made) <= LOSS_SHOWN_FOR;

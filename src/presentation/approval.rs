@@ -6,7 +6,7 @@ use crate::model::WallTime;
 use crate::model::approval::{ApprovalsView, RequestView, Review};
 use crate::model::maintenance::describe;
 use crate::model::outlook::Rehearsed;
-use crate::model::plan::{Plan, PlanKind};
+use crate::model::plan::Plan;
 use crate::model::text::{counted, visible};
 use crate::model::words::joined;
 
@@ -36,11 +36,7 @@ pub fn card(
     let simulation = match simulation.filter(|simulation| simulation.plan == digest) {
         Some(result) if result.read_only > 0 => Said::new().say(Ink::Bad, result.summary()),
         Some(result) => Said::text(result.summary()),
-        None if matches!(
-            plan.kind,
-            PlanKind::Restore | PlanKind::Settings | PlanKind::Diversion
-        ) || !plan.shares.is_empty() =>
-        {
+        None if !plan.kind.is_role_change() || !plan.shares.is_empty() => {
             Said::text("none for this kind of plan")
         }
         None => Said::new().say(Ink::Unknown, "no result yet"),
@@ -92,6 +88,9 @@ pub(crate) fn effects(plan: &Plan) -> Vec<String> {
         lines.extend(
             restore.accepts_gap.then(|| "the restore may stop at a gap in the archive".into()),
         );
+    }
+    if let Some(terms) = &plan.upgrade {
+        lines.extend(terms.effects(&plan.to.node));
     }
     if let Some(diversion) = &plan.diversion {
         let own = &plan.cluster;

@@ -340,7 +340,7 @@ pub(crate) fn title(plan: &Plan) -> String {
     match plan.kind {
         _ if plan.rollout.is_some() || !plan.shares.is_empty() => "change of the shares".into(),
         _ if let Some(maintenance) = &plan.maintenance => maintenance.to_string(),
-        PlanKind::Diversion | PlanKind::Restore => plan.title(),
+        PlanKind::Diversion | PlanKind::Restore | PlanKind::Upgrade => plan.title(),
         PlanKind::Resume => format!("resumption of {}", plan.to.node),
         kind => format!("{} to {}", kind.word(), plan.to.node),
     }

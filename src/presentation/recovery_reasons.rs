@@ -33,6 +33,7 @@ pub fn words(option: &WayOut) -> Said {
                 }
                 PlanKind::Failover => "if the candidate withdraws, the next best is tried",
                 PlanKind::Settings | PlanKind::Diversion => "the primary stays",
+                PlanKind::Upgrade => "an abort returns to the old version",
                 PlanKind::Restore => "the old data is kept",
                 PlanKind::Resume => "if the node cannot resume, an operator must decide again",
             },

@@ -51,7 +51,7 @@ fn change(plan: &Plan) -> String {
 }
 
 fn is_titled(plan: &Plan) -> bool {
-    plan.restore.is_some()
+    plan.is_long()
         || plan.rollout.is_some()
         || plan.maintenance.is_some()
         || plan.diversion.is_some()
@@ -293,6 +293,10 @@ fn verb(kind: StepKind, run: &RunView) -> String {
         StepKind::Verify => "runs a test write".into(),
         StepKind::Pause => "waits for PgBouncer to pause".into(),
         StepKind::Route => "waits for the routes".into(),
+        StepKind::Upgrade => "runs pg_upgrade".into(),
+        StepKind::Decide => "waits for the voters' decision".into(),
+        StepKind::Analyze => "collects statistics".into(),
+        StepKind::Backup => "makes a full backup".into(),
     }
 }
 
@@ -319,6 +323,10 @@ fn after(kind: StepKind, run: &RunView) -> String {
         StepKind::Verify => "a test write".into(),
         StepKind::Pause => "PgBouncer is paused".into(),
         StepKind::Route => "clients are routed".into(),
+        StepKind::Upgrade => "pg_upgrade runs".into(),
+        StepKind::Decide => "the voters decide".into(),
+        StepKind::Analyze => "ANALYZE".into(),
+        StepKind::Backup => "a full backup".into(),
     }
 }
 
@@ -339,8 +347,7 @@ pub fn cost(view: &ClusterView, since: Span) -> Line {
     if let Some((run, _)) = running(view) {
         let (words, time) = lasts(view, run, since);
         let clock = Said::text(words).say(Ink::Warn, number::countdown(time));
-        let target =
-            run.body.restore.is_none().then(|| format!(", target {}", number::span(view.rto)));
+        let target = (!run.body.is_long()).then(|| format!(", target {}", number::span(view.rto)));
         let sentence = clock.say(Ink::Text, target.unwrap_or_default()).then(0, " · ");
         let sentence = match (&run.rpo, &run.body.overall_loss()) {
             (Some(assessment), _) => {

@@ -35,6 +35,7 @@ const BUILT_IN: &[(&str, &str)] = built_in![
     "replication-failure",
     "data-corruption",
     "planned-maintenance",
+    "major-upgrade",
     "failback",
     "switchover-drill",
     "replication-password",
@@ -150,9 +151,11 @@ impl Library {
     pub fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
         let view = view.filter(|_| !self.0.is_empty());
         let now = view.map(|view| Evaluator::new(Variables::of(view, &BTreeMap::new(), None)));
-        // The built-in runbooks are about databases, and a restore stops those on purpose.
+        // The built-in runbooks are about databases, which a restore or an upgrade stops on purpose.
         let only_own = view.is_some_and(|view| {
-            view.engine == crate::model::DatabaseKind::Service || view.is_restoring()
+            view.engine == crate::model::DatabaseKind::Service
+                || view.is_restoring()
+                || view.is_upgrading()
         });
         let param = |param: &super::definition::Param| ParamSummary {
             name: param.name.clone(),

@@ -159,6 +159,7 @@ enum MoveKind {
     Switchover,
     Failback,
     Restore,
+    Upgrade,
 }
 
 impl Runbook {
@@ -423,8 +424,12 @@ impl<'a> Checker<'a> {
 
     fn role_change(&self, entry: &MoveEntry) -> Result<Move, Problem> {
         let is_restore = matches!(entry.kind, MoveKind::Restore);
-        if let Some(simulate) = entry.simulate.as_ref().filter(|_| is_restore) {
-            return Err(self.at(simulate, "a restore cannot be simulated"));
+        if let Some(simulate) = entry
+            .simulate
+            .as_ref()
+            .filter(|_| matches!(entry.kind, MoveKind::Restore | MoveKind::Upgrade))
+        {
+            return Err(self.at(simulate, "an upgrade or a restore cannot be simulated"));
         }
         Ok(Move {
             kind: match entry.kind {
@@ -432,6 +437,7 @@ impl<'a> Checker<'a> {
                 MoveKind::Switchover => PlanKind::Switchover,
                 MoveKind::Failback => PlanKind::Failback,
                 MoveKind::Restore => PlanKind::Restore,
+                MoveKind::Upgrade => PlanKind::Upgrade,
             },
             to: self.optional(entry.to.as_ref())?,
             accept_unknown_loss: entry.accept_unknown_loss || is_restore,

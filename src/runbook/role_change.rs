@@ -178,6 +178,10 @@ impl Run {
                 format!("step {} has no plan", self.runbook.target_name(self.at)),
             )
         })?;
+        if change.kind == PlanKind::Upgrade {
+            let why = "run `quorate upgrade --to VERSION`, which checks the hosts; this step follows its plan";
+            return Err(NotDone::new("runbook", why));
+        }
         if change.kind == PlanKind::Restore {
             let time = reason.split(' ').next().filter(|word| word.contains('T'));
             let to_time = time.and_then(|time| WallTime::parse(time, facts.wall, false).ok()).ok_or_else(|| {

@@ -159,9 +159,16 @@ pub(super) fn enumeration(variable: &str, field: &str) -> &'static [&'static str
         ("nodes", "role") => &["primary", "secondary", "witness"],
         ("nodes", "verdict") => &["unknown", "healthy", "degraded", "suspect", "failed"],
         (_, "loss") => &["none", "at_most", "unknown"],
-        ("last_move", "kind") => {
-            &["switchover", "failover", "failback", "resume", "restore", "settings", "diversion"]
-        }
+        ("last_move", "kind") => &[
+            "switchover",
+            "failover",
+            "failback",
+            "resume",
+            "restore",
+            "settings",
+            "diversion",
+            "upgrade",
+        ],
         ("last_move", "outcome") => {
             &["verified", "unproved", "aborted", "rolled_back", "unknown", "not_routed"]
         }

@@ -247,9 +247,9 @@ fn without_database(text: &str) -> String {
 
 /// The servers' configuration on this host, and its versions of the passwords in `directory`.
 fn current_files(local: &AgentConfig, directory: &Path) -> Vec<(PathBuf, String)> {
-    let postgres = local.postgres.as_ref().and_then(|own| own.config_file.as_deref());
+    let postgres = local.postgres.as_ref().and_then(|own| own.current_config_file());
     let mut found = bundle::server_files(
-        postgres,
+        postgres.as_deref(),
         local.redis.as_ref().and_then(|own| own.config_file.as_deref()),
     );
     let is_password = |name: &PathBuf| {

@@ -38,6 +38,8 @@ mod operations;
 pub(crate) mod region_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upgrade_tests;
 
 pub use invariants::oracle::Violation;
 pub use invariants::recovery_options::Walked;

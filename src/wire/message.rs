@@ -123,6 +123,9 @@ pub struct Hello {
     /// The version of the protocol that it supports; 0 from an agent without synchronous fallback.
     #[serde(default)]
     pub protocol: u32,
+    /// Its part in the last major upgrade.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<Box<crate::model::upgrade::UpgradeState>>,
     /// Its latest report, used to build a cluster view without a plane.
     pub report: Option<Box<NodeReport>>,
 }
@@ -137,6 +140,7 @@ impl Hello {
         self.releases.clone_from(&record.released);
         self.shares.clone_from(&record.shares);
         self.taken = record.taken;
+        self.upgrade.clone_from(&record.upgrade);
         // Counters read after a failed flush may be lost at the next restart.
         self.writes = 0;
         self.known.clear();
@@ -289,6 +293,13 @@ pub enum CallRequest {
     },
     /// Asks an agent for its sessions, slots or logs.
     Inspect(Inquiry),
+    /// Asks the plane or an agent for the obstacles to a major upgrade.
+    CheckUpgrade {
+        /// The upgrade to check.
+        wanted: Box<crate::model::upgrade::Upgrade>,
+        /// Chosen by the caller, who repeats the request until it has a result.
+        id: u64,
+    },
     /// Terminates a session, or resumes replay.
     Intervene(Intervention),
 }
@@ -358,6 +369,7 @@ impl CallRequest {
             | Self::Inspect(_)
             | Self::NodeSettings { .. }
             | Self::CheckSettings(_)
+            | Self::CheckUpgrade { .. }
             | Self::Link(_)
             | Self::Revision(_)
             | Self::TestChannel { .. } => false,
@@ -400,6 +412,7 @@ impl CallRequest {
             CallRequest::RunJob { job } => format!("a run of job {job:.64}"),
             CallRequest::Inspect(_) => "the activity of a node".into(),
             CallRequest::Intervene(asked) => asked.words(),
+            CallRequest::CheckUpgrade { .. } => "the check of an upgrade".into(),
             CallRequest::Link(_) => "a link".into(),
             CallRequest::Revision(_) => "a revision".into(),
             CallRequest::Settings
@@ -417,6 +430,8 @@ impl CallRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CallReply {
+    /// The result of `CheckUpgrade`; `None` while the check runs.
+    UpgradeChecked(Option<crate::model::upgrade::Survey>),
     /// A node's replication lag over the last day.
     Lags {
         /// The length of each interval.

@@ -164,7 +164,10 @@ mod tests {
         let refused = |envelope: &proto::Envelope| {
             open::<CallRequest>("call", envelope).unwrap_err().to_string()
         };
-        assert!(!refused(&envelope).contains("upgrade"), "the same program: no matter of versions");
+        assert!(
+            !refused(&envelope).contains(" upgrade"),
+            "the same program: no matter of versions"
+        );
         envelope.program = "9.1.0".into();
         let message = refused(&envelope);
         assert!(

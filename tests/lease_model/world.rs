@@ -259,6 +259,7 @@ impl World {
             }
         };
         let request = ClaimRequest {
+            system: None,
             doubt: Default::default(),
             voters: set.clone(),
             epoch,

@@ -110,6 +110,7 @@ impl World {
 
     fn request(&self, node: &str, words: &Words<'_>) -> ClaimRequest {
         ClaimRequest {
+            system: None,
             doubt: Default::default(),
             voters: VoterSet { version: words.number("version", 1), ..set() },
             epoch: Epoch(words.number("epoch", 0)),

@@ -208,6 +208,7 @@ impl Machine {
             Reason::Reclaim | Reason::Found
                 if !claimed
                     && record.is_won()
+                    && !(record.is_released() && self.is_in_epoch_of_upgrade())
                     && record.holder.as_ref() != Some(&self.setup.me) =>
             {
                 Some("another node is primary".into())

@@ -33,6 +33,7 @@ impl Machine {
             approvals,
             released,
             process: self.setup.first_round,
+            system: self.resource.data.system,
         }
     }
 
@@ -67,7 +68,7 @@ impl Machine {
         }
         let set = self.first_sync_set();
         let before = self.voter.record().last_held().and_then(|w| w.sync.sets.last()).map(|s| s.k);
-        match before.filter(|k| *k != set.k && *k > 0) {
+        match before.filter(|k| *k != set.k && *k > 0 && !self.is_alone_after_upgrade()) {
             Some(k) => SyncStage {
                 number: 0,
                 sets: vec![SyncSet { k: k.min(set.members.len()), ..set.clone() }, set],

@@ -33,7 +33,21 @@ impl Machine {
         authority: Result<(), String>,
         output: &mut Output,
     ) -> Result<(), String> {
+        if matches!(
+            order,
+            Order::Arm { .. } | Order::Demote { .. } | Order::Voters { .. } | Order::History { .. }
+        ) {
+            self.require_no_upgrade()?;
+        }
         match order {
+            Order::BeginUpgrade { plan, .. } => {
+                authority?;
+                self.begin_upgrade(&plan, output)
+            }
+            Order::Upgrade { plan, step } => {
+                self.upgrade_step(&plan, step, output);
+                Ok(())
+            }
             Order::Arm { plan, approvals } => {
                 authority?;
                 let digest = plan.digest();
@@ -118,6 +132,8 @@ impl Machine {
             {
                 authority
             }
+            // Its signatures may have expired during the checks.
+            Order::Pause { plan, .. } if self.has_accepted_upgrade(&plan) => Ok(()),
             Order::Pause { plan, .. } => authority.and_then(|()| self.fits(&plan)),
             Order::Unpause { .. } | Order::PauseForPeer { .. } => Ok(()),
             Order::Backup { .. }
@@ -213,8 +229,8 @@ impl Machine {
         if plan.cluster != self.setup.cluster {
             return Err(format!("the plan is for cluster {}", plan.cluster));
         }
-        if plan.kind == PlanKind::Restore || plan.kind.keeps_primary() {
-            return Err(format!("a {} does not authorise a role change", plan.kind.word()));
+        if !plan.kind.is_role_change() {
+            return Err(format!("this {} does not authorise a role change", plan.kind.word()));
         }
         // Only a newer winner invalidates a plan; a failed claim does not.
         let (epoch, holder) = match record.last_won() {

@@ -17,7 +17,7 @@ impl Machine {
     /// Why the local data has no position; `None` if it is sound. Without a position the node still
     /// votes, but its WAL counts for no grant and it cannot be a candidate.
     pub fn data_fault(&self) -> Option<DataFault> {
-        if !self.resource.has_data || self.is_witness() {
+        if !self.resource.has_data || self.is_witness() || self.is_data_in_upgrade() {
             return None;
         }
         let record = self.voter.record();
@@ -53,6 +53,9 @@ impl Machine {
     /// Updates the high-water mark. A rebuild resets it, a winner's timeline is accepted once it is
     /// received from the winner itself, and the position follows the flushed WAL.
     pub(super) fn note_data(&mut self, now: Timestamp, output: &mut Output) {
+        if self.is_data_in_upgrade() {
+            return;
+        }
         let found = &self.resource.data;
         let mut mark = self.voter.record().data.clone();
         let mut due = false;
@@ -85,6 +88,7 @@ impl Machine {
         }
         let sound = self.data_fault().is_none();
         if sound
+            && self.resource.has_data
             && let Some(flushed) = found.flushed
             && mark.high.is_none_or(|high| high < flushed)
             && now.since(self.marked_at) >= MARK_INTERVAL.max(Span(self.mark_took.0 * 10))

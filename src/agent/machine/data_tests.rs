@@ -45,6 +45,7 @@ fn standby(system: u64, lsn: u64) -> Machine {
 fn granted_position(machine: &mut Machine) -> Option<Position> {
     let set = machine.record().voters.clone().unwrap();
     let request = ClaimRequest {
+        system: None,
         doubt: Default::default(),
         voters: set,
         epoch: Epoch(3),
@@ -108,6 +109,7 @@ fn the_high_water_mark_is_durable_within_a_second_and_a_rebuild_resets_it() {
 
 fn hello(node: &str, writes: u64, known: &[(&str, u64)]) -> PeerReply {
     PeerReply::Hello(Hello {
+        upgrade: None,
         member: member(node),
         voters_version: 1,
         voters: None,

@@ -117,16 +117,17 @@ impl Machine {
         self.was_adopted_alone = true;
     }
 
-    /// Whether no standby has caught up since such an adoption. The first that does begins another stage,
-    /// which the voters store, so this cannot become true again.
+    /// Whether no standby has caught up since such an adoption, or an upgrade. The first that does begins
+    /// another stage, which the voters store, so this cannot become true again.
     pub(super) fn awaits_first_standby(&self) -> bool {
-        self.was_adopted_alone
-            && match self.voter.record().last_held() {
-                Some(won) => won.holder == self.setup.me && won.sync.has_had_no_standby(),
-                None => {
-                    self.attempt.as_ref().is_some_and(|attempt| attempt.reason == Reason::Found)
+        self.is_alone_after_upgrade()
+            || self.was_adopted_alone
+                && match self.voter.record().last_held() {
+                    Some(won) => won.holder == self.setup.me && won.sync.has_had_no_standby(),
+                    None => {
+                        self.attempt.as_ref().is_some_and(|attempt| attempt.reason == Reason::Found)
+                    }
                 }
-            }
     }
 
     /// The synchronous set to claim an epoch with: a fallback if the wanted standbys are gone.

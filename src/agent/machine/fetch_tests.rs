@@ -30,6 +30,7 @@ fn fetching() -> (Machine, Output) {
     machine.resource = standby_at(&machine, 10);
     machine.attempt = Some(Attempt::new(at(5_000), Reason::Found, Epoch(0)));
     let request = ClaimRequest {
+        system: None,
         doubt: Default::default(),
         voters: voters.clone(),
         epoch: Epoch(3),

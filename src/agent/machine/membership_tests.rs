@@ -7,6 +7,7 @@ use crate::wire::message::{Hello, PeerReply};
 
 fn hello(of: Member) -> PeerReply {
     PeerReply::Hello(Hello {
+        upgrade: None,
         member: of,
         voters_version: 1,
         voters: None,

@@ -27,6 +27,7 @@ mod replica;
 mod sharing;
 mod stalemate;
 mod synchronous_set;
+pub(crate) mod upgrade;
 mod voting;
 
 #[cfg(test)]
@@ -341,6 +342,7 @@ pub struct Machine {
     stalemate: stalemate::Stalemate,
     cascade: replica::Cascade,
     estimator: estimate::Estimator,
+    upgrading: upgrade::Upgrading,
     /// The high-water mark is being written. `mark_took` is how long the last write took.
     marking: bool,
     mark_took: Span,
@@ -424,6 +426,7 @@ impl Machine {
             stalemate: stalemate::Stalemate::default(),
             cascade: replica::Cascade::default(),
             estimator: estimate::Estimator::default(),
+            upgrading: upgrade::Upgrading::default(),
             marking: false,
             mark_took: Span::ZERO,
             rebuilt: 0,
@@ -506,6 +509,9 @@ impl Machine {
         if self.beside {
             return "waiting for the local server to be adopted".into();
         }
+        if let Some(activity) = self.upgrade_activity() {
+            return activity;
+        }
         match (&self.lease_state, &self.attempt) {
             (LeaseState::Resuming { .. }, _) => "checking whether it still holds the lease".into(),
             (LeaseState::Holding { stopping: Some(_), .. }, _) => "stepping down".into(),
@@ -535,10 +541,17 @@ impl Machine {
         let founding = (self.setup.founder && self.is_bootstrapping()).then_some(self.found_at);
         let reclaim = self.found_reclaim.filter(|_| self.attempt.is_none());
         let attempt = self.attempt.as_ref().and_then(|a| a.next_wakeup(&self.voter));
-        [founding, reclaim, attempt, self.idle_at, self.lease_state.next_wakeup()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            founding,
+            reclaim,
+            attempt,
+            self.idle_at,
+            self.upgrading.hello_at,
+            self.lease_state.next_wakeup(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Handles the passing of time.
@@ -601,6 +614,7 @@ impl Machine {
         }
         self.found(now, &mut output);
         self.advance_lease(now, &mut output);
+        self.advance_upgrade(now, &mut output);
         self.advance_attempt(now, &mut output);
         self.advance_reclaim(now, &mut output);
         self.advance_membership(now, &mut output);
@@ -610,6 +624,7 @@ impl Machine {
     }
 
     fn set_goal(&mut self, goal: Goal, output: &mut Output) {
+        let goal = self.goal_in_upgrade(goal);
         if self.goal == goal && self.goal_id > 0 {
             return;
         }
@@ -645,7 +660,10 @@ impl Machine {
     /// The local state that the voter needs to answer a claim.
     fn local(&self) -> Local {
         let no_position = self.data_fault().is_some();
-        let cut = if self.is_witness() || (self.resource.stopped.is_some() && self.is_settled()) {
+        let cut = if self.is_witness()
+            || self.is_data_in_upgrade()
+            || (self.resource.stopped.is_some() && self.is_settled())
+        {
             Cut::Nothing
         } else if no_position
             && self.is_settled()
@@ -723,6 +741,7 @@ impl Machine {
             taken: record.taken,
             protocol: PROTOCOL,
             renewal: self.last_renewal(),
+            upgrade: record.upgrade.clone(),
         }
     }
 

@@ -164,6 +164,7 @@ fn a_claim_that_arrives_while_the_database_stops_does_not_stop_the_stopping() {
     drop(output);
     assert_eq!(machine.goal(), &Goal::Stopped(Manner::Kill));
     let request = crate::lease::ClaimRequest {
+        system: None,
         doubt: Default::default(),
         voters: record("n2").voters.unwrap(),
         epoch: Epoch(3),
@@ -542,6 +543,8 @@ fn every_command_is_answered_in_every_state() {
             Order::Backup { .. }
             | Order::Copy { .. }
             | Order::Restore { .. }
+            | Order::BeginUpgrade { .. }
+            | Order::Upgrade { .. }
             | Order::CancelRestore { .. } => {}
             Order::BeginMaintenance { .. } | Order::Maintain { .. } | Order::Divert { .. } => {}
         }

@@ -55,6 +55,11 @@ impl Machine {
                 PeerReply::Noted
             }
             PeerMessage::Ask(_) | PeerMessage::Claim(_) if self.only_observes() => PeerReply::Noted,
+            PeerMessage::Ask(claim) | PeerMessage::Claim(claim)
+                if let Some(why) = self.upgrade_refusal(&claim) =>
+            {
+                refused(why)
+            }
             PeerMessage::Renew(renew) => {
                 let reported = self.voter.renew(now, &renew);
                 Self::persist(output, reported.persist);
@@ -166,6 +171,7 @@ impl Machine {
             contests: self.contests,
             relays: self.relayed_timeline(),
             protocol: PROTOCOL,
+            upgrade: self.voter.record().upgrade.clone(),
             report: None,
         }
     }
@@ -274,7 +280,9 @@ impl Machine {
                     let message = machine.voter.hear_set(set);
                     Self::persist(output, message.persist);
                 }
-                if let Some(line) = hello.line.as_ref().filter(|_| !firm) {
+                if let Some(line) = hello.line.as_ref().filter(|_| !firm)
+                    && !machine.is_across_upgrade(line.timeline)
+                {
                     let message = machine.voter.learn_line(line);
                     Self::persist(output, message.persist);
                 }
@@ -289,6 +297,7 @@ impl Machine {
                 }
                 machine.note_taken(hello.taken, output);
                 machine.on_write_counts(&hello.member, hello.writes, &hello.known, output);
+                machine.note_peer_upgrade(&hello.member, hello.upgrade.as_deref());
                 let (version, contests) = (hello.voters_version, hello.contests);
                 let (runs, relays, protocol) = (hello.resource_runs, hello.relays, hello.protocol);
                 let met = Met {

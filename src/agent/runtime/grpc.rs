@@ -46,6 +46,7 @@ struct Service {
     /// Notified when a client starts watching.
     watched: Notify,
     refusals: Refusals,
+    upgrade_checks: super::upgrade::Checks,
     logical: Logical,
     reads: ReadLog,
     recipient: Arc<Recipient>,
@@ -145,6 +146,7 @@ pub(super) fn start(
         watched: Notify::new(),
         recipient: Arc::new(Recipient::new(credentials.clone(), None)),
         refusals: Refusals::default(),
+        upgrade_checks: Default::default(),
     });
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(CALLER_SILENT))
@@ -315,6 +317,14 @@ impl Console for Service {
                     Ok(CallReply::SettingsChecked { needs_restart: checked?.restart })
                 })
                 .await?
+            }
+            CallRequest::CheckUpgrade { wanted, id } => {
+                self.allow(&request, |list, name| list.may(name, Privilege::GeneratePlan))?;
+                CallReply::UpgradeChecked(self.upgrade_checks.poll(
+                    self.reloader.config(),
+                    wanted.to,
+                    id,
+                ))
             }
             CallRequest::Link(asked) => {
                 let needed = if asked.action.is_change() {

@@ -9,7 +9,7 @@ use crate::agent::adapter::{Seen, Word};
 use crate::model::Timestamp;
 use crate::model::command::{CommandReply, Order};
 use crate::model::database::Companion;
-use crate::model::observation::{NodeReport, Pids};
+use crate::model::observation::{NodeReport, Pids, VoteFacts};
 use crate::wire::message::{PeerMessage, PeerReply};
 use crate::{access, os};
 
@@ -185,7 +185,11 @@ impl Agent {
         self.report_due = false;
         self.sequence += 1;
         let now = os::now();
-        let (vote, holding) = (self.machine.vote_facts(now), self.machine.holding_facts(now));
+        let vote = VoteFacts {
+            upgrade: self.record.saved().upgrade.clone(),
+            ..self.machine.vote_facts(now)
+        };
+        let holding = self.machine.holding_facts(now);
         let complaint = [
             self.record.complaint(holding.is_some()),
             if self.unguarded.is_empty() {

@@ -29,6 +29,7 @@ mod revisions;
 mod settings;
 mod shutdown;
 mod start;
+mod upgrade;
 mod vitals;
 pub mod voter_store;
 
@@ -134,6 +135,7 @@ struct Agent {
     maintainer: maintenance::Maintainer,
     logical: logical::Logical,
     restoring: restore::Restoring,
+    upgrader: upgrade::Upgrader,
     vitals: vitals::Collector,
     /// Why there is no guard; empty when there is.
     unguarded: String,
@@ -318,6 +320,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         maintainer,
         logical,
         restoring: restore::Restoring { backups, fenced: Default::default() },
+        upgrader: upgrade::Upgrader::new(),
         vitals,
         unguarded: String::new(),
         beside,
@@ -367,6 +370,7 @@ async fn serve(
             );
             return Err(StartError::Restart);
         }
+        agent.assign_upgrade_job();
         if agent.report_due {
             agent.report();
         }
@@ -406,6 +410,7 @@ async fn serve(
             },
             Ok(()) = agent.routing.reports.changed() => agent.report_due = true,
             Ok(()) = agent.restoring.backups.changes.changed() => agent.report_due = true,
+            Some(outcome) = agent.upgrader.outcomes.recv() => agent.upgrade_worked(outcome),
             Ok(()) = agent.maintainer.report.changed() => agent.report_due = true,
             () = agent.logical.news() => {
                 agent.routers.send_modify(|facts| agent.logical.update(facts));

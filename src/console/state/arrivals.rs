@@ -250,6 +250,7 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             | CallReply::Link(_)
             | CallReply::Inspection(_)
             | CallReply::SettingsChecked { .. }
+            | CallReply::UpgradeChecked(_)
             | CallReply::Revision(_)
             | CallReply::Backups(_)
             | CallReply::Reloaded(_)

@@ -487,6 +487,7 @@ pub(super) fn failover() -> Plan {
         supervised: None,
         directed: false,
         restore: None,
+        upgrade: None,
         rollout: None,
         diversion: None,
         accept_estimated_loss: None,

@@ -90,6 +90,8 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
     let demoted = Said::new().say(Ink::Strong, confirm.demoted().as_str());
     let moves = if plan.restore.is_some() {
         Said::new().say(Ink::Bad, format!("{}: a new cluster replaces this one", plan.title()))
+    } else if plan.upgrade.is_some() {
+        demoted.say(Ink::Text, format!(" stops for the {}", plan.title()))
     } else if !plan.shares.is_empty() {
         demoted.say(Ink::Text, " hands traffic to ").say(Ink::Strong, plan.to.node.as_str())
     } else if plan.kind.keeps_primary() {
@@ -149,7 +151,7 @@ fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
                 .say(Ink::Text, ". Type that word to accept it, then the node name:"),
             " loss ",
         ),
-        Field::Name if confirm.plan.kind.keeps_primary() || confirm.plan.restore.is_some() => (
+        Field::Name if !confirm.plan.kind.is_role_change() => (
             Said::text("Type the name of the ").say(Ink::Strong, "primary").say(Ink::Text, ":"),
             " primary ",
         ),

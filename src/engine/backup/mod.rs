@@ -100,6 +100,12 @@ impl<'a> Backups<'a> {
         if self.durable.run.as_ref().is_some_and(|run| run.plan.restore.is_some()) {
             return Err(refused("a restore is running".into()));
         }
+        let is_upgrading = |run: &crate::engine::Run| {
+            run.plan.upgrade.is_some() && run.plan.epoch == self.durable.epoch
+        };
+        if self.durable.run.as_ref().is_some_and(is_upgrading) {
+            return Err(refused("an upgrade is running".into()));
+        }
         let primary = self
             .evidence()
             .fresh_reports()

@@ -122,7 +122,7 @@ fn failures_after(
     });
     let id = world.engine.snapshot().backup_tasks[&"n1".into()].clone();
     let result = Some(result.map(String::from).map_err(String::from));
-    hear(world, Some(TaskReport { id, task, result, measured: None }));
+    hear(world, Some(TaskReport { id, task, result, measured: None, began: None }));
     world.engine.backups().backup_status().unwrap().failures
 }
 

@@ -6,6 +6,7 @@ use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Assessor, Evidence, Health};
 use crate::engine::procedure::maintenance::undo_trials;
 use crate::engine::procedure::restore::cancel_restores;
+use crate::engine::procedure::upgrade::cancel_upgrades;
 use crate::engine::{Engine, rules};
 use crate::model::epoch_history::ReleaseNotice;
 use crate::model::observation::{Blocked, Found, NodeReport, ResourceState};
@@ -58,6 +59,7 @@ impl Engine {
         self.pause_for_peer(decision);
         undo_trials(&self.planner(), decision);
         cancel_restores(&self.planner(), decision);
+        cancel_upgrades(&self.planner(), decision);
         self.backup_tasks().record_backup_results(decision);
     }
 }

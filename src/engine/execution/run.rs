@@ -373,7 +373,7 @@ impl Runner<'_> {
         let why =
             format!("confidence {confidence} ({}): {why}", crate::model::view::band(confidence));
         // A plan that keeps the primary says nothing about the time of a failover.
-        if outage > Span::ZERO && !run.plan.kind.keeps_primary() {
+        if outage > Span::ZERO && !run.plan.kind.keeps_primary() && run.plan.upgrade.is_none() {
             self.attempts.record_outage(outage);
         }
         let verification = Some(Verification { outage, loss, parts });
@@ -518,12 +518,15 @@ fn phase_of(kind: StepKind) -> Phase {
         | StepKind::Restart
         | StepKind::Recover
         | StepKind::Checkpoint => Phase::Deciding,
-        StepKind::Arm | StepKind::Claim => Phase::Claiming,
-        StepKind::Pause | StepKind::Fence => Phase::Fencing,
+        StepKind::Arm | StepKind::Claim | StepKind::Decide => Phase::Claiming,
+        StepKind::Pause | StepKind::Fence | StepKind::Upgrade => Phase::Fencing,
         StepKind::Promote | StepKind::Redis => Phase::Promoting,
         StepKind::Shift | StepKind::Drain | StepKind::Keep | StepKind::Follow => Phase::Routing,
-        StepKind::Verify | StepKind::Route | StepKind::Rejoin | StepKind::Commit => {
-            Phase::Verifying
-        }
+        StepKind::Verify
+        | StepKind::Route
+        | StepKind::Rejoin
+        | StepKind::Commit
+        | StepKind::Analyze
+        | StepKind::Backup => Phase::Verifying,
     }
 }

@@ -211,6 +211,7 @@ pub(crate) fn in_place(
         directed: false,
         rollout: None,
         restore: None,
+        upgrade: None,
         maintenance: None,
         diversion: None,
         accept_estimated_loss: None,

@@ -11,6 +11,7 @@ mod repair;
 pub(super) mod restore;
 mod supervised;
 mod traffic_shift;
+pub(super) mod upgrade;
 
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Evidence, Planner, Runner};
@@ -21,7 +22,7 @@ use crate::model::plan::{Plan, Proposal, StepKind};
 use crate::model::supervised::Tool;
 use crate::model::view::{Outcome, Verdict};
 use crate::model::words::{Begun, Moved, Part, Progress};
-use crate::model::{Span, Timestamp};
+use crate::model::{Member, Span, Timestamp};
 
 const NO_LEASE: &str = "the new primary no longer reports that it holds the lease";
 
@@ -93,6 +94,7 @@ pub(super) trait Procedure {
 /// What tells the procedures apart, in a request or in a plan.
 struct Features {
     restores: bool,
+    upgrades: bool,
     repairs: bool,
     maintains: bool,
     diverts: bool,
@@ -103,6 +105,7 @@ struct Features {
 fn select(features: Features) -> Box<dyn Procedure> {
     match features {
         Features { restores: true, .. } => Box::new(restore::PointInTimeRestore),
+        Features { upgrades: true, .. } => Box::new(upgrade::MajorUpgrade),
         Features { repairs: true, .. } => Box::new(repair::NodeRepair),
         Features { maintains: true, .. } => Box::new(maintenance::RollingChange),
         Features { diverts: true, .. } => Box::new(diversion::ClientDiversion),
@@ -116,6 +119,7 @@ fn select(features: Features) -> Box<dyn Procedure> {
 pub(super) fn of(plan: &Plan, tool: Option<Tool>) -> Box<dyn Procedure> {
     select(Features {
         restores: plan.restore.is_some(),
+        upgrades: plan.upgrade.is_some(),
         repairs: plan.repair().is_some(),
         maintains: plan.maintenance.is_some(),
         diverts: plan.diversion.is_some(),
@@ -132,6 +136,7 @@ impl Evidence<'_> {
     pub(super) fn procedure_for(&self, proposal: &Proposal) -> Box<dyn Procedure> {
         select(Features {
             restores: proposal.restore.is_some(),
+            upgrades: proposal.upgrade.is_some(),
             repairs: proposal.maintenance.as_ref().is_some_and(|wanted| wanted.repair.is_some()),
             maintains: proposal.maintenance.is_some(),
             diverts: proposal.divert.is_some(),
@@ -167,6 +172,13 @@ pub(super) struct Verification {
     pub(super) outage: Span,
     pub(super) loss: Option<LossAccount>,
     pub(super) parts: Vec<Part>,
+}
+
+/// The nodes that report another identity than one of `members`.
+fn reinstalled(planner: &Planner<'_>, members: &[Member]) -> Vec<Moved> {
+    let reports = planner.nodes.values().filter_map(|node| node.report.as_ref());
+    let replaced = reports.filter(|report| !members.contains(&report.member));
+    replaced.map(|report| Moved::Reinstalled { node: report.member.node.clone() }).collect()
 }
 
 fn epoch_change(planner: &Planner<'_>, plan: &Plan) -> Option<Moved> {

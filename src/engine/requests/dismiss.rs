@@ -3,7 +3,9 @@
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Admission, Requests};
 use crate::engine::procedure::Ending;
-use crate::engine::{Engine, rules};
+use crate::engine::procedure::upgrade::request_abort;
+use crate::engine::{Engine, Run, rules};
+use crate::model::plan::StepKind;
 use crate::model::view::{Outcome, Phase};
 use crate::model::words::Refusal;
 use crate::model::{Digest, NotDone};
@@ -76,6 +78,29 @@ impl Requests<'_> {
         if let Err(refused) = self.admission().would_dismiss(plan) {
             self.triggers.refusal = refused.why;
             return;
+        }
+        // Once the primary was told to stop, the voters decide.
+        let is_put_to_vote = |run: &Run| {
+            run.digest == *plan
+                && run.plan.upgrade.is_some()
+                && !run.due().is_some_and(StepKind::precedes_fence)
+        };
+        if self.durable.run.as_ref().is_some_and(is_put_to_vote) {
+            let text = format!("{who} asked the voters to abort plan {}: {reason}", plan.short());
+            self.evidence().note(
+                decision,
+                rules::DISMISSED,
+                who,
+                "plan",
+                text,
+                serde_json::Value::Null,
+            );
+            return request_abort(
+                &self.runner().planner(),
+                decision,
+                plan,
+                &format!("stopped by {who}"),
+            );
         }
         let ran = self.durable.run.take_if(|run| run.digest == *plan);
         let unserved = match &ran {

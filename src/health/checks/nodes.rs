@@ -189,7 +189,9 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
     for node in &case.view.nodes {
         let id = &node.node;
         let is_explained = case.outage.as_ref().is_some_and(|outage| outage.subject == id.as_str())
-            || case.is_planned() && !matches!(node.verdict, Verdict::Healthy);
+            || case.is_planned()
+                && !case.run().is_some_and(|run| case.view.has_resumed_after(&run.body))
+                && !matches!(node.verdict, Verdict::Healthy);
         let evidence =
             case.report(node).and_then(|report: Fresh<&NodeReport>| match node.verdict {
                 _ if is_explained => Err(Missing::Explained),

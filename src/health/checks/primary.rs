@@ -55,6 +55,7 @@ fn plan(case: &Case<'_>) -> Option<Finding> {
     let plan = &case.run().filter(|_| case.is_planned())?.body;
     Some(Code::PlanRunning.about("cluster").by(Action::Wait).saying(match &plan.diversion {
         Some(diversion) => format!("a {diversion} is in progress"),
+        None if plan.upgrade.is_some() => format!("an {} is in progress", plan.title()),
         None => format!("a {} to {} is in progress", plan.kind.word(), plan.to.node),
     }))
 }

@@ -32,6 +32,7 @@ worded! {
              health is determined"
         )),
         Restore { why: String } => ("restore", why.clone()),
+        Upgrade { why: String } => ("upgrade", why.clone()),
         Maintenance { why: String } => ("state", why.clone()),
         SlotsRequired { why: String } =>
             (PLAN, format!("{why}; logical_slots is required, so the switchover is refused")),
@@ -214,6 +215,7 @@ sentences! {
         Claim { node: NodeId } => format!("{node} is requesting votes to become primary"),
         OutOfReach { node: NodeId } =>
             format!("{node} was told to become primary and cannot be reached to cancel that"),
+        Upgraded => "the voters have committed the upgrade".into(),
     }
 }
 

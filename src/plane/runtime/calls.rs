@@ -97,6 +97,7 @@ impl Plane {
             | CallRequest::Link(_)
             | CallRequest::Inspect(_)
             | CallRequest::CheckSettings(_)
+            | CallRequest::CheckUpgrade { .. }
             | CallRequest::AuditHeads { .. }
             | CallRequest::Clusters
             | CallRequest::Regions

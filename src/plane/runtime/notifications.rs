@@ -98,14 +98,7 @@ impl Plane {
             return;
         }
         self.notifications.notifier.mark_alive();
-        if self
-            .controller
-            .engine()
-            .snapshot()
-            .run
-            .as_ref()
-            .is_some_and(|run| run.plan.restore.is_none())
-        {
+        if self.controller.engine().snapshot().run.as_ref().is_some_and(|run| !run.plan.is_long()) {
             return;
         }
 

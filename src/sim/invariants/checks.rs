@@ -10,7 +10,7 @@ use crate::model::outlook::{IfDied, Then};
 use crate::model::view::{ClusterState, ClusterView, Verdict};
 use crate::model::words::PartName;
 use crate::model::{Lsn, NodeId, Span, SyncSet, Timestamp};
-use crate::sim::node::database::{Database, SYSTEM, Waiting};
+use crate::sim::node::database::{Database, SYSTEM, UPGRADED, Waiting};
 use crate::sim::node::host::Task;
 use crate::sim::world::World;
 
@@ -133,7 +133,12 @@ impl World {
         let newer = self
             .hosts
             .iter()
-            .filter(|h| !h.stray && !h.db.is_manual && h.db.system == SYSTEM && h.db.has_data)
+            .filter(|h| {
+                !h.stray
+                    && !h.db.is_manual
+                    && [SYSTEM, UPGRADED].contains(&h.db.system)
+                    && h.db.has_data
+            })
             .map(|h| &h.db)
             .filter(|db| db.history.timeline > timeline);
         newer.max_by_key(|db| db.history.timeline).is_none_or(|db| db.has(commit.end, commit.write))

@@ -103,13 +103,16 @@ impl World {
     fn note_stopped(&mut self, host: usize, how: &str, killed: u32, end: Option<Position>) {
         let wall = self.wall();
         let timeline = self.hosts[host].db.history.timeline;
+        // PostgreSQL names the start of its last record, which only an upgrade tells from the end.
+        let record =
+            self.hosts[host].record.upgrade.as_ref().map_or(0, |_| super::database::WRITE_BYTES);
         let Some(agent) = &mut self.hosts[host].agent else { return };
         let evidence = StopEvidence {
             at: wall,
             how: how.to_owned(),
             killed,
             remaining: 0,
-            final_position: end,
+            final_position: end.map(|end| Position { lsn: Lsn(end.lsn.0 - record), ..end }),
             looked: String::new(),
         };
         (agent.resource.writable, agent.resource.ended) = (false, false);
@@ -375,6 +378,7 @@ impl World {
         }
         db.has_data = true;
         db.rebuilt += 1;
+        db.system = from.system;
         db.history = from.history;
         db.end = from.end;
         db.cut_log(from.flushed);

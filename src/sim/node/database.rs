@@ -139,6 +139,8 @@ impl Wrong {
 
 /// The system identifier of every cluster that is simulated.
 pub(crate) const SYSTEM: u64 = 7_300_000_000_000_000_001;
+/// The same after a major upgrade.
+pub(crate) const UPGRADED: u64 = SYSTEM + 2;
 /// Bytes of WAL per write.
 pub(crate) const WRITE_BYTES: u64 = 128;
 

@@ -59,6 +59,8 @@ pub(crate) struct Agent {
     pub(crate) rebuilt_over: Option<crate::model::LogPrint>,
     /// Unexpected changes that the agent has detected.
     pub(crate) found: Vec<Found>,
+    /// The running job, and when it ends.
+    pub(crate) upgrade_job: Option<(crate::agent::machine::upgrade::Job, Timestamp)>,
 }
 
 impl Agent {
@@ -152,6 +154,8 @@ pub(crate) struct Host {
     /// The server start count at which the WAL fingerprint was last compared.
     pub(crate) compared: u64,
     pub(crate) db: Database,
+    /// The data that a major upgrade has moved away.
+    pub(crate) aside: Option<Box<Database>>,
     /// Used only in multi-writer clusters.
     pub(crate) store: super::sharing::Store,
     /// The last win with an estimated loss. The oracle needs it even if the agent restarts before the promotion.
@@ -206,6 +210,7 @@ impl Host {
             compared: 0,
             asked: String::new(),
             db: Database::empty(),
+            aside: None,
             store: super::sharing::Store::default(),
             estimated_win: None,
             durable_log: crate::model::Lsn(0),

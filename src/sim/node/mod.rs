@@ -11,6 +11,7 @@ pub(super) mod guard;
 pub(super) mod host;
 pub(super) mod replication;
 pub(super) mod sharing;
+mod upgrade;
 
 use std::rc::Rc;
 
@@ -108,6 +109,7 @@ impl World {
             unconfirmed: None,
             rebuilt: here.db.rebuilt,
             rebuilt_over: None,
+            upgrade_job: None,
             found: vec![],
         });
         if let Some(until) = taken_up {
@@ -190,6 +192,7 @@ impl World {
         self.stop_rogue_primary(host);
         self.apply_adapter_bugs(host);
         self.check_cut(host);
+        self.work_on_upgrade(host);
         self.observe(host);
         self.agent_done(host);
     }

@@ -214,8 +214,9 @@ pub(super) fn panel(
             roles(model, view, Some(&plan.to.node), ended.is_none()),
         ),
     ];
-    let change =
-        change.into_iter().filter(|_| !plan.kind.keeps_primary() && plan.shares.is_empty());
+    let change = change
+        .into_iter()
+        .filter(|_| !plan.kind.keeps_primary() && plan.upgrade.is_none() && plan.shares.is_empty());
     let [change, cost] = [lines(model, change, width), lines(model, cost, width)];
     let [left, right] =
         [&change, &cost].map(|half| half.iter().map(Line::width).max().unwrap_or(0));

@@ -30,7 +30,9 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     };
     let table = match kind {
         PlanKind::Resume => planner.ranking().resume_table(&from),
-        PlanKind::Failover | PlanKind::Restore => planner.ranking().targets(&from.node, overruled),
+        PlanKind::Failover | PlanKind::Restore | PlanKind::Upgrade => {
+            planner.ranking().targets(&from.node, overruled)
+        }
         PlanKind::Switchover | PlanKind::Failback | PlanKind::Settings | PlanKind::Diversion => {
             planner.ranking().candidates_unless(Some(&from.node), overruled)
         }
@@ -135,6 +137,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         maintenance: None,
         directed: false,
         restore: None,
+        upgrade: None,
         rollout: None,
         supervised: None,
         diversion: None,

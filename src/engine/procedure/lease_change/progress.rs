@@ -67,6 +67,10 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
         | StepKind::Rejoin
         | StepKind::Commit
         | StepKind::Recover
+        | StepKind::Upgrade
+        | StepKind::Decide
+        | StepKind::Analyze
+        | StepKind::Backup
         | StepKind::Shift
         | StepKind::Drain
         | StepKind::Keep => StepStatus::Done(Progress::NotNeeded),
@@ -222,10 +226,11 @@ fn fence_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
         );
     }
     match (run.plan.kind, planner.evidence().armed(run)) {
-        (PlanKind::Failover | PlanKind::Resume | PlanKind::Restore, Some(armed)) => {
-            StepStatus::Running(Progress::Doing { said: armed.why.clone() })
-        }
-        (PlanKind::Failover | PlanKind::Resume | PlanKind::Restore, None) => {
+        (
+            PlanKind::Failover | PlanKind::Resume | PlanKind::Restore | PlanKind::Upgrade,
+            Some(armed),
+        ) => StepStatus::Running(Progress::Doing { said: armed.why.clone() }),
+        (PlanKind::Failover | PlanKind::Resume | PlanKind::Restore | PlanKind::Upgrade, None) => {
             StepStatus::Running(Progress::NotArmed)
         }
         (

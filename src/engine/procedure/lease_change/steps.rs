@@ -41,7 +41,7 @@ pub(super) fn steps(
             ),
             Span::secs(30),
         ),
-        PlanKind::Failover | PlanKind::Resume | PlanKind::Restore => (
+        PlanKind::Failover | PlanKind::Resume | PlanKind::Restore | PlanKind::Upgrade => (
             format!(
                 "wait until {from} cannot acknowledge writes: it steps down, or its lease \
                  expires and its synchronous standbys vote"

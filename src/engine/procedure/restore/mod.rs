@@ -13,7 +13,7 @@ use crate::model::command::Order;
 use crate::model::plan::{Plan, StepKind};
 use crate::model::view::Outcome;
 use crate::model::words::{Begun, Moved, Refusal};
-use crate::model::{NodeId, Span, Timestamp};
+use crate::model::{Span, Timestamp};
 
 pub(in crate::engine) use progress::cancel_restores;
 
@@ -30,15 +30,10 @@ impl Procedure for PointInTimeRestore {
 
     fn changes(&self, planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
         let members = plan.restore.as_ref().map_or(&[][..], |restore| &restore.members);
-        let is_replaced = |node: &&NodeId| {
-            planner.evidence().report(node).is_some_and(|report| !members.contains(&report.member))
-        };
-        let replaced = planner
-            .nodes
-            .keys()
-            .filter(is_replaced)
-            .map(|node| Moved::Reinstalled { node: node.clone() });
-        replaced.chain(epoch_change(planner, plan)).collect()
+        super::reinstalled(planner, members)
+            .into_iter()
+            .chain(epoch_change(planner, plan))
+            .collect()
     }
 
     fn failed_since(&self, planner: &Planner<'_>, _: &Plan) -> Timestamp {

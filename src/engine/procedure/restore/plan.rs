@@ -140,6 +140,7 @@ maintenance: None,
         supervised: None,
         directed: false,
         rollout: None,
+        upgrade: None,
         restore: Some(Restore { to_time: wanted.to_time, accepts_end, accepts_gap: may_end_early && repository.has_gap, timeline, new_timeline: highest.saturating_add(SPARE_TIMELINES), members }), diversion: None, accept_estimated_loss: None,})
 }
 

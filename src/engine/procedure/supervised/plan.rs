@@ -89,6 +89,7 @@ pub(super) fn draft_supervised(
         maintenance: None,
         directed: false,
         restore: None,
+        upgrade: None,
         rollout: None,
         diversion: None,
         accept_estimated_loss: None,

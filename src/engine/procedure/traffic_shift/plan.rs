@@ -127,6 +127,7 @@ pub(super) fn draft_shares(
     let mut plan = Plan {
         directed: request.directed,
         restore: None,
+        upgrade: None,
         rollout: what.rollout.clone(),
         redis_loss: None,
         maintenance: None,

@@ -115,6 +115,10 @@ pub(super) fn share_step_status(planner: &Planner<'_>, run: &Run, kind: StepKind
         }
         StepKind::Check
         | StepKind::Recover
+        | StepKind::Upgrade
+        | StepKind::Decide
+        | StepKind::Analyze
+        | StepKind::Backup
         | StepKind::Configure
         | StepKind::Restart
         | StepKind::Rejoin

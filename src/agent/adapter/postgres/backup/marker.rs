@@ -87,12 +87,16 @@ pub(crate) const ASIDE: &str = ".quorate";
 
 /// A directory on the volume of `data_dir`. Inside a mount point its name begins with `pgsql_tmp`,
 /// which pg_basebackup, pg_rewind and pgBackRest do not copy.
-pub(super) fn aside(data_dir: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn aside(data_dir: &Path, suffix: &str) -> PathBuf {
     let data_dir = crate::config::real(data_dir);
     match is_mount_point(&data_dir) {
-        true => data_dir.join(ASIDE).join(format!("pgsql_tmp.{suffix}")),
+        true => inside(&data_dir, suffix),
         false => sibling(&data_dir, suffix),
     }
+}
+
+pub(crate) fn inside(directory: &Path, suffix: &str) -> PathBuf {
+    directory.join(ASIDE).join(format!("pgsql_tmp.{suffix}"))
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use self::marker::Marker;
 use self::pgbackrest::PgBackRest;
 pub(crate) use self::server::CONFIGURATION as RECOVERY_CONFIGURATION;
+pub(super) use self::server::private_directory;
 use super::session::Session;
 use crate::agent::adapter::postgres::{files, is_in_production};
 use crate::config::AgentConfig;
@@ -143,7 +144,13 @@ impl Backups {
 
     pub(in crate::agent) fn run_task(&self, id: String, task: BackupTask) {
         self.state.send_modify(|state| {
-            state.report.task = Some(TaskReport { id, task, result: None, measured: None })
+            state.report.task = Some(TaskReport {
+                id,
+                task,
+                result: None,
+                measured: None,
+                began: Some(crate::os::wall()),
+            })
         });
         let _ = self.jobs.send(Job::Task(task));
     }

@@ -347,16 +347,25 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// An asynchronous archiver takes the same lock for each of its attempts, which fail until the stanza exists.
-    async fn create_stanza(&self) -> Result<String, String> {
+    async fn change_stanza(&self, command: &str, options: Vec<String>) -> Result<String, String> {
         const LOCK_HELD: &str = "[050]";
         let until = os::now() + ARCHIVING_MAX;
         loop {
-            match self.run("stanza-create", &self.server()).await {
+            match self.run(command, &options).await {
                 Err(why) if why.contains(LOCK_HELD) && os::now() < until => {
                     tokio::time::sleep(Duration::from_millis(300)).await
                 }
                 result => return result,
             }
+        }
+    }
+
+    /// Has the repository accept the data of a major upgrade. The first backup creates a missing stanza.
+    pub(crate) async fn upgrade_stanza(&self) -> Result<(), String> {
+        let options = [self.server(), vec!["--no-online".into()]].concat();
+        match self.change_stanza("stanza-upgrade", options).await {
+            Err(why) if !self.info().await?.is_new() => Err(why),
+            _ => Ok(()),
         }
     }
 
@@ -377,7 +386,10 @@ impl<'a> PgBackRest<'a> {
             (std::cell::Cell::new(String::new()), tokio::sync::OnceCell::new());
         let one = async |tool: &Self, stanza: Stanza| {
             if stanza.is_new() {
-                has_created.get_or_init(|| self.create_stanza()).await.clone()?;
+                has_created
+                    .get_or_init(|| self.change_stanza("stanza-create", self.server()))
+                    .await
+                    .clone()?;
             }
             let only = self.settings.regions.first().map(|(number, _)| *number);
             let tool = Self { repo: tool.repo.or(only), ..self.clone() };

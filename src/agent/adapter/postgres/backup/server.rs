@@ -38,7 +38,7 @@ const RECORDED: [(&str, &str); 8] = [
     ("track_commit_timestamp", "track_commit_timestamp"),
 ];
 
-pub(super) fn private_directory(path: &Path) -> Result<(), String> {
+pub(crate) fn private_directory(path: &Path) -> Result<(), String> {
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|error| format!("cannot create {}: {error}", path.display()))
 }

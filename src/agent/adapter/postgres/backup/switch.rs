@@ -73,7 +73,7 @@ pub fn has_recovered_data(config: &AgentConfig) -> bool {
         .is_some_and(|postgres| files::has_data(&aside(&postgres.data_dir, RESTORING)))
 }
 
-fn flush(directory: &Path) -> io::Result<()> {
+pub(crate) fn flush(directory: &Path) -> io::Result<()> {
     fs::File::open(directory)?.sync_all()
 }
 
@@ -119,7 +119,12 @@ fn replace_data(
         server
             .and_then(|server| server.kill(os::now() + Span::secs(30)))
             .map_err(io::Error::other)?;
-        configuration::keep(&data_dir, postgres.config_file.as_deref(), &config.state_dir, false)?;
+        configuration::keep(
+            &data_dir,
+            postgres.current_config_file().as_deref(),
+            &config.state_dir,
+            false,
+        )?;
         // Whoever starts the old data gets a read-only server.
         files::signal_standby(&data_dir)?;
         match is_mounted {

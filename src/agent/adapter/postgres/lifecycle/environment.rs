@@ -33,7 +33,7 @@ impl ServerEnvironment {
     pub fn of(config: &PostgresConfig) -> Self {
         Self {
             data_dir: config.data_dir.clone(),
-            config_file: config.config_file.clone(),
+            config_file: config.current_config_file(),
             has_passfile: config.replication_passfile.is_some(),
             user: rustix::process::geteuid(),
         }

@@ -1,5 +1,6 @@
 //! Finds and runs PostgreSQL's programs.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -81,31 +82,14 @@ impl Programs {
     /// # Errors
     /// [`ProgramError::Missing`] or [`ProgramError::Unsupported`].
     pub fn find(directory: Option<&Path>) -> Result<Self, ProgramError> {
-        Self::search(directory, None)
-    }
-
-    /// Like `find`, for this node's database. If no directory is configured, prefers the major
-    /// version of the data directory to newer ones.
-    ///
-    /// # Errors
-    /// As [`Programs::find`].
-    pub fn of(config: &PostgresConfig) -> Result<Self, ProgramError> {
-        let found = Self::search(config.bin_dir.as_deref(), files::data_major(&config.data_dir))?;
-        Ok(Self { surroundings: Some(ServerEnvironment::of(config)), ..found })
-    }
-
-    fn search(directory: Option<&Path>, made_by: Option<u32>) -> Result<Self, ProgramError> {
         if let Some(directory) = directory {
             return Self::at(directory).unwrap_or_else(|| {
                 Err(ProgramError::Missing(format!(" in {}", directory.display())))
             });
         }
-        let (mut unsupported, mut other) = (None, None);
+        let mut unsupported = None;
         for directory in places() {
             match Self::at(&directory) {
-                Some(Ok(found)) if made_by.is_some_and(|major| major != found.major) => {
-                    other.get_or_insert(found);
-                }
                 Some(Ok(found)) => {
                     if let Some(passed) = unsupported {
                         tracing::warn!(
@@ -120,7 +104,40 @@ impl Programs {
                 None => {}
             }
         }
-        other.ok_or_else(|| unsupported.unwrap_or_else(|| ProgramError::Missing(String::new())))
+        Err(unsupported.unwrap_or_else(|| ProgramError::Missing(String::new())))
+    }
+
+    /// Like `find`, for this node's database. It prefers the major version of the data directory to newer
+    /// ones, and to a configured directory that an upgrade has outdated.
+    ///
+    /// # Errors
+    /// As [`Programs::find`].
+    pub fn of(config: &PostgresConfig) -> Result<Self, ProgramError> {
+        // A directory that is missing is a mistake, unless it is that of a version which was removed.
+        let is_plausible = |own: &PathBuf| own.exists() || own.parent().and_then(stem).is_some();
+        let major =
+            files::data_major(&config.data_dir).filter(|_| config.bin_dir.iter().all(is_plausible));
+        let fitting = major.and_then(|major| Self::of_version(config, major).ok());
+        let found = fitting.map_or_else(|| Self::find(config.bin_dir.as_deref()), Ok)?;
+        Ok(Self { surroundings: Some(ServerEnvironment::of(config)), ..found })
+    }
+
+    /// Looks for one major version in the configured directory, beside it, and then as `find` does.
+    pub(crate) fn of_version(config: &PostgresConfig, major: u32) -> Result<Self, String> {
+        let configured = config.bin_dir.iter();
+        let all = configured
+            .clone()
+            .cloned()
+            .chain(configured.flat_map(|own| siblings(own)))
+            .chain(places());
+        let found =
+            all.filter_map(|place| Self::at(&place)?.ok()).find(|found| found.major == major);
+        let found = found.ok_or_else(|| {
+            format!(
+                "PostgreSQL {major} is not installed. Hint: install its server and client packages"
+            )
+        })?;
+        Ok(Self { surroundings: Some(ServerEnvironment::of(config)), ..found })
     }
 
     /// Why these programs cannot run the data directory; `None` if they can, or if it has no data.
@@ -328,6 +345,25 @@ fn last_line(message: &[u8]) -> Option<String> {
 /// Whether the line only reports progress: `1234/5678 kB (21%), 0/1 tablespace`.
 fn is_progress(line: &str) -> bool {
     (line.contains(" kB (") || line.contains("restore file ")) && line.contains("%)")
+}
+
+/// What precedes the version in a directory's name.
+fn stem(directory: &Path) -> Option<&str> {
+    let name = directory.file_name()?.to_str()?;
+    Some(&name[..name.find(|c: char| c.is_ascii_digit())?])
+}
+
+/// The other versions beside `/opt/postgresql-15.4/bin`, unless anyone may create one there.
+fn siblings(bin_dir: &Path) -> Vec<PathBuf> {
+    let own = bin_dir.parent().and_then(stem);
+    let is_trusted = |above: &&Path| above.metadata().is_ok_and(|it| it.mode() & 0o002 == 0);
+    let above = bin_dir.ancestors().nth(2).filter(|_| own.is_some()).filter(is_trusted);
+    let all =
+        above.into_iter().flat_map(Path::read_dir).flatten().flatten().map(|entry| entry.path());
+    let mut found =
+        Vec::from_iter(all.filter(|path| stem(path) == own).map(|path| path.join("bin")));
+    found.sort_by_key(|path| std::cmp::Reverse((path.as_os_str().len(), path.clone())));
+    found
 }
 
 fn places() -> Vec<PathBuf> {

@@ -152,7 +152,7 @@ async fn missing_upstream_slot(
     let programs = Programs::of(postgres).ok()?;
     let asked = programs.run("postgres", |c| {
         c.arg("-D").arg(&postgres.data_dir).args(["-C", "primary_slot_name"]);
-        if let Some(file) = &postgres.config_file {
+        if let Some(file) = postgres.current_config_file() {
             c.arg("-c").arg(format!("config_file={}", file.display()));
         }
     });
@@ -202,8 +202,7 @@ pub(crate) async fn give_to_patroni(postgres: &PostgresConfig) -> Result<String,
     let with_values = |has_values: bool| {
         Vec::from_iter(moved.iter().map(|(name, value)| (*name, has_values.then_some(&**value))))
     };
-    let path =
-        postgres.config_file.clone().unwrap_or_else(|| postgres.data_dir.join("postgresql.conf"));
+    let path = postgres.main_file();
     let written = std::fs::File::options().append(true).open(&path).and_then(|mut file| {
         file.write_all(settings::with("\n", &with_values(true)).as_bytes())?;
         file.sync_all()?;

@@ -63,6 +63,12 @@ impl Driver {
         }
         if files::has_data(&data_dir) {
             self.refuse_foreign(upstream)?;
+            // Without the programs of that version, the start fails and says so.
+            let major =
+                files::data_major(&data_dir).filter(|own| *own != self.setup.programs.major);
+            if major.is_some_and(|major| !runs && self.use_version(major).is_ok()) {
+                self.note_rebuilt()?;
+            }
             // Before anything replays, rewinds or copies into an empty mount point.
             if !runs {
                 self.require_tablespaces()?;

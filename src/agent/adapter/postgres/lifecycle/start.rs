@@ -9,8 +9,10 @@ use super::partial_wal;
 use super::programs::{ProgramError, Programs};
 use crate::agent::adapter::postgres::archive::Fetching;
 use crate::agent::adapter::postgres::files::Control;
+use crate::agent::adapter::postgres::monitor::readiness;
 use crate::agent::adapter::postgres::monitor::server_log::LogEnds;
 use crate::agent::adapter::postgres::rebuild::unfinished;
+use crate::agent::adapter::postgres::upgrade::debian;
 use crate::agent::adapter::postgres::{
     Done, Driver, Failed, POLL_INTERVAL, archive, failed, files, settings,
 };
@@ -84,6 +86,17 @@ impl Driver {
         }
     }
 
+    /// Changes to the programs of the major version that new data has.
+    pub(crate) fn use_version(&mut self, major: u32) -> Done {
+        if major != self.setup.programs.major {
+            let found = Programs::of_version(&self.setup.config, major).map_err(Failed)?;
+            self.setup.programs = found.of_agent(&self.setup.state_dir);
+            self.upstream.probes = self.start_peer_probes();
+            self.checks.installed = readiness::watch_installed(&self.setup.programs);
+        }
+        Ok(())
+    }
+
     /// Starts the postmaster as a standby, and returns its PID.
     pub(super) async fn launch(
         &mut self,
@@ -105,6 +118,7 @@ impl Driver {
         self.require_tablespaces()?;
         self.kill_previous_server().await?;
         self.setup.programs.end_leftovers().await.map_err(Failed)?;
+        debian::follow(&config, self.setup.programs.major);
         partial_wal::clear(data_dir)?;
         files::remove_loose_placeholders(data_dir)?;
         files::signal_standby(data_dir)?;
@@ -230,8 +244,7 @@ impl Driver {
     /// what the files contain without the agent's lines, are kept where they are safe.
     async fn arguments(&mut self, upstream: Option<&Upstream>) -> Result<Vec<String>, Failed> {
         let config = self.setup.config.clone();
-        let main = config.config_file.clone();
-        let main = main.unwrap_or_else(|| config.data_dir.join("postgresql.conf"));
+        let main = config.main_file();
         if !main.exists() {
             return failed(format!(
                 "{} does not exist: if the configuration is elsewhere (Debian: \
@@ -301,7 +314,10 @@ fn fixed_arguments(
     config: &PostgresConfig,
     user: impl Fn(&str) -> Option<String>,
 ) -> Vec<String> {
-    let file = config.config_file.iter().map(|file| format!("config_file={}", file.display()));
+    let file = config
+        .current_config_file()
+        .into_iter()
+        .map(|file| format!("config_file={}", file.display()));
     let mut arguments: Vec<String> = file.flat_map(|file| ["-c".to_owned(), file]).collect();
     arguments.extend(settings::arguments(programs.major, config, user));
     arguments

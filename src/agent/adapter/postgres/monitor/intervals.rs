@@ -193,7 +193,7 @@ fn overdue(check: Span) -> Span {
 /// The files that a start, promotion, ALTER SYSTEM or edit changes.
 fn files(setup: &Setup) -> [PathBuf; 3] {
     let data_dir = &setup.config.data_dir;
-    let main = setup.config.config_file.clone();
+    let main = setup.config.current_config_file();
     [
         data_dir.join("postmaster.pid"),
         data_dir.join("postgresql.auto.conf"),

@@ -110,11 +110,11 @@ fn simple(name: &str) -> &str {
 }
 
 /// The server's library search path (PostgreSQL manual, "C-Language Functions", "Dynamic Loading").
-struct Search {
+pub(crate) struct Search {
     /// What `$libdir` stands for.
-    own: String,
+    pub(crate) own: String,
     /// `dynamic_library_path`: the directories to search, separated by colons.
-    path: String,
+    pub(crate) path: String,
 }
 
 impl Search {
@@ -134,7 +134,7 @@ impl Search {
         Ok(())
     }
 
-    fn places(&self, name: &str) -> Vec<PathBuf> {
+    pub(crate) fn places(&self, name: &str) -> Vec<PathBuf> {
         let name_alone = simple(name);
         let directories = self.path.split(':').filter(|_| !name_alone.contains('/'));
         let named = directories

@@ -29,7 +29,7 @@ pub(crate) const NEXT: &str = "quorate.cloning";
 pub(crate) const OLD: &str = "quorate.old";
 /// The server's subdirectories of the data directory (PostgreSQL manual, "Database File Layout"),
 /// except those that it recreates at every start.
-const SERVERS: [&str; 15] = [
+pub(crate) const SERVERS: [&str; 15] = [
     "base",
     "global",
     "pg_commit_ts",
@@ -46,6 +46,7 @@ const SERVERS: [&str; 15] = [
     "pg_twophase",
     "pg_xact",
 ];
+const MAJOR: &str = "SELECT current_setting('server_version_num')::int / 10000";
 /// Timeout for the upstream to compute its size, which may mean millions of files on a cold disk.
 const SIZES_MAX: Duration = Duration::from_secs(600);
 /// A program without any I/O for this long is killed, because its source may never respond again.
@@ -68,7 +69,7 @@ impl Driver {
         make_private(&data_dir)?;
         nothing_mounted(std::slice::from_ref(&data_dir))?;
         let doing = format!("cloning from {}: estimating the size", upstream.node);
-        let question = self.question(upstream, &[SPACES])?;
+        let question = self.question(upstream, &[MAJOR, SPACES])?;
         let asked = self.run_shown("psql", &doing, |c| _ = c.args(question));
         let Ok(message) = tokio::time::timeout(SIZES_MAX, asked).await else {
             return failed(format!(
@@ -78,8 +79,10 @@ impl Driver {
             ));
         };
         let message = message?;
-        let theirs = spaces(&message)
+        let (major, theirs) = (message.trim_start().split_once('\n'))
+            .and_then(|(major, rest)| major.parse().ok().zip(spaces(rest)))
             .ok_or_else(|| Failed(format!("{} answered {message:?}", upstream.node)))?;
+        self.use_version(major)?;
         let mut places = destinations::places(&data_dir, &theirs)?;
         let directories = places.directories(&data_dir);
         nothing_mounted(&directories)?;
@@ -99,8 +102,8 @@ impl Driver {
         disks.flush()?;
         self.save_server_logs();
         let cut_short = unfinished::is_here(&self.setup);
-        let main = self.setup.config.config_file.as_deref();
-        configuration::keep(&data_dir, main, &self.setup.state_dir, cut_short)?;
+        let main = self.setup.config.current_config_file();
+        configuration::keep(&data_dir, main.as_deref(), &self.setup.state_dir, cut_short)?;
         if self.adopt() {
             self.stop_gracefully().await?;
         }

@@ -22,9 +22,9 @@ const RESERVE: u64 = 64 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Space {
     oid: String,
-    bytes: u64,
+    pub(crate) bytes: u64,
     /// The location on the upstream; `None` if it is in the data directory.
-    theirs: Option<PathBuf>,
+    pub(crate) theirs: Option<PathBuf>,
 }
 
 pub(crate) const SPACES: &str = "SELECT oid, pg_tablespace_size(oid), pg_tablespace_location(oid) \
@@ -174,8 +174,8 @@ const NOT_REWOUND: [&str; 8] = [
     "pg_subtrans",
 ];
 
-/// Whether the data directory contains a tablespace or a user's volume, which `pg_rewind` would
-/// empty because the source does not have it.
+/// Whether the data directory contains a tablespace, a user's volume or data that was set aside, which
+/// `pg_rewind` would empty because the source does not have it.
 pub(crate) fn would_lose_by_a_rewind(data_dir: &Path) -> bool {
     let links = std::fs::read_dir(data_dir.join("pg_tblspc")).into_iter().flatten().flatten();
     let mut places = links.filter_map(|link| std::fs::read_link(link.path()).ok());
@@ -184,9 +184,13 @@ pub(crate) fn would_lose_by_a_rewind(data_dir: &Path) -> bool {
         let servers = NOT_REWOUND.iter().any(|name| way.starts_with(name));
         !servers && data_dir.join(way).is_dir()
     };
-    places.any(|place| real(&place).starts_with(real(data_dir)))
+    let count = |directory: &Path, prefix| {
+        let all = directory.read_dir().into_iter().flatten().flatten();
+        all.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix)).count()
+    };
+    places.any(|place| real(&place).starts_with(real(data_dir)) || count(&place, "PG_") > 1)
         || mounts.any(of_owner)
-        || data_dir.join(ASIDE).read_dir().is_ok_and(|mut kept| kept.next().is_some())
+        || ["", "pg_wal"].iter().any(|own| count(&data_dir.join(own).join(ASIDE), "") > 0)
 }
 
 /// Whether a server on this host with another data directory has a tablespace in `directory`.
@@ -212,29 +216,40 @@ fn of_another_server(data_dir: &Path, directory: &Path) -> bool {
 /// Checks, before anything is copied, that each disk has space for the clone in addition to the old
 /// data.
 pub(crate) fn has_space(data_dir: &Path, places: &Destinations, theirs: &[Space]) -> Done {
-    let mut needed: BTreeMap<u64, (u64, PathBuf)> = BTreeMap::new();
-    for space in theirs {
+    let lack = lack_of_space(theirs, |space| {
         let home = places.spaces.get(&space.oid).filter(|home| home.inside.is_none());
-        let own = home.map_or(data_dir, |home| home.own.as_path());
-        let device = std::fs::metadata(own)?.dev();
-        needed.entry(device).or_insert_with(|| (RESERVE, own.to_owned())).0 += space.bytes;
+        home.map_or(data_dir, |home| &home.own)
+    });
+    let Some(lack) = lack? else { return Ok(()) };
+    failed(format!(
+        "{lack} in addition to the existing data: nothing was changed. Free disk space; or, if the \
+         existing data may be discarded before the clone is complete, stop the agent, empty {}, and \
+         start the agent again",
+        data_dir.display()
+    ))
+}
+
+/// Describes the first disk that is too small for a copy of the tablespaces that `place` puts on it.
+pub(crate) fn lack_of_space<'a>(
+    spaces: &'a [Space],
+    place: impl Fn(&'a Space) -> &'a Path,
+) -> std::io::Result<Option<String>> {
+    let mut needed = BTreeMap::new();
+    for space in spaces {
+        let own = place(space);
+        needed.entry(own.metadata()?.dev()).or_insert((RESERVE, own)).0 += space.bytes;
     }
-    for (bytes, directory) in needed.values() {
+    Ok(needed.into_values().find_map(|(bytes, directory)| {
         let (free, total) = os::disk(directory);
-        if total > 0 && free < *bytes {
-            return failed(format!(
-                "{} has {} MiB free, but the clone needs {} MiB in addition to the existing data: \
-                 nothing was changed. Free disk space; or, if the existing data may be \
-                 discarded before the clone is complete, stop the agent, empty {}, and start \
-                 the agent again",
+        (total > 0 && free < bytes).then(|| {
+            format!(
+                "{} has {} MiB free, but the clone needs {} MiB",
                 directory.display(),
                 free >> 20,
-                bytes >> 20,
-                data_dir.display()
-            ));
-        }
-    }
-    Ok(())
+                bytes >> 20
+            )
+        })
+    }))
 }
 
 #[cfg(test)]

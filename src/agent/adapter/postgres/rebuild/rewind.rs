@@ -39,7 +39,8 @@ impl Driver {
         self.save_server_logs();
         let cut_short = unfinished::is_here(&self.setup);
         let (config, state_dir) = (&self.setup.config, &self.setup.state_dir);
-        let main = config.config_file.as_deref();
+        let main = config.current_config_file();
+        let main = main.as_deref();
         configuration::keep(&config.data_dir, main, state_dir, cut_short)?;
         unfinished::write(&self.setup, &Unfinished::Rewind)?;
         unreadable_files::make_writable(&self.setup.config.data_dir);

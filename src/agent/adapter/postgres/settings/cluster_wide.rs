@@ -137,7 +137,9 @@ pub(in crate::agent) async fn validate(
         let parsed = programs.run("postgres", |command| {
             command.args(["-C", name, "-D"]).arg(&config.data_dir);
             command.args(
-                config.config_file.iter().map(|file| format!("--config_file={}", file.display())),
+                config
+                    .current_config_file()
+                    .map(|file| format!("--config_file={}", file.display())),
             );
             command
                 .args(["-c", &format!("{name}={}", value.as_ref().unwrap_or(&setting.fallback))]);

@@ -1,0 +1,182 @@
+//! Finds what would make an upgrade fail on this host. It writes only in scratch directories.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::tools::shown;
+use super::{Result, Site, debian, directories};
+use crate::agent::adapter::postgres::monitor::libraries::Search;
+use crate::agent::adapter::postgres::rebuild::destinations::{self, SPACES};
+use crate::agent::adapter::postgres::session::Session;
+use crate::agent::adapter::postgres::{Programs, files, is_in_production, users_value};
+use crate::config::{AgentConfig, real};
+use crate::model::upgrade::Survey;
+use crate::os;
+
+/// What `pg_upgrade` refuses, or leaves in a state that loses changes.
+const UNSUPPORTED: &str = "SELECT format('the logical slot %s would be lost. Hint: stop its consumer, and drop it', slot_name) \
+    FROM pg_replication_slots WHERE slot_type = 'logical' UNION ALL \
+    SELECT format('the subscription %s would stop. Hint: drop it, and create it afterwards', subname) \
+    FROM pg_subscription WHERE NOT pg_is_in_recovery()";
+const OBJECTS: &str = "SELECT (SELECT count(*) FROM pg_class WHERE oid >= 16384) + count(*) FROM pg_largeobject_metadata";
+const LIBRARIES: &str = "SELECT probin FROM pg_proc WHERE oid >= 16384 AND probin IS NOT NULL UNION \
+    SELECT btrim(unnest(string_to_array(setting, ',')), ' \"') FROM pg_settings \
+    WHERE name IN ('shared_preload_libraries', 'session_preload_libraries', 'archive_library')";
+
+/// The check of `quorate upgrade --check`, which leaves nothing behind. May wait for the disk.
+pub(in crate::agent) async fn survey(config: &AgentConfig, to: u32) -> Survey {
+    let site = match Site::of(config, to, None) {
+        Ok(site) => site,
+        Err(why) => return Survey { obstacles: vec![why.to_string()], ..Survey::default() },
+    };
+    let mut found = site.survey().await;
+    found.obstacles.extend(site.clean().await.err().map(|why| why.to_string()));
+    // Each obstacle has quoted its log.
+    let _ = std::fs::remove_dir_all(&site.work);
+    found
+}
+
+impl Site<'_> {
+    /// Leaves a new, empty cluster in `self.new`.
+    pub(super) async fn survey(&self) -> Survey {
+        let mut found = Survey::default();
+        let last = self.look(&mut found).await.err().map(|why| why.to_string());
+        found.obstacles = found.obstacles.iter().chain(&last).map(|text| shown(text)).collect();
+        found
+    }
+
+    /// An error is an obstacle that rules out the remaining checks.
+    async fn look(&self, found: &mut Survey) -> Result {
+        let data_dir = &self.postgres.data_dir;
+        found.major = files::data_major(data_dir).ok_or("it has no data")?;
+        if found.major >= self.to {
+            return Err(format!("it runs PostgreSQL {} already", found.major).into());
+        }
+        found.obstacles.extend(self.misplaced());
+        found.obstacles.extend(debian::obstacle(self.postgres, self.to));
+        let residency = &self.config.policy.constraints.residency;
+        let classes = &self.config.cluster.data_classes;
+        found.obstacles.extend(residency.refusal_of_copy(
+            classes,
+            &self.config.node.region,
+            os::wall(),
+        ));
+        let session = Session::connect(self.postgres).await?;
+        found.obstacles.extend(session.values(UNSUPPORTED).await?);
+        self.measure(&session, found).await?;
+
+        let new = self.programs(self.to)?;
+        if let Some(name) =
+            ["pg_upgrade", "vacuumdb", "pg_config"].iter().find(|it| !new.path(it).exists())
+        {
+            return Err(format!("{} is not installed", new.path(name).display()).into());
+        }
+        let before = found.obstacles.len();
+        self.find_modules(&session, &new, found).await?;
+        if let Err(why) = users_value(&new, self.postgres, "max_connections").await {
+            found.obstacles.push(format!("PostgreSQL {} rejects the settings: {why}", self.to));
+        }
+        let can_start = found.obstacles.len() == before;
+        self.clean().await?;
+        self.initdb(&session, &new).await?;
+        if self.config.cluster.backup.is_some() {
+            found
+                .obstacles
+                .extend(self.try_backup_tool(&new).await.err().map(|why| why.to_string()));
+        }
+        if can_start && is_in_production(data_dir) {
+            let mut command = self.pg_upgrade(found.major, data_dir)?;
+            command.arg("--check").arg(format!("--old-port={}", self.postgres.port));
+            self.run_pg_upgrade(command).await?;
+        }
+        Ok(())
+    }
+
+    /// Layouts in which the old data cannot be set aside.
+    fn misplaced(&self) -> Vec<String> {
+        let data_dir = real(&self.postgres.data_dir);
+        let mounts = os::mounts::below(&data_dir).into_iter();
+        let moved = mounts.filter(|path| directories::entries().any(|name| path.starts_with(name)));
+        let mut found = Vec::from_iter(
+            moved.map(|path| format!("{} is a mount point", data_dir.join(path).display())),
+        );
+        for place in directories::tablespaces(&data_dir).map(|link| real(&link)) {
+            if place.starts_with(&data_dir) {
+                found.push(format!(
+                    "the tablespace {} is inside the data directory",
+                    place.display()
+                ));
+            }
+        }
+        let taken = directories::versions(&data_dir, self.to);
+        found.extend(taken.map(|path| format!("{} exists already", real(&path).display())));
+        found
+    }
+
+    async fn measure(&self, session: &Session, found: &mut Survey) -> Result {
+        let data_dir = &self.postgres.data_dir;
+        let sql = format!("SELECT concat_ws('|', a, b, c) FROM ({SPACES}) AS spaces (a, b, c)");
+        let spaces = destinations::spaces(&session.values(&sql).await?.join("\n"));
+        let spaces = spaces.ok_or("the size of a tablespace is unknown")?;
+        found.size.bytes = spaces.iter().map(|space| space.bytes).sum();
+        found.size.clone_max_mb_s = self.postgres.clone_max_mb_s;
+        let lack = destinations::lack_of_space(&spaces, |space| {
+            space.theirs.as_deref().unwrap_or(data_dir)
+        })?;
+        found.obstacles.extend(lack.map(|lack| format!("{lack} beside the old data")));
+        Ok(())
+    }
+
+    /// Looks for the extensions and libraries of every database in the new installation.
+    async fn find_modules(&self, session: &Session, new: &Programs, found: &mut Survey) -> Result {
+        let places =
+            new.run("pg_config", |command| _ = command.args(["--pkglibdir", "--sharedir"])).await?;
+        let (libraries, shared) =
+            places.trim().split_once('\n').ok_or("pg_config printed no paths")?;
+        let path = session.values("SHOW dynamic_library_path").await?.concat();
+        let search = Search { own: libraries.into(), path };
+        let mut missing = BTreeSet::new();
+        for database in session.values("SELECT datname FROM pg_database WHERE datallowconn").await?
+        {
+            let session = Session::connect_to(self.postgres, &database).await?;
+            found.size.databases += 1;
+            found.size.objects += session.values(OBJECTS).await?.concat().parse::<u64>()?;
+            for name in session.values("SELECT extname FROM pg_extension").await? {
+                if !Path::new(shared).join(format!("extension/{name}.control")).exists() {
+                    missing.insert(format!("extension {name}, which database {database} has"));
+                }
+            }
+            for name in session.values(LIBRARIES).await? {
+                if !search.places(&name).iter().any(|place| place.is_file()) {
+                    missing.insert(format!("library {name}"));
+                }
+            }
+        }
+        found
+            .obstacles
+            .extend(missing.iter().map(|what| format!("PostgreSQL {} lacks the {what}", self.to)));
+        Ok(())
+    }
+
+    /// Has pgBackRest read the new cluster's control file, for a repository in the scratch directory.
+    async fn try_backup_tool(&self, new: &Programs) -> Result {
+        let program = os::on_path("pgbackrest").ok_or("pgbackrest is not on the agent's PATH")?;
+        let program = program.to_string_lossy();
+        let tried = new.run(&program, |command| {
+            command.env_clear().args(["--no-config", "--stanza=check", "--no-online"]);
+            command.args([
+                "--log-level-file=off",
+                "--log-level-console=off",
+                "--log-level-stderr=error",
+            ]);
+            for (option, path) in [("pg1", &self.new), ("repo1", &self.work), ("lock", &self.work)]
+            {
+                command.arg(format!("--{option}-path={}", path.display()));
+            }
+            command.arg("stanza-create");
+        });
+        let Err(why) = tried.await else { return Ok(()) };
+        let version = new.run(&program, |command| _ = command.arg("version")).await?;
+        Err(format!("{} cannot back up PostgreSQL {}: {why}", version.trim(), self.to).into())
+    }
+}

@@ -1,0 +1,139 @@
+//! The work of a major upgrade on one host. `check` finds the obstacles, `tools` runs PostgreSQL's
+//! programs, `directories` moves the data, and `debian` the paths that contain a version.
+
+pub(in crate::agent) mod check;
+pub(super) mod debian;
+mod directories;
+mod tools;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::backup::marker::aside;
+use super::backup::pgbackrest::PgBackRest;
+use super::{Programs, files, is_shut_down, system_identifier};
+use crate::agent::machine::upgrade::{Job, Worked};
+use crate::config::AgentConfig;
+use crate::config::agent::PostgresConfig;
+use crate::model::upgrade::UpgradeState;
+
+/// How long clients wait for a backup repository that does not answer.
+const STANZA_MAX: Duration = Duration::from_secs(60);
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// The places of one upgrade or one check.
+struct Site<'a> {
+    config: &'a AgentConfig,
+    postgres: &'a PostgresConfig,
+    to: u32,
+    /// The name under which the old data is kept.
+    old_name: String,
+    /// The directory that `initdb` creates.
+    new: PathBuf,
+    /// The sockets and logs of `pg_upgrade`.
+    work: PathBuf,
+}
+
+impl<'a> Site<'a> {
+    fn of(config: &'a AgentConfig, to: u32, plan: Option<&str>) -> Result<Self> {
+        let postgres = config.postgres.as_ref().filter(|_| config.resource.has_postgres());
+        let postgres = postgres.ok_or("this node runs no PostgreSQL")?;
+        let purpose = if plan.is_some() { "upgrade" } else { "upgrade-check" };
+        Ok(Self {
+            config,
+            postgres,
+            to,
+            old_name: format!("before-upgrade-{}", plan.unwrap_or_default()),
+            new: aside(&postgres.data_dir, purpose),
+            work: config.state_dir.join(purpose),
+        })
+    }
+
+    fn old(&self) -> PathBuf {
+        aside(&self.postgres.data_dir, &self.old_name)
+    }
+
+    fn programs(&self, major: u32) -> Result<Programs> {
+        Ok(Programs::of_version(self.postgres, major)?.of_agent(&self.work))
+    }
+
+    async fn convert(&self, upgrade: &UpgradeState) -> Result<Option<u64>> {
+        let data_dir = &self.postgres.data_dir;
+        // After a failure up to the move, this node needs no clone.
+        if !is_shut_down(data_dir) || system_identifier(data_dir) != Some(upgrade.terms.system) {
+            return Err("the data has changed since the server stopped".into());
+        }
+        if data_dir.join("pg_twophase").read_dir()?.next().is_some() {
+            return Err("a prepared transaction is open (pg_prepared_xacts)".into());
+        }
+        let command = self.pg_upgrade(upgrade.terms.from, &self.old())?;
+        self.set_aside()?;
+        self.isolate(&self.old(), upgrade.terms.from)?;
+        self.run_pg_upgrade(command).await?;
+        Ok(system_identifier(&self.new))
+    }
+
+    async fn upgrade_stanza(&self) -> Result {
+        if self.config.cluster.backup.is_some() {
+            let tool = PgBackRest::of(self.config)?;
+            let done = tokio::time::timeout(STANZA_MAX, tool.upgrade_stanza()).await;
+            done.map_err(|_| "pgbackrest stanza-upgrade did not answer")??;
+        }
+        Ok(())
+    }
+
+    async fn perform(&self, upgrade: &UpgradeState, job: Job) -> Result<Option<u64>> {
+        let from = upgrade.terms.from;
+        match job {
+            Job::Check { is_primary } => {
+                let found = self.survey().await;
+                if !is_primary {
+                    self.clean().await?;
+                }
+                if !found.obstacles.is_empty() {
+                    return Err(found.obstacles.join("; ").into());
+                } else if found.major != from {
+                    return Err(format!("its data is of PostgreSQL {}", found.major).into());
+                }
+            }
+            Job::Convert => return self.convert(upgrade).await,
+            Job::Install { system } => {
+                self.install(system, from)?;
+                debian::relocate(self.postgres, self.to)?;
+                // WAL waits on this host until `Finish` has tried again.
+                if let Err(why) = self.upgrade_stanza().await {
+                    tracing::error!("{why}");
+                }
+            }
+            Job::SetAside => {
+                if files::data_major(&self.postgres.data_dir) != Some(self.to) {
+                    self.set_aside()?;
+                }
+                debian::relocate(self.postgres, self.to)?;
+            }
+            Job::Discard => {
+                self.clean().await?;
+                self.bar_old_data()?;
+            }
+            Job::Finish => {
+                let stanza = self.upgrade_stanza().await;
+                self.analyze().await.and(stanza)?;
+            }
+            Job::Clean => self.clean().await?,
+        }
+        Ok(None)
+    }
+}
+
+/// May wait for the disk.
+pub(in crate::agent) async fn perform(
+    config: &AgentConfig,
+    upgrade: &UpgradeState,
+    job: Job,
+) -> Worked {
+    let done = async {
+        Site::of(config, upgrade.terms.to, Some(upgrade.plan.short()))?.perform(upgrade, job).await
+    };
+    done.await.map_err(|why| tools::shown(&why.to_string()))
+}

@@ -41,6 +41,7 @@ mod layouts;
 mod leaders;
 mod ledger;
 mod links;
+mod major_upgrade;
 mod membership;
 mod metrics;
 mod notifications;
@@ -262,6 +263,14 @@ impl Drop for Cluster {
 fn quick() -> Options {
     let postgres = std::env::var_os("QUORATE_TEST_POSTGRES").map(Into::into);
     Options { stabilise_s: 1, lease_ms: 8_000, postgres, ..Options::default() }
+}
+
+/// The programs of one major version, which are downloaded once.
+fn fetch_postgres(major: u32) -> std::path::PathBuf {
+    let fetched =
+        std::process::Command::new("tests/postgres").arg(major.to_string()).output().unwrap();
+    assert!(fetched.status.success(), "{}", String::from_utf8_lossy(&fetched.stderr));
+    String::from_utf8(fetched.stdout).unwrap().trim().into()
 }
 
 /// The lab for tests that are about lease expiry.

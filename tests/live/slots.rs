@@ -2,7 +2,6 @@
 //! survive a role change where PostgreSQL can synchronise them.
 
 use std::path::PathBuf;
-use std::process::Command;
 
 use quorate::agent::adapter::postgres::Programs;
 use quorate::lab::What;
@@ -100,9 +99,7 @@ pub(crate) fn programs_that_carry() -> PathBuf {
     if Programs::find(Some(&own)).unwrap().major >= 17 {
         return own;
     }
-    let fetched = Command::new("tests/postgres").arg("17").output().unwrap();
-    assert!(fetched.status.success(), "{}", String::from_utf8_lossy(&fetched.stderr));
-    String::from_utf8(fetched.stdout).unwrap().trim().into()
+    crate::fetch_postgres(17)
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A major upgrade as in docs/operations.md: `pg_upgrade` on one node, and the others are cloned
+//! A major upgrade by hand: `pg_upgrade` on one node, and the others are cloned
 //! from it. `pg_upgrade` also accepts the same version, so one installation is enough.
 
 use quorate::lab::What;

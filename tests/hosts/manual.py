@@ -25,11 +25,14 @@ def commands(page, heading, names):
 class Site:
     def __init__(self, release, work, cgroup):
         self.system, self.work, self.cgroup, self.hosts = CACHE / release, work, cgroup, {}
-        self.version = RELEASES[release][1]
-        self.etc, self.data = (f"{top}/postgresql/{self.version}/main" for top in ("/etc", "/var/lib"))
+        self.use_version(RELEASES[release][1])
         self.answers, self.follows_hints, self.hints = [], False, {}
         (work / "repository").mkdir()
         connect(CLIENT)
+
+    def use_version(self, version):
+        self.version = version
+        self.etc, self.data = (f"{top}/postgresql/{version}/main" for top in ("/etc", "/var/lib"))
 
     def boot(self, **numbers):
         with ThreadPoolExecutor() as pool:

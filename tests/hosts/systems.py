@@ -11,8 +11,9 @@ TOOLS = CACHE / "tools"
 RELEASES = {"12": ("bookworm", "15"), "13": ("trixie", "17")}
 # With postgresql-common, postgres has the same uid on every host, which a shared backup repository needs.
 INSTALLED = "systemd-sysv dbus libpam-systemd iproute2 procps openssh-server postgresql-common man-db bash-completion"
+# Debian 12's PostgreSQL needs libgnutls30, also on 13.
 AVAILABLE = ("postgresql pgbouncer pgbackrest sudo iputils-arping redis-server patroni python3-etcd etcd-server "
-             "postgresql-{version}-cron")
+             "postgresql-{version}-cron libgnutls30")
 
 
 def run(*words, **options):

@@ -20,7 +20,7 @@ UNCHANGED = "Nothing on this host needs to change"
 
 def _existing_server(site, host, at_once=False):
     """A server as its owner has run it: tuned in three places, with an application that writes."""
-    host.run(f"""apt-get install -y postgresql
+    host.run(f"""apt-get install -y postgresql-{site.version}
         echo "listen_addresses = 'localhost,{host.address}'" >>{site.etc}/postgresql.conf
         echo "shared_preload_libraries = pg_stat_statements" >{site.etc}/conf.d/own.conf
         echo "host shop app {CLIENT}/32 scram-sha-256" >>{site.etc}/pg_hba.conf

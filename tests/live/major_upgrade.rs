@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use quorate::lab::{Options, What};
 use quorate::model::plan::StepKind;
-use quorate::model::view::StepState;
+use quorate::model::view::{StepState, Verdict};
 
 use crate::fencing::{comes_true, edit};
 use crate::plane::Load;
@@ -229,13 +229,11 @@ fn two_operators_go_back_after_the_commit_and_lose_only_the_newer_commits() {
     }
     std::fs::rename(cluster.old_data("node-2").unwrap(), cluster.dir("node-2").join("data"))
         .unwrap();
-    NODES.into_iter().for_each(|node| cluster.lab().heal(node).unwrap());
+    NODES[1..].iter().for_each(|node| cluster.lab().heal(node).unwrap());
     cluster.until("the refusal of the old data", 60, |view| {
-        view.nodes
-            .iter()
-            .flat_map(|node| &node.report)
-            .all(|own| own.data_fault.is_some() == own.data.system.is_some())
-            && view.nodes[1].report.as_ref().is_some_and(|own| own.data_fault.is_some())
+        view.nodes[1].report.as_ref().is_some_and(|own| own.data_fault.is_some())
+            && view.nodes[2].report.as_ref().is_some_and(|own| own.data.system.is_none())
+            && view.nodes[0].verdict == Verdict::Failed
     });
     cluster.sign_history("node-2", "the application fails on 18");
     comes_true("the plan", 60, || {
@@ -244,6 +242,7 @@ fn two_operators_go_back_after_the_commit_and_lose_only_the_newer_commits() {
             .0
             != 3
     });
+    cluster.lab().heal("node-1").unwrap();
     for node in NODES {
         cluster.until_sql(
             node,

@@ -349,6 +349,8 @@ impl Ranking<'_> {
         let of_source = from
             .and_then(|f| self.nodes.get(f))
             .and_then(|m| m.report.as_ref())
+            // Operators have chosen other data than the source's, as when they go back after an upgrade.
+            .filter(|r| !report.vote.history_signed || r.data.system == report.data.system)
             .map(|r| major(&r.resource.version));
         let primarys = of_source.filter(|v| !v.is_empty());
         let same = primarys.as_ref().is_none_or(|theirs| *theirs == major(&resource.version));

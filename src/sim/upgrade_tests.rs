@@ -242,3 +242,20 @@ fn the_plane_lists_every_obstacle() {
         assert!(all.contains(words), "{all}");
     }
 }
+
+#[test]
+fn a_primary_that_has_lost_its_new_data_is_cloned_once_operators_go_back() {
+    let mut world = begun(&[2, 0], false).at_stage(Stage::Converted);
+    world.hosts[0].aside = None;
+    world.pass(30);
+    assert!(world.last_run().unwrap().why.contains("the new data is gone"));
+    world.hosts[1].db = *world.hosts[1].aside.take().unwrap();
+    world.inject(&Fault::RestartAgent(node("n2")));
+    world.pass(5);
+    assert_eq!(world.writer(), None);
+    world.operators_sign_history(1);
+    world.pass(10);
+    world.inject(&Fault::Switchover(Some(node("n2")), true));
+    world.reach("writes", |world| world.writer() == Some(1));
+    assert_eq!((world.hosts[0].db.system, &world.oracle.lost[..]), (SYSTEM, &[][..]));
+}

@@ -33,11 +33,13 @@ impl Machine {
         authority: Result<(), String>,
         output: &mut Output,
     ) -> Result<(), String> {
-        if matches!(
-            order,
-            Order::Arm { .. } | Order::Demote { .. } | Order::Voters { .. } | Order::History { .. }
-        ) {
-            self.require_no_upgrade()?;
+        match order {
+            Order::History { .. } if self.committed_upgrade().is_some() => {}
+            Order::Arm { .. }
+            | Order::Demote { .. }
+            | Order::Voters { .. }
+            | Order::History { .. } => self.require_no_upgrade()?,
+            _ => {}
         }
         match order {
             Order::BeginUpgrade { plan, .. } => {

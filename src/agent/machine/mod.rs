@@ -487,7 +487,9 @@ impl Machine {
     /// empty if neither applies.
     pub fn complaint(&self) -> &str {
         let waits = self.membership_change.as_ref().map(|change| change.waits.as_str());
-        waits.filter(|why| !why.is_empty()).unwrap_or(&self.complaint)
+        let upgrade = self.voter.record().upgrade.as_ref().filter(|own| own.is_open());
+        let problem = upgrade.and_then(|own| own.problem.as_deref());
+        problem.or(waits).filter(|why| !why.is_empty()).unwrap_or(&self.complaint)
     }
     /// The progress of the current or last plan that this node was armed with; `None` if there was
     /// none.

@@ -172,10 +172,18 @@ impl Machine {
                 }
                 own.decision = own.decision.clone().or_else(|| self.known_decision(&own));
             }
-            let last_primary = self.voter.record().last_held();
-            if own.stage == Stage::Finishing
-                && last_primary.is_some_and(|it| it.holder != own.primary)
-            {
+            let record = self.voter.record();
+            let is_over = match own.stage {
+                // Operators have gone back.
+                Stage::Replacing => {
+                    own.is_committed() && record.data.system == Some(own.terms.system)
+                }
+                Stage::Finishing => {
+                    record.last_held().is_some_and(|last| last.holder != own.primary)
+                }
+                _ => false,
+            };
+            if is_over {
                 own.stage = Stage::Done;
             }
             self.store_upgrade(own, output);
@@ -277,6 +285,11 @@ impl Machine {
         if let Some(decision) = own.decision.clone().filter(|_| own.stage < Stage::Replacing) {
             own.stage = self.apply_decision(&own, &decision, output);
         }
+        let known = before.as_ref().and_then(|before| before.problem.as_ref());
+        let problem = own.problem.iter().filter(|problem| Some(*problem) != known);
+        output
+            .effects
+            .extend(problem.map(|why| Effect::Note(format!("the upgrade is incomplete: {why}"))));
         let stage = own.stage;
         Self::persist(output, Some(self.voter.note_upgrade(own)));
         output.effects.push(Effect::Report);
@@ -420,7 +433,7 @@ impl Machine {
     }
 
     /// The committed upgrade, unless operators have since declared the old data authoritative.
-    fn committed_upgrade(&self) -> Option<&UpgradeState> {
+    pub(super) fn committed_upgrade(&self) -> Option<&UpgradeState> {
         let system = self.voter.record().data.system;
         self.upgrade().filter(|own| own.is_committed() && system != Some(own.terms.system))
     }

@@ -37,6 +37,7 @@ impl World {
                 here.db = Database { system, history, rebuilt: old.rebuilt + 1, ..*old };
                 here.durable_log = here.db.end;
             }
+            Job::Install { .. } if !here.db.has_data => result = Err("the new data is gone".into()),
             Job::Discard => here.aside = None,
             _ => {}
         }

@@ -14,7 +14,7 @@ use crate::model::view::Verdict;
 use crate::model::words::{Progress, joined};
 use crate::model::{Digest, NodeId, Span};
 
-/// How long the agents get to restore writes after an abort. Then the run ends, and the policy applies.
+/// How long the agents get to restore writes after an abort or a failure. Then the run ends, and the policy applies.
 const RETURN_MAX: Span = Span::secs(20);
 /// A run whose primary is silent for this long ends, so that operators are paged and can make plans.
 const SILENCE_MAX: Span = Span::secs(60);
@@ -82,6 +82,13 @@ pub(super) fn interruption(
     if kind.precedes_fence() {
         let lost = planner.nodes.keys().find(|node| has_failed(node))?;
         return Some(Failed(say(format!("{lost} has failed"))));
+    }
+    // The agent keeps trying, but operators may want to go back.
+    if let Some(why) = state(planner, &primary, &run.digest).and_then(|own| own.problem.as_ref())
+        && kind == StepKind::Promote
+        && planner.now.since(run.step_since) > RETURN_MAX
+    {
+        return Some(Failed(say(format!("{primary}: {why} (docs/major-upgrade.md)"))));
     }
     let age = planner.nodes.get(&primary).and_then(|node| node.age(planner.now));
     let is_lost = age.unwrap_or(planner.now.since(planner.plane.started)) > SILENCE_MAX

@@ -213,6 +213,19 @@ fn a_host_that_is_lost_after_the_commit_resumes_on_the_new_version() {
     command.wait().unwrap();
 }
 
+#[test]
+fn a_primary_whose_data_is_barred_reports_none() {
+    let (mut cluster, load, mut command) = upgrading();
+    NODES[1..].iter().for_each(|node| _ = cluster.lab().freeze(node, What::Agent, true).unwrap());
+    std::fs::remove_file(cluster.dir("node-1").join("state/upgrade/hba")).unwrap();
+    assert_eq!(command.wait().unwrap().code(), Some(5));
+    cluster.until("no data", 30, |view| {
+        view.nodes[0].report.as_ref().is_some_and(|own| own.data.system.is_none())
+    });
+    NODES[1..].iter().for_each(|node| _ = cluster.lab().freeze(node, What::Agent, false).unwrap());
+    cluster.ends_on("17", load);
+}
+
 /// As in docs/major-upgrade.md.
 #[test]
 fn two_operators_go_back_after_the_commit_and_lose_only_the_newer_commits() {

@@ -51,7 +51,9 @@ impl Ranking<'_> {
         let Some(report) = evidence.report.as_ref() else { return checks };
         let same = report.member == *from;
         let (state, fault) = (report.resource.state.clone(), report.data_fault.clone());
-        let here = report.data.system.is_some() && state != ResourceState::Rebuilding;
+        let is_upgrading = report.vote.upgrade.as_ref().is_some_and(|own| own.is_open());
+        let here =
+            report.data.system.is_some() && !is_upgrading && state != ResourceState::Rebuilding;
         let answers = !matches!(state, ResourceState::Hung | ResourceState::Unknown);
         let measured = [
             Finding::Installation { same }.check(same),

@@ -105,6 +105,9 @@ impl Driver {
     }
 
     fn wait_for_data(&mut self) {
+        self.find_data();
+        self.resource.position = None;
+        self.facts.position = Default::default();
         self.resource.stopped = None;
         self.resource.writable = false;
         self.state(ResourceState::Stopped(StopEvidence {

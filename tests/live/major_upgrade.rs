@@ -32,6 +32,18 @@ impl Cluster {
         all.find(|path| path.to_str().unwrap().contains("data.before-upgrade-"))
     }
 
+    /// Returns once `pg_upgrade` has started its first server.
+    fn begin_upgrade(&mut self, to: &str) -> Child {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(["upgrade", to, "--backup-elsewhere", "--confirm=node-1"]);
+        command.env("QUORATE_IDENTITY", self.lab().identity("operator")).stdout(Stdio::null());
+        let child = command.spawn().unwrap();
+        comes_true("pg_upgrade", 120, || {
+            self.old_data("node-1").is_some_and(|old| old.join("postmaster.opts").exists())
+        });
+        child
+    }
+
     fn reaches_step(&self, kind: StepKind) {
         self.until(kind.word(), 120, |view| {
             let mut steps = view.run.iter().flat_map(|run| &run.steps);
@@ -140,7 +152,20 @@ fn the_check_lists_every_obstacle_and_the_upgrade_then_ends_with_a_backup() {
     cluster.runs(&["audit", "verify"]);
 }
 
-/// A cluster under writes, in which `pg_upgrade` has just started its first server.
+#[test]
+fn archiving_recovers_from_a_repository_that_was_away_during_the_upgrade() {
+    let mut cluster = Cluster::start(Options { backups: true, ..between(14, 15) });
+    cluster.runs(&["backup", "run"]);
+    cluster.steady_at("node-1");
+    let mut command = cluster.begin_upgrade("--to=15");
+    let repository = cluster.lab().dir().join("backups/repo").display().to_string();
+    cluster.postgres("/bin/chmod", &["0", &repository]);
+    assert_eq!(command.wait().unwrap().code(), Some(6));
+    cluster.postgres("/bin/chmod", &["750", &repository]);
+    comes_true("a backup", 120, || cluster.quorate(&["backup", "run"]).0 == 0);
+}
+
+/// A cluster under writes, in which `pg_upgrade` runs.
 fn upgrading() -> (Cluster, Load, Child) {
     let mut cluster = Cluster::prepared(between(17, 18), |lab| {
         // The first clone must not end before a test has seen it begin.
@@ -154,13 +179,7 @@ fn upgrading() -> (Cluster, Load, Child) {
     });
     cluster.steady_at("node-1");
     let load = cluster.load();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(["upgrade", "--to=18", "--backup-elsewhere", "--confirm=node-1"]);
-    command.env("QUORATE_IDENTITY", cluster.lab().identity("operator")).stdout(Stdio::null());
-    let child = command.spawn().unwrap();
-    comes_true("pg_upgrade", 120, || {
-        cluster.old_data("node-1").is_some_and(|old| old.join("postmaster.opts").exists())
-    });
+    let child = cluster.begin_upgrade("--to=18");
     (cluster, load, child)
 }
 

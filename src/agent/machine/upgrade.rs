@@ -42,6 +42,8 @@ pub(crate) enum Job {
     Finish,
     /// Remove what `Check` has prepared.
     Clean,
+    /// As a later primary, make up for a `stanza-upgrade` that failed or was undone.
+    Stanza,
 }
 
 /// The result of a job. `Convert` returns the new system identifier.
@@ -378,6 +380,7 @@ impl Machine {
             (Stage::Replacing, _) => Job::Discard,
             (Stage::Finishing, _) if is_promoted => Job::Finish,
             (Stage::Done, _) if !own.is_committed() => Job::Clean,
+            (Stage::Done, _) if is_promoted => Job::Stanza,
             _ => return None,
         })
     }
@@ -385,7 +388,9 @@ impl Machine {
     /// Handles the result of a job. One that is still due afterwards has to be repeated.
     pub(crate) fn upgrade_worked(&mut self, now: Timestamp, job: Job, result: Worked) -> Output {
         self.process(now, |machine, output| {
-            let own = machine.upgrade().filter(|_| machine.upgrade_job() == Some(job));
+            let own = machine
+                .upgrade()
+                .filter(|own| own.stage != Stage::Done && machine.upgrade_job() == Some(job));
             let Some(mut own) = own.cloned() else { return };
             own.problem = result.clone().err().filter(|_| own.decision.is_some());
             match (job, result) {
@@ -403,7 +408,7 @@ impl Machine {
                     machine.upgrading.takes_over = true;
                 }
                 (Job::SetAside | Job::Discard, Ok(_)) | (Job::Finish, _) => own.stage = Stage::Done,
-                (Job::Clean, _) | (_, Err(_)) => {}
+                (Job::Clean | Job::Stanza, _) | (_, Err(_)) => {}
             }
             machine.store_upgrade(own, output);
         })

@@ -11,7 +11,10 @@ impl World {
         let here = &mut self.hosts[host];
         let now = here.clock(self.now);
         let Some(agent) = &mut here.agent else { return };
-        let due = agent.machine.upgrade_job().filter(|job| agent.is_saved() && *job != Job::Clean);
+        let due = agent
+            .machine
+            .upgrade_job()
+            .filter(|job| agent.is_saved() && !matches!(job, Job::Clean | Job::Stanza));
         agent.upgrade_job.take_if(|(job, _)| Some(*job) != due);
         let Some(job) = due else { return };
         let ends = agent.upgrade_job.get_or_insert_with(|| {

@@ -22,6 +22,8 @@ pub(super) struct Stanza {
     #[serde(default)]
     backup: Vec<Entry>,
     #[serde(default)]
+    db: Vec<System>,
+    #[serde(default)]
     repo: Vec<Repo>,
     status: Status,
     /// The segments of each repository, if there are several.
@@ -41,6 +43,14 @@ struct Database {
     id: u32,
     #[serde(rename = "repo-key")]
     repo: u32,
+}
+
+#[derive(Deserialize)]
+struct System {
+    #[serde(flatten)]
+    database: Database,
+    #[serde(rename = "system-id")]
+    identifier: u64,
 }
 
 #[derive(Deserialize)]
@@ -145,6 +155,7 @@ impl Stanza {
                 Ok(part) => {
                     all.archive.extend(part.archive);
                     all.backup.extend(part.backup);
+                    all.db.extend(part.db);
                     all.repo.extend(part.repo);
                 }
                 Err(message) => {
@@ -172,7 +183,12 @@ impl Stanza {
         }
     }
 
-    fn unreadable(&self) -> Option<String> {
+    /// The system identifier that each repository expects.
+    pub(super) fn systems(&self) -> impl Iterator<Item = u64> {
+        self.db.iter().filter(|one| self.is_current(one.database)).map(|one| one.identifier)
+    }
+
+    pub(super) fn unreadable(&self) -> Option<String> {
         let Repo { key, status, .. } = self.repo.iter().find(|repo| repo.status.code > 4)?;
         // The deepest cause is the last line before the hints.
         let cause = status.message.lines().rfind(|line| !line.starts_with("HINT:"));

@@ -10,7 +10,7 @@ use super::catalog::{self, Catalog, Stanza};
 
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{
-    ProgramError, Programs, files, is_in_production, without_secrets,
+    ProgramError, Programs, files, is_in_production, system_identifier, without_secrets,
 };
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
@@ -360,13 +360,17 @@ impl<'a> PgBackRest<'a> {
         }
     }
 
-    /// Has the repository accept the data of a major upgrade. The first backup creates a missing stanza.
-    pub(crate) async fn upgrade_stanza(&self) -> Result<(), String> {
-        let options = [self.server(), vec!["--no-online".into()]].concat();
-        match self.change_stanza("stanza-upgrade", options).await {
-            Err(why) if !self.info().await?.is_new() => Err(why),
-            _ => Ok(()),
+    /// Has the repositories accept the local data, if they expect the other one of an upgrade's `systems`.
+    pub(crate) async fn upgrade_stanza(&self, systems: [u64; 2]) -> Result<(), String> {
+        let stanza = self.info().await?;
+        let own = system_identifier(&self.postgres.data_dir);
+        if stanza.systems().any(|its| systems.contains(&its) && Some(its) != own) {
+            let options = [self.server(), vec!["--no-online".into()]].concat();
+            self.change_stanza("stanza-upgrade", options).await?;
         }
+        // A repository that is not mounted looks new.
+        let missing = stanza.systems().next().is_none().then(|| "there is no stanza".into());
+        stanza.unreadable().or(missing).map_or(Ok(()), Err)
     }
 
     pub(super) async fn back_up(&self, task: BackupTask) -> Result<String, String> {

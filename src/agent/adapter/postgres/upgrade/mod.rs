@@ -15,10 +15,11 @@ use super::{Programs, files, is_shut_down, system_identifier};
 use crate::agent::machine::upgrade::{Job, Worked};
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
-use crate::model::upgrade::UpgradeState;
+use crate::model::upgrade::{Choice, UpgradeState};
 
 /// How long clients wait for a backup repository that does not answer.
 const STANZA_MAX: Duration = Duration::from_secs(60);
+const STANZA_RETRY: Duration = Duration::from_secs(10);
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -74,13 +75,26 @@ impl<'a> Site<'a> {
         Ok(system_identifier(&self.new))
     }
 
-    async fn upgrade_stanza(&self) -> Result {
-        if self.config.cluster.backup.is_some() {
+    async fn upgrade_stanza(&self, upgrade: &UpgradeState) -> Result {
+        if self.config.cluster.backup.is_some()
+            && let Some(Choice::Commit { system }) = upgrade.decision
+        {
             let tool = PgBackRest::of(self.config)?;
-            let done = tokio::time::timeout(STANZA_MAX, tool.upgrade_stanza()).await;
+            let done = tokio::time::timeout(
+                STANZA_MAX,
+                tool.upgrade_stanza([upgrade.terms.system, system]),
+            )
+            .await;
             done.map_err(|_| "pgbackrest stanza-upgrade did not answer")??;
         }
         Ok(())
+    }
+
+    /// The archive's findings show the failure meanwhile.
+    async fn retry_stanza(&self, upgrade: &UpgradeState) {
+        while self.upgrade_stanza(upgrade).await.is_err() {
+            tokio::time::sleep(STANZA_RETRY).await;
+        }
     }
 
     async fn perform(&self, upgrade: &UpgradeState, job: Job) -> Result<Option<u64>> {
@@ -101,8 +115,8 @@ impl<'a> Site<'a> {
             Job::Install { system } => {
                 self.install(system, from)?;
                 debian::relocate(self.postgres, self.to)?;
-                // WAL waits on this host until `Finish` has tried again.
-                if let Err(why) = self.upgrade_stanza().await {
+                // WAL waits on this host until a later job succeeds.
+                if let Err(why) = self.upgrade_stanza(upgrade).await {
                     tracing::error!("{why}");
                 }
             }
@@ -117,9 +131,13 @@ impl<'a> Site<'a> {
                 self.bar_old_data()?;
             }
             Job::Finish => {
-                let stanza = self.upgrade_stanza().await;
-                self.analyze().await.and(stanza)?;
+                let mut analysis = std::pin::pin!(self.analyze());
+                tokio::select! {
+                    done = &mut analysis => done?,
+                    () = self.retry_stanza(upgrade) => analysis.await?,
+                }
             }
+            Job::Stanza => self.retry_stanza(upgrade).await,
             Job::Clean => self.clean().await?,
         }
         Ok(None)

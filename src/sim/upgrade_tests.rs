@@ -5,8 +5,10 @@ use super::region_tests::{node, warm_cluster};
 use super::world::World;
 use super::{Fault, Whom};
 use crate::engine::{PersonOrder, Snapshot};
+use crate::incident::{Incidents, Observation};
 use crate::model::Span;
-use crate::model::plan::{Proposal, StepKind};
+use crate::model::incident::IncidentRequest;
+use crate::model::plan::{PlanKind, Proposal, StepKind};
 use crate::model::upgrade::{Stage, Upgrade};
 use crate::model::view::Outcome;
 
@@ -258,4 +260,19 @@ fn a_primary_that_has_lost_its_new_data_is_cloned_once_operators_go_back() {
     world.inject(&Fault::Switchover(Some(node("n2")), true));
     world.reach("writes", |world| world.writer() == Some(1));
     assert_eq!((world.hosts[0].db.system, &world.oracle.lost[..]), (SYSTEM, &[][..]));
+}
+
+#[test]
+fn a_restart_of_the_new_primary_is_not_reported_as_a_loss() {
+    let mut world = begun(&[3], false).at_step(StepKind::Follow);
+    world.inject(&Fault::KillDatabase(node("n1")));
+    world.reach("the end of the plan", |world| world.durable().run.is_none());
+    let view = world.planes[0].controller.as_ref().unwrap().view();
+    let now = Observation { view: &view, wall: view.made, stabilise: Span::secs(60), drill: None };
+    let mut incidents = Incidents::default();
+    incidents.request("alice", &IncidentRequest::Declare { title: "down".into() }, now).unwrap();
+    incidents.observe(now, &[]);
+    let open = incidents.open().unwrap();
+    assert_eq!((open.plans[0].kind, &open.loss), (PlanKind::Upgrade, &None));
+    assert_eq!(world.recovers("a restart"), UPGRADED);
 }

@@ -168,6 +168,10 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
             return Err(eyre!("unexpected answer"));
         };
         let is_upgrading = view.is_upgrading();
+        let is_upgraded = view
+            .run
+            .as_ref()
+            .is_some_and(|run| run.outcome.is_none() && view.has_resumed_after(&run.body));
         let runs = view.run.filter(|run| run.outcome.is_none()).map(|run| run.plan);
         let known = [view.plan.map(|plan| plan.digest()), runs].into_iter().flatten();
         let named = |plan: &Digest| plan.as_str().starts_with(&arguments.plan);
@@ -180,6 +184,10 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
         };
         let order = PersonOrder::Dismiss { plan: plan.clone(), reason: arguments.reason.clone() };
         match IdentityArguments::call(&client, CallRequest::Order(order)).await? {
+            CallReply::Accepted { .. } if is_upgraded => {
+                say!("ended plan {}: the upgrade stands, and the agents go on", plan.short());
+                Ok(Outcome::Done)
+            }
             CallReply::Accepted { .. } if is_upgrading => {
                 say!(
                     "asked the agents to abort plan {}; `quorate status` shows their decision",

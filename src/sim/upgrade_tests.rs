@@ -276,3 +276,12 @@ fn a_restart_of_the_new_primary_is_not_reported_as_a_loss() {
     assert_eq!((open.plans[0].kind, &open.loss), (PlanKind::Upgrade, &None));
     assert_eq!(world.recovers("a restart"), UPGRADED);
 }
+
+#[test]
+fn a_dismissal_after_the_promotion_ends_only_the_plan() {
+    let mut world = begun(&[3], false).at_step(StepKind::Follow);
+    let plan = world.durable().run.as_ref().unwrap().digest.clone();
+    world.operator_requests(PersonOrder::Dismiss { plan, reason: "too slow".into() });
+    assert_eq!(world.last_run().unwrap().outcome, Some(Outcome::Unproved));
+    assert_eq!(world.recovers("a late dismissal"), UPGRADED);
+}

@@ -83,7 +83,7 @@ impl Requests<'_> {
         let is_put_to_vote = |run: &Run| {
             run.digest == *plan
                 && run.plan.upgrade.is_some()
-                && !run.due().is_some_and(StepKind::precedes_fence)
+                && run.due().is_some_and(|due| !due.precedes_fence() && !due.follows_promotion())
         };
         if self.durable.run.as_ref().is_some_and(is_put_to_vote) {
             let text = format!("{who} asked the voters to abort plan {}: {reason}", plan.short());
@@ -100,6 +100,19 @@ impl Requests<'_> {
                 decision,
                 plan,
                 &format!("stopped by {who}"),
+            );
+        }
+        let is_upgraded = |run: &mut Run| {
+            run.digest == *plan
+                && run.plan.upgrade.is_some()
+                && run.due().is_some_and(StepKind::follows_promotion)
+        };
+        if let Some(run) = self.durable.run.take_if(is_upgraded) {
+            let why = format!("{who} stopped waiting for the last steps: {reason}");
+            return self.runner().end(
+                decision,
+                run,
+                Ending::new(rules::UNPROVED, Outcome::Unproved, why),
             );
         }
         let ran = self.durable.run.take_if(|run| run.digest == *plan);

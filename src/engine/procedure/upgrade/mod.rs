@@ -112,7 +112,8 @@ impl Procedure for MajorUpgrade {
     }
 
     fn irreversible_action(&self, planner: &Planner<'_>, run: &Run) -> Option<Begun> {
-        progress::is_committed(planner, run).then_some(Begun::Upgraded)
+        let has_resumed = run.due().is_some_and(StepKind::follows_promotion);
+        (progress::is_committed(planner, run) && !has_resumed).then_some(Begun::Upgraded)
     }
 
     fn has_interrupted(&self, _: &Planner<'_>, run: &Run) -> bool {

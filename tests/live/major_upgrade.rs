@@ -128,12 +128,17 @@ fn the_check_lists_every_obstacle_and_the_upgrade_then_ends_with_a_backup() {
         assert!(code == 3 && obstacles.iter().all(|words| listed.contains(words)));
     };
     cluster.ok("node-1", "CREATE EXTENSION adminpack; CREATE TABLE odd (f regproc)");
+    cluster.ok("node-1", "CREATE ROLE app; ALTER ROLE app SET force_parallel_mode = off");
     cluster.ok("node-3", "ALTER SYSTEM SET vacuum_defer_cleanup_age = 0");
     cluster.until_sql("node-2", "SELECT count(*) FROM odd", "0");
     refuses(
         &cluster,
         "17",
-        &["node-2: PostgreSQL 17 lacks the extension adminpack", "node-3: PostgreSQL 17 rejects"],
+        &[
+            "node-2: PostgreSQL 17 lacks the extension adminpack",
+            "node-3: PostgreSQL 17 rejects",
+            "node-1: PostgreSQL 17 lacks the setting force_parallel_mode",
+        ],
     );
     refuses(&cluster, "15", &["no backup was verified", "public.odd.f"]);
     refuses(&cluster, "14", &["runs PostgreSQL 14 already"]);
@@ -160,7 +165,7 @@ fn archiving_recovers_from_a_repository_that_was_away_during_the_upgrade() {
     let mut command = cluster.begin_upgrade("--to=15");
     let repository = cluster.lab().dir().join("backups/repo").display().to_string();
     cluster.postgres("/bin/chmod", &["0", &repository]);
-    assert_eq!(command.wait().unwrap().code(), Some(6));
+    assert_eq!(command.wait().unwrap().code(), Some(4));
     cluster.postgres("/bin/chmod", &["750", &repository]);
     comes_true("a backup", 120, || cluster.quorate(&["backup", "run"]).0 == 0);
 }

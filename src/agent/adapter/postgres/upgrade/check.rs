@@ -17,7 +17,13 @@ use crate::os;
 const UNSUPPORTED: &str = "SELECT format('the logical slot %s would be lost. Hint: stop its consumer, and drop it', slot_name) \
     FROM pg_replication_slots WHERE slot_type = 'logical' UNION ALL \
     SELECT format('the subscription %s would stop. Hint: drop it, and create it afterwards', subname) \
-    FROM pg_subscription WHERE NOT pg_is_in_recovery()";
+    FROM pg_subscription WHERE NOT pg_is_in_recovery() UNION ALL \
+    SELECT 'archiving fails, and the WAL that waits would be lost' FROM pg_stat_archiver WHERE NOT pg_is_in_recovery() \
+    AND last_failed_time > coalesce(last_archived_time, '-infinity') \
+    AND EXISTS (SELECT FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready')";
+/// The settings of roles, databases and functions. `pg_upgrade --check` does not look at them.
+const STORED_SETTINGS: &str = "SELECT split_part(s, '=', 1) FROM pg_db_role_setting, unnest(setconfig) s \
+    UNION SELECT split_part(s, '=', 1) FROM pg_proc, unnest(proconfig) s";
 const OBJECTS: &str = "SELECT (SELECT count(*) FROM pg_class WHERE oid >= 16384) + count(*) FROM pg_largeobject_metadata";
 const LIBRARIES: &str = "SELECT probin FROM pg_proc WHERE oid >= 16384 AND probin IS NOT NULL UNION \
     SELECT btrim(unnest(string_to_array(setting, ',')), ' \"') FROM pg_settings \
@@ -127,7 +133,7 @@ impl Site<'_> {
         Ok(())
     }
 
-    /// Looks for the extensions and libraries of every database in the new installation.
+    /// Looks for the extensions, libraries and settings of every database in the new installation.
     async fn find_modules(&self, session: &Session, new: &Programs, found: &mut Survey) -> Result {
         let places =
             new.run("pg_config", |command| _ = command.args(["--pkglibdir", "--sharedir"])).await?;
@@ -136,10 +142,12 @@ impl Site<'_> {
         let path = session.values("SHOW dynamic_library_path").await?.concat();
         let search = Search { own: libraries.into(), path };
         let mut missing = BTreeSet::new();
+        let mut settings = BTreeSet::new();
         for database in session.values("SELECT datname FROM pg_database WHERE datallowconn").await?
         {
             let session = Session::connect_to(self.postgres, &database).await?;
             found.size.databases += 1;
+            settings.extend(session.values(STORED_SETTINGS).await?);
             found.size.objects += session.values(OBJECTS).await?.concat().parse::<u64>()?;
             for name in session.values("SELECT extname FROM pg_extension").await? {
                 if !Path::new(shared).join(format!("extension/{name}.control")).exists() {
@@ -150,6 +158,20 @@ impl Site<'_> {
                 if !search.places(&name).iter().any(|place| place.is_file()) {
                     missing.insert(format!("library {name}"));
                 }
+            }
+        }
+        for name in settings.iter().filter(|name| !name.contains('.')) {
+            let asked = new.run("postgres", |command| {
+                command.args([
+                    "-C",
+                    name,
+                    "--config_file=/dev/null",
+                    "--data_directory=/nonexistent",
+                ]);
+            });
+            if asked.await.is_err_and(|why| why.to_string().contains("unrecognized")) {
+                missing
+                    .insert(format!("setting {name}, which a role, a database or a function has"));
             }
         }
         found

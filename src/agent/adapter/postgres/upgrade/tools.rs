@@ -35,7 +35,7 @@ const ISOLATED: [(&str, &str); 16] = [
     ("statement_timeout", "0"),
     ("wal_level", "replica"),
     ("max_replication_slots", "1000"),
-    ("max_logical_replication_workers", "0"),
+    ("max_worker_processes", "0"),
     ("shared_buffers", "128MB"),
     ("huge_pages", "off"),
     ("ssl", "off"),

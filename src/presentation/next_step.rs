@@ -122,6 +122,16 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
         return NextStep::task(operates, &absent.remedy, None);
     }
     if let Some(run) = view.run.as_ref().filter(|run| run.outcome.is_none()) {
+        let mut steps = (1..).zip(&run.steps).filter(|_| run.body.upgrade.is_some());
+        if let Some((number, step)) =
+            steps.find(|(_, step)| step.state == crate::model::view::StepState::Running)
+        {
+            return NextStep::note(format!(
+                "Upgrade, step {number} of {}: {}",
+                run.steps.len(),
+                step.found
+            ));
+        }
         return NextStep::note(format!("quorate is carrying out the {}", title(&run.body)));
     }
     // Restoring writes comes before any other work.

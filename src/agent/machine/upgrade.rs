@@ -242,6 +242,9 @@ impl Machine {
                 own.stage = Stage::Converting;
                 return;
             }
+            Stage::Stopping if waited > STOPPING_MAX && release.is_none() => {
+                format!("{me} did not stop within {STOPPING_MAX}")
+            }
             Stage::Stopping if waited > STOPPING_MAX => {
                 format!("{} did not confirm the shutdown checkpoint", joined(missing, ", "))
             }

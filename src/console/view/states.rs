@@ -52,6 +52,10 @@ pub(crate) fn phases(model: &Model, view: &ClusterView) -> Line<'static> {
     );
     // A timer would go on while the view is stale.
     let left = view.phase.deadline.filter(|_| !model.is_old());
+    // The limits of a long plan say nothing about its end.
+    let left = left.filter(|_| {
+        !view.run.as_ref().is_some_and(|run| run.outcome.is_none() && run.body.is_long())
+    });
     let left = left.map(|left| {
         format!("  {} left", number::left(Span(left.0.saturating_sub(model.since().0))))
     });

@@ -184,6 +184,9 @@ fn steps(planner: &Planner<'_>, node: &NodeId, terms: &Upgrade) -> Vec<Step> {
         steps.push(step(Backup, "make a full backup", "pgBackRest lists it", LONG));
     }
     planner.routing().add_route_steps(PlanKind::Upgrade, node, &mut steps);
+    for pause in steps.iter_mut().filter(|step| step.kind == StepKind::Pause) {
+        pause.compensation = "resume PgBouncer".into();
+    }
     steps.sort_by_key(|step| match step.kind {
         StepKind::Upgrade => (Fence, 1),
         Decide => (Fence, 2),

@@ -143,7 +143,7 @@ impl Site<'_> {
         if done.status.success() {
             Ok(())
         } else {
-            Err(format!("pg_upgrade failed ({}): {why}", done.status).into())
+            Err(format!("pg_upgrade failed: {why} ({})", done.status).into())
         }
     }
 
@@ -188,6 +188,7 @@ fn failure(output: &str, details: &str) -> String {
     let lines = output.rsplit(" ok\n").next().unwrap_or_default().lines();
     let is_cause = |line: &&str| {
         !line.contains("pg_upgrade_output.d")
+            && !line.starts_with("the probable cause")
             && !line.starts_with(['-', '*'])
             && *line != "Failure, exiting"
     };

@@ -87,4 +87,13 @@ mod tests {
         assert_eq!(decision(9, &[1, 2], &[(1, ABORT), (2, COMMIT)]), Some(false));
         assert_eq!(decision(9, &[0, 1], &[(0, COMMIT), (1, ABORT)]), Some(true));
     }
+
+    #[test]
+    fn a_stored_vote_opens_whole() {
+        let text = std::fs::read("tests/formats/0.13.0/voter-after-upgrade.json").unwrap();
+        let record: crate::lease::voter::VoterRecord = serde_json::from_slice(&text).unwrap();
+        let stored: serde_json::Value = serde_json::from_slice(&text).unwrap();
+        assert!(stored["upgrade"]["vote"]["commit"].is_object());
+        assert_eq!(serde_json::json!(record)["upgrade"], stored["upgrade"]);
+    }
 }

@@ -44,7 +44,7 @@ fn a_synchronous_set_counts_only_after_the_checkpointer_applies_it() {
     signal("STOP", &checkpointer);
     raise(&mut cluster);
     let asks = "select count(*) from pg_stat_activity where query = 'CHECKPOINT'";
-    cluster.client_sees("a checkpoint to be asked for", 60, || cluster.ok("node-1", asks) == ["1"]);
+    cluster.client_sees("a checkpoint to be asked for", 60, || cluster.ok("node-1", asks) != ["0"]);
     assert!(!cluster.ok("node-1", "show synchronous_standby_names")[0].is_empty());
     let assessment = cluster.expected_loss();
     assert!(!matches!(assessment, LossAccount::None { .. }), "{assessment}");

@@ -27,6 +27,12 @@ pub struct Upgrade {
 }
 
 impl Upgrade {
+    /// An estimate of the time without writes.
+    pub(crate) fn pause(&self) -> Span {
+        let downtime = self.size.downtime();
+        if self.continues_alone { downtime } else { downtime + self.size.clone_time() }
+    }
+
     /// What the signers agree to, with `node` as the primary.
     pub(crate) fn effects(&self, node: &NodeId) -> Vec<String> {
         let size = self.size;
@@ -156,5 +162,18 @@ impl UpgradeState {
     /// Whether the node can be no candidate yet.
     pub(crate) fn is_open(&self) -> bool {
         self.stage < Stage::Finishing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_includes_the_first_clone_unless_the_primary_continues_alone() {
+        let size = Size { bytes: 1000 << 20, databases: 2, objects: 400, clone_max_mb_s: None };
+        let pause =
+            |continues_alone| Upgrade { continues_alone, size, ..Upgrade::default() }.pause();
+        assert_eq!([pause(true), pause(false)], [Span::secs(12), Span::secs(37)]);
     }
 }

@@ -94,6 +94,7 @@ fn pause(view: &ClusterView, Shown { plan, run, .. }: Shown<'_>) -> Row {
         (_, Some(one)) if one.read_only + one.stayed > 0 => {
             return ("Pause", Said::new().say(Ink::Bad, one.summary()));
         }
+        _ if let Some(upgrade) = &plan.upgrade => format!("≈ {}", number::span(upgrade.pause())),
         // The simulator does not restart the successor.
         _ if plan.maintenance.as_ref().is_some_and(|all| !all.lowered().is_empty()) => {
             "a restart".into()

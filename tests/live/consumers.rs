@@ -17,7 +17,18 @@ fn start(options: Options) -> (Cluster, Killed) {
     cluster.edit_file("cluster.yaml", "lease_ms", "logical_slots: required\nlease_ms");
     cluster.lab().start_plane().unwrap();
     NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
-    cluster.runs(&["settings", "set", "wal_level=logical", "--confirm", &cluster.others().0]);
+    // The later clone may not have joined the synchronous set yet.
+    comes_true("the restart is accepted", 90, || {
+        let (code, output, error) = cluster.quorate(&[
+            "settings",
+            "set",
+            "wal_level=logical",
+            "--confirm",
+            &cluster.primary(),
+        ]);
+        assert!(code == 0 || error.contains("commits would wait"), "{output}{error}");
+        code == 0
+    });
     let primary = cluster.others().0;
     let is_new = cluster.ok(&primary, "SHOW server_version")[0].as_str() >= "17";
     let failover = if is_new { ", failover => true" } else { "" };

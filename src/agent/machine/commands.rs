@@ -94,7 +94,12 @@ impl Machine {
                     .released
                     .iter()
                     .any(|r| r.epoch == plan.epoch && r.holder == self.setup.me);
-                if done {
+                // A release is forgotten once the successor is promoted.
+                let has_successor = self
+                    .record()
+                    .last_won()
+                    .is_some_and(|won| won.epoch > plan.epoch && won.holder == plan.to);
+                if done || has_successor && plan.to != self.setup.me {
                     return Ok(());
                 }
                 self.fits(&plan)?;

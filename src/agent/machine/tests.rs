@@ -435,6 +435,23 @@ pub(super) fn plan() -> Box<Plan> {
     Box::new(Plan::sample(Epoch(2), member("n1"), member("n2")))
 }
 
+/// The plane repeats a command until it sees the result, and a refusal can abort the plan.
+#[test]
+fn a_repeated_demotion_succeeds_after_the_plans_candidate_has_won() {
+    let outcome = |winner| {
+        let mut record = record("n1");
+        record.epoch = Epoch(3);
+        record.holder = Some(member(winner));
+        record.history[0].epoch = Epoch(3);
+        record.history[0].holder = member(winner);
+        let (mut machine, _) = Machine::start(at(0), setup("n1"), record, &Found::default());
+        machine.order(at(1), Order::Demote { plan: plan(), approvals: vec![] }, Ok(())).1
+    };
+    assert_eq!(outcome("n2"), Ok(()));
+    assert!(outcome("n3").is_err());
+    assert!(outcome("n1").is_err());
+}
+
 /// An agent that was killed during a switchover resumes as primary, even with the `manual`
 /// strategy. After a crash under that strategy, an operator still decides.
 #[test]

@@ -109,8 +109,8 @@ impl Turns {
         (URGENT.admit().await, Priority::Urgent)
     }
 
-    fn take_request(&mut self) -> Option<Request> {
-        self.next_request.take().or_else(|| self.requests.try_recv().ok())
+    fn receive_request(&mut self) {
+        self.next_request = self.next_request.take().or_else(|| self.requests.try_recv().ok());
     }
 
     fn postpones(&mut self, now: Timestamp, is_silence_in_doubt: bool) -> bool {
@@ -210,6 +210,8 @@ impl Plane {
     fn take_turn(&mut self, priority: Priority) -> Result<ControlFlow<()>, StartError> {
         for _ in 0..REQUESTS_MAX {
             self.check_store()?;
+            // This comes first, so that no reply or request overtakes the reports that preceded it.
+            self.turns.receive_request();
             if !self.read_inbox() {
                 return Ok(ControlFlow::Continue(()));
             }
@@ -222,7 +224,7 @@ impl Plane {
                 );
                 self.check_store()?;
             }
-            let Some(request) = self.turns.take_request() else { break };
+            let Some(request) = self.turns.next_request.take() else { break };
             self.take(request);
         }
         self.check_store()?;

@@ -218,6 +218,19 @@ fn an_offline_standby_leaves_the_synchronous_set_until_it_streams_again() {
     assert_eq!(poll(&mut machine, 18_000, &["n2", "n3"]), ["n2", "n2n3"], "it is back");
 }
 
+/// Otherwise the plane would call commits blocked while n3 acknowledges them.
+#[test]
+fn a_standby_is_reported_as_synchronous_while_the_server_still_counts_it() {
+    let mut machine = holding();
+    let smaller = SyncSet { members: [member("n2")].into_iter().collect(), k: 1 };
+    let reported = |machine: &Machine| machine.holding_facts(at(10)).unwrap().sync;
+    let output = &mut Output::default();
+    machine.add_sync_set(at(10), smaller.clone(), output);
+    assert_eq!(reported(&machine).members.len(), 2);
+    machine.set_goal(Goal::Primary { epoch: Epoch(2), sync: smaller.clone() }, output);
+    assert_eq!(reported(&machine), smaller);
+}
+
 /// The seconds after which n3 leaves the set, each time that it fails for 8 s.
 fn departures(is_streaming: bool, agent: Option<bool>, stalled: &[&str]) -> [Option<u64>; 2] {
     let mut machine = holding();

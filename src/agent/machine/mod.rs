@@ -754,7 +754,7 @@ impl Machine {
             left: holder.held_until().map_or(Span::ZERO, |until| now.until(until)),
             lapses: self.withholds,
             promised_by: holder.promised_by(now),
-            sync: holder.sync_set(),
+            sync: self.reported_sync_set(holder.sync_set()),
             doubt: holder.doubt().clone(),
         })
     }

@@ -92,6 +92,17 @@ impl Machine {
         self.fallback_target(now, sync).unwrap_or(SyncSet { members, k })
     }
 
+    /// `newest`, with the standbys that are leaving it but can still acknowledge commits.
+    pub(super) fn reported_sync_set(&self, newest: SyncSet) -> SyncSet {
+        let covers = |used: &SyncSet| {
+            used.k == newest.k && newest.members.iter().all(|member| used.members.contains(member))
+        };
+        match &self.goal {
+            Goal::Primary { sync, .. } if covers(sync) => sync.clone(),
+            _ => newest,
+        }
+    }
+
     /// Whether `member` is streaming and has not stalled. Its name alone is not enough, because another
     /// incarnation may use it.
     pub(super) fn receives(&self, now: Timestamp, member: &Member) -> bool {

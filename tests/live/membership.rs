@@ -30,7 +30,9 @@ impl Cluster {
     }
     pub(crate) fn runs_as(&self, operator: &str, arguments: &[&str]) -> String {
         let (code, out, err) = self.quorate_as(operator, arguments);
-        assert_eq!(code, 0, "{arguments:?}: {out}{err}");
+        // CI repeats only the first lines of a failure, and a plan's outcome is at its end.
+        let why = out.lines().rfind(|line| line.contains(r#""why":"#)).unwrap_or_default();
+        assert_eq!(code, 0, "{arguments:?}: {err}{why}\n{out}");
         out
     }
 }

@@ -262,8 +262,10 @@ fn a_primary_that_dies_while_its_synchronous_set_changes_is_found_dead() {
     let is_stuck = |report: &NodeReport| report.resource.setback.is_some();
     cluster.until("the change", 60, |view| view.nodes[0].report.as_ref().is_some_and(is_stuck));
     cluster.lab().kill("node-1", What::Postgres).unwrap();
-    cluster.until("the exit to be noticed", 30, |view| {
-        view.records.iter().any(|entry| entry.record.text.contains("was found dead"))
+    // The audit log lacks the cause if a voter's report arrives first.
+    let log = cluster.file("node-1", "agent.log");
+    crate::fencing::comes_true("the exit is noticed", 30, || {
+        std::fs::read_to_string(&log).unwrap().contains("the database stopped (found dead")
     });
 }
 

@@ -1,4 +1,4 @@
-# Prometheus alert rules for quorate; see docs/monitoring.md.
+# Prometheus alert rules for quorate; see docs/operate/monitoring.md.
 groups:
   - name: quorate
     rules:

@@ -1,4 +1,4 @@
-# Three nodes, each with a plane. docs/containers.md has the commands.
+# Three nodes, each with a plane. docs/start/containers.md has the commands.
 x-node: &node
   image: localhost/quorate
   restart: unless-stopped

@@ -132,7 +132,7 @@ impl Exclusion<'_> {
                 "approval",
                 format!(
                     "without {}, too few users would be left to sign off a revision. Hint: first add a \
-                 successor; see \"An approver has left\" in recovery.md",
+                 successor; see \"An approver has left\" in docs/respond/recovery.md",
                     joined(&absent, " and ")
                 ),
             )

@@ -239,7 +239,7 @@ pub(crate) fn missing_for(command: &str, needed: &SignOff, author: &str, given: 
         [] => "another user has to reload it, because the author cannot sign it off".into(),
         names => format!(
             "ask {} to run `quorate sign {} --reason TEXT > FILE`, then pass `--signature FILE` to \
-             {command}. If they cannot, see \"An approver has left\" in recovery.md",
+             {command}. If they cannot, see \"An approver has left\" in docs/respond/recovery.md",
             names.join(" or "),
             needed.digest.short()
         ),

@@ -84,7 +84,10 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
     let wanted = before.plane_nodes().next().filter(|_| arguments.with_plane).map(|(_, port)| port);
     let plane_port = before.node(&id).and_then(|own| own.plane_port).or(wanted);
     let obstacle = if arguments.with_plane && plane_port.is_none() {
-        Some("--with-plane needs a cluster whose nodes have planes; see planes.md".into())
+        Some(
+            "--with-plane needs a cluster whose nodes have planes; see docs/operate/planes.md"
+                .into(),
+        )
     } else if arguments.witness && like.node_id == id && like.role != Role::Witness {
         Some(format!("{name} has a database. Hint: give the witness another name"))
     } else if address.port.is_some() {

@@ -126,10 +126,10 @@ mod tests {
             }
         }
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            std::fs::write("docs/cli.md", &page).unwrap();
+            std::fs::write("docs/reference/cli.md", &page).unwrap();
         }
-        let stored = std::fs::read_to_string("docs/cli.md").unwrap();
-        assert!(stored == page, "docs/cli.md is out of date; set UPDATE_GOLDEN=1");
+        let stored = std::fs::read_to_string("docs/reference/cli.md").unwrap();
+        assert!(stored == page, "docs/reference/cli.md is out of date; set UPDATE_GOLDEN=1");
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub(super) struct File {
     allowlist: PathBuf,
     /// Path of `rbac.yaml`. Default: `rbac.yaml` in the allowlist's directory, if it exists.
     rbac: Option<PathBuf>,
-    /// Whether [revisions](files.md#revisions) from `quorate config apply` take the place of this host's
+    /// Whether [revisions](../operate/files.md#revisions) from `quorate config apply` take the place of this host's
     /// `cluster.yaml`, `policy.yaml`, `allowlist.yaml` and `rbac.yaml`. Default: `false`.
     #[serde(default)]
     accept_revisions: bool,
@@ -79,7 +79,7 @@ pub(super) struct File {
     #[serde(default)]
     revisions_may_use: Allowed,
     /// The PostgreSQL settings that run a command, load a library or choose a file, and that
-    /// [`quorate settings`](settings.md) may change on this node. Default: none.
+    /// [`quorate settings`](../operate/settings.md) may change on this node. Default: none.
     #[serde(default)]
     allow_settings: Vec<String>,
     /// The directory for the agent's durable state, including its votes. It must be on persistent
@@ -93,7 +93,7 @@ pub(super) struct File {
     /// such as `0.0.0.0:7421`. Default: disabled.
     #[serde(default, deserialize_with = "super::names::may_listen")]
     http: Option<String>,
-    /// The `host:port` of the control plane, or a list of [several](planes.md). Without it the agent
+    /// The `host:port` of the control plane, or a list of [several](../operate/planes.md). Without it the agent
     /// votes and manages its server, but reports to no plane. Default: the nodes with a `plane_port`.
     #[serde(default)]
     plane: Option<Planes>,
@@ -105,13 +105,13 @@ pub(super) struct File {
     /// The local PostgreSQL server. Required unless `resource` is `redis`, `service` or `none`.
     #[serde(default)]
     postgres: Option<PostgresEntry>,
-    /// The local [Redis](redis.md) server. Required if `resource` includes `redis`.
+    /// The local [Redis](../start/redis.md) server. Required if `resource` includes `redis`.
     #[serde(default)]
     redis: Option<RedisEntry>,
-    /// Makes the agent answer [Sentinel clients](redis.md#connecting-clients). Default: disabled.
+    /// Makes the agent answer [Sentinel clients](../start/redis.md#connecting-clients). Default: disabled.
     #[serde(default)]
     sentinel: Option<SentinelConfig>,
-    /// Passwords from [a file, a variable or a command](keys.md#secrets). Default: each `password_file`.
+    /// Passwords from [a file, a variable or a command](../operate/keys.md#secrets). Default: each `password_file`.
     #[serde(default)]
     passwords: super::passwords::PasswordsEntry,
     /// Addresses at which this node reaches other nodes, by `node_id`, for example through NAT or a
@@ -163,7 +163,7 @@ struct PostgresEntry {
     #[serde(default)]
     replication_options: Option<String>,
     /// Whether the agent maintains a block in `pg_hba.conf`, with the other nodes and the
-    /// [`pg_hba` rules](applications.md#access-rules) of `cluster.yaml`. It needs `replication_passfile`.
+    /// [`pg_hba` rules](../start/applications.md#access-rules) of `cluster.yaml`. It needs `replication_passfile`.
     /// Default: `false`.
     #[serde(default)]
     manage_pg_hba: bool,

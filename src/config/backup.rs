@@ -33,7 +33,7 @@ pub(super) struct BackupEntry {
     verify_database: Option<String>,
     /// The directory in which a verification restores. Default: the data directory's parent.
     scratch_dir: Option<PathBuf>,
-    /// Creates and [rebuilds standbys](backups.md#rebuilding-standbys) from the repository, over their old
+    /// Creates and [rebuilds standbys](../operate/backups.md#rebuilding-standbys) from the repository, over their old
     /// data. Default: false.
     #[serde(default)]
     rebuild_standbys: bool,

@@ -27,13 +27,13 @@ pub(super) struct File {
     cluster_id: Spanned<String>,
     /// The cluster's display name. Required.
     name: String,
-    /// What the nodes run: `postgres`, [`redis`](redis.md),
-    /// [`postgres+redis`](redis.md#postgresql-and-redis-together) or a [`service`](traffic.md).
+    /// What the nodes run: `postgres`, [`redis`](../start/redis.md),
+    /// [`postgres+redis`](../start/redis.md#postgresql-and-redis-together) or a [`service`](../operate/traffic.md).
     /// Default: `postgres`.
     #[serde(default)]
     engine: DatabaseKind,
     /// The tool that already runs the cluster, in place of agents: see [supervised
-    /// clusters](supervised.md). Default: none.
+    /// clusters](../start/supervised.md). Default: none.
     supervisor: Option<Spanned<Supervisor>>,
     /// A label shown on every screen, such as `PROD` or `LAB`. The console highlights a label that
     /// starts with `PROD` as production. Default: `PROD`.
@@ -53,14 +53,14 @@ pub(super) struct File {
     #[serde(default)]
     synchronous_standbys: Option<Spanned<usize>>,
     /// Commits wait only for standbys outside the primary's `node`, `site` or `region`. See [choosing a
-    /// layout](layouts.md). Default: `node`.
+    /// layout](../start/layouts.md). Default: `node`.
     synchronous_across: Option<Spanned<Domain>>,
     /// What the primary does when too few of those standbys acknowledge: `local` (use the standbys in its
     /// own site or region), `alone` (the same, then commit without a standby) or `none` (commits wait).
     /// Default: `local`, which has no effect with `synchronous_across: node`.
     synchronous_fallback: Option<Spanned<Fallback>>,
     /// Lets a PostgreSQL cluster with `synchronous_standbys: 0` [fail over
-    /// automatically](layouts.md#asynchronous-clusters), which can lose commits. Default: an operator decides.
+    /// automatically](../start/layouts.md#asynchronous-clusters), which can lose commits. Default: an operator decides.
     accept_estimated_loss: Option<Spanned<LagEntry>>,
     /// The duration of the primary's lease, in milliseconds, from 1000 to 300000. If the primary's
     /// host is lost, failover waits for the lease to expire. Default: 5000.
@@ -72,7 +72,7 @@ pub(super) struct File {
     data_classes: Vec<String>,
     /// Which nodes accept writes: `active_passive` (one primary), `active_active` (every data node)
     /// or `hybrid` (several primaries, plus standbys). A database cluster runs only as
-    /// `active_passive` (two can be [linked](active-active.md)), and a
+    /// `active_passive` (two can be [linked](../operate/active-active.md)), and a
     /// `service` only as one of the others. Default: `active_passive`.
     #[serde(default = "active_passive")]
     pattern: Spanned<Pattern>,
@@ -80,19 +80,19 @@ pub(super) struct File {
     /// `last_write_wins`. Default: `last_write_wins`.
     #[serde(default)]
     conflicts: ConflictPolicy,
-    /// At most 16 [routes](applications.md#routes), each with exactly one of `pgbouncer`, `haproxy`,
+    /// At most 16 [routes](../start/applications.md#routes), each with exactly one of `pgbouncer`, `haproxy`,
     /// `dns`, `virtual_ip` and `command`. Default: none.
     #[serde(default)]
     routes: Vec<RouteEntry>,
     /// The health check of `engine: service`. Default: a TCP connection.
     service: Option<ServiceEntry>,
-    /// [Backups](backups.md) through pgBackRest. Default: none.
+    /// [Backups](../operate/backups.md) through pgBackRest. Default: none.
     backup: Option<BackupEntry>,
     /// `keep` makes standbys hold a copy of each [logical slot](postgresql.md#logical-replication), and
     /// `required` also refuses a switchover that would lose one. Default: neither, or `required` in a
     /// cluster that publishes a link.
     logical_slots: Option<Spanned<SlotPolicy>>,
-    /// At most 8 [links](links.md) to other clusters of the same plane. Default: none.
+    /// At most 8 [links](../operate/links.md) to other clusters of the same plane. Default: none.
     #[serde(default)]
     links: Vec<LinkEntry>,
     /// The region of each replication client that is not a node, by its `application_name`. Default: none.
@@ -100,7 +100,7 @@ pub(super) struct File {
     receivers: std::collections::BTreeMap<String, String>,
     /// Where the key for the volumes and backups is [kept](sovereignty.md). Default: unknown.
     encryption_key_region: Option<String>,
-    /// At most 500 [lines for `pg_hba.conf`](applications.md#access-rules), for the hosts that have
+    /// At most 500 [lines for `pg_hba.conf`](../start/applications.md#access-rules), for the hosts that have
     /// `manage_pg_hba`. Default: none.
     #[serde(default)]
     pg_hba: Vec<Spanned<String>>,
@@ -148,7 +148,7 @@ struct NodeEntry {
     /// has no database). An `active_passive` cluster has exactly one `primary`, the bootstrap node.
     /// It does not need updating after a role change. Required.
     role: Spanned<Role>,
-    /// `false` makes a `secondary` an asynchronous [read replica](layouts.md#replicas-and-proxy-hosts) that
+    /// `false` makes a `secondary` an asynchronous [read replica](../start/layouts.md#replicas-and-proxy-hosts) that
     /// is never promoted, and a `witness` a host that only applies routes. Default: `true`.
     voting: Option<bool>,
     /// The standby that a non-voting replica streams from while that works. Default: the primary.
@@ -180,7 +180,7 @@ struct NodeEntry {
     /// 7420.
     #[serde(default = "agent_port")]
     agent_port: u16,
-    /// The port of a [plane on this node's host](planes.md#three-hosts). Its etcd member uses the ports 10 and 11
+    /// The port of a [plane on this node's host](../operate/planes.md#three-hosts). Its etcd member uses the ports 10 and 11
     /// above. Default: no plane.
     plane_port: Option<std::num::NonZeroU16>,
     /// The TCP port of the node's PostgreSQL server, from 1 to 65535. Default: 5432.
@@ -455,7 +455,7 @@ pub(super) fn check_single_writer(path: &Path, cluster: &Cluster) -> Result<(), 
             "cluster {} has pattern {}, but {} has a single writer: its replication cannot merge the \
              writes of two primaries, so their data would diverge. The cluster can be planned and \
              simulated with --cluster, but not run. Hint: use pattern: active_passive, two clusters \
-             with a link (docs/active-active.md), or engine: \
+             with a link (docs/operate/active-active.md), or engine: \
              service for servers behind HAProxy",
             cluster.cluster_id,
             cluster.pattern.word(),

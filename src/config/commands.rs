@@ -23,7 +23,7 @@ pub(super) struct CommandEntry {
     /// The parameters that a step has to give, by name. Default: none.
     #[serde(default)]
     params: BTreeMap<String, Param>,
-    /// The [permission](access.md) that requesting and running it need, such as `continuity:operate`. Required.
+    /// The [permission](../operate/access.md) that requesting and running it need, such as `continuity:operate`. Required.
     permission: Spanned<String>,
     /// When it is killed, in seconds, from 1 to 3600. Default: 60.
     timeout_s: Option<Spanned<Seconds>>,

@@ -18,7 +18,7 @@ pub(super) struct File {
     /// The user's name, which must match the common name in `cert.pem` and an entry in
     /// `allowlist.yaml`. Required.
     name: String,
-    /// The `host:port` of the control plane, or a list of [several](planes.md). Required.
+    /// The `host:port` of the control plane, or a list of [several](../operate/planes.md). Required.
     plane: Planes,
     /// The `host:port` of each agent, by `node_id`. The console and `quorate status` ask the agents
     /// when the plane is unreachable. Default: none.

@@ -61,7 +61,7 @@ struct ChannelEntry {
     mail: Option<MailEntry>,
     /// Sends RFC 5424 messages.
     syslog: Option<SyslogEntry>,
-    /// Sends each role change as a [trace](monitoring.md#traces).
+    /// Sends each role change as a [trace](../operate/monitoring.md#traces).
     otlp: Option<OtlpEntry>,
 }
 

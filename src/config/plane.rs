@@ -25,7 +25,7 @@ use crate::model::topology::{Cluster, Policy};
 pub(super) struct File {
     /// Path of `cluster.yaml`. Required unless there is `clusters`.
     cluster: Option<PathBuf>,
-    /// A directory with one subdirectory for [each cluster](clusters.md). Default: none.
+    /// A directory with one subdirectory for [each cluster](../operate/clusters.md). Default: none.
     clusters: Option<PathBuf>,
     /// With `clusters`: how many may run an automatic role change at once, from 1 to 1000. Default: 8.
     max_concurrent_failovers: Option<Spanned<Whole<1_000>>>,
@@ -35,14 +35,14 @@ pub(super) struct File {
     allowlist: PathBuf,
     /// Path of `rbac.yaml`. Default: `rbac.yaml` in the allowlist's directory, if it exists.
     rbac: Option<PathBuf>,
-    /// Whether [revisions](files.md#revisions) from `quorate config apply` take the place of this host's
+    /// Whether [revisions](../operate/files.md#revisions) from `quorate config apply` take the place of this host's
     /// `cluster.yaml`, `policy.yaml`, `allowlist.yaml` and `rbac.yaml`. Default: `false`.
     #[serde(default)]
     accept_revisions: bool,
     /// The directory of your own runbooks, which are loaded in addition to the built-in ones.
     /// Default: `runbooks` in this file's directory, if it exists.
     runbooks: Option<PathBuf>,
-    /// The programs that runbooks may [run](runbooks.md#running-commands) on this host. Default: none.
+    /// The programs that runbooks may [run](../respond/runbooks.md#running-commands) on this host. Default: none.
     #[serde(default)]
     commands: Vec<CommandEntry>,
     /// Path of `notifications.yaml`. Default: `notifications.yaml` in this file's directory, if it
@@ -50,15 +50,15 @@ pub(super) struct File {
     notifications: Option<PathBuf>,
     /// Path of `probes.yaml`. Default: `probes.yaml` in this file's directory, if it exists.
     probes: Option<PathBuf>,
-    /// The [scheduled jobs](schedules.md). Default: `schedules.yaml` beside this file, if it exists.
+    /// The [scheduled jobs](../operate/schedules.md). Default: `schedules.yaml` beside this file, if it exists.
     schedules: Option<PathBuf>,
     /// The directory for the plane's durable state: the audit log, the journal and plans. Required.
     state_dir: PathBuf,
-    /// The region that this plane runs in, for [`quorate resilience`](layouts.md#what-a-cluster-survives).
+    /// The region that this plane runs in, for [`quorate resilience`](../start/layouts.md#what-a-cluster-survives).
     /// Default: unknown.
     region: Option<String>,
     /// The `hostname` of the node whose host this plane shares, for the same purpose, and to [keep the lead and the primary
-    /// apart](planes.md#away-from-the-primary). Default: a host of its own.
+    /// apart](../operate/planes.md#away-from-the-primary). Default: a host of its own.
     host: Option<String>,
     /// How the state is stored. Default: in SQLite, unencrypted.
     store: Option<StoreEntry>,

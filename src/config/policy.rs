@@ -52,7 +52,7 @@ pub(super) struct File {
     /// or is unknown, an operator decides. Default: 0.
     #[serde(default = "no_bytes")]
     max_loss_bytes: Bytes,
-    /// The most that a failover should lose, in milliseconds. While the [estimate](layouts.md#data-loss-in-seconds)
+    /// The most that a failover should lose, in milliseconds. While the [estimate](../start/layouts.md#data-loss-in-seconds)
     /// is higher or unknown, the cluster is DEGRADED. It never permits a failover. Default: none.
     rpo_target_ms: Option<Millis>,
     /// The replication lag above which a standby is not a candidate for promotion, in bytes. It is
@@ -89,15 +89,15 @@ pub(super) struct File {
     #[serde(default)]
     drills: bool,
     /// The loss of any one `node`, `site` or `region` that the cluster must [survive without an
-    /// operator](layouts.md#what-a-cluster-survives). It is DEGRADED while it would not. Default: none.
+    /// operator](../start/layouts.md#what-a-cluster-survives). It is DEGRADED while it would not. Default: none.
     survive: Option<Spanned<Domain>>,
-    /// Settings that apply only to [Redis](redis.md).
+    /// Settings that apply only to [Redis](../start/redis.md).
     #[serde(default)]
     redis: RedisPolicy,
-    /// A directory of [layers](regions.md#policy-layers) that override this file by region and
+    /// A directory of [layers](../operate/regions.md#policy-layers) that override this file by region and
     /// environment. Default: none.
     layers: Option<Spanned<String>>,
-    /// After how many days [keys and certificates](keys.md) should be replaced, from 1 to 366. Default: 90.
+    /// After how many days [keys and certificates](../operate/keys.md) should be replaced, from 1 to 366. Default: 90.
     key_rotation_days: Option<Spanned<super::number::Days>>,
     /// The [findings](findings.md#silencing-a-finding) that neither degrade the cluster nor raise an
     /// alert. They stay listed. Default: none.

@@ -13,7 +13,7 @@ pub(super) struct RedisEntry {
     /// The directory of the server's RDB and AOF files. Use it for nothing else: fencing kills every
     /// process that runs in it. Required.
     data_dir: PathBuf,
-    /// Your own `redis.conf`. The agent includes it and then [overrides](redis.md#settings) what it
+    /// Your own `redis.conf`. The agent includes it and then [overrides](../start/redis.md#settings) what it
     /// manages. Default: none.
     config_file: Option<PathBuf>,
     /// Path of the server program. Default: `redis-server` or `valkey-server` on `PATH`.

@@ -1,4 +1,4 @@
-//! Generates `assets/schemas` and `docs/configuration.md` from the structs that the configuration
+//! Generates `assets/schemas` and `docs/reference/configuration.md` from the structs that the configuration
 //! files are read into, and their doc comments. `UPDATE_GOLDEN=1` writes them again.
 
 use std::borrow::Cow;
@@ -38,7 +38,7 @@ const FILES: [(&str, Generate, &str); 10] = [
     (
         "rbac.yaml",
         schema_of::<super::rbac::File>,
-        "Roles and approval workflows. See [access](access.md).",
+        "Roles and approval workflows. See [access](../operate/access.md).",
     ),
     (
         "notifications.yaml",
@@ -48,9 +48,13 @@ const FILES: [(&str, Generate, &str); 10] = [
     (
         "probes.yaml",
         schema_of::<super::probes::File>,
-        "The plane's [probes](applications.md#probes).",
+        "The plane's [probes](../start/applications.md#probes).",
     ),
-    ("schedules.yaml", schema_of::<super::schedules::File>, "The plane's [jobs](schedules.md)."),
+    (
+        "schedules.yaml",
+        schema_of::<super::schedules::File>,
+        "The plane's [jobs](../operate/schedules.md).",
+    ),
     (
         "identity.yaml",
         schema_of::<super::identity::File>,
@@ -158,7 +162,7 @@ fn assert_stored(path: &str, text: &str) {
 fn the_configuration_reference_is_generated_from_the_code() {
     let mut page = String::from(
         "# Configuration reference\n\nGenerated from the code: `UPDATE_GOLDEN=1 cargo test --lib \
-         config::reference`. An unknown key is an error.\n[Files](files.md) has the syntax, units and \
+         config::reference`. An unknown key is an error.\n[Files](../operate/files.md) has the syntax, units and \
          limits. Below, `a.b` is the key `b` in the section `a`, and\n`a[].b` is a key of each \
          entry of the list `a`. Required keys come first.\n",
     );
@@ -167,7 +171,7 @@ fn the_configuration_reference_is_generated_from_the_code() {
         rows(&schema(), "", &mut page);
     }
     assert!(page.contains("`constraints.") && page.contains("`tls.ca`"), "sections are expanded");
-    assert_stored("docs/configuration.md", &page);
+    assert_stored("docs/reference/configuration.md", &page);
 }
 
 /// Whether a real validator accepts the YAML.

@@ -23,7 +23,7 @@ pub(crate) struct Allowed {
     paths: Vec<PathBuf>,
     /// Programs that a revision may have this agent run, with any arguments. Default: none.
     commands: Vec<String>,
-    /// The addresses that a revision may make [virtual IPs](applications.md#virtual-ip) with
+    /// The addresses that a revision may make [virtual IPs](../start/applications.md#virtual-ip) with
     /// `run_with: [sudo, -n]`. Default: none.
     pub(crate) virtual_ips: Vec<std::net::Ipv4Addr>,
     /// Whether a revision may change `verify_query`, or a query in PgBouncer's settings. Default: `false`.

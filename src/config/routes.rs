@@ -28,7 +28,7 @@ pub(super) struct RouteEntry {
     #[serde(default)]
     nodes: Vec<Spanned<String>>,
     /// For a route without `nodes`: the region of the server that it depends on, such as the name server,
-    /// for [`quorate resilience`](layouts.md#what-a-cluster-survives). Default: unknown.
+    /// for [`quorate resilience`](../start/layouts.md#what-a-cluster-survives). Default: unknown.
     region: Option<String>,
     /// How a client connects through the route, for the test write. Required.
     client: LoginEntry,
@@ -44,7 +44,7 @@ pub(super) struct RouteEntry {
     /// Keeps an IPv4 address on the primary's host.
     virtual_ip: Option<VirtualIpEntry>,
     /// A program and its arguments, which is run for each new epoch, or with a service's
-    /// [shares](traffic.md#weighted-dns). No shell is involved.
+    /// [shares](../operate/traffic.md#weighted-dns). No shell is involved.
     command: Option<Spanned<Vec<String>>>,
 }
 

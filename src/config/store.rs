@@ -15,9 +15,9 @@ use super::{Problem, relative_to};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct StoreEntry {
-    /// Shares the state between [several planes](planes.md). Default: one plane with embedded SQLite.
+    /// Shares the state between [several planes](../operate/planes.md). Default: one plane with embedded SQLite.
     etcd: Option<Spanned<EtcdEntry>>,
-    /// [Encrypts](certificates.md#encryption-at-rest) the plane's stored data. Default: none.
+    /// [Encrypts](../operate/certificates.md#encryption-at-rest) the plane's stored data. Default: none.
     encryption: Option<EncryptionEntry>,
 }
 
@@ -29,7 +29,7 @@ struct EtcdEntry {
     /// loopback only. Required.
     endpoints: Vec<Spanned<String>>,
     /// The region of all members, or a list with that of each endpoint, for [`quorate
-    /// resilience`](layouts.md#what-a-cluster-survives). Default: unknown.
+    /// resilience`](../start/layouts.md#what-a-cluster-survives). Default: unknown.
     region: Option<Regions>,
     /// This plane's name, which must differ from the others'. Required.
     name: String,
@@ -51,7 +51,7 @@ struct EtcdEntry {
     /// Whether the leader discards etcd's history after five minutes. That affects all of etcd's keys,
     /// so turn it off if etcd has auto-compaction. Default: `true`.
     compact: Option<bool>,
-    /// Path of the flags of [this host's own member](planes.md#the-etcd-members), which the plane then maintains.
+    /// Path of the flags of [this host's own member](../operate/planes.md#the-etcd-members), which the plane then maintains.
     /// Default: you run etcd yourself.
     member: Option<PathBuf>,
 }
@@ -66,7 +66,7 @@ struct EncryptionEntry {
     #[serde(default)]
     previous_keys: Vec<Spanned<SecretEntry>>,
     /// A program and its arguments, which makes `key` yield a new key and lists the old one in
-    /// `previous_keys`. It is run for a [rotation](keys.md). Default: you replace the key yourself.
+    /// `previous_keys`. It is run for a [rotation](../operate/keys.md). Default: you replace the key yourself.
     #[serde(default)]
     rotate_command: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! The lease protocol, which decides which node may accept writes (see `docs/protocol.md`).
+//! The lease protocol, which decides which node may accept writes (see `docs/internals/protocol.md`).
 //!
 //! These are pure state machines without clocks, sockets or disks. Each takes a message or the
 //! current time, and returns a record to persist and a reply. The runtime must persist the record

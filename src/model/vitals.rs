@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_vital() {
-        let page = std::fs::read_to_string("docs/findings.md").unwrap();
+        let page = std::fs::read_to_string("docs/reference/findings.md").unwrap();
         for vital in Vital::ALL {
             assert!(page.contains(&format!("`{}`", vital.key())), "{vital:?}");
         }

@@ -7,7 +7,7 @@ use crate::model::schedule::{JobRun, JobState, JobStatus};
 
 pub(crate) const COLUMNS: [&str; 5] = ["JOB", "KIND", "LAST RESULT", "ENDED (UTC)", "NEXT (UTC)"];
 pub(crate) const NONE: &str =
-    "No job is scheduled. Put schedules.yaml beside plane.yaml (docs/schedules.md).";
+    "No job is scheduled. Put schedules.yaml beside plane.yaml (docs/operate/schedules.md).";
 
 pub(crate) fn ink(run: Option<&JobRun>) -> Ink {
     match run.map(|run| run.state) {

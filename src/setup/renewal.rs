@@ -54,7 +54,7 @@ impl Pki {
         } else if old.is_replaced {
             return Err(refused(
                 "an earlier renewal has replaced its key. Hint: if the host has lost its state \
-                 directory, see \"After expiry\" in certificates.md",
+                 directory, see \"After expiry\" in docs/operate/certificates.md",
             ));
         }
         let key = CertificateSigningRequestParams::from_pem(&request.csr)?.public_key;

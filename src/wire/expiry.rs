@@ -11,7 +11,7 @@ use crate::os;
 fn expired(what: &str, at: WallTime) -> io::Error {
     io::Error::other(format!(
         "{what} expired at {}. Hint: run `quorate pki renew DIR` where the authority is kept, and \
-         for a host `quorate install DIR` on it; see \"After expiry\" in certificates.md",
+         for a host `quorate install DIR` on it; see \"After expiry\" in docs/operate/certificates.md",
         at.seconds()
     ))
 }

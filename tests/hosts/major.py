@@ -13,7 +13,7 @@ def major(site):
             echo 'APT::Install-Recommends false;' >/etc/apt/apt.conf.d/plain
             apt-get update && apt-get install -y postgresql-15""")
     writer, site.follows_hints = _grown_server(site, db1), True
-    site.follow("installation.md", "From one server to a cluster")
+    site.follow("start/installation.md", "From one server to a cluster")
     writers = [writer, *_add_routes(site)]
     _make_primary(site, db1)
     _leader_besides(site, db1)
@@ -25,7 +25,7 @@ def major(site):
     db2.run("pg_dropcluster --stop 17 main")
     for one in writers:
         one.longest_gap()
-    site.follow("major-upgrade.md", "Upgrading", names={"postgresql-17": "postgresql-17 postgresql-17-cron"})
+    site.follow("operate/major-upgrade.md", "Upgrading", names={"postgresql-17": "postgresql-17 postgresql-17-cron"})
     for one, way in zip(writers, ("all hosts", "virtual IP", "PgBouncer")):
         _gap(f"the upgrade, {way}", one, 90)
     assert site.healthy() is db1
@@ -39,7 +39,7 @@ def major(site):
     site.healthy()
 
     db1.run("quorate acknowledge --reason test")
-    site.follow("major-upgrade.md", "Afterwards", site.healthy)
+    site.follow("operate/major-upgrade.md", "Afterwards", site.healthy)
     _make_primary(site, db2)
     db1.run("quorate backup run --type incr && quorate backup verify && quorate audit verify")
     for one in writers:

@@ -89,11 +89,11 @@ def _renew(site, writer):
     # etcd restarts only for the first.
     for _ in range(2):
         before = _served(site)
-        site.follow("certificates.md", "Renewal")
+        site.follow("operate/certificates.md", "Renewal")
         assert not set(before.values()) & set(_served(site).values())
         site.healthy()
     # The primary's open connections still have its first certificate.
-    site.follow("certificates.md", "Revocation", names={"bob": first})
+    site.follow("operate/certificates.md", "Revocation", names={"bob": first})
     assert site.healthy() is db1 and pids() == processes
     _gap("the renewals", writer, 3)
 
@@ -106,7 +106,7 @@ def _revoke(site):
     for name, why in (("db1", "is the primary"), ("oncall", "your own"), *planes):
         assert why in db1.run(f"quorate pki revoke {name} --dir orders --dry-run", expected=3)
     db1.run("cp -r orders/authority earlier && quorate status --identity orders/users/bob")
-    site.follow("certificates.md", "Revocation")
+    site.follow("operate/certificates.md", "Revocation")
     served = _served(site)
     db3.reboot()
     site.healthy()
@@ -130,20 +130,20 @@ def _lose_two_hosts(site, writer):
     until("the advice", lambda: "Lost quorum" in json.dumps(db1.status()))
     site.answers = [("type [^\n]*: ", "db2")]
     for step in ("1. Start a plane", "2. Remove the lost voters", "3. Accept writes again"):
-        site.follow("recovery.md", step)
+        site.follow("respond/recovery.md", step)
     _gap("two lost hosts", writer, 180)
     for name, number in (("db2", 2), ("db3", 3)):
         [host] = site.boot(**{name: number})
-        site.follow("recovery.md", "4. Return to three hosts", names={"db2": name, "10.0.0.2": host.address})
+        site.follow("respond/recovery.md", "4. Return to three hosts", names={"db2": name, "10.0.0.2": host.address})
     site.healthy()
     _is_complete(site, host)
 
 
 def _change_users(site):
     db1 = site.hosts["db1"]
-    site.follow("recovery.md", "An approver has left")
+    site.follow("respond/recovery.md", "An approver has left")
     db1.run(f"quorate audit {DBA}", expected=3)
-    site.follow("certificates.md", "Revocation", names={"users/dba": "users/lead", "bob": "dba"})
+    site.follow("operate/certificates.md", "Revocation", names={"users/dba": "users/lead", "bob": "dba"})
     print("  A first witness", flush=True)
     [vote] = site.boot(vote=4)
     enrol = "quorate node enrol vote=10.0.0.4 --witness --dir orders"
@@ -158,7 +158,7 @@ def _change_users(site):
 def upkeep(site):
     db1, db2, _ = site.boot(db1=1, db2=2, db3=3)
     writer, site.follows_hints = _grown_server(site, db1), True
-    site.follow("installation.md", "From one server to a cluster", names={"--user dba": "--user dba --user bob"})
+    site.follow("start/installation.md", "From one server to a cluster", names={"--user dba": "--user dba --user bob"})
     _gap("the adoption", writer, 10)
     assert site.healthy() is db1
     _is_complete(site, db2)

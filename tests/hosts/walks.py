@@ -74,7 +74,7 @@ def _check_package(host):
 def _install(site, writer):
     db1, db2, db3 = site.hosts.values()
     password = db1.sql(own_password := "SELECT passwd FROM pg_shadow WHERE usename = 'postgres'")
-    outputs = site.follow("installation.md", "From one server to a cluster")
+    outputs = site.follow("start/installation.md", "From one server to a cluster")
     assert len(outputs) <= 12
     _gap(f"{len(outputs)} commands", writer, 10)
     assert site.healthy(besides=()) is db1 and db1.sql(own_password) == password
@@ -97,7 +97,7 @@ def _open_pooler(host):
 
 
 def _add_routes(site):
-    outputs = site.follow("hosts.md", "Adding PgBouncer, a virtual IP and backups")
+    outputs = site.follow("operate/hosts.md", "Adding PgBouncer, a virtual IP and backups")
     assert "needs a restart" not in outputs[-2]
     for host in site.hosts.values():
         _open_pooler(host)
@@ -127,7 +127,7 @@ def _break_hosts(site, writers):
     until("the guard's log line", lambda: "the guard killed" in db2.attempt("journalctl -b -p err -u quorate-agent")[1])
     db2.run("systemctl start quorate-agent")
     site.healthy()
-    assert "CRITICAL" in "".join(site.follow("hosts.md", "Logs"))
+    assert "CRITICAL" in "".join(site.follow("operate/hosts.md", "Logs"))
     assert not re.search(r"^\d{4}-| INFO |Some\(", db3.run("journalctl -o cat -t quorate"), re.M)
 
 
@@ -136,7 +136,7 @@ def _change_nodes(site, writers):
     db1.run("cp -r orders/users/oncall old-identity")
     writers[0].longest_gap()
     [db4] = site.boot(db4=4)
-    assert "quorate node add db4" in site.follow("hosts.md", "Adding a node")[-2]
+    assert "quorate node add db4" in site.follow("operate/hosts.md", "Adding a node")[-2]
     site.healthy()
     _gap("adding db4", writers[0], 3)
     assert "db4" in db1.run("quorate reload --dry-run --identity old-identity")
@@ -151,7 +151,7 @@ def _change_nodes(site, writers):
     site.hosts["db2"].cut()
     [db2] = site.boot(db2=12)
     writers[0].addresses = "10.0.0.1,10.0.0.12,10.0.0.3"
-    assert "quorate node readmit db2" in site.follow("hosts.md", "Replacing a host")[-2]
+    assert "quorate node readmit db2" in site.follow("operate/hosts.md", "Replacing a host")[-2]
     _open_pooler(db2)
     _make_primary(site, db2)
     _leader_besides(site, db2)
@@ -169,11 +169,11 @@ def cluster(site):
     _make_primary(site, db1)
     site.give_package(*site.hosts.values(), revision=2)
     writers[1].longest_gap()
-    site.follow("hosts.md", "Upgrading the package", site.healthy)
+    site.follow("operate/hosts.md", "Upgrading the package", site.healthy)
     _gap("the upgrade", writers[1], 3)
     assert "the agent is running" in db1.run("dpkg --remove quorate", expected=1)
-    assert "10.0.0.100 disappears" in "".join(site.follow("installation.md", "Releasing a cluster"))
-    site.follow("installation.md", "Uninstalling")
+    assert "10.0.0.100 disappears" in "".join(site.follow("start/installation.md", "Releasing a cluster"))
+    site.follow("start/installation.md", "Uninstalling")
     for host in site.hosts.values():
         host.run("test -z \"$(pgrep quorate; find /usr /etc/systemd /etc/sudoers.d -name '*quorate*')\"")
         host.reboot()
@@ -235,7 +235,7 @@ def _maintain_etcd(site):
     # etcd counts freed pages only at its next writes.
     until("the defragmentation", lambda: _etcdctl(db1, "put", "filler", "") and all(_member(host)["dbSize"] < 1e7 for host in (db1, db2, db3)))
     before = (certificate := db3.file("/etc/quorate/plane/etcd/cert.pem")).read_text()
-    site.follow("certificates.md", "After expiry")
+    site.follow("operate/certificates.md", "After expiry")
     assert certificate.read_text() != before
     site.healthy()
 
@@ -260,7 +260,7 @@ def planes(site):
     _leader_besides(site, db1)
     db2.cut()
     [db2] = site.boot(db2=12)
-    site.follow("hosts.md", "Replacing a host")
+    site.follow("operate/hosts.md", "Replacing a host")
     site.healthy()
     assert len(json.loads(_etcdctl(db2, "member", "list").stdout)["members"]) == 3
     _maintain_etcd(site)
@@ -447,10 +447,10 @@ def patroni(site):
     db1.sql(SCHEMA)
     site.give_package(*hosts)
     writer = Writer(EVERY_HOST)
-    site.follow("moving.md", "From Patroni")
+    site.follow("start/moving.md", "From Patroni")
     _gap("the installation", writer, 3)
     assert "Patroni manages" in db1.run("quorate adopt --begin db1", expected=3)
-    site.follow("moving.md", "Taking over")
+    site.follow("start/moving.md", "Taking over")
     _gap("the takeover", writer, 10)
     for host in hosts:
         _make_primary(site, host)
@@ -469,7 +469,7 @@ def redis(site):
         systemctl restart redis-server
         redis-cli -a secret rpush orders before""")
     site.give_package(r1)
-    site.follow("redis.md", "Installing")
+    site.follow("start/redis.md", "Installing")
     assert site.healthy(besides=()) is r1 and UNCHANGED in r1.run("quorate install cache/nodes/r1")
     client = lambda host: Redis(host.address, username="app", password="own", decode_responses=True)
     for host in hosts:
@@ -512,7 +512,7 @@ def repositories(site):
     for host in (db3, db2, db1):
         host.run(f"apt-get install -y ./quorate_*.deb etcd-server pgbackrest && echo '{CLIENT} s3.example.com' >>/etc/hosts")
         host.file("/etc/ssl/s3.crt").write_text((site.work / "minio/public.crt").read_text())
-        host.file("/etc/pgbackrest.conf").write_text(re.search(r"```ini\n(.*?)```", (ROOT / "docs/backups.md").read_text(), re.S)[1])
+        host.file("/etc/pgbackrest.conf").write_text(re.search(r"```ini\n(.*?)```", (ROOT / "docs/operate/backups.md").read_text(), re.S)[1])
         host.run(f"quorate install o/nodes/{host.name} --yes --move-data")
         host.exports = ["export QUORATE_IDENTITY=o/users/oncall"]
     print(f"  {db1.run('pgbackrest version').strip()}", flush=True)

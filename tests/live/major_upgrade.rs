@@ -250,7 +250,7 @@ fn a_primary_whose_data_is_barred_reports_none() {
     cluster.ends_on("17", load);
 }
 
-/// As in docs/major-upgrade.md.
+/// As in docs/operate/major-upgrade.md.
 #[test]
 fn two_operators_go_back_after_the_commit_and_lose_only_the_newer_commits() {
     let mut cluster = Cluster::start(between(17, 18));

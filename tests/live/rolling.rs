@@ -89,7 +89,7 @@ fn a_minor_version_is_rolled_out() {
     }
 }
 
-/// Follows docs/upgrading.md: stop the agent, replace its binary, and start it within the lease.
+/// Follows docs/operate/upgrading.md: stop the agent, replace its binary, and start it within the lease.
 /// The guard and the server keep running, the primary stays, and no client notices.
 #[test]
 fn an_agent_is_upgraded_without_a_role_change() {

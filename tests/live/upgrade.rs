@@ -55,7 +55,7 @@ fn an_upgraded_database_is_made_authoritative_and_cloned_to_the_others() {
     }
 }
 
-/// Point-in-time recovery as in docs/recovery.md: with the agents stopped, PostgreSQL recovers to
+/// Point-in-time recovery as in docs/respond/recovery.md: with the agents stopped, PostgreSQL recovers to
 /// the moment before a DROP TABLE.
 #[test]
 fn a_cluster_is_recovered_to_a_point_in_time() {

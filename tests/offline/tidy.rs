@@ -154,7 +154,7 @@ fn rejected_words_stay_out() {
     }
 }
 
-/// `docs/rules.md` is the printed table; `UPDATE_GOLDEN=1` prints it again.
+/// `docs/reference/rules.md` is the printed table; `UPDATE_GOLDEN=1` prints it again.
 #[test]
 fn the_printed_rules_are_the_rules_in_force() {
     let mut table = String::from(
@@ -164,14 +164,14 @@ fn the_printed_rules_are_the_rules_in_force() {
     for (number, sentence) in quorate::engine::rules::RULES {
         table.push_str(&format!("| {number} | {sentence} |\n"));
     }
-    let path = Path::new("docs/rules.md");
+    let path = Path::new("docs/reference/rules.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &table).unwrap();
     }
     assert_eq!(
         std::fs::read_to_string(path).unwrap_or_default(),
         table,
-        "docs/rules.md is stale: UPDATE_GOLDEN=1 cargo nextest run tidy"
+        "docs/reference/rules.md is stale: UPDATE_GOLDEN=1 cargo nextest run tidy"
     );
     let numbers: Vec<u16> = quorate::engine::rules::RULES.iter().map(|(n, _)| *n).collect();
     let mut sorted = numbers.clone();

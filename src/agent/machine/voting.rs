@@ -358,7 +358,7 @@ impl Machine {
             format!(
                 "cannot bootstrap: this node's data was written in epoch {written}, but no voter \
                  remembers an epoch, so the state directories were lost. Restore one of them, \
-                 or choose which node's data is authoritative (docs/recovery.md, \"When every \
+                 or choose which node's data is authoritative (docs/respond/recovery.md, \"When every \
                  state directory is lost\")"
             )
         })

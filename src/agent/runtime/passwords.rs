@@ -38,7 +38,7 @@ async fn check_accepted(server: &RedisConfig, password: &SecretString) -> Result
     ping.await.map_err(|error| {
         format!(
             "the password redis has changed, but the server does not accept it ({error}). Hint: add it \
-             on every server (docs/redis.md)"
+             on every server (docs/start/redis.md)"
         )
     })
 }

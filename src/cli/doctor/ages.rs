@@ -30,9 +30,8 @@ pub(super) fn of(config: &AgentConfig) -> Vec<Finding> {
             ..Finding::new("key ages", &name, age.age())
         };
         match age.problem() {
-            Some(why) => {
-                finding.but(Verdict::Mind, format!("{why}; hint: replace it (docs/keys.md)"))
-            }
+            Some(why) => finding
+                .but(Verdict::Mind, format!("{why}; hint: replace it (docs/operate/keys.md)")),
             None => finding,
         }
     });

@@ -687,7 +687,7 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
             _ if certificate.left == Span::ZERO => finding.but(
                 Verdict::Wrong,
                 format!(
-                    "expired at {}; hint: see \"After expiry\" in certificates.md",
+                    "expired at {}; hint: see \"After expiry\" in docs/operate/certificates.md",
                     certificate.until.seconds()
                 ),
             ),

@@ -50,7 +50,7 @@ fn judge(answers: &[Result<bool, String>]) -> Finding {
         }
         1 => finding(
             "one: while it is down the primary keeps serving, but nothing fails over and no plan can \
-             be approved; see docs/planes.md",
+             be approved; see docs/operate/planes.md",
         ),
         count if problems.is_empty() => {
             finding(&format!("{count}: another takes over if the leader fails"))

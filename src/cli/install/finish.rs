@@ -101,7 +101,7 @@ async fn as_agent(node: &Node, config: &AgentConfig) -> Result<Outcome> {
     }
     if let Some(manager) = other_manager(config).await.filter(|_| node.stage == Stage::New) {
         say!(
-            "The agent only observes the server, because {manager}.\nFollow moving.md, which ends with `quorate adopt`."
+            "The agent only observes the server, because {manager}.\nFollow docs/start/moving.md, which ends with `quorate adopt`."
         );
         return Ok(Outcome::Done);
     }

@@ -118,7 +118,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         return Ok(refuse("run this command as root"));
     } else if !Path::new("/run/systemd/system").exists() {
         return Ok(refuse(
-            "this host does not run systemd; see \"Installing by hand\" in installation.md",
+            "this host does not run systemd; see \"Installing by hand\" in docs/start/installation.md",
         ));
     }
     let lock = std::fs::File::create("/run/quorate-install.lock")?;

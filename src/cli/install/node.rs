@@ -117,7 +117,7 @@ impl Node {
         let mut here = cluster.nodes.iter().filter(|other| host::has_address(&other.hostname));
         if self.declared.cluster_id != cluster.cluster_id {
             plan.obstacles.push(format!(
-                "this host belongs to the cluster {}; see \"Several servers on one host\" in installation.md",
+                "this host belongs to the cluster {}; see \"Several servers on one host\" in docs/start/installation.md",
                 cluster.cluster_id
             ));
         } else if self.stage != Stage::Managed

@@ -180,9 +180,10 @@ impl Survey {
             };
             let (status, detail) = match result {
                 Some(Err(why)) => (Status::Failed, why),
-                _ if days != self.change.days => {
-                    (Status::Skipped, "is pinned; see \"Pinning\" in certificates.md".into())
-                }
+                _ if days != self.change.days => (
+                    Status::Skipped,
+                    "is pinned; see \"Pinning\" in docs/operate/certificates.md".into(),
+                ),
                 Some(Ok(serial)) if days.is_some() => {
                     (Status::Renewed, format!("uses certificate {serial}"))
                 }
@@ -340,7 +341,7 @@ async fn deliver(
     if pki.revoked_serials().any(|serial| !survey.leader.revoked.contains(&serial)) {
         eprintln!(
             "quorate: warning: this includes earlier revocations that were not delivered. Hint: to \
-             drop them, see \"Revocation\" in certificates.md"
+             drop them, see \"Revocation\" in docs/operate/certificates.md"
         );
     }
     let digest = survey.change.digest();

@@ -30,9 +30,8 @@ impl Noun for Backups {
     fn entries<'a>(model: &'a Model, view: &'a ClusterView) -> Result<&'a [Backup], &'a str> {
         match model.found() {
             Some(Ok(Found::Backups(backups))) => Ok(backups),
-            _ if view.backup.is_none() => {
-                of_plane::<()>(view, &[]).and(Err("No backups are configured (docs/backups.md)."))
-            }
+            _ if view.backup.is_none() => of_plane::<()>(view, &[])
+                .and(Err("No backups are configured (docs/operate/backups.md).")),
             _ => Err(model.unread()),
         }
     }

@@ -319,7 +319,7 @@ const WORDS: [(&str, &str); 14] = [
     ("downtime", "time without writes, until a test write succeeds on the new primary (RTO)"),
     ("data loss", "acknowledged writes that are lost: none (proved), at most N bytes, or unknown"),
     ("confirmation", "the dialog in which you type a node name before a role change"),
-    ("rule", "the number of the decision rule behind an audit record; see docs/rules.md"),
+    ("rule", "the number of the decision rule behind an audit record; see docs/reference/rules.md"),
     ("command", "what the plane sends to an agent, identified as cluster/epoch/plan/step/attempt"),
     ("synchronous", "a standby that must flush a commit before the commit is acknowledged"),
 ];

@@ -9,7 +9,7 @@ use crate::model::leader::PlaneRole;
 use crate::model::notification::ChannelState;
 use crate::model::view::Maker;
 
-/// The most clusters with which a plane is known to work; see `docs/benchmarks.md`.
+/// The most clusters with which a plane is known to work; see `docs/reference/benchmarks.md`.
 const CLUSTERS_MEASURED: usize = 200;
 
 pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {

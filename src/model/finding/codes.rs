@@ -1,7 +1,7 @@
 //! The parts of a cluster, and the table of findings. Among findings of one severity, the table's order is
 //! the ranking: causes come before their symptoms.
 //!
-//! The words are promised to users. `docs/troubleshooting.md` is generated from the table.
+//! The words are promised to users. `docs/reference/finding-codes.md` is generated from the table.
 
 use super::DataEffect::{AtRisk, Backups};
 use super::rule::{Rule, advice, critical, info, warning};
@@ -357,7 +357,7 @@ mod tests {
     use crate::model::Span;
     use crate::model::notification::Severity;
 
-    const HEADING: &str = "## Finding codes\n";
+    const HEADING: &str = "# Finding codes\n";
 
     fn row(code: Code) -> String {
         let rule = code.rule();
@@ -380,7 +380,7 @@ mod tests {
     /// `UPDATE_GOLDEN=1` writes the table again.
     #[test]
     fn the_manual_has_the_table() {
-        let path = "docs/troubleshooting.md";
+        let path = "docs/reference/finding-codes.md";
         let stored = std::fs::read_to_string(path).unwrap();
         let (start, _) =
             stored.split_once("| Code |").filter(|_| stored.contains(HEADING)).unwrap();

@@ -103,7 +103,7 @@ fn a_plane_without_a_primary_is_live_but_not_ready() {
 #[test]
 fn every_metric_is_in_the_manual() {
     let page = Snapshot::new(healthy().0, START).metrics(START).into_text();
-    let manual = std::fs::read_to_string("docs/monitoring.md").unwrap();
+    let manual = std::fs::read_to_string("docs/reference/metrics.md").unwrap();
     let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let missing: Vec<_> = names.filter(|name| !manual.contains(&format!("`{name}`"))).collect();
     assert_eq!(missing, [""; 0]);

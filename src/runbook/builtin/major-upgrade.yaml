@@ -28,4 +28,4 @@ steps:
     title: Test the application, and remove the old data
     task: |
       Update the extensions with ALTER EXTENSION, and have the application's owner check the result.
-      Once you will not go back, remove the old data and packages (docs/major-upgrade.md).
+      Once you will not go back, remove the old data and packages (docs/operate/major-upgrade.md).

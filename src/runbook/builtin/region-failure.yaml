@@ -55,7 +55,7 @@ steps:
     task: |
       Power off or isolate every host there, and its control plane, so that none can restart.
       A host that you merely cannot reach may still accept writes.
-      If the plane was there too, keep this replacement: see docs/layouts.md.
+      If the plane was there too, keep this replacement: see docs/start/layouts.md.
   - id: override
     title: Remove the region's voters
     task: |

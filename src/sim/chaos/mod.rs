@@ -339,7 +339,7 @@ fn play(
         world.run_watched(begin + at);
         match fault {
             // A node removed by override is wiped before it is powered on again
-            // (docs/recovery.md).
+            // (docs/respond/recovery.md).
             Fault::PowerOn(_) if !removed.is_empty() => {
                 world.inject(&Fault::Reinstall(std::mem::take(&mut removed)));
                 world.inject(&fault);

@@ -187,7 +187,7 @@ impl World {
         self.fact(name, 0, text);
     }
 
-    /// A copy that is not older than the high-water mark cannot be detected (docs/recovery.md).
+    /// A copy that is not older than the high-water mark cannot be detected (docs/respond/recovery.md).
     /// Writes acknowledged after it are exempt from the data-loss checks.
     fn note_within_the_mark(&mut self, host: usize, kept: Lsn) {
         let here = &self.hosts[host];

@@ -227,7 +227,9 @@ pub fn parse(path: &Path, text: &str, cluster: &Cluster) -> Result<Scenario, Pro
 fn expectation(text: &str, nodes: &[NodeId], regions: &[String]) -> Result<Expectation, String> {
     let rule = |n: &str| {
         let known = n.parse().ok().filter(|n| crate::engine::rules::sentence(*n).is_some());
-        known.ok_or_else(|| format!("{n:?} is not the number of a rule; docs/rules.md lists them"))
+        known.ok_or_else(|| {
+            format!("{n:?} is not the number of a rule; docs/reference/rules.md lists them")
+        })
     };
     Ok(match text.split_once(' ') {
         Some(("rule", n)) => Expectation::Rule(rule(n)?),

@@ -22,8 +22,10 @@ fn evidence_is_encrypted_and_verified_without_a_plain_file() {
     run(
         r#"cp "$QUORATE_IDENTITY/ca.pem" .; age-keygen -o auditor.key; age-keygen -y auditor.key >auditor.pub"#,
     );
-    let section =
-        include_str!("../../../docs/audit.md").split("## Encrypting evidence").nth(1).unwrap();
+    let section = include_str!("../../../docs/operate/audit.md")
+        .split("## Encrypting evidence")
+        .nth(1)
+        .unwrap();
     let printed = run(section.split("```").nth(1).unwrap().trim_start_matches("sh"));
     assert_eq!(printed.matches("sealed by the control plane").count(), 2, "{printed}");
     for (damage, status) in [("sed '$d'", "5"), ("sed s/node-2/node-9/", "5"), ("sed d", "1")] {

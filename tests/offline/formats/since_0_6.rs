@@ -91,7 +91,7 @@ fn every_command_and_flag_is_still_accepted() {
 
 #[test]
 fn every_metric_is_still_documented() {
-    let manual = std::fs::read_to_string("docs/monitoring.md").unwrap();
+    let manual = std::fs::read_to_string("docs/reference/metrics.md").unwrap();
     let later = samples()
         .map(|files| read(&files, "metrics-plane.txt") + &read(&files, "metrics-agents.txt"));
     let page = read(&unpacked("tests/formats/0de2d45"), "metrics.txt") + &later.concat();

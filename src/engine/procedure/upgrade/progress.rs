@@ -88,7 +88,7 @@ pub(super) fn interruption(
         && kind == StepKind::Promote
         && planner.now.since(run.step_since) > RETURN_MAX
     {
-        return Some(Failed(say(format!("{primary}: {why} (docs/major-upgrade.md)"))));
+        return Some(Failed(say(format!("{primary}: {why} (docs/operate/major-upgrade.md)"))));
     }
     let age = planner.nodes.get(&primary).and_then(|node| node.age(planner.now));
     let is_lost = age.unwrap_or(planner.now.since(planner.plane.started)) > SILENCE_MAX
@@ -100,7 +100,9 @@ pub(super) fn interruption(
         true => "the upgrade is committed",
         false => "the decision is unknown until more voters answer",
     };
-    is_lost.then(|| Failed(say(format!("{primary} has failed; {why} (docs/major-upgrade.md)"))))
+    is_lost.then(|| {
+        Failed(say(format!("{primary} has failed; {why} (docs/operate/major-upgrade.md)")))
+    })
 }
 
 pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> StepStatus {

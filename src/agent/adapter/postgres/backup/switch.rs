@@ -44,7 +44,7 @@ pub(super) async fn check(config: &AgentConfig, marker: &Marker) -> Result<(), S
     let data_dir = real(&postgres.data_dir);
     if !os::mounts::below(&data_dir).is_empty() {
         return Err(format!(
-            "{} contains a mount point, so it cannot be set aside. Hint: recover manually (docs/recovery.md)",
+            "{} contains a mount point, so it cannot be set aside. Hint: recover manually (docs/respond/recovery.md)",
             data_dir.display()
         ));
     }

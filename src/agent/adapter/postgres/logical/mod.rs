@@ -89,7 +89,7 @@ impl LinkSession {
             let version = &session.version;
             return Err(format!(
                 "links need PostgreSQL 17 or later, and this is {version} (hint: upgrade the \
-                 cluster; docs/links.md says where to get 17)"
+                 cluster; docs/operate/links.md says where to get 17)"
             )
             .into());
         }

@@ -1,4 +1,9 @@
 //! The thread that takes a plane from standby to leader and back.
+//!
+//! A leader's token is a generation and the etcd revision of its election. etcd compares it with
+//! every write, and a decision takes effect only after that write. Each agent stores the highest
+//! token that it has seen, so a paused former leader changes nothing. Migrating the store or
+//! refilling etcd raises the generation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

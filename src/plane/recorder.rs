@@ -4,6 +4,9 @@
 //! The journal is a series of segments, each beginning with a checkpoint. A recording is copied from
 //! the store, and begins one segment early, so that it includes the moments before its incident was opened.
 //! A second file has the samples of its charts.
+//!
+//! After a restore of the store, an incident's number can be used again. The earlier recording is
+//! then renamed to `inc-N.journal.lost-TIME`.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};

@@ -2,6 +2,10 @@
 //! current view. Each batch of runs has its own thread; the plane never waits for it.
 //!
 //! Nothing is simulated unless a plan is pending, a console is open, or the status has been requested.
+//!
+//! A request for the status starts 5 runs of each failure, and an open console gets up to 320. The
+//! clusters of a plane take turns, at the lowest priority. A forecast is withdrawn 10 s after a
+//! change of a role, of a node's health or of the policy.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

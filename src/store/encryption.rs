@@ -3,6 +3,9 @@
 //! A value is the key's id (4 bytes), a random salt (16 bytes), the ciphertext and the tag. Each value
 //! is encrypted with its own key, HMAC-SHA256 of the salt, so that no number of values wears a key out.
 //! The kind of the value is authenticated with it.
+//!
+//! The HMAC is keyed with the configured key, and the nonce is zero. For a document, its name is
+//! authenticated.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,5 +1,8 @@
 //! The watch stream: a snapshot of the cluster view, then numbered patches. A client can resume
 //! while the server still has the patches that it missed.
+//!
+//! A console uses the listed permissions only to choose what to offer, and assumes all of them if the
+//! header is missing. The plane still checks every request.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

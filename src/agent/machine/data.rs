@@ -1,5 +1,10 @@
 //! Tracks the identity of the local data, and detects voter stores that were restored from an older
 //! copy.
+//!
+//! On a standby, the high-water mark is the end of the last flushed record, replayed or not. It is
+//! saved less often on a slow disk, and not at all during a clone. The peers' copy of a store's write
+//! count is at most 1 s old, or 3 s when idle. That count is also the only way to detect a copy of a
+//! node that only votes.
 
 use super::{Effect, Goal, LeaseState, Machine, Output};
 use crate::model::command::HistoryOrder;

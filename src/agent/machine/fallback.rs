@@ -3,6 +3,16 @@
 //! The wanted standbys are those outside the primary's failure domain. A fallback is an ordinary change of
 //! the set. It is therefore stored at a majority before the database uses it, and every later claim knows
 //! that the wanted standbys may lack commits.
+//!
+//! If a standby's agent is unreachable too, the primary falls back in half the usual time. With
+//! `remote_apply`, only replay counts as an acknowledgement. A new primary starts in fallback if its
+//! wanted standbys are gone. A role's own `synchronous_commit = local` raises a durability warning
+//! even then, because its sessions may outlast the fallback.
+//!
+//! A candidate chooses the set of its claim from the peers that answered since the last renewal. The
+//! primary ignores `synchronous_across` and `synchronous_fallback` while a voter reports an earlier
+//! protocol version, but not while a voter is merely silent. That is safe, because earlier releases
+//! store and evaluate any set.
 
 use super::{Attempt, Goal, LeaseState, Machine, Output, Reason};
 use crate::model::command::AloneOrder;

@@ -4,6 +4,11 @@
 //! voter set is in force once majorities of both sets have saved it and a majority of the new set
 //! grants the lease. Until then the old set counts. Each step is derived from the current state, so
 //! lost or duplicated messages do no harm.
+//!
+//! Hellos carry newer sets too. A node without a set takes one that includes it, so a node that was
+//! readmitted while down learns of it. A bootstrap node that has such a set does not bootstrap. If
+//! too few other standbys could acknowledge commits, a replaced node leaves the voter set first, and
+//! its replacement takes its place in the synchronous set immediately.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,8 @@
 //!
 //! The agent starts it before every pause, and writes one line with the pooler and a time limit. A second
 //! line dismisses it. If its input ends or the limit passes first, it resumes the databases.
+//!
+//! If both processes die, the next agent finds the pause in a `.paused` file beside the route's file.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};

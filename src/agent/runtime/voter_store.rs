@@ -3,6 +3,9 @@
 //!
 //! If the disk is full, the write is retried, and the agent has no vote until it succeeds. If the
 //! disk fails, the process exits.
+//!
+//! The plane switches over a primary whose store is full, unless a crash during the switchover could
+//! lose commits, or the new primary would need this node as a synchronous standby.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,11 @@
 //! The Simulation screen plays a recorded failure on the write path. The simulated views never leave this
 //! module, so no other screen or command can take one for the cluster's.
+//!
+//! Where the plane's assessment of a loss is worse than the simulated one, the outcome shows that
+//! instead. If a hold, a limit or the fallback blocks the real failover, the copy has the manual
+//! strategy. It promotes no standby that the real plane rejects, and prefers the one that it ranks
+//! first. A new problem in any real cluster ends the simulation, as does losing the current cluster's
+//! status.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! Estimates how much time a failover would lose now.
+//!
+//! The data loss in seconds is the time since the primary's WAL passed the end of the best standby's,
+//! sampled about once a second. With `synchronous_across`, only the wanted standbys count, so it
+//! grows during a fallback.
 
 use super::Plane;
 use crate::engine::regions;

@@ -1,4 +1,6 @@
 //! Where the planes run, and keeping the leader and the primary on different hosts.
+//!
+//! A plane and the node on its host count as one observer against a node that others still reach.
 
 use std::sync::PoisonError;
 

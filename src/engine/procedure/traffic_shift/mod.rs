@@ -1,4 +1,12 @@
 //! A change of the traffic shares, where several nodes serve. It has no lease and no fence.
+//!
+//! Each epoch names one assignment of shares. It takes effect once a majority of agents has stored
+//! it, and an agent that was offline adopts the majority's assignment without a plane. If another
+//! writer fails meanwhile, the run ends and a new plan is made.
+//!
+//! In a simulated multi-writer database, clients can still write to a failed node, and those writes
+//! are merged when it returns, so the data loss is unknown. Unlike a service's node, it regains its
+//! share automatically only with automatic failback, or if load would otherwise be refused.
 
 mod plan;
 mod progress;

@@ -8,6 +8,16 @@
 //! `WalFingerprints` and `wal_records` read `pg_wal` to verify that it is this node's WAL and to
 //! find where it ends. `test_write` measures whether clients can commit, `write_proof` verifies a plan,
 //! and `commit_waits` follows clients' commits. `server_log` and `cancelled_waits` only supply information for operators.
+//!
+//! The slower checks have their own intervals. A replication connection to each peer is tried every
+//! minute, and the ordinary connection that a rewind needs every 5 minutes. Both are also tried
+//! before a switchover, and every 2 s while they fail. Disk space and certificates are read every 3
+//! s. Other servers on this node's data are looked for every 5 s, or every minute in other
+//! containers.
+//!
+//! A health check runs when the kernel reports a change to the control file or `postmaster.pid`, or
+//! after 0.1 s. On a quiet server it runs after 0.5 s, and on an idle one 0.1 s after the first
+//! write.
 
 pub(super) mod cancelled_waits;
 pub(super) mod commit_waits;

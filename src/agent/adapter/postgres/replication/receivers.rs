@@ -1,6 +1,11 @@
 //! Verifies the replication connections that use a member's name. PostgreSQL identifies a
 //! synchronous standby by `application_name` alone, so the member's agent must verify each
 //! connection, in a report requested after the connection was first seen. No I/O.
+//!
+//! A confirmed connection stays trusted if the member's agent falls silent. An unconfirmed one raises
+//! a durability warning even after it has ended, unless the member follows this primary and k
+//! verified standbys have the WAL that the primary had then. Two connections with one name are told
+//! apart by their reply times, which come from their own clocks.
 
 use std::collections::BTreeMap;
 

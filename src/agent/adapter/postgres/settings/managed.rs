@@ -1,4 +1,7 @@
 //! The managed settings that were last written, and when they have to be written again.
+//!
+//! A standby that follows a new primary briefly runs without `wal_init_zero`, because the first
+//! commit waits for that standby's new WAL segment.
 
 use super::{Moving, RETRY_LATER};
 use crate::model::{Span, Timestamp};

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 
 use clap::CommandFactory as _;
 
+use super::Arguments;
+
 /// The visible commands, in the order of the help and of the reference.
 pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Inspect", &["console", "attach", "status", "regions", "resilience", "why", "verify"]),
@@ -26,9 +28,9 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
             "link",
             "notify",
             "hold",
-            "acknowledge",
+            "reset-limits",
             "node",
-            "fork",
+            "diverged-wal",
             "store",
         ],
     ),
@@ -53,7 +55,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
 
 /// The command-line definition, with the grouped help. clap has no headings for subcommands.
 pub(super) fn command() -> clap::Command {
-    let command = super::Arguments::command();
+    let command = Arguments::command();
     let mut list = String::from(
         "Start here:\n  \
          quorate           Try the console on a demo cluster\n  \
@@ -141,6 +143,27 @@ mod tests {
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(visible, grouped);
+    }
+
+    fn parsed(line: &str) -> String {
+        let words = std::iter::once("quorate").chain(line.split(' '));
+        format!("{:?}", <Arguments as clap::Parser>::try_parse_from(words).unwrap())
+    }
+
+    #[test]
+    fn an_old_spelling_means_the_same_as_the_new_one() {
+        for (line, old, new) in [
+            ("fork prune a", "fork", "diverged-wal"),
+            ("acknowledge --reason r", "acknowledge", "reset-limits"),
+            ("node history --with f", "history", "accept-data"),
+            ("simulate --days 1", "days", "seeds"),
+            ("simulate --sharing-days 1", "days", "seeds"),
+            ("simulate --region-days 1", "days", "seeds"),
+            ("simulate --unattended-days 1", "days", "seeds"),
+            ("simulate --async-days 1", "days", "seeds"),
+        ] {
+            assert_eq!(parsed(line), parsed(&line.replace(old, new)));
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! `main` parses `Arguments` with clap and runs the `Command`. Most commands load an operator's
 //! identity (`identity`), send a request to the control plane and print the reply as a table or as
 //! JSON (`output`). With `--cluster FILE`, some use a simulated cluster instead (`files`).
-//! `install`, `doctor`, `adopt`, `release` and `fork` work on the local host. Each command returns an
+//! `install`, `doctor`, `adopt`, `release` and `diverged-wal` work on the local host. Each command returns an
 //! `Outcome`, which becomes the exit code.
 //!
 //! Doc comments on clap items are the `--help` text and the source of the man pages. This is the
@@ -23,13 +23,13 @@ mod clusters;
 mod config;
 mod console;
 mod demo;
+mod diverged_wal;
 mod doctor;
 mod drift;
 mod drill;
 mod enrol;
 mod evacuate;
 mod files;
-mod fork;
 mod help;
 mod hold;
 mod host;
@@ -279,13 +279,15 @@ enum Command {
     Release(release::Arguments),
     /// List, inspect or delete saved diverged WAL.
     ///
-    /// Before a rewind or a clone, the agent saves the WAL that would be erased. Each saved copy is
-    /// called a fork. Run this command on the node's host.
-    Fork(fork::Arguments),
+    /// Before a rewind or a clone, the agent saves the WAL that would be erased. Run this command on
+    /// the node's host.
+    #[command(alias = "fork")]
+    DivergedWal(diverged_wal::Arguments),
     /// Verify the cluster with a test write that is read back.
     Verify(why::VerifyArguments),
     /// Reset the failover cooldown, rate limit and crash-loop counters.
-    Acknowledge(why::AcknowledgeArguments),
+    #[command(alias = "acknowledge")]
+    ResetLimits(why::AcknowledgeArguments),
     /// Suspend automatic failover for a limited time.
     ///
     /// Use a hold during maintenance, such as work on the network or storage. Operators can still
@@ -301,7 +303,7 @@ enum Command {
     Backtest(replay::BacktestArguments),
     /// Add, remove, drain or restart nodes.
     ///
-    /// Also has the two-operator recovery commands `override` and `history`.
+    /// Also has the two-operator recovery commands `override` and `accept-data`.
     Node(node::Arguments),
     /// Run a failure scenario on a simulated cluster.
     ///
@@ -437,9 +439,9 @@ pub fn main() -> ExitCode {
         Some(Command::Token(arguments)) => token::run(&arguments),
         Some(Command::Man(arguments)) => manual::man(&arguments),
         Some(Command::Completions(arguments)) => manual::completions(&arguments),
-        Some(Command::Fork(arguments)) => fork::run(&arguments),
+        Some(Command::DivergedWal(arguments)) => diverged_wal::run(&arguments),
         Some(Command::Verify(arguments)) => why::verify(&arguments),
-        Some(Command::Acknowledge(arguments)) => why::acknowledge(&arguments),
+        Some(Command::ResetLimits(arguments)) => why::acknowledge(&arguments),
         Some(Command::Hold(arguments)) => hold::run(&arguments),
         Some(Command::Replay(arguments)) => replay::replay(&arguments),
         Some(Command::Backtest(arguments)) => replay::backtest(&arguments),

@@ -68,7 +68,8 @@ enum What {
     /// Use this if every node's data is older than what it once acknowledged, or has a different
     /// system identifier. Needs two operators: the first writes a signed request (--sign), and the
     /// second signs and executes it (--with).
-    History(History),
+    #[command(alias = "history")]
+    AcceptData(History),
     /// Let the primary commit without a standby until one has caught up.
     ///
     /// Use this if commits are waiting for standbys that will not return soon. Until one does, losing the
@@ -214,7 +215,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         What::Undrain(one) => change(one, NodeChange::Undrain),
         What::Restart(one) => restart(one),
         What::Override(o) => override_voters(o),
-        What::History(h) => take_history(h),
+        What::AcceptData(h) => take_history(h),
         What::CommitAlone(asked) => commit_alone(asked),
     }
 }

@@ -48,41 +48,41 @@ pub(super) struct Arguments {
     ///
     /// `0-1000` runs seeds 0 to 999 and reports the violated invariants. A single seed, such as
     /// `17`, prints the events of that run.
-    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["runs", "output", "cluster", "policy", "print"])]
-    days: Option<String>,
-    /// Like --days, on clusters with several writers.
-    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["days", "runs", "output", "cluster", "policy", "print"])]
-    sharing_days: Option<String>,
-    /// Like --days, on clusters with synchronous fallback whose regions fail too.
-    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["days", "sharing_days", "unattended_days", "runs", "output", "cluster", "policy", "print"])]
-    region_days: Option<String>,
-    /// Like --days, under a manual policy with no operator present.
+    #[arg(long, alias = "days", value_name = "FROM-TO", conflicts_with_all = ["runs", "output", "cluster", "policy", "print"])]
+    seeds: Option<String>,
+    /// Like --seeds, on clusters with several writers.
+    #[arg(long, alias = "sharing-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "runs", "output", "cluster", "policy", "print"])]
+    sharing_seeds: Option<String>,
+    /// Like --seeds, on clusters with synchronous fallback whose regions fail too.
+    #[arg(long, alias = "region-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "unattended_seeds", "runs", "output", "cluster", "policy", "print"])]
+    region_seeds: Option<String>,
+    /// Like --seeds, under a manual policy with no operator present.
     ///
     /// After each run, a simulated operator follows the recovery options until clients can write.
-    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["days", "sharing_days", "runs", "output", "cluster", "policy", "print"])]
-    unattended_days: Option<String>,
-    /// Like --region-days, on asynchronous clusters with `accept_estimated_loss`.
-    #[arg(long, value_name = "FROM-TO", exclusive = true)]
-    async_days: Option<String>,
+    #[arg(long, alias = "unattended-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "runs", "output", "cluster", "policy", "print"])]
+    unattended_seeds: Option<String>,
+    /// Like --region-seeds, on asynchronous clusters with `accept_estimated_loss`.
+    #[arg(long, alias = "async-days", value_name = "FROM-TO", exclusive = true)]
+    async_seeds: Option<String>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if arguments.list {
         return list();
     }
-    if let Some(range) = &arguments.days {
+    if let Some(range) = &arguments.seeds {
         return run_seeds(range, chaos::day);
     }
-    if let Some(range) = &arguments.region_days {
+    if let Some(range) = &arguments.region_seeds {
         return run_seeds(range, chaos::regions::day);
     }
-    if let Some(range) = &arguments.async_days {
+    if let Some(range) = &arguments.async_seeds {
         return run_seeds(range, chaos::regions::asynchronous_day);
     }
-    if let Some(range) = &arguments.sharing_days {
+    if let Some(range) = &arguments.sharing_seeds {
         return run_seeds(range, sharing::day);
     }
-    if let Some(range) = &arguments.unattended_days {
+    if let Some(range) = &arguments.unattended_seeds {
         return run_seeds(range, unattended::day);
     }
     let (path, text) = source(&arguments.scenario)?;

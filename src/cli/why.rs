@@ -1,4 +1,4 @@
-//! `quorate why`, `verify` and `acknowledge`.
+//! `quorate why`, `verify` and `reset-limits`.
 
 use clap::Args;
 use color_eyre::Result;

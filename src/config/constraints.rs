@@ -37,11 +37,11 @@ pub(super) struct Sections {
     /// Default: any time.
     #[serde(default)]
     maintenance_windows: Vec<WindowEntry>,
-    /// The minimum time between automatic role changes, in seconds. `quorate acknowledge` resets
+    /// The minimum time between automatic role changes, in seconds. `quorate reset-limits` resets
     /// the cooldown. Default: 0.
     cooldown_s: Option<Seconds>,
     /// The maximum number of automatic role changes in any hour; 0 allows none. `quorate
-    /// acknowledge` resets the count. Default: 12.
+    /// reset-limits` resets the count. Default: 12.
     max_failovers_per_hour: Option<u32>,
     /// When repeated failures of a primary count as a crash loop. Such a node is not promoted while
     /// another candidate exists. Default: 3 failures within 600 seconds.

@@ -60,7 +60,7 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
     for (node, directory) in &incident.saved_wal {
         facts.insert(
             4,
-            ("Saved WAL", format!("{directory} on {node}; see quorate fork show there")),
+            ("Saved WAL", format!("{directory} on {node}; see quorate diverged-wal show there")),
         );
     }
     if !incident.diverged.is_empty() {

@@ -318,7 +318,7 @@ impl Act {
                 format!("quorate execute {} --confirm {demoted}", plan.short())
             }
             Act::Dismiss { plan } => format!("quorate dismiss {}", plan.short()),
-            Act::Acknowledge => "quorate acknowledge --reason 'WHAT WAS FOUND'".into(),
+            Act::Acknowledge => "quorate reset-limits --reason 'WHAT WAS FOUND'".into(),
             Act::Readmit { node } => format!("quorate node readmit {node}"),
             Act::Undrain { node } => format!("quorate node undrain {node}"),
             Act::Override { remove } => format!(
@@ -328,8 +328,8 @@ impl Act {
             ),
             Act::History { member, .. } => {
                 format!(
-                    "quorate node history {} --attest 'HOW' --sign order.json; the second \
-                     operator: quorate node history --with order.json",
+                    "quorate node accept-data {} --attest 'HOW' --sign order.json; the second \
+                     operator: quorate node accept-data --with order.json",
                     member.node
                 )
             }

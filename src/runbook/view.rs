@@ -220,7 +220,7 @@ impl Action {
     pub fn command(&self, node: impl Fn(&super::Template) -> String) -> String {
         match self {
             Action::Verify => "quorate verify".to_owned(),
-            Action::Acknowledge => "quorate acknowledge".to_owned(),
+            Action::Acknowledge => "quorate reset-limits".to_owned(),
             Action::Hold(lasts) => {
                 format!("quorate hold --for {}", humantime::format_duration(lasts.std()))
             }

@@ -38,7 +38,7 @@ def major(site):
     db3.reboot()
     site.healthy()
 
-    db1.run("quorate acknowledge --reason test")
+    db1.run("quorate reset-limits --reason test")
     site.follow("operate/major-upgrade.md", "Afterwards", site.healthy)
     _make_primary(site, db2)
     db1.run("quorate backup run --type incr && quorate backup verify && quorate audit verify")

@@ -120,7 +120,7 @@ def _revoke(site):
 
 def _lose_two_hosts(site, writer):
     db1, db2, db3 = site.hosts.values()
-    db1.run("quorate acknowledge --reason test")
+    db1.run("quorate reset-limits --reason test")
     _approved(db1, "quorate plan --to db2", "db1")
     _leader_besides(site, db2)
     # In this order the survivor has every commit, so any loss would be the guide's.

@@ -38,10 +38,10 @@ def _gap(what, writer, limit):
 def _make_primary(site, host):
     operator, primary = next(iter(site.hosts.values())), site.healthy()
     if primary is not host:
-        operator.run("quorate acknowledge --reason test")
+        operator.run("quorate reset-limits --reason test")
         operator.run(f"quorate switchover --to {host.name} --confirm {primary.name} --reason test")
     until(f"{host.name} to be the primary", lambda: site.healthy() is host)
-    operator.run("quorate acknowledge --reason test")
+    operator.run("quorate reset-limits --reason test")
 
 
 def _codes(host):
@@ -82,7 +82,7 @@ def _install(site, writer):
     db2.run(f"ls {site.data}.before-quorate/PG_VERSION {site.etc}/{{start,postgresql,pg_hba}}.conf.before-quorate")
     for host, directories in ((db1, "orders/nodes/db1"), (db2, "db2"), (db3, "db3")):
         assert UNCHANGED in host.run(f"quorate install {directories}")
-        host.run("quorate status --check && quorate config check && quorate fork list && systemctl is-system-running")
+        host.run("quorate status --check && quorate config check && quorate diverged-wal list && systemctl is-system-running")
     # The host's certificate reads the status, and nothing else.
     db2.run("cp -r /etc/quorate/agent own && echo '{name: db2, plane: [10.0.0.2:7430, 10.0.0.3:7430]}' >own/identity.yaml")
     for request in ("hold --for 1h --reason test", "audit"):
@@ -264,7 +264,7 @@ def planes(site):
     site.healthy()
     assert len(json.loads(_etcdctl(db2, "member", "list").stdout)["members"]) == 3
     _maintain_etcd(site)
-    db1.run("quorate acknowledge --reason test")
+    db1.run("quorate reset-limits --reason test")
     _cut(site, db1, later := Writer("10.0.0.1,10.0.0.12,10.0.0.3", at_once=True), "with the new host", 16)
     for one in (writer, later):
         one.check(site.healthy())

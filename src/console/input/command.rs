@@ -257,7 +257,7 @@ impl Action {
             Action::AcceptLoss => "quorate plan --to NODE --accept-unknown-loss",
             Action::Resume => "quorate plan --resume",
             Action::Execute => "quorate execute DIGEST --confirm NODE",
-            Action::Acknowledge => "quorate acknowledge --reason TEXT",
+            Action::Acknowledge => "quorate reset-limits --reason TEXT",
             Action::Verify => "quorate verify",
             Action::Hold => "quorate hold --for 2h --reason TEXT",
             Action::Drain => "quorate node drain NODE",

@@ -340,7 +340,7 @@ codes! {
     RestartPending "restart_pending" Configuration => info("the server of {} needs a restart", "restart the server of {}"),
     ReloadPending "reload_pending" Configuration => info("{} has changed files that are not applied", "reload them on {}"),
     LibrariesMissing "libraries_missing" Configuration => info("{} lacks libraries that functions need", "install them on {}"),
-    DivergedWalKept "diverged_wal_kept" Disks => info("{} keeps much diverged WAL", "see quorate fork list, and prune it"),
+    DivergedWalKept "diverged_wal_kept" Disks => info("{} keeps much diverged WAL", "see quorate diverged-wal list, and prune it"),
     RepeatedRefusals "repeated_refusals" Credentials =>
         info("requests of {} keep being refused", "see quorate audit").alerts(RepeatedRefusals),
     KeyOld "key_old" Credentials => advice("the {} is due for rotation", "replace it").alerts(KeyRotationDue),

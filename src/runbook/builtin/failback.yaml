@@ -8,7 +8,7 @@ steps:
     title: Confirm that the cause is fixed
     task: |
       Confirm why the preferred node failed, and that this has been fixed.
-      On that node, `quorate fork list` shows commits that were lost in the failover, if any.
+      On that node, `quorate diverged-wal list` shows commits that were lost in the failover, if any.
   - id: stable
     title: Wait for five healthy minutes
     check: {that: "cluster.state == 'healthy'", for: 5m, timeout: 1h}

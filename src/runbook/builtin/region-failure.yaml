@@ -145,7 +145,7 @@ steps:
       Start the region's hosts and agents, or rebuild them. The nodes resynchronise automatically.
       After an override, keep the old plane off. On each removed node, move its state_dir aside before
       the agent starts, then run `quorate node readmit NODE`.
-      On a former primary, `quorate fork list` shows the commits that were not replicated.
+      On a former primary, `quorate diverged-wal list` shows the commits that were not replicated.
   - id: resync
     title: Wait for the nodes to resynchronise
     check: {that: "cluster.state == 'healthy'", for: 1m, timeout: 24h}

@@ -20,7 +20,7 @@ steps:
     title: Check the policy
     task: |
       Compare the run's time with max_failover_time_s, and its data loss with max_loss_bytes.
-      If the cooldown is the only failing constraint, `quorate acknowledge` resets it.
+      If the cooldown is the only failing constraint, `quorate reset-limits` resets it.
   - id: stabilise
     title: Let the cluster stabilise
     check: {that: cluster.writable && quorum.reached, for: 30s, timeout: 10m}

@@ -188,7 +188,7 @@ impl Driver {
         let done = format!(
             "it contains any writes that only this node had; see the role change's data-loss \
              assessment for whether any were acknowledged (timeline {timeline} from {from} \
-             {range}; {segments} WAL file(s) in {}, quorate fork show)",
+             {range}; {segments} WAL file(s) in {}, quorate diverged-wal show)",
             directory.display()
         );
         self.note_found_once(what, done.clone());

@@ -1,4 +1,4 @@
-//! `quorate fork`: lists, inspects and deletes saved diverged WAL.
+//! `quorate diverged-wal`: lists, inspects and deletes saved diverged WAL.
 //!
 //! A rewind or a clone first copies the WAL that it would erase to a directory, called a fork.
 //! Transactions that the cluster lost can be looked up there.
@@ -30,19 +30,21 @@ pub(super) struct Arguments {
 enum What {
     /// List the diverged WAL saved on this host.
     List(Where),
-    /// Show the transactions in a fork and the relations they changed.
+    /// Show the transactions in a saved copy and the relations they changed.
     Show {
-        /// Name of the fork, as shown by `list`.
+        /// Name of the copy, as shown by `list`.
+        #[arg(value_name = "NAME")]
         fork: String,
         #[command(flatten)]
         place: Where,
     },
-    /// Delete forks that are no longer needed.
+    /// Delete copies that are no longer needed.
     Prune {
-        /// Names of the forks to delete.
+        /// Names of the copies to delete.
+        #[arg(value_name = "NAME")]
         #[arg(required_unless_present = "older_than_days")]
         forks: Vec<String>,
-        /// Delete every fork saved more than this many days ago.
+        /// Delete every copy saved more than this many days ago.
         #[arg(long, conflicts_with = "forks")]
         older_than_days: Option<u64>,
         #[command(flatten)]
@@ -111,8 +113,9 @@ impl Where {
 
     fn fork(&self, name: &str) -> Result<Fork> {
         let found = self.forks()?.into_iter().find(|diverged| diverged.name == name);
-        found
-            .ok_or_else(|| eyre!("there is no fork {name:?} on this host; see `quorate fork list`"))
+        found.ok_or_else(|| {
+            eyre!("there is no diverged WAL {name:?} on this host; see `quorate diverged-wal list`")
+        })
     }
 }
 
@@ -121,7 +124,7 @@ fn table(forks: &[Fork]) {
         say!("no diverged WAL is saved on this host");
         return;
     }
-    say!("{:<44} {:>8} {:>10}  SAVED", "FORK", "SEGMENTS", "SIZE");
+    say!("{:<44} {:>8} {:>10}  SAVED", "NAME", "SEGMENTS", "SIZE");
     for diverged in forks {
         say!(
             "{:<44} {:>8} {:>10}  {}",

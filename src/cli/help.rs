@@ -28,6 +28,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
             "link",
             "notify",
             "hold",
+            "resume",
             "reset-limits",
             "node",
             "diverged-wal",

@@ -1,4 +1,4 @@
-//! `quorate hold`: suspends automatic role changes during maintenance.
+//! `quorate hold` and `resume`: suspend automatic role changes during maintenance.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) struct Arguments {
     /// Duration of the hold, such as 30m or 2h; at most 7 days.
     #[arg(long = "for", value_name = "DURATION", value_parser = crate::model::time::parse_duration, required_unless_present = "end")]
     lasts: Option<Duration>,
-    /// End the hold now.
+    /// End the hold now, as `quorate resume` does.
     #[arg(long, conflicts_with = "lasts")]
     end: bool,
     /// Reason to show to other operators and record in the audit log.
@@ -30,6 +30,19 @@ pub(super) struct Arguments {
         default_value_if("end", "true", "ended on the command line")
     )]
     reason: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ResumeArguments {
+    #[command(flatten)]
+    person: IdentityArguments,
+    /// Reason to record in the audit log.
+    #[arg(long, default_value = "ended on the command line")]
+    reason: String,
+}
+
+pub(super) fn resume(ResumeArguments { person, reason }: ResumeArguments) -> Result<Outcome> {
+    run(&Arguments { person, lasts: None, end: true, reason: Some(reason) })
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -48,7 +61,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             match lasts {
                 Some(lasts) => say!(
                     "automatic role changes are suspended for {lasts}; operators can still \
-                     execute plans. To end the hold early: `quorate hold --end`"
+                     execute plans. To end the hold early: `quorate resume`"
                 ),
                 None => say!("automatic role changes are no longer suspended"),
             }

@@ -291,9 +291,13 @@ enum Command {
     /// Suspend automatic failover for a limited time.
     ///
     /// Use a hold during maintenance, such as work on the network or storage. Operators can still
-    /// execute plans. `quorate hold --end` resumes automatic failover.
+    /// execute plans. `quorate resume` ends the hold early.
     #[command(visible_alias = "pause")]
     Hold(hold::Arguments),
+    /// End a hold, so that automatic failover resumes.
+    ///
+    /// To bring back a stopped primary, use `quorate plan --resume`.
+    Resume(hold::ResumeArguments),
     /// Replay a journal and check that the decisions are identical.
     Replay(replay::ReplayArguments),
     /// Replay a recorded incident under another policy.
@@ -443,6 +447,7 @@ pub fn main() -> ExitCode {
         Some(Command::Verify(arguments)) => why::verify(&arguments),
         Some(Command::ResetLimits(arguments)) => why::acknowledge(&arguments),
         Some(Command::Hold(arguments)) => hold::run(&arguments),
+        Some(Command::Resume(arguments)) => hold::resume(arguments),
         Some(Command::Replay(arguments)) => replay::replay(&arguments),
         Some(Command::Backtest(arguments)) => replay::backtest(&arguments),
         Some(Command::Node(arguments)) => node::run(&arguments),

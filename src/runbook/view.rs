@@ -224,7 +224,7 @@ impl Action {
             Action::Hold(lasts) => {
                 format!("quorate hold --for {}", humantime::format_duration(lasts.std()))
             }
-            Action::EndHold => "quorate hold --end".to_owned(),
+            Action::EndHold => "quorate resume".to_owned(),
             Action::Drain(name) => format!("quorate node drain {}", node(name)),
             Action::Restart(name) => format!("quorate node restart {}", node(name)),
             Action::Undrain(name) => format!("quorate node undrain {}", node(name)),

@@ -130,7 +130,7 @@ fn a_hold_blocks_automatic_failover() {
         v.records.iter().any(|r| reports(&r.record.text))
     });
     assert_eq!(held.epoch, before.epoch);
-    cluster.runs(&["hold", "--end"]);
+    cluster.runs(&["resume"]);
     cluster.until("another primary", 60, |v| {
         v.epoch > before.epoch && v.primary.as_ref().is_some_and(|p| p.as_str() != "node-1")
     });

@@ -153,7 +153,7 @@ impl Action {
             Self::Evacuate { region } => {
                 format!("quorate evacuate --leave {}", shell_words::quote(region))
             }
-            Self::EndHold => "quorate hold --end".into(),
+            Self::EndHold => "quorate resume".into(),
             Self::Reload => "quorate reload".into(),
             Self::RunBackup => "quorate backup run".into(),
             Self::RunJob { job } => format!("quorate schedule run {job}"),

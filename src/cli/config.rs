@@ -70,7 +70,11 @@ enum Command {
     /// Write the files of a revision to a directory, to edit them or to set up a new host.
     Export {
         /// The directory. Existing files are not replaced.
-        dir: PathBuf,
+        #[arg(required_unless_present = "out")]
+        dir: Option<PathBuf>,
+        /// The same as DIR.
+        #[arg(long, value_name = "DIR", conflicts_with = "dir")]
+        out: Option<PathBuf>,
         /// The revision; default: the newest.
         #[arg(long, value_name = "NUMBER")]
         revision: Option<u64>,
@@ -97,7 +101,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         Command::History { person, limit, output } => {
             return revisions::history(person, *limit, *output);
         }
-        Command::Export { dir, revision, person } => {
+        Command::Export { dir, out, revision, person } => {
+            let dir = dir.as_ref().or(out.as_ref()).ok_or_else(|| eyre!("name a directory"))?;
             return revisions::export(person, dir, *revision);
         }
         Command::Drift(arguments) => return super::drift::run(arguments),

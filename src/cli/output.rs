@@ -43,6 +43,27 @@ impl std::str::FromStr for Output {
     }
 }
 
+// The options of a command whose result can be saved.
+#[derive(Debug, clap::Args)]
+pub(super) struct Destination {
+    /// Output format: `table` or `json`. Any other value names a file, as with --out.
+    #[arg(long)]
+    output: Option<Output>,
+    /// File to save the result to as JSON, or `-` for standard output.
+    #[arg(long, value_name = "FILE", conflicts_with = "output")]
+    out: Option<PathBuf>,
+}
+
+impl Destination {
+    pub(super) fn output(&self) -> Option<Output> {
+        match &self.out {
+            Some(path) if path == Path::new("-") => Some(Output::Shown(Format::Json)),
+            Some(path) => Some(Output::File(path.clone())),
+            None => self.output.clone(),
+        }
+    }
+}
+
 /// A kind of JSON file that a command writes, recognised by the keys that it can begin with.
 pub(super) struct Kind(&'static str, &'static [&'static str]);
 

@@ -28,10 +28,8 @@ pub(super) struct PlanArguments {
     wanted: ProposalArguments,
     #[command(flatten)]
     files: FileArguments,
-    /// `table`, `json` (or `-`), or a file to save the plan to; default: `table` on a terminal,
-    /// otherwise `json`.
-    #[arg(long)]
-    output: Option<Output>,
+    #[command(flatten)]
+    destination: output::Destination,
 }
 
 /// The options that describe the requested plan.
@@ -88,7 +86,7 @@ pub(super) struct ExecuteArguments {
     /// Digest of the plan, or its first 8 characters; not needed with --cluster FILE or --plan.
     #[arg(required_unless_present_any = ["cluster", "file"], default_value = "")]
     plan: String,
-    /// Execute the plan saved by `quorate plan --output FILE`, if it is still pending.
+    /// Execute the plan saved by `quorate plan --out FILE`, if it is still pending.
     #[arg(id = "file", long = "plan", value_name = "FILE", conflicts_with = "plan")]
     file: Option<PathBuf>,
     /// Check whether the plan would be executed now, without executing it.
@@ -209,7 +207,8 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
 }
 
 pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
-    if let Some(Output::File(path)) = &arguments.output {
+    let destination = arguments.destination.output();
+    if let Some(Output::File(path)) = &destination {
         output::PLAN.may_overwrite(path)?;
     }
     let wanted = arguments.wanted.proposal();
@@ -218,7 +217,7 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
             Ok(plan) => {
                 let drawn = PlanSource { files: arguments.files.with(&arguments.person)?, wanted };
                 let written = PlanFile { digest: plan.digest(), plan, drawn: Some(drawn) };
-                present(&written, arguments.output.as_ref())?;
+                present(&written, destination.as_ref())?;
                 Outcome::Done
             }
             Err(why) => {
@@ -242,7 +241,7 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
         Ok((plan, digest)) => {
             present_pending(
                 &PlanFile { digest, plan, drawn: None },
-                arguments.output.as_ref(),
+                destination.as_ref(),
                 missing.as_deref(),
             )?;
             Ok(Outcome::Done)

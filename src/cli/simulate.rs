@@ -9,7 +9,7 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 
 use super::Outcome;
-use super::output::{self, say};
+use super::output::{self, Format, Output, say};
 use crate::model::Span;
 use crate::model::topology::{Cluster, Policy};
 use crate::sim::chaos::{sharing, unattended};
@@ -35,9 +35,8 @@ pub(super) struct Arguments {
     /// Run this many consecutive seeds, and print statistics instead of events.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// File to write the result to as JSON; `json` or `-` for standard output, `table` for text.
-    #[arg(long)]
-    output: Option<PathBuf>,
+    #[command(flatten)]
+    destination: output::Destination,
     /// List the built-in scenarios.
     #[arg(long)]
     list: bool,
@@ -48,18 +47,18 @@ pub(super) struct Arguments {
     ///
     /// `0-1000` runs seeds 0 to 999 and reports the violated invariants. A single seed, such as
     /// `17`, prints the events of that run.
-    #[arg(long, alias = "days", value_name = "FROM-TO", conflicts_with_all = ["runs", "output", "cluster", "policy", "print"])]
+    #[arg(long, alias = "days", value_name = "FROM-TO", conflicts_with_all = ["runs", "output", "out", "cluster", "policy", "print"])]
     seeds: Option<String>,
     /// Like --seeds, on clusters with several writers.
-    #[arg(long, alias = "sharing-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "runs", "output", "cluster", "policy", "print"])]
+    #[arg(long, alias = "sharing-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "runs", "output", "out", "cluster", "policy", "print"])]
     sharing_seeds: Option<String>,
     /// Like --seeds, on clusters with synchronous fallback whose regions fail too.
-    #[arg(long, alias = "region-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "unattended_seeds", "runs", "output", "cluster", "policy", "print"])]
+    #[arg(long, alias = "region-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "unattended_seeds", "runs", "output", "out", "cluster", "policy", "print"])]
     region_seeds: Option<String>,
     /// Like --seeds, under a manual policy with no operator present.
     ///
     /// After each run, a simulated operator follows the recovery options until clients can write.
-    #[arg(long, alias = "unattended-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "runs", "output", "cluster", "policy", "print"])]
+    #[arg(long, alias = "unattended-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "runs", "output", "out", "cluster", "policy", "print"])]
     unattended_seeds: Option<String>,
     /// Like --region-seeds, on asynchronous clusters with `accept_estimated_loss`.
     #[arg(long, alias = "async-days", value_name = "FROM-TO", exclusive = true)]
@@ -237,14 +236,14 @@ fn list() -> Result<Outcome> {
 }
 
 /// The destination of the JSON document; `None` for the default table.
-fn file(arguments: &Arguments) -> Option<&Path> {
-    arguments.output.as_deref().filter(|path| *path != Path::new("table"))
+fn file(arguments: &Arguments) -> Option<Output> {
+    arguments.destination.output().filter(|output| *output != Output::Shown(Format::Table))
 }
 
-fn write(path: Option<&Path>, document: &impl serde::Serialize) -> Result<()> {
+fn write(path: Option<Output>, document: &impl serde::Serialize) -> Result<()> {
     match path {
-        Some(path) if ["-", "json"].map(Path::new).contains(&path) => output::json(document),
-        Some(path) => output::SIMULATION.write(path, document)?,
+        Some(Output::Shown(_)) => output::json(document),
+        Some(Output::File(path)) => output::SIMULATION.write(&path, document)?,
         None => {}
     }
     Ok(())

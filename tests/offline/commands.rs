@@ -72,6 +72,9 @@ fn a_plan_never_overwrites_a_file_of_another_kind() {
     for _ in 0..2 {
         assert!(files.run("plan --output plan.json").status.success());
     }
+    assert_eq!(files.run("plan --out cluster.yaml").status.code(), Some(1));
+    assert!(files.run("plan --out json").status.success());
+    assert!(read("json").is_some(), "only --output takes a format");
     assert_eq!((files.plan("plan --output -"), read("-")), ("switchover n2".into(), None));
 }
 

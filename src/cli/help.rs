@@ -1,4 +1,4 @@
-//! The top-level `--help`, with the commands grouped by task.
+//! The top-level `--help` and `help --all`, with the commands grouped by task.
 
 use std::fmt::Write as _;
 
@@ -54,16 +54,19 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Customise", &["theme", "keymap", "completions", "man"]),
 ];
 
-/// The command-line definition, with the grouped help. clap has no headings for subcommands.
-pub(super) fn command() -> clap::Command {
+/// The commands of the short help.
+const EVERYDAY: [(&str, &[&str]); 4] = [
+    ("Set up", &["attach", "init", "install", "doctor"]),
+    ("Inspect", &["console", "status", "why", "audit"]),
+    ("Respond", &["switchover", "approve", "execute", "runbook", "incident"]),
+    ("Maintain", &["hold", "resume", "node", "settings", "config", "backup", "restore", "upgrade"]),
+];
+
+/// The definition with a help that lists `groups`. clap has no headings for subcommands.
+fn listing(groups: &[(&str, &[&str])], end: &str) -> clap::Command {
     let command = Arguments::command();
-    let mut list = String::from(
-        "Start here:\n  \
-         quorate           Try the console on a demo cluster\n  \
-         quorate init      Write the files for your own cluster\n  \
-         quorate status    See whether it is healthy, and what to do next\n\n",
-    );
-    for (heading, names) in GROUPS {
+    let mut list = String::new();
+    for (heading, names) in groups {
         let _ = writeln!(list, "{heading}:");
         for sub in names.iter().filter_map(|name| command.find_subcommand(name)) {
             let about = sub.get_about().map(ToString::to_string).unwrap_or_default();
@@ -73,9 +76,24 @@ pub(super) fn command() -> clap::Command {
         }
         list.push('\n');
     }
-    command.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}{{after-help}}"
-    ))
+    command.help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}{end}"))
+}
+
+/// The command-line definition, with the short help.
+pub(super) fn command() -> clap::Command {
+    listing(
+        &EVERYDAY,
+        "Without a command, quorate opens the console on a demo cluster.\n\
+         `quorate help COMMAND` explains a command.\n\
+         `quorate help --all` lists all commands, the demo's options and the exit codes.",
+    )
+}
+
+/// The whole help, if these arguments ask for it. clap's `help` command cannot have an option.
+pub(super) fn whole(arguments: &[std::ffi::OsString]) -> Option<String> {
+    let [_, first, second] = arguments else { return None };
+    let is_asked = (first == "help" || first == "--help") && second == "--all";
+    is_asked.then(|| listing(&GROUPS, "Options:\n{options}{after-help}").render_help().to_string())
 }
 
 #[cfg(test)]
@@ -144,6 +162,19 @@ mod tests {
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(visible, grouped);
+    }
+
+    #[test]
+    fn the_short_help_fits_a_screen_and_the_whole_has_every_command() {
+        let short = command().render_long_help().to_string();
+        assert!(short.lines().count() <= 40, "{short}");
+        assert!(short.lines().all(|line| line.len() <= 80), "{short}");
+        let whole = whole(&["quorate", "help", "--all"].map(Into::into)).unwrap();
+        for (help, groups) in [(short, &EVERYDAY[..]), (whole, &GROUPS[..])] {
+            for name in groups.iter().flat_map(|(_, names)| *names) {
+                assert!(help.contains(&format!("\n  {name} ")), "{name}");
+            }
+        }
     }
 
     fn parsed(line: &str) -> String {

@@ -147,7 +147,7 @@ enum Command {
     },
     /// Open the interactive console.
     Console(console::Arguments),
-    /// Open the console, read-only, on any PostgreSQL, or on a cluster that another tool runs.
+    /// Open a read-only console on any PostgreSQL or other cluster.
     Attach(attach::Arguments),
     /// List, show or check console themes.
     Theme(appearance::Arguments),
@@ -236,7 +236,7 @@ enum Command {
     /// as root or the server's owner, and it reads the paths from the running server. It never
     /// overwrites a file.
     Init(Box<init::Arguments>),
-    /// Set up this host from the directories that `init` wrote for it.
+    /// Set up this host from the directories that `init` wrote.
     ///
     /// Run it as root, and on the primary's host last. It lists what it will change, and asks. It keeps a
     /// copy of each file that it edits, and is safe to run again. Exits 3 if it changed nothing, 5 if the
@@ -367,6 +367,10 @@ pub fn main() -> ExitCode {
     // Only the hook for panics. The one for errors reads all debug symbols if RUST_BACKTRACE is set, for a
     // backtrace that is never printed.
     color_eyre::config::HookBuilder::default().into_hooks().0.install();
+    if let Some(help) = help::whole(&Vec::from_iter(std::env::args_os())) {
+        output::line(help.trim_end());
+        return ExitCode::SUCCESS;
+    }
     let arguments =
         Arguments::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|e| e.exit());
     if arguments.command.as_ref().is_some_and(Command::runs_on_server)

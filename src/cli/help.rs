@@ -100,59 +100,6 @@ pub(super) fn whole(arguments: &[std::ffi::OsString]) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A command's section of the reference, followed by those of its subcommands.
-    fn section(command: &clap::Command, path: &str, page: &mut String) {
-        let path = format!("{path} {}", command.get_name());
-        let about = command.get_long_about().or(command.get_about()).unwrap();
-        let usage = command.clone().render_usage().to_string().replace("Usage: ", "");
-        let usage = usage.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-        write!(page, "\n### {path}\n\n{about}\n\n```text\n{usage}\n```\n").unwrap();
-        for alias in command.get_visible_aliases() {
-            writeln!(page, "\nAlias: `{alias}`").unwrap();
-        }
-        let listed = |a: &&clap::Arg| !a.is_hide_set() && a.get_id() != "help";
-        for (i, argument) in command.get_arguments().filter(listed).enumerate() {
-            if i == 0 {
-                page.push_str("\n| Argument | Meaning |\n|---|---|\n");
-            }
-            let help = argument.get_long_help().or(argument.get_help());
-            let mut help = help.map(ToString::to_string).unwrap_or_default().replace('\n', " ");
-            let default = argument.get_default_values().first().filter(|value| !value.is_empty());
-            if let Some(default) = default.filter(|_| argument.get_action().takes_values()) {
-                help = format!("{}. Default: `{}`.", help.trim_end_matches('.'), default.display());
-            }
-            let help = help.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
-            writeln!(page, "| `{argument}` | {help} |").unwrap();
-        }
-        for below in
-            command.get_subcommands().filter(|c| !c.is_hide_set() && c.get_name() != "help")
-        {
-            section(below, &path, page);
-        }
-    }
-
-    #[test]
-    fn the_reference_is_generated_from_the_definitions() {
-        let mut command = command();
-        command.build();
-        let mut page = format!(
-            "# Command-line reference\n\nGenerated from the code: `UPDATE_GOLDEN=1 cargo test --lib \
-             cli::help`.\n\n```text\n{}\n```\n",
-            super::super::EXIT_CODES
-        );
-        for (heading, names) in GROUPS {
-            write!(page, "\n## {heading}\n").unwrap();
-            for name in names {
-                section(command.find_subcommand(name).unwrap(), "quorate", &mut page);
-            }
-        }
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            std::fs::write("docs/reference/cli.md", &page).unwrap();
-        }
-        let stored = std::fs::read_to_string("docs/reference/cli.md").unwrap();
-        assert!(stored == page, "docs/reference/cli.md is out of date; set UPDATE_GOLDEN=1");
-    }
-
     #[test]
     fn every_visible_command_is_in_one_group() {
         let command = command();

@@ -42,6 +42,8 @@ mod lab;
 mod link;
 mod logging;
 mod manual;
+#[cfg(test)]
+mod manual_tests;
 mod member;
 mod node;
 mod notify;

@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::stored::{Contents, Stored};
 use crate::engine::rules;
 use crate::model::history::RoleChange;
+use crate::model::record::RecordKind;
 use crate::model::text::visible;
 use crate::model::view::Outcome;
 use crate::model::{NodeId, Span, WallTime};
@@ -77,7 +78,7 @@ struct Signed {
 impl<'a> Fields<'a> {
     pub(super) fn of(number: u64, record: &'a Contents<'_>, plan: Option<&'a RoleChange>) -> Self {
         let timestamp = record.wall.rfc3339();
-        let ended = plan.filter(|_| record.kind == "outcome");
+        let ended = plan.filter(|_| record.kind() == RecordKind::Outcome);
         let refused = OperationResult { success: false, duration_ms: None, actions_executed: 0 };
         let result = ended.map(|plan| OperationResult {
             success: plan.outcome == Some(Outcome::Verified),

@@ -11,6 +11,7 @@ use crate::engine::rules;
 use crate::model::approval::Authority;
 use crate::model::history::RoleChange;
 use crate::model::plan::PlanKind;
+use crate::model::record::RecordKind;
 use crate::model::view::{Outcome, StepState};
 use crate::model::{Digest, NodeId, Span};
 
@@ -59,7 +60,7 @@ pub struct RoleChanges(VecDeque<RoleChange>);
 impl RoleChanges {
     /// Takes the next record. If it concerns a plan, returns what is known of that plan so far.
     pub fn observe(&mut self, number: u64, record: &Contents<'_>) -> Option<&RoleChange> {
-        if !matches!(&*record.kind, "plan" | "approval" | "outcome") {
+        if !matches!(record.kind(), RecordKind::Plan | RecordKind::Approval | RecordKind::Outcome) {
             return None;
         }
         let evidence: Evidence = record.evidence()?;
@@ -99,7 +100,7 @@ impl RoleChanges {
                     change.approved_by = authority.approved_by;
                 }
             }
-            rule if record.kind == "outcome" => {
+            rule if record.kind() == RecordKind::Outcome => {
                 change.ended = Some(record.wall);
                 change.outcome = Some(outcome(rule));
                 change.outage = evidence.rto_ms.map(Span::millis);

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::model::WallTime;
 use crate::model::history::RoleChange;
-use crate::model::record::Origin;
+use crate::model::record::{Origin, RecordKind};
 use crate::model::seal::Filter;
 
 /// A chained record, borrowed from its JSON text.
@@ -56,6 +56,10 @@ impl<'a> Stored<'a> {
 }
 
 impl Contents<'_> {
+    pub(crate) fn kind(&self) -> RecordKind {
+        RecordKind::named(&self.kind)
+    }
+
     /// The evidence as a `T`; `None` if it has another shape.
     pub fn evidence<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_str(self.data.get()).ok()
@@ -76,7 +80,7 @@ impl Contents<'_> {
     /// The `operation` and `initiated_by` of an export. For the outcome of a `plan` they are its
     /// kind and its requester.
     pub fn operation<'p>(&'p self, plan: Option<&'p RoleChange>) -> (&'p str, &'p str) {
-        match plan.filter(|_| self.kind == "outcome") {
+        match plan.filter(|_| self.kind() == RecordKind::Outcome) {
             Some(plan) => (plan.kind.word(), &plan.requested_by),
             None => (&self.kind, &self.actor),
         }

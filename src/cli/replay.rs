@@ -16,7 +16,7 @@ use crate::engine::journal::{self, Entry};
 use crate::model::Span;
 use crate::model::loss::LossAccount;
 use crate::model::plan::Plan;
-use crate::model::record::Record;
+use crate::model::record::{Record, RecordKind};
 use crate::model::topology::{Cluster, Policy, Strategy};
 use crate::model::view::ClusterView;
 use crate::sim::forecast::{self, Sample};
@@ -252,11 +252,11 @@ pub(super) fn simulated(
 pub(super) fn plans(records: &[Record]) -> String {
     let plans: Vec<Plan> = records
         .iter()
-        .filter(|r| r.kind == "plan")
+        .filter(|r| r.kind() == RecordKind::Plan)
         .filter_map(|r| Plan::from_evidence(&r.data))
         .collect();
     let loss: Vec<String> = plans.iter().map(|p: &Plan| LossAccount::short(&p.loss)).collect();
-    let refused = records.iter().filter(|r| r.kind == "refusal").count();
+    let refused = records.iter().filter(|r| r.kind() == RecordKind::Refusal).count();
     format!(
         "plans: {} (data loss: {}), refusals: {refused}",
         plans.len(),

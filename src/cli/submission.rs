@@ -16,6 +16,7 @@ use crate::config::Identity;
 use crate::engine::PersonOrder;
 use crate::model::approval::break_glass_digest;
 use crate::model::plan::{Plan, Proposal};
+use crate::model::record::RecordKind;
 use crate::model::text::counted;
 use crate::model::view;
 use crate::model::{Digest, NodeId, NotDone, WallTime};
@@ -317,11 +318,12 @@ async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Res
                 return Ok(exit_for(outcome));
             }
         // A failover may have taken its place between two polls.
-        } else if let Some(ended) = view
-            .iter()
-            .flat_map(|view| &view.records)
-            .map(|chained| &chained.record)
-            .find(|record| record.kind == "outcome" && record.data["plan"] == digest.as_str())
+        } else if let Some(ended) =
+            view.iter().flat_map(|view| &view.records).map(|chained| &chained.record).find(
+                |record| {
+                    record.kind() == RecordKind::Outcome && record.data["plan"] == digest.as_str()
+                },
+            )
         {
             eprintln!(
                 "quorate: {}. Another plan has followed; check `quorate status`",

@@ -13,6 +13,7 @@ use crate::model::backup::BackupTask;
 use crate::model::drill::DrillReport;
 use crate::model::history::{History, Newest, Refusal, Reliability, RoleChange};
 use crate::model::incident::{Incident, Outage};
+use crate::model::record::RecordKind;
 use crate::model::schedule::JobRun;
 
 /// The most items of each list in a summary.
@@ -55,7 +56,9 @@ impl Ledger {
         let change = self.plans.observe(number, record);
         self.role_changes.extend(
             change
-                .filter(|change| record.kind == "outcome" && !change.kind.keeps_primary())
+                .filter(|change| {
+                    record.kind() == RecordKind::Outcome && !change.kind.keeps_primary()
+                })
                 .cloned(),
         );
         match record.rule {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::model::WallTime;
 use crate::model::incident::{ExecutedPlan, Incident};
-use crate::model::record::ChainedRecord;
+use crate::model::record::{ChainedRecord, RecordKind};
 use crate::model::text::visible;
 use crate::presentation::number;
 
@@ -32,7 +32,7 @@ pub fn table<const N: usize>(
 
 /// Whether a record belongs in a timeline. Commands, steps and reminders would bury the rest.
 pub fn is_notable(record: &ChainedRecord) -> bool {
-    !matches!(&*record.record.kind, "command" | "step")
+    !matches!(record.record.kind(), RecordKind::Command | RecordKind::Step)
 }
 
 /// The facts of an incident at `now`, each with its label.

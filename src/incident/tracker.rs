@@ -11,7 +11,7 @@ use crate::model::incident::{
 use crate::model::loss::LossAccount;
 use crate::model::plan::{PlanKind, StepKind};
 use crate::model::reason::StateReason;
-use crate::model::record::{ChainedRecord, Record};
+use crate::model::record::{ChainedRecord, Record, RecordKind};
 use crate::model::view::{ClusterState, ClusterView, Outcome, Phase, RunView, Verdict};
 use crate::model::writes::Writes;
 use crate::model::{Digest, Span, WallTime};
@@ -279,11 +279,16 @@ impl Incidents {
             open.add_loss(LossAccount::unknown(why));
         }
         let by_node = now.view.nodes.iter().any(|node| node.node.as_str() == record.actor);
-        if matches!(&*record.kind, "runbook" | "plan") && record.actor != "plane" && !by_node {
+        if matches!(record.kind(), RecordKind::Runbook | RecordKind::Plan)
+            && record.actor != "plane"
+            && !by_node
+        {
             open.respond(&record.actor, record.wall);
         }
         let run = record.data["run"].as_u64().filter(|run| !open.runs.contains(run));
-        open.runs.extend(run.filter(|_| record.kind == "runbook" && open.runs.len() < LISTED_MAX));
+        open.runs.extend(
+            run.filter(|_| record.kind() == RecordKind::Runbook && open.runs.len() < LISTED_MAX),
+        );
     }
 
     /// The open incident, which is a new one with this title if none is open.

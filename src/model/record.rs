@@ -27,6 +27,48 @@ pub struct Record {
     pub data: serde_json::Value,
 }
 
+/// The kinds of record that the program tells apart. The stored word is hashed, and may be any text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordKind {
+    Approval,
+    Command,
+    Outcome,
+    Phase,
+    Plan,
+    Refusal,
+    Role,
+    Runbook,
+    State,
+    Step,
+    Verdict,
+    Other,
+}
+
+impl RecordKind {
+    pub(crate) fn named(word: &str) -> Self {
+        match word {
+            "approval" => Self::Approval,
+            "command" => Self::Command,
+            "outcome" => Self::Outcome,
+            "phase" => Self::Phase,
+            "plan" => Self::Plan,
+            "refusal" => Self::Refusal,
+            "role" => Self::Role,
+            "runbook" => Self::Runbook,
+            "state" => Self::State,
+            "step" => Self::Step,
+            "verdict" => Self::Verdict,
+            _ => Self::Other,
+        }
+    }
+}
+
+impl Record {
+    pub(crate) fn kind(&self) -> RecordKind {
+        RecordKind::named(&self.kind)
+    }
+}
+
 /// A record in the chain.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ChainedRecord {

@@ -11,7 +11,7 @@ use crate::engine::rules;
 use crate::model::notification::{EventKind, Severity};
 use crate::model::plan::Plan;
 use crate::model::plan::PlanKind;
-use crate::model::record::{ChainedRecord, Record};
+use crate::model::record::{ChainedRecord, Record, RecordKind};
 use crate::model::text::visible;
 use crate::model::view::ClusterState;
 use crate::model::{ClusterId, WallTime};
@@ -108,7 +108,8 @@ impl Context {
         };
         event.record = channel.forwards_audit().then(|| chained.clone());
         if wanted && let Target::Otlp(..) = channel.target {
-            let (kind, began) = self.began.take_if(|_| chained.record.kind == "outcome").unzip();
+            let (kind, began) =
+                self.began.take_if(|_| chained.record.kind() == RecordKind::Outcome).unzip();
             event.trace = Some(Trace {
                 name: kind.map_or("role change", PlanKind::word),
                 began,
@@ -119,7 +120,7 @@ impl Context {
     }
 
     fn follow_plan(&mut self, record: &Record) {
-        if record.kind == "plan"
+        if record.kind() == RecordKind::Plan
             && let Some(plan) = Plan::from_evidence(&record.data)
         {
             let summary = if plan.maintenance.is_some() {
@@ -134,7 +135,7 @@ impl Context {
         if starts {
             self.began = self.kind.zip(Some(record.wall));
         }
-        self.executing = starts || self.executing && record.kind != "outcome";
+        self.executing = starts || self.executing && record.kind() != RecordKind::Outcome;
     }
 
     /// Writes the next record to the process's log, with the severity that a channel would get.
@@ -213,7 +214,7 @@ impl Context {
         let alert = || EventKind::deserialize(&data["alert"]).unwrap_or(Audit);
         match record.rule {
             rules::VERIFIED => (FailoverFinished, if planned { Info } else { Warning }),
-            _ if record.kind == "outcome" => (FailoverFinished, Critical),
+            _ if record.kind() == RecordKind::Outcome => (FailoverFinished, Critical),
             // A switchover stops writes on purpose. If it fails, its outcome is critical.
             rules::CLUSTER_STATE if planned && self.executing => (StateChanged, Info),
             rules::CLUSTER_STATE if is("to", ClusterState::Healthy) => (StateChanged, Info),

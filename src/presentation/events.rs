@@ -4,15 +4,15 @@ use super::Ink;
 use super::headline::Mark;
 use crate::engine::rules;
 use crate::model::plan::Plan;
-use crate::model::record::Record;
+use crate::model::record::{Record, RecordKind};
 
 /// Whether a record only repeats, or leads up to, what a notable one says.
 pub(crate) fn is_routine(record: &Record) -> bool {
-    match &*record.kind {
-        "command" | "step" | "phase" => true,
-        "state" if ends_crisis(record) => false,
-        "state" => record.data["to"] != "CRITICAL" || record.data["from"] == "UNKNOWN",
-        "verdict" => {
+    match record.kind() {
+        RecordKind::Command | RecordKind::Step | RecordKind::Phase => true,
+        RecordKind::State if ends_crisis(record) => false,
+        RecordKind::State => record.data["to"] != "CRITICAL" || record.data["from"] == "UNKNOWN",
+        RecordKind::Verdict => {
             let (from, to) = (&record.data["from"], &record.data["to"]);
             to == "suspect" || to == "unknown" || from == "unknown" && to != "failed"
         }
@@ -51,7 +51,7 @@ pub(crate) fn event(record: &Record) -> (Mark, Ink, String) {
             | AUDIT_CONFLICT,
             _,
         ) => (Mark::Critical, Ink::Bad),
-        _ if record.kind == "outcome" => (Mark::Critical, Ink::Bad),
+        _ if record.kind() == RecordKind::Outcome => (Mark::Critical, Ink::Bad),
         (PLAN_WAITS | PROPOSED | APPROVAL_REQUESTED | RUNBOOK_PAUSED, _) => {
             (Mark::Yours, Ink::Warn)
         }
@@ -110,7 +110,9 @@ fn shortened(record: &Record) -> Option<String> {
             let (node, rest) = text.split_once(" completed ")?;
             format!("{node} completed a full backup: {}", rest.split_once(" backup: ")?.1)
         }
-        _ if record.kind == "runbook" => format!("Runbook {}", text.split_once(": ")?.1),
+        _ if record.kind() == RecordKind::Runbook => {
+            format!("Runbook {}", text.split_once(": ")?.1)
+        }
         _ => return None,
     })
 }

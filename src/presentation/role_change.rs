@@ -10,6 +10,7 @@ use crate::model::observation::ResourceState;
 use crate::model::outlook::Next;
 use crate::model::plan::{Plan, PlanKind, StepKind};
 use crate::model::reason::StateReason;
+use crate::model::record::RecordKind;
 use crate::model::view::{
     AtDeadline, ClusterState, ClusterView, NodeView, Outcome, Phase, RunView, StepState,
 };
@@ -21,7 +22,7 @@ const RECENT_CHANGE: Span = Span::secs(3_600);
 /// A recent change of primary that is newer than the plane's last plan, such as one that happened
 /// while the plane was down.
 pub(crate) fn changed_without_plan(view: &ClusterView, since: Span) -> Option<Line> {
-    let record = &view.records.iter().rev().find(|r| r.record.kind == "role")?.record;
+    let record = &view.records.iter().rev().find(|r| r.record.kind() == RecordKind::Role)?.record;
     let age = Span::millis(u64::try_from(view.made.0 - record.wall.0).unwrap_or(0)) + since;
     let newest = view.run.as_ref().and_then(|run| run.ended) < Some(record.wall);
     let steady = view.phase.phase == Phase::Steady && view.state != ClusterState::Critical;

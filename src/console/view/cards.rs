@@ -12,6 +12,7 @@ use crate::console::input::intent::Intent;
 use crate::console::state::remedies::Stage;
 use crate::model::charts::Sample;
 use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::record::RecordKind;
 use crate::model::text::counted;
 use crate::model::view::ClusterView;
 use crate::presentation::cards::{self, Choice};
@@ -255,7 +256,8 @@ impl Cards<'_> {
             self.marks.push((self.lines.len(), format!("failover\n{name}")));
             self.lines.extend(lines);
         }
-        for refusal in view.records.iter().rev().filter(|one| one.record.kind == "refusal").take(3)
+        for refusal in
+            view.records.iter().rev().filter(|one| one.record.kind() == RecordKind::Refusal).take(3)
         {
             self.marks.push((self.lines.len(), format!("failover\n{}", refusal.number)));
             self.short_row(

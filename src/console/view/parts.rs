@@ -7,7 +7,7 @@ use super::page::{Panel, left};
 use super::piece;
 use crate::model::WallTime;
 use crate::model::plan::{Candidate, Check};
-use crate::model::record::ChainedRecord;
+use crate::model::record::{ChainedRecord, RecordKind};
 use crate::model::words::Part;
 use crate::presentation::{Gauge, Ink, Said};
 
@@ -199,9 +199,9 @@ pub(crate) fn facts<'a>(
         // one on top would contradict the summary.
         let made = |cause: &&ChainedRecord| {
             (&cause.record.cluster, cause.record.at) == (&record.record.cluster, record.record.at)
-                && cause.record.kind == "verdict"
+                && cause.record.kind() == RecordKind::Verdict
         };
-        if record.record.kind == "state"
+        if record.record.kind() == RecordKind::State
             && std::mem::replace(&mut state_shown, true)
             && records.peek().is_some_and(made)
         {

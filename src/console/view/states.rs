@@ -7,6 +7,7 @@ use super::page::Panel;
 use super::piece;
 use crate::model::Span;
 use crate::model::finding::Code;
+use crate::model::record::RecordKind;
 use crate::model::view::{ClusterView, NodeView, Phase, Verdict};
 use crate::presentation::phases::{self, Stop};
 use crate::presentation::{Ink, number};
@@ -77,7 +78,8 @@ pub(crate) fn of_node(model: &Model, view: &ClusterView, node: &NodeView) -> Pan
         vec![track(model, &states, model.glyphs.verdict(node.verdict).1)],
     );
     let mut records = view.records.iter().rev().map(|chained| &chained.record);
-    let last = records.find(|one| one.kind == "verdict" && one.data["node"] == node.node.as_str());
+    let last = records
+        .find(|one| one.kind() == RecordKind::Verdict && one.data["node"] == node.node.as_str());
     match last.filter(|one| one.data["to"] == node.verdict.word()) {
         Some(last) if let Some(from) = last.data["from"].as_str() => panel.fact(
             Ink::Muted,

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Decision, Engine, Input};
 use crate::config::Problem;
-use crate::model::record::{Record, shape};
+use crate::model::record::{Record, RecordKind, shape};
 use crate::model::topology::Policy;
 use crate::model::view::{ClusterView, Phase, Verdict};
 use crate::model::{Digest, Span, Timestamp, WallTime};
@@ -359,7 +359,7 @@ pub struct Difference {
 pub fn compare(recorded: &Replayed, other: &Replayed) -> Vec<Difference> {
     let begin =
         recorded.records.iter().chain(&other.records).map(|r| r.at).min().unwrap_or_default();
-    let is_event = |r: &&Record| r.kind != "command" && r.kind != "step";
+    let is_event = |r: &&Record| r.kind() != RecordKind::Command && r.kind() != RecordKind::Step;
     let mut left: Vec<&Record> = other.records.iter().filter(is_event).collect();
     let mut differences = vec![];
     for record in recorded.records.iter().filter(is_event) {

@@ -15,7 +15,7 @@ use crate::audit::fields::audit_id;
 use crate::config;
 use crate::engine::{PersonOrder, rules};
 use crate::model::plan::{Approval, Plan, Proposal};
-use crate::model::record::ChainedRecord;
+use crate::model::record::{ChainedRecord, RecordKind};
 use crate::model::topology::{Cluster, Policy};
 use crate::model::view::{ClusterView, StepState, StepView, Verdict, band};
 use crate::model::{Digest, NodeId, NotDone};
@@ -126,7 +126,7 @@ pub(super) struct Ended {
 impl Ended {
     fn find(view: &ClusterView, plan: &Digest) -> Option<Self> {
         let ends = |r: &&ChainedRecord| {
-            r.record.kind == "outcome" && r.record.data["plan"] == plan.as_str()
+            r.record.kind() == RecordKind::Outcome && r.record.data["plan"] == plan.as_str()
         };
         let record = view.records.iter().rfind(ends)?.clone();
         let steps =

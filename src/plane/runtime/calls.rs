@@ -3,7 +3,7 @@
 use super::{Caller, Plane, idle};
 use crate::control::Answer;
 use crate::model::NotDone;
-use crate::model::record::ChainedRecord;
+use crate::model::record::{ChainedRecord, RecordKind};
 use crate::model::view::{ClusterView, Explanation};
 use crate::os;
 use crate::wire::message::{CallReply, CallRequest};
@@ -63,8 +63,9 @@ impl Plane {
             CallRequest::Why { within } => {
                 let mut explanation = self.controller.engine().explain();
                 let since = os::wall().0 - i64::try_from(within.as_millis()).unwrap_or(i64::MAX);
-                let lately =
-                    |r: &&ChainedRecord| r.record.wall.0 >= since && r.record.kind != "command";
+                let lately = |r: &&ChainedRecord| {
+                    r.record.wall.0 >= since && r.record.kind() != RecordKind::Command
+                };
                 explanation.recent = self.audit_log.recent().filter(lately).cloned().collect();
                 let ClusterView { state, why, reason, nodes, .. } = self.assess();
                 let explanation = Explanation { state, why, reason, nodes, ..explanation };

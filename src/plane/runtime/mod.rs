@@ -55,6 +55,7 @@ use crate::control::{Controller, Saved, Setup};
 use crate::engine::{Decision, Effect, Input, rules};
 use crate::model::incident::Incident;
 use crate::model::observation::{Certificate, Room};
+use crate::model::record::RecordKind;
 use crate::model::text::visible;
 use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
 use crate::model::{NodeId, NotDone, Span, Timestamp};
@@ -656,7 +657,8 @@ impl Plane {
         // An API request may still be waiting for the outcome of the previous plan.
         let is_executing = self.controller.engine().snapshot().run.is_some();
         let records = self.audit_log.recent();
-        let records = records.filter(|r| !is_brief || is_executing && r.record.kind == "outcome");
+        let records =
+            records.filter(|r| !is_brief || is_executing && r.record.kind() == RecordKind::Outcome);
         (view.records, view.record_count) = (records.cloned().collect(), self.audit_log.count());
         view.simulated |= self.config.simulated;
         view.for_peers = self.peer_facts();

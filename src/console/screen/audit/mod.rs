@@ -17,7 +17,7 @@ use crate::console::view::page::{Page, Panel, beginning, left, right};
 use crate::console::view::{parts, piece};
 use crate::engine::rules;
 use crate::model::WallTime;
-use crate::model::record::ChainedRecord;
+use crate::model::record::{ChainedRecord, RecordKind};
 use crate::model::text::counted;
 use crate::model::view::ClusterView;
 use crate::presentation::headline::Mark;
@@ -262,7 +262,7 @@ fn row(
     (numbers, cells): (usize, usize),
 ) -> Line<'static> {
     let what = beginning(&r.record.text, width.saturating_sub(25 + numbers + cells));
-    let ink = if r.record.kind == "refusal" { Ink::Bad } else { Ink::Text };
+    let ink = if r.record.kind() == RecordKind::Refusal { Ink::Bad } else { Ink::Text };
     Line::from(vec![
         piece(model, Ink::Text, format!(" {} ", right(&number::count(r.number), numbers))),
         piece(model, Ink::Muted, format!("{} ", left(&model.clock(r.record.wall), cells))),

@@ -1024,7 +1024,7 @@ fn a_stall_of_the_plane_makes_no_node_healthy() {
         world.pass(50);
     }
     let before = verdict(&world);
-    assert!(before >= Verdict::Suspect);
+    assert!(before.is_suspect_or_failed());
     world.now = world.now + Span::millis(1_500);
     // A report from before the node died was still in the plane's queue.
     world.receive(report("n3"));

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::observation::{NodeReport, ResourceState};
 use super::topology::Cluster;
-use super::view::{ClusterView, Verdict};
+use super::view::ClusterView;
 use super::{Lsn, Span, WallTime};
 
 /// The samples that are kept. Beyond this, every second one is dropped.
@@ -28,7 +28,7 @@ impl WalClock {
         let voters = || view.nodes.iter().filter(|node| !node.non_voting);
         let primary = voters().filter_map(|node| node.report.as_ref()).find(is_primary)?;
         let timeline = primary.resource.position.timeline;
-        let alive = voters().filter(|node| node.verdict <= Verdict::Degraded);
+        let alive = voters().filter(|node| !node.verdict.is_suspect_or_failed());
         let standbys = alive.filter_map(|node| node.report.as_ref()).filter(|report| {
             let resource = &report.resource;
             !is_primary(report)

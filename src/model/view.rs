@@ -39,6 +39,11 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    /// Whether there is evidence against the node. `false` does not mean that it works: it may be unknown.
+    pub(crate) fn is_suspect_or_failed(self) -> bool {
+        matches!(self, Self::Suspect | Self::Failed)
+    }
+
     /// The word for screens.
     pub fn word(self) -> &'static str {
         match self {

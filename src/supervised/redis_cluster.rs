@@ -114,7 +114,7 @@ fn observation(newest: &Answer, answers: &Answers) -> Observation {
     };
     let (served, unknown) =
         (count(|is| is == Verdict::Healthy), count(|is| is == Verdict::Suspect));
-    let covered = count(|is| is < Verdict::Suspect);
+    let covered = count(|is| !is.is_suspect_or_failed());
     let mut facts =
         vec![("slots".to_owned(), format!("{covered} of {SLOTS} have a master that is up"))];
     let (mut lost, mut unprotected) = (vec![], vec![]);
@@ -125,7 +125,7 @@ fn observation(newest: &Answer, answers: &Answers) -> Observation {
         };
         let replicas = members.iter().filter(|(member, own)| {
             member.master == master.id
-                && own.verdict < Verdict::Suspect
+                && !own.verdict.is_suspect_or_failed()
                 && answers[&member.id].info.is_linked()
         });
         let may_fail_over = replicas.clone().any(|(member, _)| !member.has("nofailover"));
@@ -138,7 +138,7 @@ fn observation(newest: &Answer, answers: &Answers) -> Observation {
             _ => "",
         };
         let warnings =
-            if server.verdict >= Verdict::Suspect { &mut lost } else { &mut unprotected };
+            if server.verdict.is_suspect_or_failed() { &mut lost } else { &mut unprotected };
         warnings.extend((!state.is_empty()).then(|| format!("shard {number} ({slots}) {state}")));
         let rest = if state.is_empty() { format!("→ {replicas}") } else { state.to_owned() };
         facts.push((format!("shard {number}"), format!("{slots}: {} {rest}", master.address)));
@@ -153,7 +153,7 @@ fn observation(newest: &Answer, answers: &Answers) -> Observation {
     };
     Observation {
         epoch: newest.info.number("cluster_current_epoch").unwrap_or(0),
-        votes: shards.iter().filter(|(_, server)| server.verdict < Verdict::Suspect).count(),
+        votes: shards.iter().filter(|(_, server)| !server.verdict.is_suspect_or_failed()).count(),
         voters: shards.len(),
         quorum: shards.len() / 2 + 1,
         warnings: [lost, unprotected].concat(),

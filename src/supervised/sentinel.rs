@@ -199,7 +199,7 @@ fn observation(name: &str, views: &[View], own: &[Own]) -> Observation {
         warnings.extend(obstacles.last().cloned());
     }
     let is_fit = |(server, (entry, _)): &(&Server, &(&Entry, &Own))| {
-        server.verdict <= Verdict::Degraded && entry.number("slave-priority") > 0
+        !server.verdict.is_suspect_or_failed() && entry.number("slave-priority") > 0
     };
     let forecast = match servers.iter().zip(&entries).skip(1).find(is_fit) {
         _ if votes < quorum => "no failover: too few Sentinels are up".into(),

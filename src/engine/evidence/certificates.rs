@@ -3,7 +3,6 @@
 use crate::engine::handlers::Health;
 use crate::model::observation::Certificate;
 use crate::model::reason::Amiss;
-use crate::model::view::Verdict;
 use crate::model::{NodeId, Span};
 
 /// A certificate with less validity left than this causes a warning.
@@ -20,7 +19,7 @@ pub fn is_ending(certificate: &Certificate) -> bool {
 impl Health<'_> {
     /// The first of the certificates that expire soon.
     pub(crate) fn expiring_certificate(&self) -> Option<Amiss> {
-        let reported = self.nodes.iter().filter(|(_, m)| m.verdict <= Verdict::Degraded);
+        let reported = self.nodes.iter().filter(|(_, m)| !m.verdict.is_suspect_or_failed());
         let of_nodes = reported.filter_map(|(node, m)| Some((node, m.report.as_ref()?)));
         let of_nodes = of_nodes
             .flat_map(|(node, r)| r.certificates.iter().map(move |c| (NodeId::as_str(node), c)));

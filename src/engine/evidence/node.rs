@@ -161,7 +161,7 @@ impl NodeEvidence {
     /// Whether a suspect or failed node has not reported since the plane stalled. Its verdict then
     /// stands until silence can be assessed again.
     pub(crate) fn is_silent_since_stall(&self, now: Timestamp, started: Timestamp) -> bool {
-        self.verdict >= Verdict::Suspect
+        self.verdict.is_suspect_or_failed()
             && self.heard.is_some_and(|reported| reported < started)
             && now.since(started) < FIRST_REPORT_TIMEOUT
     }
@@ -227,7 +227,7 @@ impl NodeEvidence {
         if matches!(silence, Silence::None | Silence::Unknown) && spoke {
             // The node's own report counts while it is fresh.
             let (verdict, why) = own_word(report);
-            if self.voices.has_duplicates(now) && verdict < Verdict::Suspect {
+            if self.voices.has_duplicates(now) && !verdict.is_suspect_or_failed() {
                 return (Verdict::Degraded, NodeReason::TwoAgents);
             }
             return (verdict, why);

@@ -267,7 +267,7 @@ impl Assessor<'_> {
                 (verdict, why) = (Verdict::Failed, NodeReason::Stuck { lasts: stuck });
             }
             if let Some((deaf, again)) =
-                self.sharing().unresponsive_for(&node).filter(|_| verdict < Verdict::Suspect)
+                self.sharing().unresponsive_for(&node).filter(|_| !verdict.is_suspect_or_failed())
             {
                 let word = if again { Verdict::Degraded } else { Verdict::Failed };
                 (verdict, why) = (word, NodeReason::Deaf { lasts: deaf, again });
@@ -379,7 +379,8 @@ impl Assessor<'_> {
             return (ClusterState::Unknown, StateReason::NotAllHeard);
         }
         let unowned = |m: &&NodeEvidence| m.report.as_ref().is_some_and(|r| r.beside == "primary");
-        let beside = self.nodes.iter().find(|(_, m)| unowned(m) && m.verdict <= Verdict::Degraded);
+        let beside =
+            self.nodes.iter().find(|(_, m)| unowned(m) && !m.verdict.is_suspect_or_failed());
         if let Some((node, _)) = beside.filter(|_| primary.is_none()) {
             return (ClusterState::Unknown, StateReason::NotOwned { node: node.clone() });
         }
@@ -427,7 +428,7 @@ impl Assessor<'_> {
         let holding = evidence
             .report
             .as_ref()
-            .filter(|r| r.holding.is_some() && evidence.verdict <= Verdict::Degraded);
+            .filter(|r| r.holding.is_some() && !evidence.verdict.is_suspect_or_failed());
         let Some(report) = holding else {
             // Only a fresh report describes the current state.
             let speaks = self.evidence().has_fresh_report(&primary);
@@ -629,7 +630,7 @@ impl Health<'_> {
     /// space.
     pub(crate) fn storage_problem(&self) -> Option<StateReason> {
         let speak = || {
-            let speaks = |m: &NodeEvidence| m.verdict <= Verdict::Degraded;
+            let speaks = |m: &NodeEvidence| !m.verdict.is_suspect_or_failed();
             let evidence = self.nodes.iter().filter(move |(_, m)| speaks(m));
             evidence.filter_map(|(node, m)| Some((node, m.report.as_ref()?)))
         };

@@ -20,7 +20,7 @@ use super::{Decision, Engine, Input};
 use crate::config::Problem;
 use crate::model::record::{Record, RecordKind, shape};
 use crate::model::topology::Policy;
-use crate::model::view::{ClusterView, Phase, Verdict};
+use crate::model::view::{ClusterView, Phase};
 use crate::model::{Digest, Span, Timestamp, WallTime};
 use reworded::PlanDigests;
 
@@ -322,7 +322,7 @@ pub fn calm_before(entries: &[Entry], until: Timestamp) -> Option<Engine> {
         let view = engine.view();
         view.phase.phase == Phase::Steady
             && view.primary.is_some()
-            && view.nodes.iter().all(|n| n.verdict <= Verdict::Degraded)
+            && view.nodes.iter().all(|n| !n.verdict.is_suspect_or_failed())
     };
     let (mut player, mut last) = (Player::new(None), None);
     for entry in entries {

@@ -15,7 +15,6 @@ use crate::engine::handlers::{Ranking, Runner};
 use crate::model::loss::LossAccount;
 use crate::model::observation::ArmedStage;
 use crate::model::plan::Check;
-use crate::model::view::Verdict;
 use crate::model::words::Finding;
 use crate::model::{NodeId, Span, Timestamp};
 
@@ -45,7 +44,7 @@ impl Ranking<'_> {
         let reach = |age: Option<Span>| age.is_some_and(|age| age <= candidates::FRESH);
         let of =
             |(node, node_evidence): (&NodeId, &crate::engine::evidence::node::NodeEvidence)| {
-                let reported = node_evidence.verdict <= Verdict::Degraded
+                let reported = !node_evidence.verdict.is_suspect_or_failed()
                     && reach(node_evidence.age(self.now));
                 let Some(report) = node_evidence.report.as_ref().filter(|_| reported) else {
                     return format!("{node}: not in reach");

@@ -509,7 +509,7 @@ impl Automation<'_> {
         let primary = self.evidence().primary();
         self.cluster.voting_data_nodes().filter(|n| Some(&n.node_id) != primary.as_ref()).any(|n| {
             let evidence = &self.nodes[&n.node_id];
-            let reachable = evidence.verdict <= Verdict::Degraded
+            let reachable = !evidence.verdict.is_suspect_or_failed()
                 && evidence.age(self.now).is_some_and(|age| age < Span::secs(1));
             let certain = evidence.report.as_ref().is_some_and(|r| {
                 !r.vote.releases.is_empty() && r.resource.receiving_from.is_none()

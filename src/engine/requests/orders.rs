@@ -8,7 +8,6 @@ use crate::engine::{Engine, Pending, rules};
 use crate::model::command::{Command, HistoryOrder, Order, OverrideOrder, VoterOrder};
 use crate::model::observation::NodeReport;
 use crate::model::plan::{Plan, Proposal};
-use crate::model::view::Verdict;
 use crate::model::words::{Moved, Refusal};
 use crate::model::{Digest, Member, NodeId, NotDone};
 
@@ -180,7 +179,7 @@ impl<'a> Admission<'a> {
     /// The report of a live lease holder. Failed nodes are skipped, because their last report would
     /// claim the lease forever.
     fn live_lease_holder(&self) -> Option<&'a NodeReport> {
-        let reported = self.nodes.values().filter(|m| m.verdict <= Verdict::Degraded);
+        let reported = self.nodes.values().filter(|m| !m.verdict.is_suspect_or_failed());
         reported.filter_map(|m| m.report.as_ref()).find(|r| r.holding.is_some())
     }
 

@@ -106,7 +106,7 @@ impl<'a> Sharing<'a> {
     /// The node's report, if it is fresh and shows that the node accepts writes.
     pub(super) fn accepts(&self, node: &NodeId) -> Option<&'a NodeReport> {
         let evidence = self.nodes.get(node)?;
-        let fresh = evidence.verdict <= Verdict::Degraded
+        let fresh = !evidence.verdict.is_suspect_or_failed()
             && evidence.age(self.now).is_some_and(|age| age < Span::secs(2));
         evidence.report.as_ref().filter(|r| fresh && r.resource.state == ResourceState::Primary)
     }
@@ -256,7 +256,7 @@ impl Planner<'_> {
         let settled = |n: &NodeId| {
             self.nodes
                 .get(n)
-                .is_some_and(|m| m.verdict <= Verdict::Degraded && m.verdict != Verdict::Unknown)
+                .is_some_and(|m| matches!(m.verdict, Verdict::Healthy | Verdict::Degraded))
         };
         carried < self.sharing().demand()
             && shares.of.iter().filter(|(_, units)| **units > 0).all(|(n, _)| settled(n))

@@ -99,7 +99,7 @@ impl Procedure for SupervisedSwitchover {
         let (to, name) = (&run.plan.to.node, tool.name());
         let leads = observation.leading().is_some_and(|leader| {
             leader.node == *to
-                && leader.verdict <= Verdict::Degraded
+                && !leader.verdict.is_suspect_or_failed()
                 && leader.verdict != Verdict::Unknown
         });
         let others = observation.servers.iter().filter(|server| server.node != *to);

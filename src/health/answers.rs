@@ -28,8 +28,10 @@ impl<T> Fresh<T> {
 
 /// Why a subject has no fresh evidence.
 pub(super) enum Missing {
-    /// Another finding gives the cause.
-    Explained,
+    /// A finding about a node or the primary gives the cause.
+    FromNode,
+    /// A finding about the plane does.
+    FromPlane,
     Because(Box<Finding>),
 }
 
@@ -48,6 +50,8 @@ pub(super) struct Answers {
     findings: Vec<Finding>,
     parts: BTreeMap<Cow<'static, str>, Answer>,
     unknown: Unknown,
+    /// For each unknown subject, the parts whose findings can explain it.
+    causes: Vec<&'static [Part]>,
 }
 
 impl Answers {
@@ -64,9 +68,17 @@ impl Answers {
             Err(missing) => {
                 *worst = Answer::Unknown;
                 self.unknown.push((part, subject.map(Into::into)));
-                if let Missing::Because(finding) = missing {
-                    self.add(part, *finding);
-                }
+                let causes = match missing {
+                    Missing::FromNode => {
+                        &[Part::Primary, Part::Agents, Part::Nodes, Part::Members][..]
+                    }
+                    Missing::FromPlane => &[Part::Planes],
+                    Missing::Because(finding) => {
+                        self.add(part, *finding);
+                        Part::ALL
+                    }
+                };
+                self.causes.push(causes);
             }
         }
     }
@@ -85,13 +97,37 @@ impl Answers {
     }
 
     /// The findings, each part's answer before them, and what is unknown. Nothing counts as explained
-    /// unless a finding degrades the cluster or a plan runs: a hold explains nothing.
+    /// unless a plan runs, or a finding about its cause degrades the cluster.
     pub(super) fn finish(mut self) -> (Vec<Finding>, BTreeMap<Cow<'static, str>, Answer>, Unknown) {
-        let is_explained =
-            self.findings.iter().any(|one| one.degrades() || one.is(Code::PlanRunning));
-        if let Some((part, subject)) = self.unknown.first().filter(|_| !is_explained) {
+        let is_explained = |causes: &[Part]| {
+            let is_cause = |one: &Finding| causes.iter().any(|part| one.part == part.word());
+            self.findings
+                .iter()
+                .any(|one| one.degrades() && is_cause(one) || one.is(Code::PlanRunning))
+        };
+        let first = self.causes.iter().position(|causes| !is_explained(causes));
+        if let Some((part, subject)) = first.map(|at| &self.unknown[at]) {
             self.add(*part, Code::NotChecked.about(subject.as_deref().unwrap_or(part.word())));
         }
         (self.findings, self.parts, self.unknown)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The unrelated finding may be silenced, and the cluster would then count as healthy.
+    #[test]
+    fn an_unrelated_problem_does_not_explain_missing_evidence() {
+        let is_reported = |missing, part, code: Code| {
+            let mut answers = Answers::default();
+            answers.add(part, code.about("n2"));
+            answers.judge((Part::Slots, Some("n2")), Err(missing), |()| None);
+            answers.finish().0.iter().any(|one| one.is(Code::NotChecked))
+        };
+        assert!(is_reported(Missing::FromNode, Part::Jobs, Code::JobFailed));
+        assert!(is_reported(Missing::FromPlane, Part::Agents, Code::NodeDown));
+        assert!(!is_reported(Missing::FromNode, Part::Agents, Code::NodeDown));
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
             with(RouteState::Updating).or(with(RouteState::Routed).is_none().then(|| &same[0]));
         // The engine has applied the age limit to each agent's result.
         let (subject, evidence) = match (broken, untested) {
-            _ if !is_served => (None, Err(Missing::Explained)),
+            _ if !is_served => (None, Err(Missing::FromNode)),
             (None, Some(route)) => {
                 let found = Code::RouteUntested.about(name).detailed(format!("route {route}"));
                 let found = if route.why.is_empty() {
@@ -163,7 +163,7 @@ pub(super) fn backups(case: &Case<'_>, answers: &mut Answers) {
     let evidence =
         read.ok_or_else(|| match case.view.nodes.iter().any(|node| case.fresh(node).is_some()) {
             true => Code::BackupUnknown.about("cluster").into(),
-            false => Missing::Explained,
+            false => Missing::FromNode,
         });
     answers.judge((Part::Backups, None), evidence, |status| {
         let found = Code::BackupTooOld.about("cluster");
@@ -282,11 +282,8 @@ pub(super) fn residency(case: &Case<'_>, answers: &mut Answers) {
     if case.engine.is_some_and(|engine| !engine.cluster().data_classes.is_empty()) {
         // A node that has gone silent takes its evidence with it.
         let is_heard = |node| view.supervisor.is_some() || case.fresh(node).is_some();
-        let evidence = if view.nodes.iter().all(is_heard) {
-            case.current(())
-        } else {
-            Err(Missing::Explained)
-        };
+        let evidence =
+            if view.nodes.iter().all(is_heard) { case.current(()) } else { Err(Missing::FromNode) };
         answers.judge((Part::Residency, None), evidence, |()| None);
     }
     if let Some(text) = residency::describe(&view.residency_violations) {
@@ -321,7 +318,7 @@ pub(super) fn objectives(case: &Case<'_>, answers: &mut Answers) {
     }
     let Some(policy) = case.engine.map(|engine| engine.policy()) else { return };
     // Nothing can be forecast without a primary, or during a plan.
-    let forecast = || case.primary().filter(|_| !view.losses.is_empty()).ok_or(Missing::Explained);
+    let forecast = || case.primary().filter(|_| !view.losses.is_empty()).ok_or(Missing::FromNode);
     if let Some(kind) = policy.survive {
         answers.judge((Part::Objectives, None), forecast(), |_| {
             let loss = first_unsurvived(&view.losses, kind)?;
@@ -333,7 +330,7 @@ pub(super) fn objectives(case: &Case<'_>, answers: &mut Answers) {
     }
     if let Some((target, facts)) = policy.rpo_target.zip(case.facts()) {
         let evidence =
-            facts.and_then(|facts| view.primary.as_ref().map(|_| facts).ok_or(Missing::Explained));
+            facts.and_then(|facts| view.primary.as_ref().map(|_| facts).ok_or(Missing::FromNode));
         answers.judge((Part::Objectives, None), evidence, |facts| {
             // The text stays the same while the estimate changes.
             let found = Code::RpoExceeded.about("cluster");

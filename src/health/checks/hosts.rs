@@ -30,7 +30,7 @@ fn surveyed<'a>(
         Some((server, server.serving.as_ref().filter(|_| runs)?))
     };
     let Some(fresh) = case.server(node).and_then(|server| server.part(of_server)) else {
-        return Some(Err(Missing::Explained));
+        return Some(Err(Missing::FromNode));
     };
     // An older agent does not date them.
     let age = fresh.get().1.age.or(Some(Span::ZERO));
@@ -162,7 +162,7 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
     let is_compared =
         case.plane.is_some_and(|facts| facts.drift.is_some() || facts.uncompared.is_empty());
     let evidence =
-        facts.and_then(|facts| if is_compared { Ok(facts) } else { Err(Missing::Explained) });
+        facts.and_then(|facts| if is_compared { Ok(facts) } else { Err(Missing::FromNode) });
     answers.judge((Part::Configuration, None), evidence, |facts| {
         facts.drift.as_ref().map(|what| Code::ConfigurationDrift.about("cluster").quoting(what))
     });

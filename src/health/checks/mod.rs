@@ -118,7 +118,7 @@ impl<'a> Case<'a> {
 
     /// The same as evidence. The check of the agents says why there is none.
     fn report(&self, node: &'a NodeView) -> Evidence<&'a NodeReport> {
-        self.fresh(node).ok_or(Missing::Explained)
+        self.fresh(node).ok_or(Missing::FromNode)
     }
 
     /// What SQL has lately shown of a server that has no agent.
@@ -159,13 +159,13 @@ impl<'a> Case<'a> {
     fn facts(&self) -> Option<Evidence<&'a Facts>> {
         let facts = self.plane?;
         let fresh = Fresh::within(facts, Some(facts.at.until(self.view.made)), freshness::PLANE);
-        Some(fresh.ok_or(Missing::Explained))
+        Some(fresh.ok_or(Missing::FromPlane))
     }
 
     /// What the view itself holds, such as the state of the jobs. It is as fresh as the plane's facts.
     fn current<T>(&self, evidence: T) -> Evidence<T> {
         let age = self.plane.map_or(Span::ZERO, |facts| facts.at.until(self.view.made));
-        Fresh::within(evidence, Some(age), freshness::PLANE).ok_or(Missing::Explained)
+        Fresh::within(evidence, Some(age), freshness::PLANE).ok_or(Missing::FromPlane)
     }
 
     /// When something of this age began. Without a history, no finding is dated.

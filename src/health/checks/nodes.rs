@@ -102,7 +102,7 @@ pub(super) fn agents(case: &Case<'_>, answers: &mut Answers) {
     for node in &case.view.nodes {
         let evidence = case
             .fresh(node)
-            .ok_or_else(|| silence(case, node).map_or(Missing::Explained, Into::into));
+            .ok_or_else(|| silence(case, node).map_or(Missing::FromNode, Into::into));
         answers.judge((Part::Agents, Some(node.node.as_str())), evidence, |_| {
             let is_duplicated = *own_reason(node) == NodeReason::TwoAgents;
             is_duplicated.then(|| Code::AgentDuplicated.about(&node.node).detailed(detail(node)))
@@ -194,7 +194,7 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
                 && !matches!(node.verdict, Verdict::Healthy);
         let evidence =
             case.report(node).and_then(|report: Fresh<&NodeReport>| match node.verdict {
-                _ if is_explained => Err(Missing::Explained),
+                _ if is_explained => Err(Missing::FromNode),
                 Verdict::Unknown if *own_reason(node) == NodeReason::NotLookedAt => {
                     Err(Code::ServerUnchecked.about(id).by(Action::Wait).into())
                 }

@@ -158,7 +158,7 @@ pub(super) fn credentials(case: &Case<'_>, answers: &mut Answers) {
     // A node's report dates its certificates.
     let is_heard = |node| case.view.supervisor.is_some() || case.fresh(node).is_some();
     let evidence = evidence.and_then(|facts| {
-        case.view.nodes.iter().all(is_heard).then_some(facts).ok_or(Missing::Explained)
+        case.view.nodes.iter().all(is_heard).then_some(facts).ok_or(Missing::FromNode)
     });
     answers.judge((Part::Credentials, None), evidence, |_| None);
     let subjects = facts

@@ -20,7 +20,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
     let evidence = match &case.outage {
         Some(outage) => Err(outage.clone().into()),
         None if shares_traffic => {
-            view.nodes.iter().find_map(|node| case.fresh(node)).ok_or(Missing::Explained)
+            view.nodes.iter().find_map(|node| case.fresh(node)).ok_or(Missing::FromNode)
         }
         None => case.primary().ok_or_else(|| {
             let subject = view.last_primary.as_ref().map_or("cluster", NodeId::as_str);

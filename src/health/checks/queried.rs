@@ -15,7 +15,7 @@ pub(super) fn primary(case: &Case<'_>, answers: &mut Answers) {
     let Some(node) = view.primary.as_ref().and_then(|id| case.node(id)) else {
         return answers.add(Part::Primary, without_primary(case));
     };
-    let evidence = case.queried(node).ok_or(Missing::Explained);
+    let evidence = case.queried(node).ok_or(Missing::FromNode);
     answers.judge((Part::Primary, None), evidence, |_| None);
 }
 

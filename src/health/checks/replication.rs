@@ -34,8 +34,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         }
         if case.view.supervisor.is_some() {
             let age = node.heartbeat_age.filter(|_| node.verdict == Verdict::Healthy);
-            let evidence =
-                Fresh::within(node, age, freshness::SUPERVISOR).ok_or(Missing::Explained);
+            let evidence = Fresh::within(node, age, freshness::SUPERVISOR).ok_or(Missing::FromNode);
             answers.judge(key, evidence, |node| {
                 node.lag_bytes.and_then(|lag| lagging(case, node, lag))
             });
@@ -46,7 +45,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
             case.primary().is_some() && (case.run().is_none() || node.verdict == Verdict::Healthy);
         let report =
             case.fresh(node).and_then(|fresh| fresh.part(|report| Some(report).filter(is_standby)));
-        answers.judge(key, report.filter(|_| is_judged).ok_or(Missing::Explained), |report| {
+        answers.judge(key, report.filter(|_| is_judged).ok_or(Missing::FromNode), |report| {
             standby(case, node, &report.resource)
         });
     }
@@ -180,7 +179,7 @@ fn beyond_estimate(case: &Case<'_>) -> Option<Finding> {
 pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
     for node in standbys(case).filter(|node| !node.non_voting) {
         let id = &node.node;
-        let evidence = case.primary().ok_or(Missing::Explained).and(case.report(node));
+        let evidence = case.primary().ok_or(Missing::FromNode).and(case.report(node));
         answers.judge((Part::Successors, Some(id.as_str())), evidence, |report| {
             let blocked =
                 report.resource.blocked.clone().map(|blocked| NodeReason::WouldRefuse { blocked });

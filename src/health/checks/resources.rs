@@ -39,7 +39,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         // An older agent sends none.
         let Some(trend) = case.trends.and_then(|all| all.of(&node.node)) else { continue };
         let id = &node.node;
-        let evidence = case.server(node).ok_or(Missing::Explained).and_then(|server| {
+        let evidence = case.server(node).ok_or(Missing::FromNode).and_then(|server| {
             let age = Some(trend.at.until(case.view.made));
             let unchecked = || Missing::from(Code::NotChecked.about(id));
             Fresh::within(server.get(), age, freshness::VITALS).ok_or_else(unchecked)

@@ -102,10 +102,10 @@ pub(super) fn members(case: &Case<'_>, answers: &mut Answers) {
     for node in &case.view.nodes {
         let id = &node.node;
         let evidence: Evidence<Option<&Server>> = match node.verdict {
-            Verdict::Unknown => Err(Missing::Explained),
+            Verdict::Unknown => Err(Missing::FromNode),
             _ => observed(case)
                 .and_then(|fresh| fresh.part(|()| Some(node.server.as_ref())))
-                .ok_or(Missing::Explained),
+                .ok_or(Missing::FromNode),
         };
         answers.judge((Part::Members, Some(id.as_str())), evidence, |server| match node.verdict {
             Verdict::Healthy => server.and_then(|server| source(case, node, server)),
@@ -141,7 +141,7 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
         return;
     };
     let others = Vec::from_iter(case.view.nodes.iter().filter(|node| node.node != *leader));
-    answers.judge((Part::Successors, None), observed(case).ok_or(Missing::Explained), |()| {
+    answers.judge((Part::Successors, None), observed(case).ok_or(Missing::FromNode), |()| {
         let obstacle = |node: &&NodeView| {
             Some(format!("{}: {}", node.node, node.server.as_ref()?.obstacles.first()?))
         };

@@ -35,6 +35,8 @@ use crate::config::agent::PostgresConfig;
 use crate::engine::evidence::certificates::is_ending;
 use crate::model::Span;
 use crate::model::observation::Room;
+use crate::model::readiness::Slot;
+use crate::model::reason::Chore;
 use crate::os;
 use crate::wire::tls::{Credentials, TlsError};
 
@@ -393,14 +395,7 @@ async fn running(
     let mut finding = Finding::new("archive", "archive_command", text_of("archive_command"));
     finding.source = format!("archive_mode {}", text_of("archive_mode"));
     if let Some(fails) = archiver.and_then(|a| a.trouble(&postgres.data_dir)) {
-        let how = if fails.hangs() {
-            "archive_command is hanging"
-        } else {
-            "the last archive attempt failed"
-        };
-        let advice =
-            format!("{how} ({}): WAL accumulates in pg_wal until archiving works", fails.file);
-        finding = finding.but(Verdict::Mind, advice);
+        finding = finding.but(Verdict::Mind, Chore::Archive(fails).to_string());
     }
     findings.push(finding);
     check_log_and_clone_space(client, config, findings).await?;
@@ -409,7 +404,12 @@ async fn running(
     if major >= 17 {
         consumers(client, findings).await?;
     }
-    slots(client, findings).await
+    let slots = sql::slots(client, major).await?;
+    if slots.is_empty() {
+        findings.push(Finding::new("slots", "replication slots", "none but quorate's"));
+    }
+    findings.extend(slots.into_iter().map(slot));
+    Ok(())
 }
 
 /// Checks that the agent can read the server log, and that a clone fits beside the current data.
@@ -522,44 +522,14 @@ async fn check_commit_overrides(
     Ok(())
 }
 
-async fn slots(client: &Session, findings: &mut Vec<Finding>) -> Result<(), sql::LookError> {
-    let rows = client
-        .query(
-            "SELECT slot_name::text AS slot, active, pg_size_pretty(pg_wal_lsn_diff( \
-         CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
-         ELSE pg_current_wal_lsn() END, \
-         restart_lsn)) AS held FROM pg_replication_slots ORDER BY 1",
-            &[],
-        )
-        .await?;
-    if rows.is_empty() {
-        findings.push(Finding::new("slots", "replication slots", "none"));
+/// Unlike the cluster's status, this warns of an unused slot before it retains much WAL.
+fn slot(slot: Slot) -> Finding {
+    let finding =
+        Finding::new("slots", &slot.name, format!("retains {} MiB of WAL", slot.holds >> 20));
+    if slot.may_be_dropped() {
+        return finding.but(Verdict::Mind, Chore::Slot(slot).to_string());
     }
-    for row in rows {
-        let held = row.get::<_, Option<String>>("held").unwrap_or_else(|| "0 bytes".into());
-        let slot: String = row.get("slot");
-        let finding = Finding::new("slots", slot.clone(), format!("retains {held} of WAL"));
-        let own = slots::are_ours(&slot);
-        findings.push(if own || row.get::<_, bool>("active") {
-            Finding {
-                source: if own {
-                    "the agent, for another node".into()
-                } else {
-                    finding.source.clone()
-                },
-                ..finding
-            }
-        } else {
-            finding.but(
-                Verdict::Mind,
-                format!(
-                    "the slot is inactive and retains WAL until a consumer connects; hint: if the \
-                     consumer is gone for good, run SELECT pg_drop_replication_slot('{slot}')"
-                ),
-            )
-        });
-    }
-    Ok(())
+    finding
 }
 
 /// Checks the failover of logical slots. The setup in PostgreSQL's manual enables

@@ -4,6 +4,7 @@
 use super::durability::RoleAndDatabase;
 use crate::agent::adapter::postgres::session::{Row, Session};
 use crate::agent::adapter::postgres::sql::{LookError, canonical};
+use crate::model::link::sql::identifier;
 use crate::model::topology::Unsynchronised;
 
 /// Reads the overrides from the shared catalogs, which cover all databases.
@@ -65,15 +66,14 @@ impl OwnSetting {
         )
     }
     fn statement(&self) -> String {
-        let quoted = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
         if let Some(name) = &self.subscription {
-            return format!("ALTER SUBSCRIPTION {}", quoted(name));
+            return format!("ALTER SUBSCRIPTION {}", identifier(name));
         }
         match (&self.role, &self.database) {
-            (Some(role), None) => format!("ALTER ROLE {}", quoted(role)),
-            (None, Some(database)) => format!("ALTER DATABASE {}", quoted(database)),
+            (Some(role), None) => format!("ALTER ROLE {}", identifier(role)),
+            (None, Some(database)) => format!("ALTER DATABASE {}", identifier(database)),
             (Some(role), Some(database)) => {
-                format!("ALTER ROLE {} IN DATABASE {}", quoted(role), quoted(database))
+                format!("ALTER ROLE {} IN DATABASE {}", identifier(role), identifier(database))
             }
             (None, None) => "ALTER ROLE ALL".into(),
         }

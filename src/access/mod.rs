@@ -180,7 +180,8 @@ pub fn check_signature(
         ));
     }
     if approval.expires < now {
-        let (expires, now) = (approval.expires.rfc3339(), now.rfc3339());
+        let expires = approval.expires.rfc3339();
+        let now = now.rfc3339();
         return Err(format!("{by}'s approval expired at {expires} (this host's clock: {now})"));
     }
     let key = allowlist
@@ -326,7 +327,8 @@ pub fn check_signers(
     let mut by = std::collections::BTreeSet::new();
     for approval in approvals {
         if !allowlist.may(&approval.by, privilege) {
-            let (by, needed) = (&approval.by, privilege.word());
+            let by = &approval.by;
+            let needed = privilege.word();
             return Err(format!(
                 "{by} is not an approver in the allowlist (no role with {needed})"
             ));

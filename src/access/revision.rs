@@ -217,7 +217,8 @@ pub(crate) fn authorize(
     else {
         return Ok(None);
     };
-    let (chain, is_catching_up) = (&request.revisions[..], receiver.source != Source::User);
+    let chain = &request.revisions[..];
+    let is_catching_up = receiver.source != Source::User;
     let accepted = if is_catching_up { chain } else { &chain[..chain.len() - 1] };
     // A new host that was given the files of a revision continues from there.
     let is_own = |known: &Revision| match own.number {
@@ -230,7 +231,8 @@ pub(crate) fn authorize(
     };
     let known = accepted.iter().rposition(is_own);
     chain.windows(2).try_for_each(|two| check_link(&two[0], &two[1]))?;
-    let (mut parent, mut users) = (known.map_or(&own, |at| &chain[at]), running.allowlist.clone());
+    let mut parent = known.map_or(&own, |at| &chain[at]);
+    let mut users = running.allowlist.clone();
     // Whoever can write that file could also edit the allowlist, and leave the revisions.
     let is_signed_off_here = |revision: &Revision| {
         allowed.signed_off.contains(&revision.digest().as_str().into())

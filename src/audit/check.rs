@@ -51,7 +51,9 @@ pub enum CheckError {
 /// The first line or record that is wrong.
 pub fn check(reader: impl BufRead) -> Result<Checked, CheckError> {
     let mut lines = Lines::new(reader);
-    let (mut checked, mut checksum, mut format) = (Checked::default(), Checksum::default(), None);
+    let mut checked = Checked::default();
+    let mut checksum = Checksum::default();
+    let mut format = None;
     while let Some((line, text)) = lines.next()? {
         let is_first = format.is_none();
         if is_first && text != CSV_HEADER && text.trim_start_matches('"').starts_with("audit") {

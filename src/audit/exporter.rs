@@ -124,7 +124,8 @@ impl Exporter {
         if !record.passes(stored.number, plan, &self.filter) {
             return;
         }
-        let (fields, start) = (Fields::of(stored.number, &record, plan), lines.len());
+        let fields = Fields::of(stored.number, &record, plan);
+        let start = lines.len();
         if self.format == ExportFormat::Csv {
             fields.write_csv(&stored, &record, lines);
         } else {
@@ -183,7 +184,8 @@ impl Exporter {
             witnesses: self.known.witnesses,
             broken,
         };
-        let (head, accepted_loss) = (Head { number, hash: hash.to_owned() }, self.accepted_loss);
+        let head = Head { number, hash: hash.to_owned() };
+        let accepted_loss = self.accepted_loss;
         let seal = sign(&Statement { cluster, at, head, accepted_loss, export: Some(exported) })?;
         let mut seal = serde_json::to_string(&seal).unwrap_or_default();
         if self.format == ExportFormat::Csv {

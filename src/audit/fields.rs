@@ -122,7 +122,8 @@ impl<'a> Fields<'a> {
         fn text(value: Option<impl ToString>) -> String {
             value.map(|value| value.to_string()).unwrap_or_default()
         }
-        let (approval, result) = (self.approval.as_ref(), self.result.as_ref());
+        let approval = self.approval.as_ref();
+        let result = self.result.as_ref();
         let cells: [&str; 25] = [
             &self.audit_id,
             &self.timestamp,

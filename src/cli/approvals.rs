@@ -92,7 +92,8 @@ impl Listing {
         for given in &request.approvals {
             say!("{:<12}{} {}: {}", "", given.at.clock(), given.by, output::text(&given.text));
         }
-        let (short, demoted) = (request.plan.short(), plan.demoted().map_or("", |n| n.as_str()));
+        let short = request.plan.short();
+        let demoted = plan.demoted().map_or("", |n| n.as_str());
         match request.missing() {
             0 => say!("\nTo execute it: quorate execute {short} --confirm {demoted} --reason TEXT"),
             _ => say!("\nTo decide: quorate approve|reject {short} --reason TEXT"),
@@ -149,7 +150,8 @@ pub(super) fn decide(arguments: &DecideArguments, verdict: Verdict) -> Result<Ou
                 format!("plan {} is not pending; see `quorate approvals`", arguments.digest);
             return Ok(Err(NotDone::new("plan", past.map_or(unknown, ToString::to_string))));
         };
-        let (key, reason) = (approval_key(&identity)?, &arguments.reason);
+        let key = approval_key(&identity)?;
+        let reason = &arguments.reason;
         let signed = key.decide(verdict, plan, &identity.name, reason, expires);
         Ok(Ok(signed.map_err(|e| eyre!("signing: {e}"))?))
     })

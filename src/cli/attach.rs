@@ -156,8 +156,9 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
         }
         Command::Etcd { url, common, .. } => (common, common.supervisor(Tool::Etcd, url)),
         Command::Sentinel { address, name, redis_user, redis_password_file, common } => {
-            let (name, redis_user, redis_password_file) =
-                (Some(name.clone()), redis_user.clone(), redis_password_file.clone());
+            let name = Some(name.clone());
+            let redis_user = redis_user.clone();
+            let redis_password_file = redis_password_file.clone();
             (
                 common,
                 Supervisor {

@@ -161,7 +161,8 @@ async fn follow(
     task: serde_json::Value,
     progress: impl Fn(BackupReport, &str) -> Option<Option<Result<String, String>>>,
 ) -> Result<Outcome> {
-    let (client, words) = (IdentityArguments::client(&person.identity()?)?, order.words());
+    let client = IdentityArguments::client(&person.identity()?)?;
+    let words = order.words();
     let (node, id) = match IdentityArguments::change(&client, CallRequest::Order(order)).await? {
         Ok(CallReply::BackupStarted { node, id }) => (node, id),
         Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),

@@ -168,7 +168,8 @@ fn show(diverged: &Fork, place: &Where) -> Result<Outcome> {
     };
     // The last segment of an abandoned timeline ends in `.partial`, which pg_waldump rejects.
     let whole = tempfile::tempdir()?;
-    let (mut segments, mut partial) = (vec![], false);
+    let mut segments = vec![];
+    let mut partial = false;
     for entry in std::fs::read_dir(&diverged.folder)?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let segment = name.strip_suffix(".partial").unwrap_or(&name);

@@ -95,8 +95,8 @@ struct RunArguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let (library, format) =
-        (Library::load(arguments.runbooks.as_deref())?, Format::or_default(arguments.output));
+    let library = Library::load(arguments.runbooks.as_deref())?;
+    let format = Format::or_default(arguments.output);
     let ended = match &arguments.command {
         Command::List => list(&library, format),
         Command::Show { drill, source } => Ok(show(&find(drill, &library)?, *source, format)),

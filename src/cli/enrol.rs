@@ -68,7 +68,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<Outcome> {
     let Arguments { node: NamedAddress(name, address), dir, delivery, .. } = arguments;
-    let (id, newest) = (NodeId::new(name), Hosts::or_agents(identity).await?.newest);
+    let id = NodeId::new(name);
+    let newest = Hosts::or_agents(identity).await?.newest;
     let before = cluster_of(&newest.files)?;
     let template = match &arguments.like {
         Some(like) => before.node(&NodeId::new(like)),

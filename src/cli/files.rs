@@ -25,7 +25,8 @@ pub(super) struct FileArguments {
 
 impl FileArguments {
     pub(super) fn with(&self, operator: &IdentityArguments) -> Result<Files> {
-        let (cluster, policy) = (operator.cluster_file(), self.policy.clone());
+        let cluster = operator.cluster_file();
+        let policy = self.policy.clone();
         if cluster.is_none() && policy.is_some() {
             return Err(eyre!("--policy needs --cluster to be the path of a cluster.yaml"));
         }

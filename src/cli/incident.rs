@@ -95,7 +95,8 @@ fn follow_up(text: &str) -> Result<FollowUp, &'static str> {
 }
 
 pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
-    let (identity, format) = (arguments.person.identity()?, Format::or_default(arguments.output));
+    let identity = arguments.person.identity()?;
+    let format = Format::or_default(arguments.output);
     super::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let request = match arguments.command {
@@ -199,8 +200,8 @@ async fn write_files(client: &Client, incident: &Incident, dir: &Path) -> Result
     };
     write("postmortem.md", postmortem::markdown(incident, &records, os::wall()))?;
     write("incident.json", format!("{:#}\n", document(incident, &records)))?;
-    let (range, also) =
-        ((incident.records.first, incident.records.last), incident.records.later.clone());
+    let range = (incident.records.first, incident.records.last);
+    let also = incident.records.later.clone();
     let filter = Filter { records: Some(range), also, ..Filter::default() };
     let sealed = dir.join("audit.jsonl");
     let last =

@@ -57,7 +57,8 @@ pub(super) struct LogArguments {
 pub(super) async fn activity(
     ActivityArguments { server, output }: &ActivityArguments,
 ) -> Result<Outcome> {
-    let (agents, node) = (Agents::of(&server.person.identity()?).await?, NodeId::new(&server.node));
+    let agents = Agents::of(&server.person.identity()?).await?;
+    let node = NodeId::new(&server.node);
     let inquiry = match agents.0.get(&node) {
         Some(agent)
             if server.redis
@@ -113,7 +114,8 @@ pub(super) async fn log(
     LogArguments { server, agent, filter, lines, follow }: &LogArguments,
 ) -> Result<Outcome> {
     use std::io::Write as _;
-    let (agents, node) = (Agents::of(&server.person.identity()?).await?, NodeId::new(&server.node));
+    let agents = Agents::of(&server.person.identity()?).await?;
+    let node = NodeId::new(&server.node);
     let source = match (agent, server.redis) {
         (true, _) => LogSource::Agent,
         (_, true) => LogSource::Redis,

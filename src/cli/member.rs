@@ -50,7 +50,8 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
     let etcd = config::plane::read_store(&config::whole(plane))?.etcd;
     let own = etcd.as_ref().and_then(|etcd| Some((etcd, etcd.member.as_ref()?)));
     let (etcd, file) = own.ok_or_else(|| eyre!("{} has no store.etcd.member", plane.display()))?;
-    let (mut flags, mut logged) = (MemberFlags::read(file)?, String::new());
+    let mut flags = MemberFlags::read(file)?;
+    let mut logged = String::new();
     let state_dir = config::plane::read_state_dir(plane)?;
     let etcd = &etcd.in_use(&state_dir);
     if let Some(pid) = promoted {

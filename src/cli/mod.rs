@@ -540,7 +540,8 @@ fn agent(config: &std::path::Path) -> color_eyre::Result<Outcome> {
 }
 
 fn plane(config: &std::path::Path) -> color_eyre::Result<Outcome> {
-    let (files, runtime) = (crate::config::plane::PlaneFiles::read(config)?, runtime()?);
+    let files = crate::config::plane::PlaneFiles::read(config)?;
+    let runtime = runtime()?;
     let ended = runtime.block_on(crate::plane::supervisor::run(files));
     // A read of a hung disk must not keep the process from exiting.
     runtime.shutdown_background();

@@ -379,7 +379,8 @@ fn take_history(h: &History) -> Result<Outcome> {
 }
 
 fn commit_alone(asked: &CommitAlone) -> Result<Outcome> {
-    let (identity, runtime) = (asked.person.identity()?, super::runtime()?);
+    let identity = asked.person.identity()?;
+    let runtime = super::runtime()?;
     let client = runtime.block_on(async { IdentityArguments::client(&identity) })?;
     let mut signed = match &asked.with {
         Some(path) => Signed::<AloneOrder>::read(path)?,

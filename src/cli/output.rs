@@ -85,7 +85,8 @@ impl Kind {
         if start.is_empty() || self.1.iter().any(begins_with) {
             return Ok(());
         }
-        let (path, kind) = (path.display(), self.0);
+        let path = path.display();
+        let kind = self.0;
         Err(eyre!("{path} exists and is not {kind}, so it was not overwritten; name another file"))
     }
 

@@ -22,7 +22,8 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let (identity, runtime) = (arguments.person.identity()?, super::runtime()?);
+    let identity = arguments.person.identity()?;
+    let runtime = super::runtime()?;
     let reply =
         runtime.block_on(async { Client::of(&identity)?.call(&CallRequest::Regions).await })?;
     let CallReply::Regions(regions) = reply else {

@@ -144,7 +144,8 @@ async fn inspect(config: &AgentConfig, arguments: &Arguments, own: &NodeReport) 
             None => missing.push(format!("{message} is not the release token of any voter")),
         }
     }
-    let (quorum, holds) = (members.len() / 2 + 1, own.holding.is_some());
+    let quorum = members.len() / 2 + 1;
+    let holds = own.holding.is_some();
     let owned: Vec<NodeId> =
         members.iter().map(|m| m.node.clone()).filter(|n| !released.contains(n)).collect();
     // Count the other voters that can still grant the lease. Nothing replaces this one.

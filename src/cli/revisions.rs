@@ -93,7 +93,9 @@ impl Hosts {
     async fn ask(all: Vec<(String, Client)>) -> Result<Self> {
         let answers =
             join_all(all.iter().map(|(_, client)| client.revision(RevisionQuery::Running))).await;
-        let (mut accepting, mut skipped, mut newest) = (vec![], vec![], None::<Revision>);
+        let mut accepting = vec![];
+        let mut skipped = vec![];
+        let mut newest = None::<Revision>;
         for ((name, client), answer) in all.into_iter().zip(answers) {
             match answer {
                 Ok(Some(own)) => {
@@ -163,7 +165,8 @@ impl Hosts {
     /// The processes that check and receive a revision with this `cluster.yaml`, and the rows of the
     /// others. An agent that has left the cluster or its revisions must not veto a change.
     fn recipients(&self, cluster: &Cluster) -> (Vec<(String, Client)>, Vec<[String; 3]>) {
-        let (mut recipients, mut skipped) = (vec![], self.skipped.clone());
+        let mut recipients = vec![];
+        let mut skipped = self.skipped.clone();
         for (name, client, own) in &self.accepting {
             match exclusion(name, own, &self.newest, cluster) {
                 Some(why) => skipped.push([name.clone(), "skipped".into(), why]),
@@ -222,7 +225,8 @@ pub(super) async fn deliver(
     files: Texts,
     delivery: &Delivery,
 ) -> Result<Outcome> {
-    let (format, newest) = (Format::or_default(delivery.output), &hosts.newest);
+    let format = Format::or_default(delivery.output);
+    let newest = &hosts.newest;
     if newest.number > 0 && files == newest.files && hosts.of_plane() == newest.number {
         match format {
             Format::Json => output::json(

@@ -45,7 +45,8 @@ enum Command {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let (identity, format) = (arguments.person.identity()?, Format::or_default(arguments.output));
+    let identity = arguments.person.identity()?;
+    let format = Format::or_default(arguments.output);
     super::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         match &arguments.command {

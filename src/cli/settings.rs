@@ -80,8 +80,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 fn show(names: &[String], person: &IdentityArguments, format: Option<Format>) -> Result<Outcome> {
-    let (identity, names) =
-        (person.identity()?, Vec::from_iter(names.iter().map(|name| name.to_lowercase())));
+    let identity = person.identity()?;
+    let names = Vec::from_iter(names.iter().map(|name| name.to_lowercase()));
     let request = CallRequest::NodeSettings { names: names.clone() };
     let replies = super::runtime()?
         .block_on(async { Client::of(&identity)?.ask_servers(&identity, &request).await })?;

@@ -423,7 +423,10 @@ fn run_seeds(range: &str, live: fn(u64, bool) -> chaos::Day) -> Result<Outcome> 
     let started = std::time::Instant::now();
     let sums: Vec<Sum> = std::thread::scope(|scope| {
         let worker = || {
-            let (mut runs, mut writes, mut events, mut broken) = (0, 0, 0, vec![]);
+            let mut runs = 0;
+            let mut writes = 0;
+            let mut events = 0;
+            let mut broken = vec![];
             let mut walked = Walked::default();
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);

@@ -92,7 +92,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         // An error in a cluster's files must not stop etcd.
         return super::member::run(&arguments.config, promote);
     }
-    let (files, runtime) = (PlaneFiles::read(&arguments.config)?, super::runtime()?);
+    let files = PlaneFiles::read(&arguments.config)?;
+    let runtime = super::runtime()?;
     let client = || Ok::<_, color_eyre::Report>(runtime.block_on(storage::etcd_client(&files))?);
     let etcd =
         || client()?.ok_or_else(|| eyre!("{} has no store.etcd", arguments.config.display()));
@@ -149,7 +150,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 /// Takes the plane's port, so that it neither runs nor starts meanwhile.
 fn lock(files: &PlaneFiles) -> Result<std::net::TcpListener> {
-    let (directory, user) = (&files.state_dir, rustix::process::geteuid().as_raw());
+    let directory = &files.state_dir;
+    let user = rustix::process::geteuid().as_raw();
     if let Some(owner) = directory.metadata().map(|m| m.uid()).ok().filter(|owner| *owner != user) {
         return Err(eyre!(
             "{} belongs to another user, who could not write the new files. Hint: sudo -u '#{owner}'",
@@ -169,7 +171,8 @@ fn with_term(
     let term = Standby::new(client, state.clone(), stored).take_over(os::wall())?;
     let result = std::thread::scope(|scope| {
         let (_working, done) = std::sync::mpsc::channel::<()>();
-        let (own, interval) = (&term, client.config().lease / 5);
+        let own = &term;
+        let interval = client.config().lease / 5;
         scope.spawn(move || {
             let is_due =
                 || done.recv_timeout(interval) == Err(std::sync::mpsc::RecvTimeoutError::Timeout);

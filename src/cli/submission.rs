@@ -205,7 +205,8 @@ pub(super) async fn missing_approvals(
     let request = Listing::fetch(client).await.ok()?.approvals.request?;
     let missing = request.missing_for(executor);
     (request.plan == *digest && missing > 0).then(|| {
-        let (plan, needed) = (digest.short(), counted(missing, "more approval"));
+        let plan = digest.short();
+        let needed = counted(missing, "more approval");
         format!(
             "plan {plan} needs {needed} from another user: quorate approve {plan} --reason TEXT"
         )
@@ -219,7 +220,8 @@ pub(super) async fn confirm_and_run(
     Confirmation { demoted, mut reason, break_glass }: Confirmation,
     format: Option<Format>,
 ) -> Result<Outcome> {
-    let (key, digest) = (approval_key(identity)?, plan.digest());
+    let key = approval_key(identity)?;
+    let digest = plan.digest();
     let demoted = match demoted {
         Some(name) => name,
         None if std::io::stdin().is_terminal() => {

@@ -328,10 +328,8 @@ impl File {
     /// Checks that `resource` fits the cluster, and that the file has the sections for it.
     fn check_sections(&self, path: &Path, engine: DatabaseKind) -> Result<(), Problem> {
         let own = self.resource.value.engine();
-        let (postgres, redis) = (
-            matches!(own, Some(DatabaseKind::Postgres | DatabaseKind::PostgresRedis)),
-            own.is_some_and(DatabaseKind::has_redis),
-        );
+        let postgres = matches!(own, Some(DatabaseKind::Postgres | DatabaseKind::PostgresRedis));
+        let redis = own.is_some_and(DatabaseKind::has_redis);
         let what = if own.is_some_and(|own| own != engine) {
             format!("resource does not match cluster.yaml, which has engine: {}", engine.word())
         } else if postgres && self.postgres.is_none() {

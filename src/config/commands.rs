@@ -107,7 +107,8 @@ impl CommandEntry {
                 Problem::at(path, &self.command, what).warn();
             }
         }
-        let (given, known) = (&self.permission.value, Privilege::ALL.iter().copied());
+        let given = &self.permission.value;
+        let known = Privilege::ALL.iter().copied();
         let permission = known.clone().find(|one| one.word() == given).ok_or_else(|| {
             let what =
                 format!("unknown permission {given:?}; expected one such as continuity:operate");

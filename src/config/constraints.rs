@@ -294,7 +294,8 @@ fn promotions(
     entries: &[PromotionEntry],
     cluster: &Cluster,
 ) -> Result<BTreeMap<NodeId, PromotionRule>, Problem> {
-    let (mut read, mut lines) = (vec![], BTreeMap::new());
+    let mut read = vec![];
+    let mut lines = BTreeMap::new();
     for entry in entries {
         let (node, rule) = promotion(path, entry, cluster)?;
         let earlier: &mut Vec<_> = lines.entry(node.clone()).or_default();

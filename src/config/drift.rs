@@ -71,7 +71,8 @@ pub fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting {
 /// The settings in a process's files. An absent file is an empty section, except for `agent.yaml`.
 pub fn settings(texts: &Texts) -> Settings {
     let section = |name: &str| {
-        let (text, mut keys) = (texts.get(&format!("{name}.yaml")), BTreeMap::new());
+        let text = texts.get(&format!("{name}.yaml"));
+        let mut keys = BTreeMap::new();
         let tree = text.and_then(|text| super::parse("".as_ref(), text).ok());
         tree.inspect(|tree| flatten(String::new(), tree, &mut keys));
         // A node may reach the planes by addresses of its own.
@@ -186,8 +187,9 @@ pub fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
         let Some((a, first)) = having.next() else { continue };
         for (b, second) in having {
             for own in first.keys().chain(second.keys()).collect::<BTreeSet<_>>() {
-                let (key, value_a, value_b) =
-                    (format!("{name}.{own}"), first.get(own), second.get(own));
+                let key = format!("{name}.{own}");
+                let value_a = first.get(own);
+                let value_b = second.get(own);
                 let is_missing = value_a.is_none() || value_b.is_none();
                 // A witness has no postgres section.
                 let is_per_node = PER_NODE.iter().any(|start| key.starts_with(start))

@@ -161,7 +161,8 @@ pub(crate) fn lines(
         |address: &str| has_route.then(|| format!("host all {ROUTE_USER} {address} scram-sha-256"));
     let mut lines = vec![];
     for node in &cluster.nodes {
-        let (addresses, label) = (addresses(node), format!(" # node {}", node.node_id));
+        let addresses = addresses(node);
+        let label = format!(" # node {}", node.node_id);
         if addresses.is_empty() {
             let block = file.lines().skip_while(|line| !line.starts_with(BEGIN));
             let block = block.take_while(|line| !line.starts_with(END));

@@ -22,7 +22,8 @@ pub(super) fn check_across(cluster: &Cluster) -> Result<(), String> {
     if across == Domain::Node {
         return Ok(());
     }
-    let (word, key) = (across.word(), format!("synchronous_across: {}", across.word()));
+    let word = across.word();
+    let key = format!("synchronous_across: {}", across.word());
     check_synchronous(cluster, &key)?;
     for node in cluster.voting_data_nodes() {
         if across == Domain::Site && node.site.is_empty() {

@@ -474,7 +474,8 @@ fn target(path: &Path, entry: &ChannelEntry) -> Result<Target, Problem> {
             Ok(Target::Slack(Endpoint::Secret(secret(&slack.url_from)?)))
         }
         (None, None, Some(pagerduty), None, None, None) => {
-            let (key, at) = (&pagerduty.routing_key_from, &entry.name);
+            let key = &pagerduty.routing_key_from;
+            let at = &entry.name;
             let usual = Spanned::new(PAGERDUTY.to_owned(), at.referenced, at.defined);
             Ok(Target::PagerDuty(
                 plain(path, pagerduty.url.as_ref().unwrap_or(&usual))?,
@@ -547,7 +548,8 @@ fn mail(path: &Path, entry: &MailEntry) -> Result<Mail, Problem> {
         let what = format!("{:?} is not a mail address", text.value);
         text.value.parse::<Mailbox>().map_err(|_| Problem::at(path, text, what))
     };
-    let (server, tls) = (server(path, &entry.server)?, entry.tls.unwrap_or(MailTls::Starttls));
+    let server = server(path, &entry.server)?;
+    let tls = entry.tls.unwrap_or(MailTls::Starttls);
     if entry.to.value.is_empty() {
         return Err(Problem::at(path, &entry.to, "to needs at least one address"));
     }

@@ -135,7 +135,8 @@ fn rows(schema: &Value, path: &str, page: &mut String) {
     let is_secret =
         ["file", "env", "command"].iter().all(|key| schema["properties"][key].is_object());
     let Some(keys) = schema["properties"].as_object().filter(|_| !is_secret) else { return };
-    let (mut keys, mut mode) = (Vec::from_iter(keys), String::new());
+    let mut keys = Vec::from_iter(keys);
+    let mut mode = String::new();
     keys.sort_by_key(|(name, _)| {
         list("required").iter().position(|key| key == *name).unwrap_or(usize::MAX)
     });
@@ -186,7 +187,8 @@ fn is_valid(module: &str, yaml: &str) -> bool {
 #[test]
 fn the_schemas_are_generated_from_the_code_and_accept_the_examples() {
     for (file, schema, _) in FILES {
-        let (module, mut schema) = (file.trim_end_matches(".yaml"), schema());
+        let module = file.trim_end_matches(".yaml");
+        let mut schema = schema();
         schema["title"] = format!("quorate {file}").into();
         assert_stored(&format!("assets/schemas/{module}.json"), &format!("{schema:#}\n"));
         let example =

@@ -131,8 +131,8 @@ pub(super) fn parse(
     revision: &Revision,
     sources: &Sources,
 ) -> Result<(Cluster, Policy, Allowlist), Problem> {
-    let (path, text) =
-        (sources.path("cluster.yaml"), |name| revision.files.get(name).map_or("", |text| &**text));
+    let path = sources.path("cluster.yaml");
+    let text = |name| revision.files.get(name).map_or("", |text| &**text);
     if revision.version != VERSION {
         let Revision { number, version, .. } = revision;
         return Err(Problem::file(

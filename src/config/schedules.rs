@@ -139,8 +139,8 @@ pub(crate) fn parse(
     let hash = Sha256::digest(cluster.as_str());
     let turn = Span::secs((spread * u64::from(u16::from_be_bytes([hash[0], hash[1]]))) >> 16);
     for entry in &file.jobs {
-        let (name, wrong) =
-            (entry.name.value.clone(), |what: String| Problem::at(path, &entry.name, what));
+        let name = entry.name.value.clone();
+        let wrong = |what: String| Problem::at(path, &entry.name, what);
         names::id(path, &entry.name, "name")?;
         if jobs.iter().any(|other| other.name == name) {
             return Err(wrong(format!("job {name:?} is listed twice")));
@@ -207,7 +207,8 @@ impl PlaneConfig {
         &self,
         check: impl Fn(&str, &BTreeMap<String, String>) -> Result<(), String>,
     ) -> Result<Vec<Job>, Problem> {
-        let (path, cluster) = (self.sources.path(FILE), &self.cluster);
+        let path = self.sources.path(FILE);
+        let cluster = &self.cluster;
         let is_shared =
             self.in_directory && path.parent() != self.sources.path("cluster.yaml").parent();
         let text = self.sources.texts().get(FILE);
@@ -238,7 +239,8 @@ impl PlaneConfig {
             }
         }
         if self.store.key.is_some() && jobs.iter().all(|job| job.work != Work::KeyRotation) {
-            let (name, limit) = ("(store key)".into(), Span::secs(43_200));
+            let name = "(store key)".into();
+            let limit = Span::secs(43_200);
             jobs.push(Job {
                 name,
                 place: None,

@@ -173,7 +173,8 @@ fn check_etcd(
     spanned: &Spanned<EtcdEntry>,
     [region, host]: [&Option<String>; 2],
 ) -> Result<EtcdConfig, Problem> {
-    let (entry, wrong) = (&spanned.value, |why| Err(Problem::at(path, spanned, why)));
+    let entry = &spanned.value;
+    let wrong = |why| Err(Problem::at(path, spanned, why));
     let name = entry.name.clone();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if !(1..=64).contains(&name.len()) || !name.chars().all(is_plain) {

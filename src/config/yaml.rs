@@ -161,7 +161,8 @@ fn describe(key: &str, value: Option<&String>, error: &str) -> String {
 impl File<'_> {
     /// Corrects the text at the error, or else describes it.
     fn correct(&mut self, error: &Error) -> Result<(), Problem> {
-        let (problem, error) = (Problem::from_yaml(self.path, error), error.without_snippet());
+        let problem = Problem::from_yaml(self.path, error);
+        let error = error.without_snippet();
         if let Error::SerdeMissingField { field, .. } = error {
             let found = self.empty.iter().rfind(|(key, _)| key == field);
             return Err(found.map_or(problem, |(_, empty)| empty.clone()));

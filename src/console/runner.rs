@@ -569,19 +569,22 @@ impl Runner {
             }
             Command::Day(cluster, node) => {
                 if let Some(way) = self.way(Some(&cluster)) {
-                    let (identity, events) = (way.identity.clone(), self.events.clone());
+                    let identity = way.identity.clone();
+                    let events = self.events.clone();
                     tokio::spawn(link::day(identity, events, cluster, node));
                 }
             }
             Command::Read(cluster, reading) => {
                 if let Some(way) = self.way(Some(&cluster)) {
-                    let (reader, events) = (way.reader.clone(), self.events.clone());
+                    let reader = way.reader.clone();
+                    let events = self.events.clone();
                     tokio::spawn(async move {
                         let found = reader.read(&reading).await;
                         events.send(Event::Read(reading, found)).await
                     });
                 } else {
-                    let (servers, events) = (self.servers.clone(), self.events.clone());
+                    let servers = self.servers.clone();
+                    let events = self.events.clone();
                     tokio::spawn(async move {
                         let found = without_plane(servers.as_deref(), &reading).await;
                         events.send(Event::Read(reading, found.map(Box::new))).await
@@ -670,8 +673,9 @@ impl Runner {
         let Some(way) = self.way(None) else {
             return self.model.tell("this needs a control plane", true);
         };
-        let (identity, events, name) =
-            (way.identity.clone(), self.events.clone(), self.file("audit-"));
+        let identity = way.identity.clone();
+        let events = self.events.clone();
+        let name = self.file("audit-");
         let runtime = tokio::runtime::Handle::current();
         self.model.tell("reading the audit log", false);
         tokio::task::spawn_blocking(move || {

@@ -54,7 +54,8 @@ impl Approvals {
         let Some(open) = self.open.as_ref().filter(|open| !open.given.is_empty()) else {
             return Ok(());
         };
-        let (plan, given) = (open.plan.short(), counted(open.given.len(), "approval"));
+        let plan = open.plan.short();
+        let given = counted(open.given.len(), "approval");
         let why = format!(
             "plan {plan} is pending with {given}, which a new plan would discard. Hint: execute \
              it, or withdraw it with `quorate dismiss {plan}`"
@@ -129,7 +130,8 @@ impl Controller {
 
     fn open_request(&mut self, transaction: &mut Transaction) {
         let Some(pending) = &self.engine.snapshot().pending else { return };
-        let (plan, timeout) = (&pending.plan, self.workflow().map(|workflow| workflow.timeout));
+        let plan = &pending.plan;
+        let timeout = self.workflow().map(|workflow| workflow.timeout);
         let lost_approvals = |past: &&PastRequest| {
             past.ending == Ending::Invalidated
                 && !past.approved_by.is_empty()
@@ -161,8 +163,8 @@ impl Controller {
             return;
         };
         let given = self.counting(&open.plan, None, transaction.wall).len();
-        let (missing, eligible) =
-            (workflow.required.saturating_sub(given), self.eligible(workflow));
+        let missing = workflow.required.saturating_sub(given);
+        let eligible = self.eligible(workflow);
         if missing == 0 {
             return;
         }
@@ -329,7 +331,8 @@ impl Controller {
         let signatures = self.signatures(&plan, &signature, transaction.wall);
         let requested_by = self.approvals.requester().unwrap_or(&who).to_owned();
         if let Some(open) = self.approvals.open.as_ref().filter(|_| signature.plan != plan) {
-            let (summary, reason) = (open.summary.clone(), signature.reason.clone());
+            let summary = open.summary.clone();
+            let reason = signature.reason.clone();
             let text = format!(
                 "BREAK-GLASS: {who} executes plan {} ({summary}) without approvers: {reason}. \
                  Another approver has to review it",

@@ -31,8 +31,10 @@ impl Controller {
     }
 
     fn request_view(&self) -> Option<RequestView> {
-        let (view, open) = (self.engine.view(), self.approvals.open.as_ref()?);
-        let (plan, workflow) = (view.plan.as_ref()?, self.workflow());
+        let view = self.engine.view();
+        let open = self.approvals.open.as_ref()?;
+        let plan = view.plan.as_ref()?;
+        let workflow = self.workflow();
         let counting = self.counting(&open.plan, None, view.made);
         let approvals = open.given.iter().filter(|(approval, _)| counting.contains(&approval));
         let demoted = plan.demoted().map_or("", NodeId::as_str);

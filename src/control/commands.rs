@@ -95,8 +95,8 @@ impl Controller {
         digest: &Digest,
         ended: (Exit, Vec<String>),
     ) -> Decision {
-        let (mut transaction, surroundings) =
-            (Transaction::new(now, wall, super::runbooks::KIND), self.surroundings());
+        let mut transaction = Transaction::new(now, wall, super::runbooks::KIND);
+        let surroundings = self.surroundings();
         self.runs.command_ended(digest, ended, surroundings.facts(wall));
         self.advance_runs(&mut transaction);
         transaction.decision

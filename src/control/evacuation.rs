@@ -118,7 +118,8 @@ impl Controller {
         wall: WallTime,
         others: &[&ClusterView],
     ) -> Decision {
-        let (own, mut transaction) = (self.engine.view(), Transaction::new(now, wall, EVACUATION));
+        let own = self.engine.view();
+        let mut transaction = Transaction::new(now, wall, EVACUATION);
         let primaries = others.iter().filter_map(|other| regions::primary_region(other));
         self.stranded = primaries.filter(|region| regions::has_failed(own, region)).count();
         let open = self.evacuation.clone().filter(|own| !own.part.standing.has_ended());
@@ -141,7 +142,8 @@ impl Controller {
 
     /// The state of a part whose plan is no longer pending. A failover that left the region counts too.
     fn standing_of(&self, part: &EvacuationPart) -> Standing {
-        let (view, terms) = (self.engine.view(), &part.terms);
+        let view = self.engine.view();
+        let terms = &part.terms;
         let has_left = regions::primary_region(view).is_some_and(|region| region != terms.leave);
         let counts = |run: &&crate::model::view::RunView| {
             run.plan == part.plan

@@ -26,7 +26,8 @@ fn observation<'a>(
     drill: Option<&'a ActiveDrill>,
     wall: WallTime,
 ) -> Observation<'a> {
-    let (stabilise, drill) = (engine.policy().stabilise, drill.map(|active| active.drill.as_str()));
+    let stabilise = engine.policy().stabilise;
+    let drill = drill.map(|active| active.drill.as_str());
     Observation { view, wall, stabilise, drill }
 }
 
@@ -141,7 +142,8 @@ impl Controller {
         let (rule, text, data) = match request.clone() {
             DrillRequest::Start { drill, title, runbook, lasts } => {
                 let text = format!("drill {drill} started by {who}: {title}");
-                let (by, started) = (who.to_owned(), transaction.wall);
+                let by = who.to_owned();
+                let started = transaction.wall;
                 let deadline = started + lasts.min(DRILL_MAX) + REPORT_WITHIN;
                 self.drill = Some(ActiveDrill {
                     drill,
@@ -189,7 +191,8 @@ impl Controller {
         let DrillReport { drill, score, ending, .. } = &report;
         let mut text = format!("drill {drill} {result} with score {score}: {ending}");
         text.extend(report.left.iter().map(|left| format!("; left: {left}")));
-        let (text, data) = (visible(&text).into_owned(), json!({ "report": report }));
+        let text = visible(&text).into_owned();
+        let data = json!({ "report": report });
         self.record(transaction, (rules::DRILL_ENDED, DRILL), who, text, data);
     }
 }

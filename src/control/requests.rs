@@ -167,7 +167,8 @@ impl Controller {
                 let snapshot = self.engine.snapshot();
                 let made = snapshot.pending.as_ref().filter(|_| snapshot.plans > before);
                 let made = made.ok_or_else(|| NotDone::new("plan", self.engine.refusal()))?;
-                let (plan, digest) = (Box::new(made.plan.clone()), made.digest.clone());
+                let plan = Box::new(made.plan.clone());
+                let digest = made.digest.clone();
                 return Ok(CallReply::Plan { plan, digest });
             }
             PersonOrder::Execute { plan, demoted, approval } => {

@@ -75,7 +75,8 @@ impl Controller {
         who: &str,
         request: &RunbookRequest,
     ) -> Result<CallReply, Rejection> {
-        let (wall, surroundings) = (transaction.wall, self.surroundings());
+        let wall = transaction.wall;
+        let surroundings = self.surroundings();
         let facts = surroundings.facts(wall);
         let run = match request {
             RunbookRequest::Start { runbook, params } => {

@@ -13,7 +13,8 @@ pub(super) fn steps(
     ended: &[Option<Span>],
 ) -> Vec<DebriefStep> {
     let line = |(at, defined): (usize, &crate::runbook::Step)| {
-        let (step, expected) = (run.and_then(|run| run.steps.get(at)), drill.path.contains(&at));
+        let step = run.and_then(|run| run.steps.get(at));
+        let expected = drill.path.contains(&at);
         let result = step.and_then(|step| step.result.as_ref());
         let by =
             result.filter(|r| r.by != "plane").map(|r| format!(" by {}", r.by)).unwrap_or_default();

@@ -66,8 +66,8 @@ impl Journal {
     }
 
     pub(super) fn save(&self) -> Result<(), LabError> {
-        let (path, text) =
-            (self.dir.join("drill.json"), serde_json::to_string(self).unwrap_or_default());
+        let path = self.dir.join("drill.json");
+        let text = serde_json::to_string(self).unwrap_or_default();
         os::write_durably(&path, text).map_err(|e| LabError(format!("{}: {e}", path.display())))
     }
 

@@ -182,7 +182,8 @@ impl Drill {
 
 /// The steps of a run in which nothing fails and every question gets its first answer.
 fn main_path(runbook: &Runbook, last: Option<usize>) -> Vec<usize> {
-    let (mut path, mut at) = (vec![], 0);
+    let mut path = vec![];
+    let mut at = 0;
     while let Some(step) = runbook.steps.get(at).filter(|_| !path.contains(&at)) {
         path.push(at);
         at = match &step.body {
@@ -195,7 +196,8 @@ fn main_path(runbook: &Runbook, last: Option<usize>) -> Vec<usize> {
 }
 
 fn lab_options(checker: &Checker<'_>, entry: &Spanned<LabEntry>) -> Result<Options, Problem> {
-    let (lab, default) = (&entry.value, Options::default());
+    let lab = &entry.value;
+    let default = Options::default();
     let (nodes, regions) = (lab.nodes.unwrap_or(default.nodes), lab.regions.unwrap_or(1));
     let synchronous_standbys = lab.synchronous_standbys.unwrap_or(1);
     for (key, value, least, most) in [
@@ -253,7 +255,8 @@ impl Parser<'_> {
             Cut::Network => Fault::CutNetwork,
             Cut::Replication => Fault::CutReplication,
         });
-        let (heals, cue) = (heal.as_ref().map(|_| Fault::Heal), cue.clone().map(Fault::Cue));
+        let heals = heal.as_ref().map(|_| Fault::Heal);
+        let cue = cue.clone().map(Fault::Cue);
         let mut faults = [kill.map(Fault::Kill), freeze.map(Fault::Freeze), cut, heals, cue]
             .into_iter()
             .flatten();

@@ -164,7 +164,8 @@ impl Runner {
         inputs: &mut mpsc::Receiver<DrillInput>,
         mut show: impl FnMut(DrillProgress),
     ) -> Result<DrillReport, DrillError> {
-        let (client, lab) = (client(identity)?, Lab::open(&self.setup.dir).ok());
+        let client = client(identity)?;
+        let lab = Lab::open(&self.setup.dir).ok();
         let key = self.setup.auto.then(|| ApprovalKey::of(identity)).transpose().map_err(failed)?;
         let reading = Duration::from_secs(if self.setup.auto { 0 } else { 4 });
         let scripted = lab.as_ref().filter(|_| self.setup.solo);
@@ -192,12 +193,11 @@ impl Runner {
         }
         let mut remedied = None;
         let mut session = Session::new(drill, &identity.name, self.setup.auto, view);
-        let (started, mut participant_left) = (Instant::now(), false);
+        let started = Instant::now();
+        let mut participant_left = false;
         while session.ending().is_none() {
-            let (view, gap) = (
-                measure::picture(&client).await.ok(),
-                load.as_mut().map(BackgroundLoad::longest_gap),
-            );
+            let view = measure::picture(&client).await.ok();
+            let gap = load.as_mut().map(BackgroundLoad::longest_gap);
             let is_fresh = view.is_some();
             for effect in session.advance(Span::from(started.elapsed()) + skipped, view, gap) {
                 if let Err(error) = self.carry_out(&client, &effect).await {
@@ -407,9 +407,11 @@ pub async fn end(
     if !faults::is_drill(dir) {
         return Ok(vec![]);
     }
-    let (mut journal, mut left) = (Journal::open(dir)?, vec![]);
+    let mut journal = Journal::open(dir)?;
+    let mut left = vec![];
     let lab = Lab::open(dir).ok();
-    let (stays, on_cluster) = (keep && lab.is_some(), lab.is_none() && journal.started);
+    let stays = keep && lab.is_some();
+    let on_cluster = lab.is_none() && journal.started;
     if stays || on_cluster {
         let identity = match &lab {
             Some(lab) => Identity::read(&lab.identity("operator")).map_err(failed)?,

@@ -66,7 +66,9 @@ impl FleetPlan {
     }
     /// Each cluster's part, in order, without its plan yet.
     pub fn parts(&self) -> Vec<EvacuationPart> {
-        let (id, total, mut parts) = (self.digest(), self.moves().count(), vec![]);
+        let id = self.digest();
+        let total = self.moves().count();
+        let mut parts = vec![];
         for (wave, moves) in self.waves.iter().enumerate() {
             let after = parts.len();
             parts.extend(moves.iter().map(|change| EvacuationPart {

@@ -111,7 +111,8 @@ pub(crate) async fn write(
     let beside = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let in_memory = if super::is_stream(&path) { usize::MAX } else { 0 };
     let spool = tempfile::spooled_tempfile_in(in_memory, beside.unwrap_or(Path::new(".")));
-    let (mut sealed, mut size) = (GzEncoder::new(spool, Compression::fast()), 0);
+    let mut sealed = GzEncoder::new(spool, Compression::fast());
+    let mut size = 0;
     let filter = Filter { from: scope.from, to: scope.to, ..Filter::default() };
     let last = super::fetch(client, ExportFormat::Jsonl, filter, progress, |lines| {
         size += lines.len();
@@ -150,7 +151,8 @@ pub(crate) async fn write(
     add("jobs.json", json(&history.jobs)?)?;
     add("role-changes.json", json(&history.role_changes.items)?)?;
     for found in &history.incidents.items {
-        let (records, number) = (client.timeline(found).await?, Incident::number_of(&found.id));
+        let records = client.timeline(found).await?;
+        let number = Incident::number_of(&found.id);
         let stem = format!("incidents/inc-{}", number.unwrap_or_default());
         add(&format!("{stem}.md"), postmortem::markdown(found, &records, os::wall()))?;
         add(&format!("{stem}.json"), json(&document(found, &records))?)?;

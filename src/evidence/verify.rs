@@ -59,7 +59,8 @@ pub(crate) fn file(path: &Path, ca: Option<&Path>, lines: &mut Vec<String>) -> R
     } else {
         lines.push(format!("extract of {} records verified: {}", export.count, export.filter));
     }
-    let (at, by) = (at.seconds(), visible(&export.requested_by));
+    let at = at.seconds();
+    let by = visible(&export.requested_by);
     if let Some(words) = accepted_loss {
         lines.push(format!("the log is INCOMPLETE; {}", visible(words)));
     }
@@ -137,7 +138,8 @@ struct Heads {
 
 impl Heads {
     async fn fetch(identity: &Identity, lines: &mut Vec<String>) -> Result<Self> {
-        let (mut heads, mut notices) = (Self::default(), std::collections::BTreeSet::new());
+        let mut heads = Self::default();
+        let mut notices = std::collections::BTreeSet::new();
         // The plane may name further witnesses, but cannot leave one out.
         let mut agents = identity.agents.clone();
         agents.extend(Client::with_current_agents(identity).await?.agents);
@@ -192,7 +194,8 @@ impl Heads {
 }
 
 async fn of_agent(agent: &Client) -> Result<Vec<Statement>, String> {
-    let (mut all, mut next) = (vec![], Some(0));
+    let mut all = vec![];
+    let mut next = Some(0);
     while let Some(offset) = next {
         match agent.call(&CallRequest::AuditHeads { offset }).await.map_err(|e| e.to_string())? {
             CallReply::AuditHeads { heads, next: more } => {
@@ -214,7 +217,8 @@ pub(crate) async fn plane(
     lines: &mut Vec<String>,
 ) -> Result<bool> {
     // The heads come first: the log may grow meanwhile, but never shrink.
-    let (mut heads, mut verifier) = (Heads::fetch(identity, lines).await?, Verifier::default());
+    let mut heads = Heads::fetch(identity, lines).await?;
+    let mut verifier = Verifier::default();
     let each = |page: &str| {
         for line in page.lines() {
             let record: Stored<'_> = serde_json::from_str(line).map_err(|error| Broken {

@@ -25,7 +25,8 @@ const QUOTED_MAX: usize = 120;
 
 impl Code {
     pub(crate) fn about(self, subject: impl ToString) -> Finding {
-        let (rule, subject) = (self.rule(), subject.to_string());
+        let rule = self.rule();
+        let subject = subject.to_string();
         let summary = rule.summary.replace("{}", &subject);
         Finding {
             code: self.word().into(),

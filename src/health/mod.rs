@@ -60,7 +60,8 @@ pub(crate) fn assess(view: &mut ClusterView, sources: Sources<'_>) {
 
 /// The findings, worst first.
 fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessment) {
-    let (case, mut answers) = (Case::new(view, sources), Answers::default());
+    let case = Case::new(view, sources);
+    let mut answers = Answers::default();
     Part::ALL.iter().for_each(|part| checks::ask(*part, &case, &mut answers));
     let (mut findings, mut parts, unknown) = answers.finish();
     if view.supervisor.is_some() {

@@ -71,10 +71,9 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
     }
     if incident.application_outage(now) > incident.outage(now) {
         let lasts = incident.application_outages.last().is_some_and(|last| last.until.is_none());
-        let (length, so_far) = (
-            incident.at_least().to_owned() + &number::span(incident.application_outage(now)),
-            if lasts { " so far" } else { "" },
-        );
+        let length =
+            incident.at_least().to_owned() + &number::span(incident.application_outage(now));
+        let so_far = if lasts { " so far" } else { "" };
         facts.insert(3, ("Applications", format!("could not write for {length}{so_far}")));
     }
     facts.extend(incident.acknowledged.map(|at| ("Acknowledged", after(at))));

@@ -117,7 +117,8 @@ impl Report {
         view: &ClusterView,
         objective: f64,
     ) -> Self {
-        let (measured, view) = (history.reliability, &*view.assessed());
+        let measured = history.reliability;
+        let view = &*view.assessed();
         let Reliability { observed_ms, downtime_ms, failures, .. } = measured;
         let down = (observed_ms > 0).then(|| downtime_ms as f64 / observed_ms as f64);
         let budget = (observed_ms as f64 * (100.0 - objective) / 100.0).round() as i64;
@@ -156,7 +157,8 @@ impl Report {
         let nines = self.nines.map(|nines| format!(" ({nines:.1} nines)")).unwrap_or_default();
         let left = self.error_budget_remaining_ms;
         let how = if left < 0 { "overspent by" } else { "remaining:" };
-        let (objective, budget) = (self.objective_percent, time(self.error_budget_ms));
+        let objective = self.objective_percent;
+        let budget = time(self.error_budget_ms);
         let mut figures = vec![
             ("Period", format!("{} to {} ({})", self.from, self.to, time(observed_ms))),
             ("Availability", availability + &nines),
@@ -250,7 +252,8 @@ fn checklist(
     let unmeasured = |name, why: &str| item(name, None, why.to_owned());
     // Whether all of several results are good; unknown if there are none.
     let all = |good: usize, of: usize| (of > 0).then_some(good == of);
-    let (policy, known) = (&config.policy, view.state != ClusterState::Unknown);
+    let policy = &config.policy;
+    let known = view.state != ClusterState::Unknown;
     let changes = history.role_changes.items.iter();
     let failovers: Vec<_> = changes.clone().filter(|c| c.kind == PlanKind::Failover).collect();
     let verified = failovers.iter().filter(|c| c.outcome == Some(Outcome::Verified)).count();

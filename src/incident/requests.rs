@@ -55,7 +55,8 @@ impl Incidents {
                     events.extend(self.resolve(now.wall));
                 }
                 let incident = self.find(id)?;
-                let (by, at) = (who.to_owned(), now.wall);
+                let by = who.to_owned();
+                let at = now.wall;
                 incident.review = Some(IncidentReview { by, at, findings: findings.clone() });
                 incident.status = IncidentStatus::Closed;
                 (rules::INCIDENT_CLOSED, format!("closed by {who}: {}", findings.cause), incident)

@@ -128,15 +128,17 @@ impl Incidents {
     /// records only mark where observation begins.
     pub fn observe(&mut self, now: Observation<'_>, records: &[ChainedRecord]) -> Vec<Event> {
         let view = &*now.view.assessed();
-        let (now, state, was_open) =
-            (Observation { view, ..now }, state(view), self.watch.open.is_some());
+        let now = Observation { view, ..now };
+        let state = state(view);
+        let was_open = self.watch.open.is_some();
         let was_out = self
             .watch
             .open
             .as_ref()
             .is_some_and(|open| open.outages.last().is_some_and(|last| last.until.is_none()));
         let outages = self.watch.open.as_ref().map_or(0, |open| open.outages.len());
-        let (first_call, before) = (self.watch.seen.is_none(), self.seen().unwrap_or(0));
+        let first_call = self.watch.seen.is_none();
+        let before = self.seen().unwrap_or(0);
         for ChainedRecord { number, hash, record, .. } in records {
             self.watch.seen = Some((*number, hash.clone()));
             if !first_call {
@@ -336,7 +338,8 @@ impl Incidents {
             self.watch.unwatched = Some(Unwatched::EndedBy(run.plan.clone()));
         }
         if (run.body.kind, outcome) == (PlanKind::Failover, Outcome::Verified) {
-            let (outage, drill) = (run.rto.unwrap_or_default(), now.drill.map(ToOwned::to_owned));
+            let outage = run.rto.unwrap_or_default();
+            let drill = now.drill.map(ToOwned::to_owned);
             self.watch.last_failover =
                 Some(LastFailover { at, outage, outage_is_lower_bound, drill });
         }
@@ -504,7 +507,8 @@ impl Incident {
     /// Extends the database's outages until a write through a route succeeds. While that is unknown, an
     /// outage neither begins nor ends.
     fn follow_applications(&mut self, now: Observation<'_>) {
-        let (writes, all) = (now.view.writes(), &mut self.application_outages);
+        let writes = now.view.writes();
+        let all = &mut self.application_outages;
         let counted = all.last().and_then(|last| last.until);
         let database =
             self.outages.last().filter(|last| last.until.is_none() || last.until > counted);

@@ -136,7 +136,8 @@ impl Lab {
     /// # Errors
     /// If a cluster does not become ready, or a step fails.
     pub async fn create_link(&self) -> Result<(), LabError> {
-        let (peers, mut servers) = (self.peers(), vec![]);
+        let peers = self.peers();
+        let mut servers = vec![];
         if peers.is_empty() {
             return Ok(());
         }

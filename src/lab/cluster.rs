@@ -181,7 +181,8 @@ impl Lab {
             }
         }
         let nodes: Vec<String> = (1..=options.nodes).map(|i| format!("node-{i}")).collect();
-        let (mut blocks, mut ports) = (vec![], Vec::<Ports>::new());
+        let mut blocks = vec![];
+        let mut ports = Vec::<Ports>::new();
         for _ in 0..options.clusters {
             let mut block = Block::reserve().map_err(io("no free ports"))?;
             let mut own = Ports::find(&mut block, &nodes).map_err(io("no free ports"))?;
@@ -400,7 +401,8 @@ impl Lab {
         input: Stdio,
         log: &str,
     ) -> Result<u32, LabError> {
-        let (program, log) = (&self.state.program, self.dir.join(log));
+        let program = &self.state.program;
+        let log = self.dir.join(log);
         process::start(program, args, self.state.user.as_ref(), input, &log, environment)
             .map_err(io("starting a process"))
     }

@@ -227,7 +227,8 @@ fn plane_file(
 /// Writes every file of the lab. There is one set of ports for each cluster.
 pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Ports]) -> Written {
     // The authority's key is never written to disk.
-    let (authority, mut files) = (Authority::new("quorate lab", None)?, FileSet::default());
+    let authority = Authority::new("quorate lab", None)?;
+    let mut files = FileSet::default();
     let issue = |files: &mut FileSet, name: &str, directory: &str| {
         let issued = authority.issue(name, Usage::Service, None);
         issued.map(|issued| files.add_certificate(Path::new(directory), &authority, &issued))
@@ -412,8 +413,9 @@ fn add_agents(
     nodes: &[String],
     (index, ports): (usize, &Ports),
 ) -> Written {
-    let (id, home, up) =
-        (&*cluster_id(index), home(index), if index == 0 { ".." } else { "../.." });
+    let id = &*cluster_id(index);
+    let home = home(index);
+    let up = if index == 0 { ".." } else { "../.." };
     for node in nodes {
         // All clusters of a lab have the same node names.
         let issued =

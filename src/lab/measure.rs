@@ -205,7 +205,8 @@ async fn once_under(
     let workload = workload.start(&target).await?;
     let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let running = tokio::spawn({
-        let (target, stop, count) = (target, Arc::clone(&stop), Arc::clone(&count));
+        let stop = Arc::clone(&stop);
+        let count = Arc::clone(&count);
         async move { load::run(&target, stop, count).await }
     });
     reach(&count, 200).await?;

@@ -62,7 +62,8 @@ pub async fn run(dir: &Path, links: Vec<Link>) -> std::io::Result<()> {
 
 async fn serve(listener: TcpListener, link: Link, cut: watch::Receiver<Cuts>) {
     while let Ok((inward, _)) = listener.accept().await {
-        let (link, mut cut) = (link.clone(), cut.clone());
+        let link = link.clone();
+        let mut cut = cut.clone();
         tokio::spawn(async move {
             if open(&link, &mut cut).await.is_err() {
                 return;

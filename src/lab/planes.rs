@@ -39,7 +39,8 @@ pub(super) fn etcd_program() -> Result<PathBuf, LabError> {
 }
 
 fn leads(monitoring: u16) -> std::io::Result<bool> {
-    let (mut stream, mut status) = (TcpStream::connect(("127.0.0.1", monitoring))?, [0; 12]);
+    let mut stream = TcpStream::connect(("127.0.0.1", monitoring))?;
+    let mut status = [0; 12];
     stream.set_read_timeout(Some(ANSWER_MAX))?;
     stream.write_all(b"GET /health/leader HTTP/1.0\r\n\r\n")?;
     stream.read_exact(&mut status).map(|()| status.ends_with(b"200"))

@@ -172,7 +172,8 @@ impl Ports {
             self.sentinel.insert(node.clone(), block.take()?);
         }
         for link in self.links.clone().into_iter().filter(|link| link.what == "postgres") {
-            let (listen, target) = (block.take()?, self.redis[&link.to]);
+            let listen = block.take()?;
+            let target = self.redis[&link.to];
             self.links.push(Link { what: "redis".into(), listen, target, ..link });
         }
         Ok(())
@@ -186,7 +187,8 @@ impl Ports {
         needs_etcd: bool,
     ) -> io::Result<()> {
         for _ in 1..planes {
-            let (listen, monitoring) = (block.take()?, Some(block.take()?));
+            let listen = block.take()?;
+            let monitoring = Some(block.take()?);
             let api = Some((block.take()?, block.take()?));
             self.other_planes.push(PlanePorts { listen, monitoring, api });
         }
@@ -207,7 +209,9 @@ impl Ports {
     pub(super) fn link_planes(&mut self, block: &mut Block) -> io::Result<()> {
         for from in self.agent.keys() {
             for plane in self.planes() {
-                let (from, to, what) = (from.clone(), "plane".into(), "plane".into());
+                let from = from.clone();
+                let to = "plane".into();
+                let what = "plane".into();
                 self.links.push(Link {
                     from,
                     to,

@@ -171,7 +171,8 @@ impl Claim {
         }
         let loose = self.unstopped_primaries(attested);
         let fence = loose.iter().map(|(_, rung)| *rung).fold(worst, Ord::max);
-        let (fetch, loss) = (self.fetch(), self.assessment.loss());
+        let fetch = self.fetch();
+        let loss = self.assessment.loss();
         let fences = fence == FenceRung::SyncFenced;
         let not_fenced = if fences { self.not_fenced() } else { vec![] };
         Standing::Won(Win { fence, last_fence: worst, loose, not_fenced, fetch, loss })

@@ -185,7 +185,8 @@ impl Holder {
 
     /// Begins a change of the voter set, by one voter.
     pub fn begin_change(&mut self, set: VoterSet, now: Timestamp) {
-        let (from, since) = (self.round + 1, now);
+        let from = self.round + 1;
+        let since = now;
         self.next =
             Some(Change { set, since, from, have: BTreeSet::new(), grants: BTreeMap::new() });
     }

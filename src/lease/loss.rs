@@ -44,7 +44,9 @@ impl Account {
         has_data: bool,
         released: Vec<ReleaseNotice>,
     ) -> Self {
-        let (reply, known, unsynchronised) = (BTreeMap::new(), vec![], Excluded::Unsynchronised);
+        let reply = BTreeMap::new();
+        let known = vec![];
+        let unsynchronised = Excluded::Unsynchronised;
         let database = Capabilities::default();
         Self {
             voters,
@@ -266,9 +268,11 @@ impl Account {
     /// The data-loss assessment from the voters' evidence alone: the worst over all epochs that may
     /// have had writes.
     pub fn loss(&self) -> LossAccount {
-        let (reply, needed) = (self.testimonies.len(), self.voters.majority());
+        let reply = self.testimonies.len();
+        let needed = self.voters.majority();
         if reply < needed {
-            let (voters, forecast) = (self.voters.members.len(), self.forecast);
+            let voters = self.voters.members.len();
+            let forecast = self.forecast;
             return Basis::TooFew { said: reply, voters, needed, forecast }.unknown();
         }
         if self.is_incomplete() {
@@ -284,7 +288,8 @@ impl Account {
                 && !planted(Bug::UnprovedLine)
         };
         if let Some((voter, _)) = self.testimonies.iter().find(unproved) {
-            let (node, timeline) = (voter.node.clone(), reached.unwrap_or_default());
+            let node = voter.node.clone();
+            let timeline = reached.unwrap_or_default();
             return Basis::UnprovedLine { node, timeline }.unknown();
         }
         self.known_loss()
@@ -324,7 +329,8 @@ impl Account {
         if !self.database.durable_writes {
             return Some(self.loss_from_memory(entry, release));
         }
-        let (holder, forecast) = (entry.holder.node.clone(), self.forecast);
+        let holder = entry.holder.node.clone();
+        let forecast = self.forecast;
         let by_its_log = |basis: Basis| {
             let by = vec![entry.holder.node.clone()];
             Some(
@@ -464,7 +470,9 @@ impl Account {
         }
         let set = entry.sync.sets.last().cloned().unwrap_or_default();
         let by: Vec<NodeId> = self.sync_grants(&set).map(|voter| voter.node.clone()).collect();
-        let (k, of, forecast) = (set.k, set.members.len(), self.forecast);
+        let k = set.k;
+        let of = set.members.len();
+        let forecast = self.forecast;
         let basis = Basis::StandbysGrant { k, of, by: by.clone(), forecast };
         basis.proves(by, &excluded(entry, Some(self.unsynchronised.clone())))
     }

@@ -7,7 +7,8 @@ const RAW_BYTE_BASE: u32 = 0x0010_FF00;
 /// Reads a value that follows its opening quote. Also returns what follows the closing quote; `None` if
 /// there is none.
 pub(crate) fn unquote(text: &str) -> (String, Option<String>) {
-    let (mut value, mut rest) = (String::new(), None);
+    let mut value = String::new();
+    let mut rest = None;
     let mut letters = text.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {

@@ -194,7 +194,8 @@ impl Losses {
             None { .. } => "none".to_owned(),
             AtMost { .. } | Unknown { .. } => loss.short(),
         };
-        let (postgres, redis) = (&self.postgres, &self.redis);
+        let postgres = &self.postgres;
+        let redis = &self.redis;
         let proof = format!(
             "PostgreSQL {}, Redis {}: {}; {}",
             of(postgres),

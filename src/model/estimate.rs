@@ -35,9 +35,13 @@ impl LagLimits {
 
     /// The line for `cluster.yaml`.
     pub(crate) fn line(self) -> String {
-        let (lag, bytes) = (humantime::format_duration(self.max_lag.std()), self.max_lag_bytes);
-        let bytes =
-            if bytes % (1 << 20) == 0 { format!("{}MiB", bytes >> 20) } else { bytes.to_string() };
+        let lag = humantime::format_duration(self.max_lag.std());
+        let bytes = self.max_lag_bytes;
+        let bytes = if bytes.is_multiple_of(1 << 20) {
+            format!("{}MiB", bytes >> 20)
+        } else {
+            bytes.to_string()
+        };
         format!("accept_estimated_loss: {{max_lag: {lag}, max_lag_bytes: {bytes}}}\n")
     }
 }

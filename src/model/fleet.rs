@@ -52,7 +52,8 @@ impl ClusterSummary {
 
     /// A cluster that the plane is not managing at the moment.
     pub fn unknown(cluster: ClusterId, why: String) -> Self {
-        let (state, why) = (ClusterState::Unknown, format!("failover is unavailable: {why}"));
+        let state = ClusterState::Unknown;
+        let why = format!("failover is unavailable: {why}");
         Self {
             cluster,
             state,

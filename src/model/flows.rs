@@ -47,7 +47,8 @@ impl Flow {
     }
 
     fn violates(&mut self, class: &str, allowed: Vec<String>, problem: Option<String>) {
-        let (node, region) = (NodeId::new(&self.name), self.region.clone().unwrap_or_default());
+        let node = NodeId::new(&self.name);
+        let region = self.region.clone().unwrap_or_default();
         self.violations.push(Violation { node, region, class: class.into(), allowed, problem });
     }
 }
@@ -147,7 +148,8 @@ impl Survey<'_> {
             unknown.remove(name);
         }
         for link in cluster.links.iter().filter(|link| link.publishes) {
-            let (name, sender) = (flow_name(link), link.object_name(&link.own));
+            let name = flow_name(link);
+            let sender = link.object_name(&link.own);
             let statuses = self
                 .links
                 .iter()
@@ -208,8 +210,9 @@ impl Survey<'_> {
     }
 
     fn judge(&self, flow: &mut Flow, class: &str) {
-        let (rules, now, is_primary) =
-            (&self.policy.constraints.residency, self.view.made, flow.kind == "primary");
+        let rules = &self.policy.constraints.residency;
+        let now = self.view.made;
+        let is_primary = flow.kind == "primary";
         let place = |region: &String| {
             if is_primary {
                 rules.of_primary(class, region, now)

@@ -130,7 +130,8 @@ impl NodeReport {
 
     /// WAL on `primary` that this node has not replayed, in bytes; `None` if unknown.
     pub fn replay_lag_behind(&self, primary: &NodeReport) -> Option<u64> {
-        let (end, here) = (primary.resource.position, &self.resource);
+        let end = primary.resource.position;
+        let here = &self.resource;
         let known = here.state == ResourceState::Standby
             && here.position.timeline == end.timeline
             && here.replayed > Lsn(0);

@@ -81,7 +81,8 @@ impl Limits {
     /// Compares a value with the limits.
     pub fn judge(&self, text: &str) -> Reading {
         let number = |text: &str| text.trim().parse::<f64>().ok().filter(|value| value.is_finite());
-        let (value, quoted) = (number(text), text.chars().take(QUOTED_MAX).collect::<String>());
+        let value = number(text);
+        let quoted = text.chars().take(QUOTED_MAX).collect::<String>();
         let past = |(below, above): (Option<f64>, Option<f64>)| {
             let (value, side) = (value?, |side, limit: f64| format!("{quoted} is {side} {limit}"));
             let low = below.filter(|limit| value < *limit).map(|limit| side("below", limit));

@@ -28,7 +28,9 @@ pub fn violations(cluster: &Cluster, policy: &Policy, now: WallTime) -> Vec<Viol
     for Node { node_id, region, .. } in cluster.data_nodes() {
         for class in &cluster.data_classes {
             if let Resides::Refused(allowed) = policy.constraints.residency.of(class, region, now) {
-                let (node, region, class) = (node_id.clone(), region.clone(), class.clone());
+                let node = node_id.clone();
+                let region = region.clone();
+                let class = class.clone();
                 found.push(Violation { node, region, class, allowed, problem: None });
             }
         }
@@ -80,8 +82,9 @@ impl Transfer {
         policy: &Policy,
         now: WallTime,
     ) -> Option<Self> {
-        let (node, from, to) =
-            (standby.node_id.clone(), primary.region.clone(), standby.region.clone());
+        let node = standby.node_id.clone();
+        let from = primary.region.clone();
+        let to = standby.region.clone();
         let (mut allowed, mut exceptions, mut forbidden) = (vec![], vec![], vec![]);
         for class in &cluster.data_classes {
             match policy.constraints.residency.of(class, &to, now) {

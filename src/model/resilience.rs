@@ -147,8 +147,12 @@ impl Places {
 impl DomainLoss {
     /// A loss that interrupts nothing.
     pub(crate) fn harmless(kind: Domain, name: String, nodes: Vec<NodeId>) -> Self {
-        let (writes, loss, downtime_ms) = (Returns::Automatic, Lost::None, Some(0));
-        let (hint, unlocated, fails_over) = (None, vec![], false);
+        let writes = Returns::Automatic;
+        let loss = Lost::None;
+        let downtime_ms = Some(0);
+        let hint = None;
+        let unlocated = vec![];
+        let fails_over = false;
         Self { kind, name, nodes, writes, downtime_ms, loss, hint, unlocated, fails_over }
     }
 

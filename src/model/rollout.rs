@@ -194,7 +194,8 @@ pub type Declared = BTreeMap<NodeId, u64>;
 
 /// Divides `total` in proportion to the weights, without a remainder.
 fn split(total: u64, mut weights: Declared) -> Declared {
-    let (mut left, mut weight_left) = (total, weights.values().sum::<u64>());
+    let mut left = total;
+    let mut weight_left = weights.values().sum::<u64>();
     for weight in weights.values_mut().filter(|weight| **weight > 0) {
         let part = u128::from(left) * u128::from(*weight) / u128::from(weight_left);
         weight_left -= *weight;

@@ -102,7 +102,8 @@ impl Filter {
     /// Selects these records and no others. The numbers have to ascend.
     pub(crate) fn exactly(numbers: Vec<u64>) -> Result<Self, String> {
         let run = numbers.chunk_by(|a, b| a + 1 == *b).next().ok_or("no record is selected")?;
-        let (records, also) = (Some((run[0], run[run.len() - 1])), numbers[run.len()..].to_vec());
+        let records = Some((run[0], run[run.len() - 1]));
+        let also = numbers[run.len()..].to_vec();
         match also.len() {
             ..=ALSO_MAX => Ok(Self { records, also, ..Self::default() }),
             _ => Err(format!(

@@ -116,7 +116,8 @@ impl Notifier {
             let known = if known.is_empty() { "none".into() } else { known.join(", ") };
             return done(Err(format!("there is no such channel; the plane has: {known}")));
         };
-        let (worker, who) = (Arc::clone(worker), who.to_owned());
+        let worker = Arc::clone(worker);
+        let who = who.to_owned();
         self.runtime.spawn(async move { done(worker.test(&who).await) });
     }
 }

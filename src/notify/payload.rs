@@ -98,6 +98,7 @@ pub(super) fn syslog(event: &Event, facility: u64, host: &str) -> String {
         Severity::Info => 6,
     };
     let text = if event.record.is_some() { json!(event).to_string() } else { headline(event) };
-    let (priority, kind) = (facility * 8 + severity, event.kind.word());
+    let priority = facility * 8 + severity;
+    let kind = event.kind.word();
     format!("<{priority}>1 {} {host} quorate - {kind} - {text}", event.timestamp)
 }

@@ -89,22 +89,20 @@ pub(super) fn encode(event: &Event, now: WallTime) -> Vec<u8> {
     let id = |part: usize| Sha256::digest(format!("{} {part}", event.id));
     let nanos = |time: WallTime| time.0.unsigned_abs() * 1_000_000;
     let status = |is_ok| Status { code: if is_ok { STATUS_OK } else { STATUS_ERROR } };
-    let (mut root, mut spans) = (
-        Span {
-            trace_id: id(0)[8..24].into(),
-            id: id(0)[..8].into(),
-            name: "test".into(),
-            kind: KIND_INTERNAL,
-            start_ns: nanos(now),
-            end_ns: nanos(now),
-            attributes: attributes([
-                ("quorate.result", &event.summary),
-                ("quorate.audit_id", &event.id),
-            ]),
-            ..Span::default()
-        },
-        vec![],
-    );
+    let mut root = Span {
+        trace_id: id(0)[8..24].into(),
+        id: id(0)[..8].into(),
+        name: "test".into(),
+        kind: KIND_INTERNAL,
+        start_ns: nanos(now),
+        end_ns: nanos(now),
+        attributes: attributes([
+            ("quorate.result", &event.summary),
+            ("quorate.audit_id", &event.id),
+        ]),
+        ..Span::default()
+    };
+    let mut spans = vec![];
     if let Some(Trace { name, began, outcome }) = &event.trace {
         let steps = Vec::<StepView>::deserialize(&outcome.data["steps"]).unwrap_or_default();
         let steps = steps.iter().filter_map(|step| Some((step, step.took?.0)));

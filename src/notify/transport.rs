@@ -90,7 +90,8 @@ impl<'a> Sender<'a> {
         match &self.channel.target {
             Target::Webhook { url, signing_key, authorization } => {
                 // The signed text separates its parts with dots.
-                let (id, body) = (event.id.replace('.', "_"), json!(event).to_string());
+                let id = event.id.replace('.', "_");
+                let body = json!(event).to_string();
                 let timestamp = os::wall().0 / 1_000;
                 let mut request = self.request(Method::POST, url).await?;
                 request = request.header("webhook-id", &id).header("webhook-timestamp", timestamp);
@@ -209,13 +210,14 @@ impl<'a> Sender<'a> {
             .message_id(Some(format!("<{}@{}>", event.id, mail.from.email.domain())))
             .header(ContentType::TEXT_PLAIN);
         let message = mail.to.iter().cloned().fold(message, |message, to| message.to(to));
-        let (transport, message) =
-            (transport.build(), message.body(body).map_err(failed)?.formatted());
+        let transport = transport.build();
+        let message = message.body(body).map_err(failed)?.formatted();
         if self.mailed.0 != event.id {
             self.mailed = (event.id.clone(), vec![]);
         }
         // One envelope each, so that an address that no longer exists does not block the others.
-        let (mut refused, mut permanent) = (vec![], true);
+        let mut refused = vec![];
+        let mut permanent = true;
         for Mailbox { email: to, .. } in &mail.to {
             if self.mailed.1.contains(to) {
                 continue;

@@ -99,9 +99,11 @@ impl Worker {
     }
 
     async fn deliver(&self, event: &Event, sender: &mut Sender<'_>) {
-        let (name, kind) = (&self.channel.name, event.kind.word());
+        let name = &self.channel.name;
+        let kind = event.kind.word();
         while let Err(failure) = sender.send(event, ATTEMPT_MAX).await {
-            let (record, why) = (event.record_number, &failure.why);
+            let record = event.record_number;
+            let why = &failure.why;
             let delay = self.progress().failed((record, &kind), &failure, os::wall());
             let Some(delay) = delay else {
                 return tracing::error!("channel {name} skips record {record}: {why}");
@@ -135,7 +137,8 @@ impl Worker {
         let text = format!("test of channel {} by {who}; no action is needed", self.channel.name);
         let mut event = Event::new(&self.origin.cluster, os::wall(), who, &text);
         event.simulated = self.origin.simulated;
-        let (mut sender, began) = (Sender::new(&self.channel), tokio::time::Instant::now());
+        let mut sender = Sender::new(&self.channel);
+        let began = tokio::time::Instant::now();
         let mut result = sender.send(&event, TEST_MAX).await;
         if result.is_ok() && matches!(self.channel.target, Target::PagerDuty(..)) {
             event.resolved = true;

@@ -370,7 +370,8 @@ pub fn descends(raw: u32, server: Process) -> bool {
     if own.group == server.pid && own.started >= server.started {
         return true;
     }
-    let (mut parent, mut steps) = (own.parent, 0);
+    let mut parent = own.parent;
+    let mut steps = 0;
     while parent > 1 && steps < 64 {
         if parent == server.pid {
             return Process::of(parent) == Some(server);

@@ -107,8 +107,8 @@ pub(crate) async fn observe(words: &[String], limit: Span) -> (Exit, Vec<String>
         Ok(started) => started,
         Err(why) => return (Exit::NotStarted(why), vec![]),
     };
-    let (mut end, mut exit) =
-        (vec![], Exit::Unknown(format!("the command was killed after {limit}")));
+    let mut end = vec![];
+    let mut exit = Exit::Unknown(format!("the command was killed after {limit}"));
     let mut read = Box::pin(futures_util::future::maybe_done(async {
         while reader.read_buf(&mut end).await.is_ok_and(|count| count > 0) {
             end.drain(..end.len().saturating_sub(OUTPUT_BYTES_MAX as usize));

@@ -106,7 +106,8 @@ impl AuditLog {
     pub(super) fn open(store: &Sqlite, mut exports: Exports) -> Result<Self, StoreError> {
         let first = store.record_count()?.saturating_sub(RECORDS_SHOWN as u64) + 1;
         let chain = Shared::default();
-        let (location, shared) = (store.location(), chain.clone());
+        let location = store.location();
+        let shared = chain.clone();
         let pages = READS.queue(WAITING_MAX, move |request| {
             serve_page(&location, &shared, &mut exports, request)
         });
@@ -258,7 +259,8 @@ fn verify(store: &Location, chain: &Shared) {
 
 async fn verify_periodically(store: Location, chain: Shared, mut ended: oneshot::Receiver<()>) {
     loop {
-        let (store, chain) = (store.clone(), chain.clone());
+        let store = store.clone();
+        let chain = chain.clone();
         let _ = VERIFICATIONS.run(move || verify(&store, &chain)).await;
         if tokio::time::timeout(VERIFY_INTERVAL, &mut ended).await.is_ok() {
             return;

@@ -84,7 +84,8 @@ impl Exports {
             export.exporter.end_of_log();
         }
         let broken = export.exporter.broken().map(ToString::to_string).or(broken);
-        let (count, next) = (export.exporter.count(), (read < total).then_some(id));
+        let count = export.exporter.count();
+        let next = (read < total).then_some(id);
         if next.is_some() {
             self.open.truncate(OPEN_MAX - 1);
             self.open.push_front(export);

@@ -33,7 +33,8 @@ pub(super) struct Historian(mpsc::Sender<Option<Question>>);
 impl Historian {
     /// Starts reading `store`, which is in `state_dir`.
     pub(super) fn start(store: &Sqlite, state_dir: &Path) -> Self {
-        let (store, state_dir) = (store.location(), state_dir.to_owned());
+        let store = store.location();
+        let state_dir = state_dir.to_owned();
         let mut reader = Reader { store, state_dir, ledger: Ledger::default(), read: 0 };
         let questions = READS.queue(WAITING_MAX, move |question| match question {
             // A failure is reported to the first user who asks.

@@ -128,9 +128,12 @@ impl Candidate {
     ///
     /// A hung disk can stop every other thread, so this one decides whether the plane still works.
     fn lead(&self, term: &Arc<Term>) {
-        let (own, state, planes) = (Arc::clone(term), self.state.clone(), self.planes.clone());
+        let own = Arc::clone(term);
+        let state = self.state.clone();
+        let planes = self.planes.clone();
         std::thread::spawn(move || {
-            let (mut upkeep, mut logged) = (Upkeep::new(Arc::clone(&own), state), None);
+            let mut upkeep = Upkeep::new(Arc::clone(&own), state);
+            let mut logged = None;
             while own.check().is_ok() {
                 let failed = upkeep.step().map(|found| planes.send_replace(found)).err();
                 let failed = failed.map(|error| error.to_string());
@@ -141,7 +144,8 @@ impl Candidate {
                 std::thread::sleep(UPKEEP_INTERVAL);
             }
         });
-        let (mut renewed, mut has_run) = (Instant::now(), false);
+        let mut renewed = Instant::now();
+        let mut has_run = false;
         while !self.role.is_closed() {
             // Until all main loops have run in this term, a stalled one is left from an earlier term.
             let have_stalled = self.running.have_stalled();

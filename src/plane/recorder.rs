@@ -149,7 +149,9 @@ fn prepare(path: &Path, is_resumed: bool) -> std::io::Result<()> {
         std::fs::rename(path, path.with_added_extension(format!("lost-{}", crate::os::wall().0)))?;
     }
     let file = File::options().create(true).read(true).append(true).open(path)?;
-    let (mut reader, mut line, mut whole) = (BufReader::new(&file), vec![], 0);
+    let mut reader = BufReader::new(&file);
+    let mut line = vec![];
+    let mut whole = 0;
     while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
         whole += std::mem::take(&mut line).len() as u64;
     }
@@ -229,7 +231,8 @@ pub(super) fn charts_page(
 fn page_of(path: &Path, keys: &Keys, offset: u64) -> std::io::Result<(String, Option<u64>)> {
     let mut file = BufReader::new(File::open(path)?);
     file.seek(SeekFrom::Start(offset))?;
-    let (mut lines, mut line) = (String::new(), vec![]);
+    let mut lines = String::new();
+    let mut line = vec![];
     while lines.len() < PAGE_BYTES {
         line.clear();
         if file.read_until(b'\n', &mut line)? == 0 || !line.ends_with(b"\n") {

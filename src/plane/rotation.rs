@@ -57,7 +57,8 @@ async fn until(missing: impl Fn() -> Option<String>) -> Result<(), String> {
 
 impl Rotator {
     async fn run(self, mut requests: mpsc::UnboundedReceiver<Request>) {
-        let (mut began, mut result) = (WallTime(0), Err(String::new()));
+        let mut began = WallTime(0);
+        let mut result = Err(String::new());
         loop {
             match timeout(Duration::from_secs(1), requests.recv()).await {
                 Ok(None) => return,
@@ -125,7 +126,8 @@ impl Rotator {
     /// Brings all planes to a key. Returns how many values this one has rewritten.
     async fn apply(&self, key: Key) -> Result<u64, String> {
         let Some(planes) = &self.planes else { return self.rewrite(key).await };
-        let (keys, id) = (&self.state.keys, key.id());
+        let keys = &self.state.keys;
+        let id = key.id();
         if let Some(down) = planes.borrow().iter().find(|plane| plane.role == PlaneRole::Down) {
             return Err(format!("{} is down, and its copy would keep the old key", down.name));
         }

@@ -114,7 +114,8 @@ impl Running {
         credentials: &Credentials,
         proposed: Option<Revision>,
     ) -> Result<(Change, Self), NotDone> {
-        let (path, id) = (self.sources.path("plane.yaml"), &self.setup.cluster.cluster_id);
+        let path = self.sources.path("plane.yaml");
+        let id = &self.setup.cluster.cluster_id;
         let config = if self.in_directory {
             PlaneConfig::read_cluster(path, id)
         } else {

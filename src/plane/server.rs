@@ -50,7 +50,8 @@ fn still_allowed(
     name: &str,
     may: fn(&Allowlist, &str) -> bool,
 ) -> impl Fn() -> bool + use<> {
-    let (running, name) = (cluster.running.clone(), name.to_owned());
+    let running = cluster.running.clone();
+    let name = name.to_owned();
     move || may(&running.borrow().setup.allowlist, &name)
 }
 
@@ -74,8 +75,8 @@ impl Service {
             // Agents keep asking while their clusters start, so this refusal has to be cheap.
             self.host.clusters.find(Some(named))?;
         }
-        let (node, chain) =
-            (NodeId::new(tls::caller(request)?), request.peer_certs().unwrap_or_default());
+        let node = NodeId::new(tls::caller(request)?);
+        let chain = request.peer_certs().unwrap_or_default();
         let limited = chain.first().and_then(|der| pins::cluster_of(der));
         let mut having = if limited.is_some() { vec![] } else { self.host.clusters.running() };
         having.retain(|cluster| cluster.running().setup.cluster.node(&node).is_some());

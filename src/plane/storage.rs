@@ -28,8 +28,8 @@ pub(super) async fn read_key(setting: &str, secret: &Secret) -> Result<Key, Star
 pub(super) fn watch_secrets(files: &PlaneFiles) -> watch::Receiver<Vec<String>> {
     let (file, at_start) = (files.file.clone(), files.store.clone());
     secrets::watch(async move || {
-        let (store, mut problems) =
-            (crate::config::plane::read_store(&file).unwrap_or_else(|_| at_start.clone()), vec![]);
+        let store = crate::config::plane::read_store(&file).unwrap_or_else(|_| at_start.clone());
+        let mut problems = vec![];
         let key = store.key.iter().map(|key| ("encryption.key", key));
         let previous = store.previous_keys.iter().map(|key| ("encryption.previous_keys", key));
         let login = store
@@ -54,7 +54,8 @@ pub(super) fn watch_secrets(files: &PlaneFiles) -> watch::Receiver<Vec<String>> 
 /// # Errors
 /// [`StartError`] if a key cannot be read.
 pub async fn state_dir(files: &PlaneFiles) -> Result<StateDir, StartError> {
-    let (mut current, mut previous) = (None, vec![]);
+    let mut current = None;
+    let mut previous = vec![];
     if let Some(secret) = &files.store.key {
         current = Some(read_key("encryption.key", secret).await?);
     }

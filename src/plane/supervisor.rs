@@ -75,7 +75,8 @@ impl Host {
         &self,
         stream: S,
     ) -> impl Stream<Item = S::Item> + use<S> {
-        let (mut role, token) = (self.role.clone(), self.token().ok());
+        let mut role = self.role.clone();
+        let token = self.token().ok();
         stream.take_until(async move {
             let _ = role.wait_for(|role| role.token().ok() != token).await;
         })
@@ -153,7 +154,8 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     }
     tokio::spawn(super::runtime::refresh_certificates(credentials.clone()));
     let (allowlist, (rescans, mut rescan)) = (watch::Sender::new(shared), mpsc::channel(4));
-    let (role, state) = (watch::Sender::new(Role::starting()), storage::state_dir(&files).await?);
+    let role = watch::Sender::new(Role::starting());
+    let state = storage::state_dir(&files).await?;
     let host = Host {
         role: role.subscribe(),
         clusters: Clusters::default(),
@@ -166,8 +168,8 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let directory = directory.zip(coordination);
     let ((elected, mut election), planes) =
         (watch::channel(Role::starting()), watch::Sender::default());
-    let (etcd, clusters) =
-        (storage::etcd_client(&files).await?, files.clusters.keys().cloned().collect());
+    let etcd = storage::etcd_client(&files).await?;
+    let clusters = files.clusters.keys().cloned().collect();
     // A standby plane has to page too, once it leads.
     let channels =
         files.clusters.values().flatten().flat_map(|config| &config.notifications.channels);
@@ -226,8 +228,8 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     api::start(&http, host.clone())?;
     server::start(listener, host, &supervisor.files)?;
     tracing::info!(clusters = supervisor.files.clusters.len(), %listen, "plane started");
-    let (mut second, mut resignation) =
-        (runtime::every(Duration::from_secs(1)), Resignation::default());
+    let mut second = runtime::every(Duration::from_secs(1));
+    let mut resignation = Resignation::default();
     let ended = loop {
         tokio::select! {
             _ = second.tick(), if candidate.is_some() => supervisor.consider(&mut resignation),
@@ -341,7 +343,8 @@ impl Supervisor {
     /// The clusters that the previous leader managed, and that this plane's directory lacks. They are
     /// shown as not running, and tried again like any cluster with an error.
     async fn without_files(&self) -> Vec<(ClusterId, Result<PlaneConfig, Problem>)> {
-        let (storage, file) = (self.storage.clone(), self.files.file.clone());
+        let storage = self.storage.clone();
+        let file = self.files.file.clone();
         let known: Vec<_> = self.files.clusters.keys().cloned().collect();
         let find = move || {
             let read = |id| (ClusterId::clone(&id), PlaneConfig::read_cluster(&file, &id));
@@ -389,7 +392,8 @@ impl Supervisor {
 
     /// Whether all have started. One cluster on a hung disk does not hold up the others.
     async fn wait_for(&self, started: Vec<oneshot::Receiver<()>>) -> bool {
-        let (deadline, mut all) = (tokio::time::Instant::now() + PATIENCE, true);
+        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let mut all = true;
         for one in started {
             all &= match self.directory {
                 Some(_) => {
@@ -473,7 +477,8 @@ impl Supervisor {
             }
             self.host.clusters.set(id, None);
             self.files.clusters.remove(id);
-            let (storage, own) = (self.storage.clone(), id.clone());
+            let storage = self.storage.clone();
+            let own = id.clone();
             if let Ok(Err(error)) =
                 tokio::task::spawn_blocking(move || storage.mark_removed(&own)).await
             {
@@ -570,10 +575,12 @@ async fn keep_running(
     mut surroundings: Surroundings,
     started: oneshot::Sender<()>,
 ) -> Result<(), StartError> {
-    let (mut started, mut delay) = (Some(started), RESTART_AFTER.0);
+    let mut started = Some(started);
+    let mut delay = RESTART_AFTER.0;
     loop {
-        let (began, own, first) =
-            (tokio::time::Instant::now(), surroundings.clone(), started.take());
+        let began = tokio::time::Instant::now();
+        let own = surroundings.clone();
+        let first = started.take();
         let ended = match config.clone() {
             Ok(config) => {
                 runtime::serve(config, own, first)

@@ -102,8 +102,8 @@ impl Forecast {
 
     /// Adds a batch, up to this many runs. `rest` gets each run's processor time, and returns whether to go on.
     fn extended(mut self, runs: usize, rest: impl Fn(Duration) -> bool) -> Option<Self> {
-        let (cluster, scenarios) =
-            (self.basis.cluster(), [whatif::process_dies(), whatif::host_dies()]);
+        let cluster = self.basis.cluster();
+        let scenarios = [whatif::process_dies(), whatif::host_dies()];
         for (scenario, samples) in scenarios.iter().zip(&mut self.samples) {
             while samples.len() < runs {
                 let began = os::thread_time();
@@ -174,7 +174,8 @@ impl Simulations {
 
     /// Simulates each pending plan.
     pub(super) async fn simulate_plans(self) {
-        let (mut timer, mut last) = (super::runtime::every(VIEW_INTERVAL), None::<Basis>);
+        let mut timer = super::runtime::every(VIEW_INTERVAL);
+        let mut last = None::<Basis>;
         let mut retry_at = None;
         loop {
             timer.tick().await;
@@ -212,7 +213,8 @@ impl Simulations {
     }
 
     async fn withdraw_outdated(&self, shown: &watch::Sender<Option<Basis>>) {
-        let (mut timer, mut unlike) = (super::runtime::every(VIEW_INTERVAL), 0);
+        let mut timer = super::runtime::every(VIEW_INTERVAL);
+        let mut unlike = 0;
         loop {
             timer.tick().await;
             let both = self.basis().filter(Basis::has_primary).zip(shown.borrow().clone());
@@ -226,7 +228,8 @@ impl Simulations {
     }
 
     async fn run_batches(&self, feed: Feed, shown: &watch::Sender<Option<Basis>>) {
-        let (mut timer, mut last) = (super::runtime::every(VIEW_INTERVAL), None::<Forecast>);
+        let mut timer = super::runtime::every(VIEW_INTERVAL);
+        let mut last = None::<Forecast>;
         loop {
             timer.tick().await;
             if !feed.is_watched() {
@@ -261,8 +264,9 @@ impl Simulations {
             } else {
                 RUNS_UNWATCHED
             };
-            let (is_first, feed, simulations) =
-                (forecast.runs() < RUNS, feed.clone(), self.clone());
+            let is_first = forecast.runs() < RUNS;
+            let feed = feed.clone();
+            let simulations = self.clone();
             let rest = move |took: Duration| {
                 let factor = if is_first && feed.is_watched() { 0 } else { PAUSE_FACTOR };
                 std::thread::sleep((took * factor).clamp(RUN_PAUSE.0, RUN_PAUSE.1));

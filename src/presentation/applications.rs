@@ -68,7 +68,8 @@ fn probe(probe: &ProbeStatus) -> Row {
 
 /// A rollout's progress.
 pub fn rollout(rollout: &Rollout) -> Row {
-    let (schedule, to) = (&rollout.schedule, joined(&rollout.schedule.to, ", "));
+    let schedule = &rollout.schedule;
+    let to = joined(&rollout.schedule.to, ", ");
     let (ink, details) = match rollout.state {
         RolloutState::Running => {
             let stage = schedule.stages.get(rollout.stage).map(|stage| {

@@ -88,8 +88,8 @@ pub fn report(report: &DrillReport) -> Vec<String> {
     let injects = report.injects.iter().map(|i| format!("  {:>5}  {}", clock(i.at_ms), i.what));
     section("Faults", injects.collect());
     let steps = report.debrief.iter().map(|step| {
-        let (at, mark) =
-            (step.at_ms.map(clock).unwrap_or_default(), if step.deviates { '!' } else { ' ' });
+        let at = step.at_ms.map(clock).unwrap_or_default();
+        let mark = if step.deviates { '!' } else { ' ' };
         format!("{mark} {at:>5}  {:<36} {}", step.title, step.happened)
     });
     section(&format!("Runbook {} (! marks a deviation)", report.runbook), steps.collect());

@@ -20,7 +20,8 @@ pub(crate) fn ink(run: Option<&JobRun>) -> Ink {
 }
 
 pub(crate) fn cells(job: &JobStatus) -> [String; 5] {
-    let (minute, last) = (|time: WallTime| format!("{:.16}", time.seconds()), job.last.as_ref());
+    let minute = |time: WallTime| format!("{:.16}", time.seconds());
+    let last = job.last.as_ref();
     let next = job.current.as_ref().map(|run| run.state.word().into()).or(job.next.map(minute));
     [
         job.name.clone(),

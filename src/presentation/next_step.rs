@@ -115,7 +115,8 @@ impl NextStep {
 /// The next step for a cluster. `since` is the age of the view.
 pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
     let view = &*view.assessed();
-    let (operates, worst) = (user.may.runs_runbooks(), view.problems().next());
+    let operates = user.may.runs_runbooks();
+    let worst = view.problems().next();
     if matches!(view.source, Maker::Agent(_))
         && let Some(absent) = view.finding(Code::NoPlane)
     {
@@ -358,7 +359,8 @@ pub(crate) fn title(plan: &Plan) -> String {
 
 /// The next step for the pending plan.
 pub(crate) fn of_plan(view: &ClusterView, plan: &Plan, user: User<'_>) -> NextStep {
-    let (title, request) = (title(plan), view.approvals.request.as_ref());
+    let title = title(plan);
+    let request = view.approvals.request.as_ref();
     if let Some(part) = view.evacuation.as_ref().filter(|part| !part.standing.has_ended())
         && request.is_none_or(|request| request.missing() == 0)
     {

@@ -6,7 +6,8 @@ use crate::model::text::counted;
 
 /// A region's recommendation.
 pub fn advice(plan: &RegionPlan) -> String {
-    let (reason, clusters) = (&plan.reason, counted(plan.clusters.len(), "cluster"));
+    let reason = &plan.reason;
+    let clusters = counted(plan.clusters.len(), "cluster");
     let risk = match plan.data_loss_risk {
         LossRisk::None => "none",
         LossRisk::Minimal => "minimal",

@@ -40,8 +40,8 @@ impl Checker {
         &mut self,
         Probe { check, limits, password, .. }: &Probe,
     ) -> Result<Reading, String> {
-        let (healthy, failed) =
-            (Reading::of(ProbeState::Healthy, ""), |why| Reading::of(ProbeState::Failed, why));
+        let healthy = Reading::of(ProbeState::Healthy, "");
+        let failed = |why| Reading::of(ProbeState::Failed, why);
         match check {
             Check::Tcp(host, port) => {
                 match tokio::net::TcpStream::connect((host.as_str(), *port)).await {

@@ -29,8 +29,8 @@ pub struct Prober {
 }
 
 async fn run(probe: Probe, index: usize, trackers: Shared) {
-    let (mut checker, mut timer) =
-        (Checker::default(), tokio::time::interval(probe.interval.std()));
+    let mut checker = Checker::default();
+    let mut timer = tokio::time::interval(probe.interval.std());
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         timer.tick().await;

@@ -79,7 +79,8 @@ impl Run {
         if resolved.when.holds(&now) != Some(true) {
             return false;
         }
-        let (when, target) = (resolved.when.source(), runbook.target_name(resolved.goto));
+        let when = resolved.when.source();
+        let target = runbook.target_name(resolved.goto);
         let text = format!("resolved, because {when}; continuing at {target}");
         let values = json!({"values": resolved.when.values(&now)});
         self.record(rules::RUNBOOK_RESOLVED, PLANE, &text, values);

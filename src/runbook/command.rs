@@ -58,10 +58,8 @@ impl Prepared {
 
     fn pending(&self, rights: Rights<'_>, wall: WallTime) -> Option<PendingCommand> {
         let ((command, workflow), users) = (self.declared(rights).ok()?, rights.users);
-        let (digest, mut taken) = (
-            self.invocation.digest(),
-            Vec::from_iter(self.request.as_ref().map(|request| &*request.by)),
-        );
+        let digest = self.invocation.digest();
+        let mut taken = Vec::from_iter(self.request.as_ref().map(|request| &*request.by));
         let given = workflow.map_or(vec![], |workflow| {
             workflow::counting(&self.approvals, &digest, workflow, &taken, users, wall)
         });
@@ -131,7 +129,8 @@ impl Run {
     }
 
     fn prepare(&mut self, call: &Call, rights: Rights<'_>, facts: Facts<'_>) -> Result<(), String> {
-        let (now, mut values) = (self.evaluator(facts), BTreeMap::new());
+        let now = self.evaluator(facts);
+        let mut values = BTreeMap::new();
         for (name, value) in &call.with {
             values.insert(
                 name.clone(),
@@ -289,7 +288,8 @@ impl Runs {
         let Some(((command, workflow), mut pending)) = known.filter(|_| is_ready) else {
             return refused("the control plane has just started; try again in a moment");
         };
-        let (name, needed) = (&pending.invocation.name, counted(pending.missing(), "approval"));
+        let name = &pending.invocation.name;
+        let needed = counted(pending.missing(), "approval");
         let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         let (text, data) = match (input, workflow, &pending.request) {
             (StepInput::Request { .. }, None, _) => {

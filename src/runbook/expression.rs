@@ -157,7 +157,8 @@ enum Piece {
 
 impl Template {
     pub(super) fn compile(text: &str, scope: &Scope<'_>) -> Result<Self, Fault> {
-        let (mut pieces, mut rest) = (vec![], text.trim());
+        let mut pieces = vec![];
+        let mut rest = text.trim();
         while let Some((before, after)) = rest.split_once("${") {
             if let Some(before) = before.strip_suffix('$') {
                 pieces.push(Piece::Text(format!("{before}${{")));

@@ -223,7 +223,8 @@ impl Runs {
         let run = self.current(at)?;
         let runbook = Arc::clone(&run.runbook);
         let step = &runbook.steps[run.at];
-        let (id, text) = (&step.id, input.text().trim());
+        let id = &step.id;
+        let text = input.text().trim();
         if let Some(why) = &run.attempt.paused
             && !matches!(input, StepInput::Retry | StepInput::Skip { .. })
         {
@@ -310,7 +311,8 @@ impl Runs {
                     StepBody::Action(_) | StepBody::Move(_) => "use `request`",
                     StepBody::Run(_) => "use `run`",
                 };
-                let (verb, kind) = (input.verb(), step.kind().word());
+                let verb = input.verb();
+                let kind = step.kind().word();
                 return refused(format!("`{verb}` does not apply to {kind} step {id}: {fits}"));
             }
         }

@@ -127,8 +127,9 @@ pub(super) fn add(deployment: &Deployment, files: &mut FileSet) -> Result<(), Se
     };
     let postgres = first.server.as_ref().and_then(|server| server.config_file.as_deref());
     let redis = deployment.layout.node(&first.name).redis.and_then(|server| server.config_file);
-    let (copies, peer, route) =
-        (server_files(postgres, redis.as_deref()), password()?, password()?);
+    let copies = server_files(postgres, redis.as_deref());
+    let peer = password()?;
+    let route = password()?;
     for (node, directory) in deployment.nodes.iter().zip(deployment.node_directories()) {
         if first.server.is_some() {
             files.add_secret(directory.join(ROUTE_PASSWORD), format!("{route}\n"));

@@ -126,7 +126,8 @@ pub fn check(path: &Path) -> Result<&'static str, Problem> {
             Allowlist::read_with_rbac(path, rbac.as_deref())?;
         }
         "schedules" => {
-            let (text, any) = (config::read_text(path)?, crate::model::ClusterId::new(""));
+            let text = config::read_text(path)?;
+            let any = crate::model::ClusterId::new("");
             config::schedules::parse(path, &text, &any, false)?;
         }
         "probes" => drop(config::probes::read(path, None)?),

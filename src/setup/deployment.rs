@@ -213,7 +213,9 @@ impl Deployment {
         if self.is_local() && redis.windows(2).any(|two| two[0] == two[1] && two[0].is_absolute()) {
             return invalid("two Redis servers have the same data directory".into());
         }
-        let (mut names, mut servers, mut hosts) = (BTreeSet::new(), vec![], BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut servers = vec![];
+        let mut hosts = BTreeSet::new();
         let nodes = self.nodes.iter().map(|node| (&node.name, Kind::Node));
         for (name, kind) in nodes.chain(self.users.iter().map(|(name, kind)| (name, *kind))) {
             kind.check_name(name)?;
@@ -223,7 +225,8 @@ impl Deployment {
         }
         for Member { name, address, server } in &self.nodes {
             if address.is_loopback() != self.is_local() {
-                let (host, plane) = (&address.host, &self.plane.host);
+                let host = &address.host;
+                let plane = &self.plane.host;
                 return invalid(format!(
                     "{name} is at {host} and the plane is at {plane}; use loopback addresses for \
                      everything or for nothing"
@@ -426,12 +429,14 @@ impl Deployment {
         }
         let name = format!("quorate authority of {}", self.cluster);
         let authority = Authority::new(&name, Some(AUTHORITY_DAYS))?;
-        let (planes, agents) = (self.plane_addresses(), self.agent_addresses()?.join("\n  "));
+        let planes = self.plane_addresses();
+        let agents = self.agent_addresses()?.join("\n  ");
         let addresses = format!(
             "plane: {planes}\n# Asked when the plane is unreachable.\nagents:\n  {agents}\n"
         );
-        let (mut files, mut records, home) =
-            (FileSet::default(), FileSet::default(), Path::new("authority"));
+        let mut files = FileSet::default();
+        let mut records = FileSet::default();
+        let home = Path::new("authority");
         files.add(home.join("ca.pem"), authority.pem());
         files.add_secret(home.join("ca.key"), authority.key_pem());
         files.add(home.join("addresses.yaml"), &addresses);
@@ -441,9 +446,11 @@ impl Deployment {
             addresses: &addresses,
             days: CERTIFICATE_DAYS,
         };
-        let (mut hosts, mut entries) = (vec![PathBuf::from("shared")], String::new());
+        let mut hosts = vec![PathBuf::from("shared")];
+        let mut entries = String::new();
         for (name, address, port) in self.planes() {
-            let (host, text) = (PathBuf::from(&name), self.plane_yaml(&name, address, port));
+            let host = PathBuf::from(&name);
+            let text = self.plane_yaml(&name, address, port);
             config::plane::check_store(&text)
                 .map_err(|problem| SetupError::Invalid(problem.what))?;
             if !self.has_own_etcd() {

@@ -73,7 +73,8 @@ impl Installation {
 
     /// Writes the new cluster's `nodes` and `shared` to `out`, and adds its agents to the users' files.
     pub(crate) fn add(&self, deployment: &Deployment, out: &Path) -> Result<(), SetupError> {
-        let (id, addresses) = (&deployment.cluster, self.root.join("authority/addresses.yaml"));
+        let id = &deployment.cluster;
+        let addresses = self.root.join("authority/addresses.yaml");
         if *id == self.first || !parsed(&addresses)?["clusters"][id].is_null() {
             return Err(SetupError::Invalid(format!(
                 "{} already lists the cluster {id}",

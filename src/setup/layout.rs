@@ -87,7 +87,8 @@ impl Layout {
 
     /// The `redis` and `sentinel` sections of a node's `agent.yaml`.
     pub(super) fn redis_sections(&self, name: &str, address: &Address) -> String {
-        let (node, mut text) = (self.node(name), String::new());
+        let node = self.node(name);
+        let mut text = String::new();
         if let Some(redis) = &node.redis {
             let password = self.redis_password.as_ref().map(|_| REDIS_PASSWORD);
             let login = json!({"user": self.redis_user, "password_file": password});

@@ -92,7 +92,8 @@ impl Needs {
                 false => tempfile::tempfile_in(directory).is_ok(),
             };
             let mut entries = directory.read_dir().into_iter().flatten().flatten();
-            let (shown, owner) = (directory.display(), &user.name);
+            let shown = directory.display();
+            let owner = &user.name;
             if directory.is_relative() || directory.starts_with(data_dir) {
                 found.push(format!(
                     "{FILE} names {shown}, which is not an absolute path outside the data directory"

@@ -92,8 +92,8 @@ impl Newcomer {
         (cluster, shared): (&Cluster, &Texts),
         local: Option<&AgentConfig>,
     ) -> Result<(), SetupError> {
-        let (own, like) =
-            (self.directory(), self.root.join("nodes").join(self.like.node_id.as_str()));
+        let own = self.directory();
+        let like = self.root.join("nodes").join(self.like.node_id.as_str());
         for service in ["agent", "plane"].map(|service| own.join(service)) {
             let held = pki.entry(&service.join("cert.pem"));
             if held.is_ok_and(|held| held.state != "valid" || held.is_replaced) {
@@ -159,8 +159,8 @@ impl Newcomer {
         else {
             return Ok(());
         };
-        let (own, plane) =
-            (self.directory(), NodePlane { cluster, node, port, directory: PathBuf::new() });
+        let own = self.directory();
+        let plane = NodePlane { cluster, node, port, directory: PathBuf::new() };
         let others = cluster.plane_nodes().map(|(node, _)| node.node_id.as_str());
         let like = [&*self.name]
             .into_iter()

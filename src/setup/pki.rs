@@ -331,7 +331,8 @@ impl Pki {
         replace(&directory.join("key.pem"), &issued.key)?;
         replace(&file, &issued.certificate)?;
         if directory.join("..").join(crate::config::member::FILE).exists() && old.name == "plane" {
-            let (directory, authority) = (directory.join(planes::ETCD), self.etcd_authority()?);
+            let directory = directory.join(planes::ETCD);
+            let authority = self.etcd_authority()?;
             let issued =
                 planes::issue(&authority, &self.entry(&directory.join("cert.pem"))?.name, days)?;
             for (name, text) in [
@@ -347,7 +348,8 @@ impl Pki {
 
     /// The authority of the planes' own etcd. An operator replaces it by emptying its directory.
     pub(super) fn etcd_authority(&self) -> Result<Authority, SetupError> {
-        let (own, mut files) = (self.directory.join(planes::ETCD), FileSet::default());
+        let own = self.directory.join(planes::ETCD);
+        let mut files = FileSet::default();
         if own.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
             planes::new_authority(&mut files, Path::new(""))?;
             files.write(&self.directory)?;

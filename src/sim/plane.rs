@@ -94,7 +94,8 @@ impl Plane {
 
 impl World {
     pub(super) fn start_plane(&mut self, plane: usize) {
-        let (wall, world_now) = (self.wall(), self.now);
+        let wall = self.wall();
+        let world_now = self.now;
         let here = &mut self.planes[plane];
         let now = here.clock(world_now);
         here.started += 1;
@@ -185,7 +186,8 @@ impl World {
         plane: usize,
         call: impl FnOnce(&mut Controller, Timestamp, WallTime) -> (T, Decision),
     ) -> Option<T> {
-        let (wall, world_now) = (self.wall(), self.now);
+        let wall = self.wall();
+        let world_now = self.now;
         let here = &mut self.planes[plane];
         if here.paused || !here.is_up() {
             return None;
@@ -373,8 +375,8 @@ impl World {
 
     /// The signatures of both operators, each with their own key.
     pub(super) fn signed_by_both(&self, digest: &Digest) -> Vec<Approval> {
-        let (nonce, expires) =
-            (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
+        let nonce = u128::from(self.now.0).to_be_bytes();
+        let expires = WallTime(self.wall().0 + APPROVAL_MS);
         let signers = [OPERATOR, SECOND].into_iter().zip(self.keys.iter());
         signers
             .map(|(who, key)| key.approve_with(digest.clone(), who, "simulated", expires, nonce))
@@ -419,8 +421,8 @@ impl World {
             add,
             reason: "simulated".into(),
         };
-        let (nonce, expires) =
-            (u128::from(self.now.0).to_be_bytes(), WallTime(self.wall().0 + APPROVAL_MS));
+        let nonce = u128::from(self.now.0).to_be_bytes();
+        let expires = WallTime(self.wall().0 + APPROVAL_MS);
         let approval =
             self.keys[0].approve_with(order.digest(), OPERATOR, "simulated", expires, nonce);
         self.operator_requests(PersonOrder::Voters { order, approval });

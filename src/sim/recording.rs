@@ -153,7 +153,8 @@ pub(crate) fn record(
     }
     // Its agents read no repository, which would be a finding.
     let cluster = &Cluster { backup: None, ..cluster.clone() };
-    let (world, mut steps) = (whatif::stand(cluster, &policy, live).world(), vec![]);
+    let world = whatif::stand(cluster, &policy, live).world();
+    let mut steps = vec![];
     let length = scenario.run_for.unwrap_or(cluster.lease + Span::secs(20));
     let outcome = run::play_with(world, &scenario, 1, |world| steps = watch(world, live, length));
     let stopped_first = steps
@@ -184,7 +185,9 @@ pub(crate) fn record(
 }
 
 fn watch(world: &mut World, live: &ClusterView, length: Span) -> Vec<Step> {
-    let (begin, mut seen, mut steps) = (world.now, world.records.len(), Vec::<Step>::new());
+    let begin = world.now;
+    let mut seen = world.records.len();
+    let mut steps = Vec::<Step>::new();
     loop {
         let engine = world.planes.iter().find_map(|plane| plane.engine());
         let stall =

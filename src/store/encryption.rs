@@ -32,7 +32,8 @@ impl Key {
         let bytes = hex::decode(text).ok().or_else(base64).filter(|bytes| bytes.len() == 32);
         let bytes =
             bytes.ok_or("expected 32 bytes in hex or base64. Hint: openssl rand -hex 32")?;
-        let (secret, mut id) = (hmac::Key::new(hmac::HMAC_SHA256, &bytes), [0; ID_BYTES]);
+        let secret = hmac::Key::new(hmac::HMAC_SHA256, &bytes);
+        let mut id = [0; ID_BYTES];
         id.copy_from_slice(&hmac::sign(&secret, b"key id").as_ref()[..ID_BYTES]);
         Ok(Self { id, secret })
     }
@@ -97,7 +98,8 @@ impl Keys {
 
     /// Encrypts new values with `key`. The earlier keys still decrypt.
     pub(crate) fn switch_to(&self, key: Key) {
-        let (mut ring, key) = (self.ring(), Arc::new(key));
+        let mut ring = self.ring();
+        let key = Arc::new(key);
         ring.known.retain(|known| known.id != key.id);
         ring.known.insert(0, Arc::clone(&key));
         ring.current = Some(key);

@@ -214,7 +214,8 @@ impl Sqlite {
     }
 
     pub(super) fn hash_of(&self, number: u64) -> Result<Option<String>, StoreError> {
-        let (query, number) = ("SELECT hash FROM record WHERE number = ?1", number.cast_signed());
+        let query = "SELECT hash FROM record WHERE number = ?1";
+        let number = number.cast_signed();
         let hash = self.connection.query_row(query, [number], |row| row.get(0));
         hash.optional().map_err(self.failed("be read"))
     }
@@ -357,7 +358,8 @@ impl Sqlite {
         journal: &[String],
         documents: &[(&str, String)],
     ) -> Result<(), StoreError> {
-        let (failed, keys) = (self.failed("make a decision durable"), &self.keys);
+        let failed = self.failed("make a decision durable");
+        let keys = &self.keys;
         let mut journal_end = self.journal_end;
         let mut write = || {
             let transaction = self.connection.transaction_with_behavior(Immediate)?;
@@ -418,7 +420,9 @@ impl Sqlite {
     /// Gives every value the current key, and returns how many had another. The transactions are short,
     /// so that another connection can write during each `pause`.
     pub(crate) fn reencrypt_rows(&mut self, pause: impl Fn()) -> Result<u64, StoreError> {
-        let (failed, keys, mut count) = (self.failed("be encrypted"), &self.keys, 0);
+        let failed = self.failed("be encrypted");
+        let keys = &self.keys;
+        let mut count = 0;
         let list_key = |connection: &Connection| {
             keys.current_id().map_or(Ok(()), |id| format::add_key(connection, &id))
         };

@@ -40,7 +40,8 @@ fn client_url(member: &Value) -> &str {
 }
 
 fn server(member: &Value, status: &Result<Value, String>, leader: Option<&Value>) -> Server {
-    let (id, is_learner) = (number(&member["ID"]), member["isLearner"] == true);
+    let id = number(&member["ID"]);
+    let is_learner = member["isLearner"] == true;
     let leads = leader.is_some_and(|leader| number(&leader["leader"]) == id);
     let mut server = Server {
         node: NodeId::new(member["name"].as_str().map_or_else(|| format!("{id:x}"), str::to_owned)),
@@ -158,7 +159,8 @@ impl Etcd {
             .map(|(member, status)| server(member, status, leader))
             .collect();
         servers.sort_by_key(|server| server.lag.unwrap_or(u64::MAX));
-        let (quorum, any) = (voters / 2 + 1, leader.or(answers().next()).unwrap_or(&Value::Null));
+        let quorum = voters / 2 + 1;
+        let any = leader.or(answers().next()).unwrap_or(&Value::Null);
         let mut ids: Vec<&str> = servers.iter().map(|server| server.id.as_str()).collect();
         ids.sort_unstable();
         let cluster = number(&list["header"]["cluster_id"]);
@@ -200,13 +202,11 @@ impl Etcd {
         if let Err(why) = self.log_in(&from.address).await {
             return Attempt::Refused(format!("cannot log in to {}: {why}", from.address));
         }
-        let (began, request) = (
-            os::now(),
-            self.request(
-                &from.address,
-                "maintenance/transfer-leadership",
-                &json!({"targetID": to.id}),
-            ),
+        let began = os::now();
+        let request = self.request(
+            &from.address,
+            "maintenance/transfer-leadership",
+            &json!({"targetID": to.id}),
         );
         match http::send(request.timeout(std::time::Duration::from_secs(10))).await {
             Ok((status, _)) if status.is_success() => {

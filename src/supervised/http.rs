@@ -32,7 +32,8 @@ pub(super) struct NoReply {
 pub(super) async fn send(request: RequestBuilder) -> Result<(StatusCode, String), NoReply> {
     let failed =
         |error: reqwest::Error| NoReply { why: cause(&error), is_unsent: error.is_connect() };
-    let (mut response, mut body) = (request.send().await.map_err(failed)?, vec![]);
+    let mut response = request.send().await.map_err(failed)?;
+    let mut body = vec![];
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         body.extend(chunk);
         if body.len() > BODY_BYTES_MAX {
@@ -97,7 +98,8 @@ impl Http {
         (tool, discovered): (&str, Vec<String>),
         ask: impl Fn(String) -> F,
     ) -> Result<(String, T), String> {
-        let (configured, mut errors) = (self.endpoints(), vec![]);
+        let configured = self.endpoints();
+        let mut errors = vec![];
         let others = discovered.into_iter().filter(|url| !configured.contains(url));
         for url in configured.clone().into_iter().chain(others) {
             match ask(url.clone()).await {

@@ -143,7 +143,8 @@ impl Import {
     }
 
     fn add_member(&mut self, member: &Value, is_synchronous: bool) -> Result<(), String> {
-        let (name, tags) = (text(&member["name"]), &member["tags"]);
+        let name = text(&member["name"]);
+        let tags = &member["tags"];
         let host: Address =
             text(&member["host"]).parse().map_err(|why| format!("member {name}: {why}"))?;
         self.nodes.push((
@@ -273,8 +274,8 @@ impl Import {
             sentinels.map(|address| address.parse()).collect::<Result<_, _>>()?;
         sentinels.sort_by_key(|sentinel| sentinel.port);
         for (index, (address, settings)) in servers.into_iter().enumerate() {
-            let (node, address) =
-                (format!("{}-{}", found.cluster, index + 1), address.parse::<Address>()?);
+            let node = format!("{}-{}", found.cluster, index + 1);
+            let address = address.parse::<Address>()?;
             let path =
                 |key: &str| settings.get(key).filter(|path| !path.is_empty()).map(PathBuf::from);
             let port = address.port.unwrap_or_default();

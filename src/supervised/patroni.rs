@@ -125,8 +125,8 @@ fn server((member, own): &Member<'_>, members: &[Member<'_>], is_synchronous: bo
 fn observation(cluster: &Value, config: &Value, members: &[Member<'_>]) -> Observation {
     let leader = members.iter().find(|(member, _)| leads(member));
     let answers = || members.iter().filter_map(|(_, own)| own.as_ref().ok());
-    let (status, any) =
-        (leader.and_then(|(_, own)| own.as_ref().ok()), answers().next().unwrap_or(&Value::Null));
+    let status = leader.and_then(|(_, own)| own.as_ref().ok());
+    let any = answers().next().unwrap_or(&Value::Null);
     let is_standby = leader.is_some_and(|(member, _)| member["role"] == "standby_leader");
     // Nothing commits in a standby cluster.
     let is_synchronous = is_on(&config["synchronous_mode"]) && !is_standby;
@@ -139,7 +139,8 @@ fn observation(cluster: &Value, config: &Value, members: &[Member<'_>]) -> Obser
         .unwrap_or(0);
     // Without its timeline, a leader cannot be told from the previous one.
     let leader = leader.filter(|_| epoch > 0).map(|(member, _)| NodeId::new(text(&member["name"])));
-    let (ttl, is_paused) = (config["ttl"].as_u64().unwrap_or(30), is_on(&cluster["pause"]));
+    let ttl = config["ttl"].as_u64().unwrap_or(30);
+    let is_paused = is_on(&cluster["pause"]);
     let (mut warnings, mut obstacles) = (vec![], vec![]);
     if is_paused {
         warnings.push("Patroni is paused, so it makes no failover".to_owned());
@@ -196,8 +197,8 @@ fn without_store<'a>(
     answers: impl Iterator<Item = (&'a String, Result<Value, String>)>,
 ) -> Observation {
     let describe = |(url, own): (&String, Result<Value, String>)| {
-        let (status, parsed) =
-            (own.as_ref().unwrap_or(&Value::Null), reqwest::Url::parse(url).ok());
+        let status = own.as_ref().unwrap_or(&Value::Null);
+        let parsed = reqwest::Url::parse(url).ok();
         let host = parsed.as_ref().and_then(reqwest::Url::host_str).unwrap_or(url);
         let known = listed.iter().find(|member| member["api_url"] == format!("{url}/patroni"));
         let name = status["patroni"]["name"].as_str().unwrap_or(host);
@@ -297,7 +298,8 @@ impl Patroni {
     /// Names the leader, so that Patroni refuses if it is another. Only a configured endpoint gets the
     /// password.
     pub(super) async fn switch_over(&self, from: &Server, to: &Server) -> Attempt {
-        let (began, url) = (os::now(), self.http.endpoints().swap_remove(0));
+        let began = os::now();
+        let url = self.http.endpoints().swap_remove(0);
         let mut request = self
             .http
             .post(&format!("{url}/switchover"), &json!({"leader": from.id, "candidate": to.id}));

@@ -43,7 +43,8 @@ impl Member {
             (host, port) => format!("{host}:{port}"),
         };
         let [id, flags, master] = [id, flags, master].map(ToString::to_string);
-        let (epoch, slots) = (epoch.parse().ok()?, slots.iter().filter_map(range).collect());
+        let epoch = epoch.parse().ok()?;
+        let slots = slots.iter().filter_map(range).collect();
         Some(Self { id, address, flags, master, epoch, slots })
             .filter(|member| !member.has("handshake"))
     }
@@ -68,7 +69,8 @@ type Answers = BTreeMap<String, Answer>;
 
 fn server(member: &Member, answers: &Answers) -> Server {
     let info = |id| answers.get(id).map(|answer: &Answer| &answer.info);
-    let (own, is_master) = (info(&member.id), member.has("master"));
+    let own = info(&member.id);
+    let is_master = member.has("master");
     let upstream =
         own.zip(info(&member.master)).filter(|(own, master)| own.replid() == master.replid());
     let (verdict, state, why) = match own {

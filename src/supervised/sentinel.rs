@@ -164,13 +164,12 @@ fn observation(name: &str, views: &[View], own: &[Own]) -> Observation {
         entries.iter().map(|(entry, own)| server(entry, own, entries[0], epoch)).collect();
     // A majority counts every Sentinel that was ever known, dead ones included.
     let voters = views.iter().map(|view| view.peers.len() + 1).max().unwrap_or(1);
-    let (down, quorum) = (
-        view.peers.iter().filter(|peer| peer.has("s_down")),
-        (voters / 2 + 1).max(master.number("quorum").try_into().unwrap_or(0)),
-    );
+    let down = view.peers.iter().filter(|peer| peer.has("s_down"));
+    let quorum = (voters / 2 + 1).max(master.number("quorum").try_into().unwrap_or(0));
     let down: Vec<String> = down.map(Entry::address).collect();
     let votes = view.peers.len() + 1 - down.len();
-    let (mut warnings, mut obstacles) = (vec![], servers[0].obstacles.clone());
+    let mut warnings = vec![];
+    let mut obstacles = servers[0].obstacles.clone();
     if !down.is_empty() {
         warnings.push(format!(
             "Sentinels that are down still count towards the majority: {}",

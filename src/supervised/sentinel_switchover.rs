@@ -137,8 +137,8 @@ impl Sentinels {
         from: &Server,
         to: &Server,
     ) -> Result<Attempt, String> {
-        let (mut master, mut chosen) =
-            (self.redis(&from.address).await?, Connection::tcp(sentinel, &self.login).await?);
+        let mut master = self.redis(&from.address).await?;
+        let mut chosen = Connection::tcp(sentinel, &self.login).await?;
         let replicas: Vec<String> = self
             .view(sentinel.into())
             .await?
@@ -158,7 +158,8 @@ impl Sentinels {
         }
         // Sentinel may still choose another replica, and one that hangs must not delay the others.
         let promoted = |address: &String| {
-            let (address, held) = (address.clone(), &held);
+            let address = address.clone();
+            let held = &held;
             Box::pin(async move {
                 let follows =
                     |info: &Info| info.is_primary() && info.text("master_replid2") == held.replid();

@@ -85,9 +85,11 @@ fn lazy_channel(
         .map_err(|e| bad(format!("is not a valid address: {e}")))?;
     let server = ServerName::try_from(name.to_owned())
         .map_err(|e| bad(format!("{name} is not a valid certificate name: {e}")))?;
-    let (credentials, address) = (credentials.clone(), address.to_owned());
+    let credentials = credentials.clone();
+    let address = address.to_owned();
     let connector = tower::service_fn(move |_: tonic::transport::Uri| {
-        let (credentials, address) = (credentials.clone(), address.clone());
+        let credentials = credentials.clone();
+        let address = address.clone();
         let server = server.clone();
         async move {
             let refused = |e: std::io::Error| match e.kind() {
@@ -276,7 +278,8 @@ impl Client {
     }
 
     async fn call_leader(&self, request: &CallRequest) -> Result<CallReply, Refused> {
-        let (servers, first) = (self.each(), self.current.load(Ordering::Relaxed));
+        let servers = self.each();
+        let first = self.current.load(Ordering::Relaxed);
         let mut failures: Vec<Refused> = vec![];
         for index in (first..servers.len()).chain(0..first) {
             let result = servers[index].call_one(request).await;

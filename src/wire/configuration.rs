@@ -132,7 +132,8 @@ impl Client {
         changes: &Changes,
     ) -> Option<BTreeMap<String, String>> {
         let Ok(CallReply::View(view)) = self.call(&CallRequest::View).await else { return None };
-        let (primary, agents) = (view.primary?, self.agents(identity).await.ok()?);
+        let primary = view.primary?;
+        let agents = self.agents(identity).await.ok()?;
         let (_, agent) = agents.into_iter().find(|(name, _)| name == primary.as_str())?;
         let request = CallRequest::NodeSettings { names: changes.keys().cloned().collect() };
         let Ok(CallReply::NodeSettings(found)) = agent.call(&request).await else { return None };

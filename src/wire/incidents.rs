@@ -100,7 +100,8 @@ impl Client {
     }
 
     async fn pages(&self, request: impl Fn(u64) -> HistoryRequest) -> Result<String, ReadError> {
-        let (mut text, mut next) = (String::new(), Some(0));
+        let mut text = String::new();
+        let mut next = Some(0);
         while let Some(offset) = next {
             match self.past(request(offset)).await? {
                 CallReply::Journal { lines, next: more } => {

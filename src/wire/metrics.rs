@@ -77,7 +77,8 @@ impl Metrics {
     pub fn merge(pages: &[Self]) -> Self {
         let mut families: BTreeMap<[&str; 2], String> = BTreeMap::new();
         for page in pages {
-            let (mut lines, mut heading) = (page.text.split_inclusive('\n'), ["", ""]);
+            let mut lines = page.text.split_inclusive('\n');
+            let mut heading = ["", ""];
             while let Some(line) = lines.next() {
                 let sample = if line.starts_with("# HELP ") {
                     heading = [line, lines.next().unwrap_or_default()];

@@ -55,7 +55,8 @@ pub(crate) fn tls_as(
         None => builder.with_root_certificates(RootCertStore::empty()),
     };
     let Some((cert, key)) = client else { return Ok(builder.with_no_client_auth()) };
-    let (chain, key) = (certificates(cert), private_key(key));
+    let chain = certificates(cert);
+    let key = private_key(key);
     let config = builder
         .with_client_auth_cert(chain.map_err(|e| e.to_string())?, key.map_err(|e| e.to_string())?);
     config.map_err(|error| format!("{}: {error}", cert.display()))
@@ -162,7 +163,8 @@ impl Postgres {
     pub async fn first_value(self, sql: &str) -> Result<Option<String>, String> {
         use tokio_stream::StreamExt as _;
         let messages = self.client.simple_query_raw(sql).await.map_err(|e| cause(&e))?;
-        let (mut messages, mut first) = (std::pin::pin!(messages), None);
+        let mut messages = std::pin::pin!(messages);
+        let mut first = None;
         // The commit, which may still fail, comes after the rows.
         while let Some(message) = messages.next().await {
             if let SimpleQueryMessage::Row(row) = message.map_err(|e| cause(&e))? {

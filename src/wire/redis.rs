@@ -186,7 +186,8 @@ impl Connection {
 /// The client library takes that for a wrong password or a lost connection.
 async fn rejection(socket: &Path) -> Option<Error> {
     use tokio::io::AsyncReadExt as _;
-    let (mut stream, mut line) = (tokio::net::UnixStream::connect(socket).await.ok()?, [0; 256]);
+    let mut stream = tokio::net::UnixStream::connect(socket).await.ok()?;
+    let mut line = [0; 256];
     let read = tokio::time::timeout(Duration::from_millis(100), stream.read(&mut line)).await;
     let text = String::from_utf8_lossy(&line[..read.ok()?.ok()?]);
     Some(Error::Refused(text.strip_prefix('-')?.trim().to_owned()))

@@ -155,7 +155,9 @@ impl Resolver {
             return;
         }
         let (done, ended) = watch::channel(());
-        let (resolver, host, began) = (self.clone(), host.to_owned(), Instant::now());
+        let resolver = self.clone();
+        let host = host.to_owned();
+        let began = Instant::now();
         let thread = std::thread::Builder::new().name("resolver".into()).spawn(move || {
             let found = (resolver.lookup)(&host);
             resolver.finish(host, found, began.elapsed(), done);

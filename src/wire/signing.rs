@@ -99,8 +99,8 @@ impl Authorities {
         certificate
             .verify_for_usage(algorithms.all, &anchors, intermediates, at, usage, None, None)
             .map_err(|e| format!("its certificate was not issued by this authority ({e})"))?;
-        let (message, signature) =
-            (format!("{context}{}", seal.statement), decode(&seal.signature)?);
+        let message = format!("{context}{}", seal.statement);
+        let signature = decode(&seal.signature)?;
         let of_scheme = algorithms.mapping.iter().filter(|(s, _)| u16::from(*s) == seal.scheme);
         of_scheme
             .flat_map(|(_, algorithms)| algorithms.iter())

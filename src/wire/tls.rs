@@ -44,8 +44,9 @@ pub fn incoming(
                     }
                 },
             };
-            let (credentials, refusals, taken) =
-                (credentials.clone(), Arc::clone(&refusals), taken.clone());
+            let credentials = credentials.clone();
+            let refusals = Arc::clone(&refusals);
+            let taken = taken.clone();
             tokio::spawn(async move {
                 let from = from.ip().to_string();
                 match tokio::time::timeout(HANDSHAKE_MAX, handshake(tcp, &credentials)).await {

@@ -25,8 +25,8 @@ pub(super) struct TrustedFile {
 
 impl TrustedFile {
     pub(super) fn read(path: &Path, provider: Arc<CryptoProvider>) -> Result<Self, String> {
-        let (listed, mut roots) =
-            (certificates(path).map_err(|error| error.to_string())?, RootCertStore::empty());
+        let listed = certificates(path).map_err(|error| error.to_string())?;
+        let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(listed.clone());
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
         Ok(Self { listed, chains: chains.map_err(|error| format!("{}: {error}", path.display()))? })

@@ -35,7 +35,8 @@ pub(in crate::agent) async fn check(
             Check::Http(Request { url, authorization: None, ca: service.ca.clone() }, None)
         }
     };
-    let (name, limits) = (String::new(), Limits::default());
+    let name = String::new();
+    let limits = Limits::default();
     let probe = Probe {
         name,
         region: None,

@@ -61,7 +61,8 @@ pub fn run(state_dir: &Path) -> std::io::Result<()> {
     let _ = std::fs::write(state_dir.join("guard.pid"), std::process::id().to_string());
     let deadline = Arc::new(Deadline::<Folders>::new()?);
     {
-        let (deadline, state_dir) = (Arc::clone(&deadline), state_dir.to_owned());
+        let deadline = Arc::clone(&deadline);
+        let state_dir = state_dir.to_owned();
         std::thread::spawn(move || watch(&deadline, &state_dir));
     }
     for stream in listener.incoming().flatten() {

@@ -201,7 +201,8 @@ impl ManagedServer {
     /// Sets the host name of this node, so that a server with the same port at another address of the
     /// host is not taken for its own. Until the name is resolved, every address counts.
     pub(crate) fn listens_at(&self, host: &str) {
-        let (server, host) = (self.clone(), host.trim_matches(['[', ']']).to_owned());
+        let server = self.clone();
+        let host = host.trim_matches(['[', ']']).to_owned();
         let literal = host.parse::<std::net::IpAddr>().is_ok();
         let resolve = move || {
             let found = std::net::ToSocketAddrs::to_socket_addrs(&(host.as_str(), 0));
@@ -314,7 +315,8 @@ impl ManagedServer {
         if directory.born == 0 || self.was_in(&directory, system) {
             return Ok(());
         }
-        let (system, boot) = (system.unwrap_or_default(), boot_id());
+        let system = system.unwrap_or_default();
+        let boot = boot_id();
         let volume = os::mounts::of(&self.0.data_dir).unwrap_or_default();
         let former = self.with(|known| {
             known.former.retain(|former| former.folder != directory);

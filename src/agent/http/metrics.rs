@@ -5,7 +5,8 @@ use crate::model::Timestamp;
 use crate::wire::metrics::{Metrics, seconds};
 
 pub(super) fn page(facts: &RouterFacts, now: Timestamp) -> Metrics {
-    let (mut page, node) = (Metrics::new(&facts.cluster), [("node", &*facts.node)]);
+    let mut page = Metrics::new(&facts.cluster);
+    let node = [("node", &*facts.node)];
     for (name, help, path) in [
         ("quorate_agent_live", "1 if the agent's main loop is running.", "/liveness"),
         ("quorate_agent_database_up", "1 if the server is running.", "/health"),

@@ -26,7 +26,8 @@ pub(super) fn start(
     facts: watch::Receiver<RouterFacts>,
 ) -> std::io::Result<()> {
     http::serve("routers", listener, move |uri| {
-        let (facts, now) = (facts.borrow().clone(), os::now());
+        let facts = facts.borrow().clone();
+        let now = os::now();
         if uri.path() == "/metrics" {
             return Reply::metrics(metrics::page(&facts, now));
         }

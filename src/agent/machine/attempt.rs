@@ -324,7 +324,8 @@ impl Machine {
             Box::new(Claim::new(request, voters, now, has_data).of_database(self.setup.database));
         if let Some(attempt) = &mut self.attempt {
             let patience = Span(CLAIM_MAX.0 << self.unanswered.min(CLAIM_DOUBLED_MAX));
-            let (passed, until) = (BTreeSet::new(), now + patience);
+            let passed = BTreeSet::new();
+            let until = now + patience;
             attempt.stage = Stage::Claiming { claim, passed, resend: now, until };
         }
         if !climbs {
@@ -335,7 +336,8 @@ impl Machine {
     }
 
     fn advance_claiming(&mut self, now: Timestamp, output: &mut Output) {
-        let (local, testify) = (self.local(), self.testifier());
+        let local = self.local();
+        let testify = self.testifier();
         let Some(Attempt {
             stage: Stage::Claiming { claim, passed, resend, until },
             reason,
@@ -493,7 +495,8 @@ impl Machine {
             && !planted(Bug::HoldsOnOvertaken)
         {
             // A correct lease rules this out. Commits acknowledged there would be missing here.
-            let (held, other) = (holder.epoch(), other.node);
+            let held = holder.epoch();
+            let other = other.node;
             let why = format!("{other} may have been primary in the meantime");
             return self.end(held, &why, output);
         }
@@ -540,7 +543,8 @@ impl Machine {
         let request = claim.request();
         let voters = request.voters.clone();
         let round = self.setup.first_round + request.epoch.0 * 1_000_000;
-        let (me, sync) = (self.setup.me.clone(), request.sync.clone());
+        let me = self.setup.me.clone();
+        let sync = request.sync.clone();
         let mut holder = Holder::new(me, request.epoch, voters, sync, self.setup.terms, round);
         for voter in claim.granted_by() {
             holder.granted(voter, claim.sent());

@@ -51,7 +51,8 @@ impl Machine {
     /// Whether a durability warning now applies that the claim did not include, because the server
     /// had not been checked yet.
     pub(super) fn claim_lacks_warning(&self, claim: &Claim) -> bool {
-        let (message, found) = (&claim.request().doubt, self.claimed_durability_warning());
+        let message = &claim.request().doubt;
+        let found = self.claimed_durability_warning();
         found.why.is_some() && message.why.is_none()
             || found.own_log && !message.own_log
             || found.excluded.iter().any(|whose| !message.excluded.contains(whose))

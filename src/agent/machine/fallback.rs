@@ -31,7 +31,8 @@ impl Machine {
     /// The other voters that have a database.
     fn standbys(&self) -> impl Iterator<Item = &Member> {
         self.voter_members().filter(|member| {
-            let (node, setup) = (&member.node, &self.setup);
+            let node = &member.node;
+            let setup = &self.setup;
             *node != setup.me.node
                 && !setup.witnesses.contains(node)
                 && !setup.non_voting.contains(node)
@@ -183,7 +184,8 @@ impl Machine {
         else {
             return Err("this node is not the primary".into());
         };
-        let (stage, alone) = (holder.sync(), SyncSet::default());
+        let stage = holder.sync();
+        let alone = SyncSet::default();
         if stage.sets.contains(&alone) && self.resource.stalls.is_empty() {
             return Ok(());
         }

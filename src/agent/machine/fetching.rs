@@ -40,7 +40,8 @@ pub struct Fetching {
 
 impl Fetching {
     pub(super) fn words(&self) -> String {
-        let (from, target) = (&self.from, self.target);
+        let from = &self.from;
+        let target = self.target;
         if self.complete.is_some() {
             format!("fetched all WAL up to {target}, waiting for {from} to confirm it")
         } else if self.is_sound() {

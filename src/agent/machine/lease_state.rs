@@ -79,7 +79,9 @@ impl Machine {
         let Some((voters, entry)) = record.voters.clone().zip(record.last_won().cloned()) else {
             return;
         };
-        let (me, sync, first) = (self.setup.me.clone(), entry.sync, self.setup.first_round);
+        let me = self.setup.me.clone();
+        let sync = entry.sync;
+        let first = self.setup.first_round;
         let allowed = sync.sets.first().cloned().unwrap_or_default();
         let holder = Holder::new(me, record.epoch, voters, sync, self.setup.terms, first)
             .resumed(entry.doubt, first);
@@ -233,7 +235,8 @@ impl Machine {
             return;
         };
         let epoch = holder.epoch();
-        let (planned, since) = (stopping.is_some(), *since);
+        let planned = stopping.is_some();
+        let since = *since;
         if let Some(evidence) =
             self.resource.stopped.clone().filter(|_| promoted.is_some() || planned)
         {
@@ -345,7 +348,8 @@ impl Machine {
     }
 
     fn renew_due(&mut self, now: Timestamp, output: &mut Output) {
-        let (interval, line) = (self.setup.terms.renew_interval(), self.current_timeline_history());
+        let interval = self.setup.terms.renew_interval();
+        let line = self.current_timeline_history();
         let withheld = self.why_withheld(now);
         let (holder, renew_at, promoted) = match &mut self.lease_state {
             LeaseState::Holding { holder, renew_at, promoted, .. } => {

@@ -24,7 +24,8 @@ pub(super) struct Cascade {
 impl Machine {
     /// Whether this node has no vote. One that was a voter keeps its duties until it is removed.
     pub(super) fn only_observes(&self) -> bool {
-        let (me, voters) = (&self.setup.me, &self.voter.record().voters);
+        let me = &self.setup.me;
+        let voters = &self.voter.record().voters;
         self.setup.non_voting.contains(&me.node)
             && voters.as_ref().is_none_or(|set| !set.contains(me))
     }
@@ -40,7 +41,8 @@ impl Machine {
 
     /// The node to stream from under the holder that sent `renew`.
     pub(super) fn source(&mut self, renew: &Renew) -> NodeId {
-        let (now, primary) = (self.now, renew.holder.node.clone());
+        let now = self.now;
+        let primary = renew.holder.node.clone();
         let from = self
             .setup
             .replicate_from

@@ -27,7 +27,8 @@ impl Machine {
     pub(super) fn note_refusal(&mut self, assessment: &Account, why: &str) {
         let message =
             assessment.said().iter().map(|(m, message)| (m.clone(), self.without_own(message)));
-        let (accepted, message) = (self.accepted(), message.collect());
+        let accepted = self.accepted();
+        let message = message.collect();
         let known = &self.stalemate;
         let equal = known.accepted == accepted && known.testimonies == message;
         let count = if equal { known.count + 1 } else { 1 };

@@ -12,8 +12,9 @@ const EPOCH: &str = "quorate-epoch=";
 
 /// The name's TXT records, and its addresses.
 async fn read(dns: &DnsName) -> Result<(Vec<String>, Vec<IpAddr>), String> {
-    let (server, port, name) =
-        (format!("@{}", dns.server.0), dns.server.1.to_string(), format!("{}.", dns.name));
+    let server = format!("@{}", dns.server.0);
+    let port = dns.server.1.to_string();
+    let name = format!("{}.", dns.name);
     let mut words =
         vec!["dig", "-r", "+short", "+tcp", "+norecurse", "+tries=1", &server, "-p", &port];
     ["TXT", "A", "AAAA"].into_iter().for_each(|kind| words.extend(["-q", &name, "-t", kind]));

@@ -21,7 +21,8 @@ const WEIGHT_MAX: u64 = 256;
 
 async fn send(backend: &Backend, commands: &str) -> Result<String, String> {
     let exchange = async {
-        let (mut socket, mut reply) = (UnixStream::connect(&backend.socket).await?, String::new());
+        let mut socket = UnixStream::connect(&backend.socket).await?;
+        let mut reply = String::new();
         // HAProxy 2.6 has `set var` only in this mode.
         socket.write_all(format!("experimental-mode on; {commands}\n").as_bytes()).await?;
         socket.take(REPLY_BYTES_MAX).read_to_string(&mut reply).await?;
@@ -102,7 +103,8 @@ pub async fn set_weights(
     // The columns are pxname, svname, qcur, qmax and scur.
     let sessions = |line: &str| {
         let mut columns = line.strip_prefix(&backend.name)?.strip_prefix(',')?.split(',');
-        let (node, count) = (NodeId::new(columns.next()?), columns.nth(2)?.parse().ok()?);
+        let node = NodeId::new(columns.next()?);
+        let count = columns.nth(2)?.parse().ok()?;
         (count > 0 && shares.of.get(&node) == Some(&0)).then_some((node, count))
     };
     let statistics = send(backend, &format!("show stat {} 4 -1", backend.name)).await?;

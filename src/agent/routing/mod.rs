@@ -108,7 +108,8 @@ impl Routing {
             worker.abort();
             reported.send_modify(|all| _ = all.remove(&route.name));
         }
-        let (cluster, me) = (Arc::new(config.cluster.clone()), &config.node.node_id);
+        let cluster = Arc::new(config.cluster.clone());
+        let me = &config.node.node_id;
         let own = config.cluster.routes.iter().filter(|route| route.updaters(me).contains(me));
         let added =
             Vec::from_iter(own.filter(|route| running.iter().all(|(other, _)| other != *route)));
@@ -116,7 +117,8 @@ impl Routing {
         for declared in added {
             let route = declared.clone();
             reported.send_modify(|all| _ = all.insert(route.name.clone(), RouteReport::default()));
-            let (facts, reported) = (facts.subscribe(), reported.clone());
+            let facts = facts.subscribe();
+            let reported = reported.clone();
             let worker: BoxFuture<'static, ()> = match cluster.service.clone() {
                 Some(service) => {
                     Box::pin(weights::run((route, Arc::clone(&cluster), service), facts, reported))

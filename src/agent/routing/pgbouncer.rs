@@ -153,7 +153,8 @@ pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, String> {
 /// Like [`update`]. With `kills`, the connections of each database that changes and is not paused are
 /// closed.
 async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool, String> {
-    let (_lock, path) = (lock(pooler).await?, pooler.file.display());
+    let _lock = lock(pooler).await?;
+    let path = pooler.file.display();
     let old = match std::fs::read_to_string(&pooler.file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
         read => read.map_err(|error| format!("cannot read {path}: {error}"))?,

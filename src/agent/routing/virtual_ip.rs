@@ -60,8 +60,10 @@ pub async fn is_present(ip: &VirtualIp) -> Result<bool, String> {
 /// # Errors
 /// If a program fails, or the address is not there afterwards.
 pub async fn add(ip: &VirtualIp, lease: Span) -> Result<bool, String> {
-    let (was_missing, address) = (!is_present(ip).await?, ip.address.to_string());
-    let (prefix, seconds) = (format!("{address}/32"), lifetime_s(lease).to_string());
+    let was_missing = !is_present(ip).await?;
+    let address = ip.address.to_string();
+    let prefix = format!("{address}/32");
+    let seconds = lifetime_s(lease).to_string();
     let lifetime = ["valid_lft", &seconds, "preferred_lft", &seconds];
     privileged(
         ip,
@@ -104,7 +106,8 @@ pub async fn remove(ip: &VirtualIp) -> Result<(), String> {
 /// Checks the programs and their privileges on a host that does not have the address.
 pub(super) async fn check(ip: &VirtualIp) -> Result<(), String> {
     // The kernel checks the privilege before it looks for the address.
-    let (address, prefix) = (ip.address.to_string(), format!("{}/32", ip.address));
+    let address = ip.address.to_string();
+    let prefix = format!("{}/32", ip.address);
     let deleted = privileged(ip, &["ip", "address", "delete", &prefix, "dev", &ip.interface]).await;
     let is_absent = |why: &String| why.contains("not found") || why.contains("Cannot assign");
     if let Some(why) = deleted.err().filter(|why| !is_absent(why) || why.contains("command")) {

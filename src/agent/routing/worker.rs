@@ -77,7 +77,8 @@ impl Worker {
             .clone()
             .map(|(plan, ..)| (plan, Pause::Ended("the route was changed".into())));
         loop {
-            let (target, requested) = (self.target(), self.pause.borrow_and_update().clone());
+            let target = self.target();
+            let requested = self.pause.borrow_and_update().clone();
             let is_new = |(plan, ..): &(Digest, Awaited)| {
                 self.report.pause.as_ref().is_none_or(|(last, _)| last != plan)
             };
@@ -89,8 +90,9 @@ impl Worker {
             }
             // A new target or a pause cancels an attempt.
             let mut watchers = (self.facts.clone(), self.pause.clone());
-            let (cluster, me, route) =
-                (Arc::clone(&self.cluster), self.me.clone(), self.route.clone());
+            let cluster = Arc::clone(&self.cluster);
+            let me = self.me.clone();
+            let route = self.route.clone();
             let moved =
                 watchers.0.wait_for(|facts| target_of(&cluster, &me, &route, facts) != target);
             let work = async {
@@ -137,7 +139,8 @@ impl Worker {
 
     /// Like `follow`, and reports while it is overdue.
     async fn follow_in_time(&mut self, target: Option<&Target>) -> bool {
-        let (reports, name) = (self.reports.clone(), self.route.name.clone());
+        let reports = self.reports.clone();
+        let name = self.route.name.clone();
         let mark = |is_overdue| {
             reports.send_if_modified(|all| {
                 all.get_mut(&name).is_some_and(|own| {

@@ -72,7 +72,8 @@ pub(super) fn start(
     let client = wire::Client::with(plane, "plane", credentials, ping_after(config.cluster.lease))?
         .about(Some(&config.cluster.cluster_id));
     let heads = AuditHeads::in_directory(&config.state_dir);
-    let (planes, mut obeyed) = (client.each(), Obeyed::read(config.state_dir.clone()));
+    let planes = client.each();
+    let mut obeyed = Obeyed::read(config.state_dir.clone());
     // With several planes, the next leader is only moments away.
     let pause = if planes.len() > 1 { ATTACH_RETRY / 2 } else { ATTACH_RETRY };
     tokio::spawn(async move {
@@ -165,7 +166,8 @@ async fn session(
                         continue;
                     }
                     Ok(ToAgent::Intervene(number, asked)) => {
-                        let (config, up) = (reloader.config(), up.clone());
+                        let config = reloader.config();
+                        let up = up.clone();
                         tokio::spawn(async move {
                             let outcome = super::inspection::intervene(config, asked.remedy).await;
                             let reply = FromAgent::Intervened(number, outcome);
@@ -174,7 +176,8 @@ async fn session(
                         continue;
                     }
                     Ok(ToAgent::AuditHead(seal)) => {
-                        let (heads, up) = (heads.clone(), up.clone());
+                        let heads = heads.clone();
+                        let up = up.clone();
                         tokio::task::spawn_blocking(move || {
                             let newest = FromAgent::AuditHead(heads.witness(seal.map(|seal| *seal)));
                             // If the stream has broken, the plane asks again on the next one.

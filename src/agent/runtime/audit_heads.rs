@@ -47,7 +47,8 @@ impl AuditHeads {
     }
 
     fn tail(&self) -> std::io::Result<String> {
-        let (mut file, mut bytes) = (File::open(&self.0)?, vec![]);
+        let mut file = File::open(&self.0)?;
+        let mut bytes = vec![];
         file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
         file.read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())

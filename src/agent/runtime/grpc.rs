@@ -78,7 +78,8 @@ impl Service {
         &self,
         answer: impl AsyncFnOnce(Arc<AgentConfig>) -> Result<CallReply, NotDone> + Send + 'static,
     ) -> Result<CallReply, Status> {
-        let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
+        let config = self.reloader.config();
+        let runtime = tokio::runtime::Handle::current();
         let reply = tokio::task::spawn_blocking(move || runtime.block_on(answer(config))).await;
         Ok(reply
             .map_err(|_| Status::unavailable("the agent is shutting down"))?
@@ -223,7 +224,8 @@ impl Console for Service {
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<EventStream>, Status> {
         let may = |list: &Allowlist, name: &str| list.may(name, Privilege::ReadStatus);
-        let (name, reloader) = (self.allow(&request, may)?, self.reloader.clone());
+        let name = self.allow(&request, may)?;
+        let reloader = self.reloader.clone();
         // The feed is not updated while no client watches.
         self.publish();
         let stream = self.feed.stream(request.get_ref());

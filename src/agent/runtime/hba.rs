@@ -98,7 +98,8 @@ async fn update(
         let why = "cluster.yaml has pg_hba rules, but agent.yaml lacks postgres.manage_pg_hba";
         return if config.cluster.pg_hba.is_empty() { Ok(()) } else { Err(why.into()) };
     }
-    let (mut addresses, mut result) = (BTreeMap::new(), Ok(()));
+    let mut addresses = BTreeMap::new();
+    let mut result = Ok(());
     for node in &config.cluster.nodes {
         let found = crate::wire::resolver::system().resolve(&node.agent_address, LOOKUP_MAX).await;
         let found = found.inspect_err(|error| result = Err(error.to_string())).unwrap_or_default();

@@ -70,7 +70,9 @@ impl HeartbeatSchedule {
     /// The next heartbeat time aligned with the last renewal; `None` if a renewal is overdue. A
     /// heartbeat that should coincide with a renewal waits briefly for it.
     fn in_step(&self, now: Timestamp) -> Option<Timestamp> {
-        let (renewed, renewals, every) = (self.renewed?, self.renewals?, self.every.0);
+        let renewed = self.renewed?;
+        let renewals = self.renewals?;
+        let every = self.every.0;
         let since = now.since(renewed);
         let step = ((since.0 + every / 10) / every + 1) * every;
         let waits = if step + every / 2 > renewals.0 { every / 10 } else { 0 };

@@ -185,7 +185,8 @@ fn tail(path: &Path, filter: &str) -> std::io::Result<LogTail> {
     if !found.is_file() {
         return Err(std::io::Error::other("it is not a regular file"));
     }
-    let (mut file, mut bytes) = (std::fs::File::open(path)?, vec![]);
+    let mut file = std::fs::File::open(path)?;
+    let mut bytes = vec![];
     let start = file.seek(SeekFrom::Start(found.len().saturating_sub(SEARCHED_BYTES)))?;
     file.take(SEARCHED_BYTES).read_to_end(&mut bytes)?;
     // The last line may be half written, and the first may begin in the middle.

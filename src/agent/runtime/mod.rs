@@ -264,7 +264,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         })?;
     }
     if let Some((endpoint, section)) = sentinel.zip(config.sentinel.clone()) {
-        let (config, shown) = (config.clone(), shown_out.clone());
+        let config = config.clone();
+        let shown = shown_out.clone();
         endpoint.serve(routers.subscribe(), move |listener, facts| {
             super::sentinel::start(&config, &section, listener, facts, shown)
         })?;

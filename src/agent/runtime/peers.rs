@@ -103,7 +103,8 @@ impl Peers {
         credentials: &Credentials,
         answers: &mpsc::Sender<Answered>,
     ) -> Result<Self, Refused> {
-        let (mut all, lease) = (BTreeMap::new(), config.cluster.lease);
+        let mut all = BTreeMap::new();
+        let lease = config.cluster.lease;
         for (node, route) in &config.routes {
             let client = Client::with(&route.agent, node.as_str(), credentials, ping_after(lease))?;
             let (sender, receiver) = mpsc::channel(WAITING_MAX);

@@ -122,8 +122,8 @@ impl Reloader {
     ) -> Result<Change, NotDone> {
         // A hung disk must not use up the threads that name lookups need too.
         let busy = tokio::time::timeout(WAIT_MAX, Arc::clone(&self.0.busy).lock_owned()).await;
-        let (me, busy) =
-            (self.clone(), busy.map_err(|_| invalid("another reload is in progress"))?);
+        let me = self.clone();
+        let busy = busy.map_err(|_| invalid("another reload is in progress"))?;
         let done = tokio::task::spawn_blocking(move || {
             let _busy = busy;
             me.reload_blocking(&who, &request, source)

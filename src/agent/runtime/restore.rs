@@ -72,7 +72,8 @@ impl Agent {
         step: RestoreStep,
         authority: &Result<(), String>,
     ) -> Result<(), String> {
-        let (backups, digest) = (&self.restoring.backups, plan.digest());
+        let backups = &self.restoring.backups;
+        let digest = plan.digest();
         let Some(marker) = backups.marker().filter(|marker| marker.plan == digest) else {
             authority.clone()?;
             let is_restore = plan.kind == PlanKind::Restore
@@ -96,7 +97,8 @@ impl Agent {
             {
                 return Err("this node is not adopted yet, or its cluster.yaml lists other nodes than the plane's".into());
             }
-            let (is_target, floor) = (plan.to == self.setup.me, Epoch(restore.new_timeline.into()));
+            let is_target = plan.to == self.setup.me;
+            let floor = Epoch(restore.new_timeline.into());
             return backups.advance(
                 &self.config,
                 Marker {

@@ -58,7 +58,8 @@ async fn fetch(
     newest: u64,
     from: &str,
 ) -> Result<(), NotDone> {
-    let (config, mut chain) = (reloader.config(), vec![]);
+    let config = reloader.config();
+    let mut chain = vec![];
     let own = config.sources.revision().map_or(0, |own| own.number);
     // A plane has only the revisions that it received as leader.
     let peers = config.routes.keys().map(|node| node.as_str()).chain(["plane"]);
@@ -97,7 +98,8 @@ async fn fetch(
 /// Whether one host or several have accepted a revision, and with it all earlier ones.
 async fn source_of(revision: &Revision, hosts: &[Client]) -> Source {
     let asked = hosts.iter().map(|host| host.revision(RevisionQuery::Number(revision.number)));
-    let (mut answers, mut missing) = (FuturesUnordered::from_iter(asked), hosts.len().min(2));
+    let mut answers = FuturesUnordered::from_iter(asked);
+    let mut missing = hosts.len().min(2);
     while let Some(answer) = answers.next().await {
         let theirs = answer.ok().flatten();
         missing -= usize::from(theirs.is_some_and(|theirs| theirs.digest() == revision.digest()));

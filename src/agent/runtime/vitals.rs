@@ -74,7 +74,8 @@ async fn collect(
         ticks.tick().await;
         let config = Arc::clone(&running.borrow());
         let Some(report) = shown.borrow().report.clone() else { continue };
-        let (mut vitals, server) = (of_host(&report), &report.resource);
+        let mut vitals = of_host(&report);
+        let server = &report.resource;
         let latency = server.writes.as_ref().and_then(|writes| writes.latency.max(writes.waiting));
         vitals.set(Vital::TestWrite, latency.map(|latency| latency.0 / 1_000));
         let serves = matches!(server.state, ResourceState::Primary | ResourceState::Standby);

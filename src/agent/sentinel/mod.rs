@@ -49,7 +49,9 @@ struct Endpoint {
 
 impl Endpoint {
     fn topology(&self) -> Topology {
-        let (now, facts, shown) = (os::now(), self.facts.borrow().clone(), self.shown.borrow());
+        let now = os::now();
+        let facts = self.facts.borrow().clone();
+        let shown = self.shown.borrow();
         let recent = shown.peers.values().filter(|(_, at)| now.since(*at) < freshness::AGENT);
         let reports: Vec<&NodeReport> =
             recent.map(|(report, _)| report).chain(&shown.report).collect();
@@ -225,7 +227,8 @@ async fn accept(
         // Subscribers are silent, so only keepalives find a client whose host is gone.
         let _ =
             (stream.set_nodelay(true), rustix::net::sockopt::set_socket_keepalive(&stream, true));
-        let (endpoint, tls) = (Arc::clone(endpoint), tls.clone());
+        let endpoint = Arc::clone(endpoint);
+        let tls = tls.clone();
         tokio::spawn(async move {
             let _place = place;
             let Some(tls) = tls else { return endpoint.serve(stream).await };

@@ -46,7 +46,8 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcom
         false => ExportFormat::Jsonl,
     };
     let Period { from, to } = period.checked()?;
-    let (actor, kind) = (actor.clone(), kind.clone());
+    let actor = actor.clone();
+    let kind = kind.clone();
     let filter = Filter { from, to, actor, kind, ..Filter::default() };
     let what = if filter == Filter::default() { "export" } else { "extract" };
     let last = evidence::to_file(client, format, filter, file, Progress::Shown).await?;

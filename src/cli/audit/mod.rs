@@ -142,7 +142,8 @@ async fn show(
         (Some(number), None) => (number, Some(1)),
         _ => (first, arguments.limit),
     };
-    let (format, mut shown) = (Format::or_default(arguments.output), 0_u64);
+    let format = Format::or_default(arguments.output);
+    let mut shown = 0_u64;
     let chain = read(first, limit, page, |r| {
         let named = || fields::audit_id(r.record.cluster.as_str(), r.record.wall, r.number);
         let numbered = number == Some(r.number) && (exported.is_none() || id == Some(&named()));
@@ -208,7 +209,8 @@ async fn read(
 async fn verify_older_plane(
     page: impl AsyncFn(u64, usize) -> Result<CallReply>,
 ) -> Result<Outcome> {
-    let (mut verifier, mut broken) = (Verifier::default(), None);
+    let mut verifier = Verifier::default();
+    let mut broken = None;
     let of_plane = read(1, None, page, |record| {
         broken = verifier.check(record).err();
         if broken.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

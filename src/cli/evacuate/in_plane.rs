@@ -42,7 +42,8 @@ pub(super) async fn follow(
     client: &Client,
     mut parts: Vec<EvacuationPart>,
 ) -> Option<Vec<EvacuationPart>> {
-    let (mut answered, mut told) = (Instant::now(), BTreeMap::new());
+    let mut answered = Instant::now();
+    let mut told = BTreeMap::new();
     while let Some(wave) =
         parts.iter().find(|part| !part.standing.has_ended()).map(|part| part.wave)
     {

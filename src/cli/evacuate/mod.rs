@@ -241,7 +241,8 @@ async fn on_planes(arguments: &Arguments, terms: &Terms) -> Result<Outcome> {
     let (connections, unmanaged) = connect(arguments, &identity).await?;
     let mut views: Vec<_> = connections.iter().map(|connection| &connection.view).collect();
     known_regions(views.iter().copied(), terms)?;
-    let (stored, leave) = (evacuation::newest(views.iter().copied(), &terms.leave), &terms.leave);
+    let stored = evacuation::newest(views.iter().copied(), &terms.leave);
+    let leave = &terms.leave;
     let parts: Vec<_> = stored.iter().copied().cloned().collect();
     if arguments.status || arguments.approve || arguments.stop {
         return in_plane::manage(arguments, &identity, &connections, &parts).await;
@@ -287,7 +288,8 @@ async fn execute(
     connections: &[PlaneConnection],
     plan: FleetPlan,
 ) -> Result<Outcome> {
-    let (key, client) = (approval_key(identity)?, &connections[0].client);
+    let key = approval_key(identity)?;
+    let client = &connections[0].client;
     let is_in_plane = arguments.planes.len() < 2
         && match client.check_evacuation(&plan).await {
             Ok(()) => true,

@@ -123,10 +123,8 @@ impl LayoutArguments {
             layout.etcd_files.extend(read(file)?.map(|text| (key, text)));
         }
         for (index, node) in (0..).zip(&deployment.nodes).filter(|_| layout.engine.has_redis()) {
-            let (own, offset) = (
-                layout.nodes.entry(node.name.clone()).or_default(),
-                if is_local { index } else { 0 },
-            );
+            let own = layout.nodes.entry(node.name.clone()).or_default();
+            let offset = if is_local { index } else { 0 };
             own.sentinel_port.get_or_insert(self.sentinel_port.saturating_add(offset));
             let path = |given: &Option<String>| {
                 given

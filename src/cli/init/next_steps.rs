@@ -93,7 +93,8 @@ impl NextSteps<'_> {
     }
 
     fn joining(&self, base: &Installation) -> String {
-        let (first, id) = (&base.first, &self.deployment.cluster);
+        let first = &base.first;
+        let id = &self.deployment.cluster;
         let (home, state) = match self.deployment.is_local() {
             true => (word(&base.root.join("plane")), word(&base.root.join("plane/state"))),
             false => ("/etc/quorate".into(), "/var/lib/quorate-plane".into()),
@@ -118,7 +119,8 @@ impl NextSteps<'_> {
         let lead = self.deployment.layout.source.map_or(
             "If the servers are running, adopt them".into(),
             |tool| {
-                let (runbook, identity) = (tool.name().to_lowercase(), self.identity());
+                let runbook = tool.name().to_lowercase();
+                let identity = self.identity();
                 format!(
                     "Follow the takeover:\n  quorate runbook start {runbook}-takeover {identity}\n\
                      Adopt the servers when it says so"

@@ -224,7 +224,8 @@ fn progress(config: &AgentConfig, report: &NodeReport) -> Option<(String, bool)>
 
 async fn follow_clones(config: &AgentConfig) -> Outcome {
     say!("Waiting for the standbys. They continue if you interrupt this command.");
-    let (mut shown, mut last_good) = (BTreeMap::new(), os::now());
+    let mut shown = BTreeMap::new();
+    let mut last_good = os::now();
     loop {
         let (mut is_complete, mut is_good) = (true, true);
         for (node, report) in reports(config).await {

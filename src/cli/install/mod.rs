@@ -55,7 +55,8 @@ struct Given {
 
 impl Given {
     fn sort(directories: &[PathBuf]) -> Result<Self> {
-        let (mut given, mut id) = (Self::default(), None);
+        let mut given = Self::default();
+        let mut id = None;
         for directory in directories.iter().map(|directory| config::real(directory)) {
             let [cluster, agent, plane] =
                 ["cluster.yaml", "agent.yaml", "plane.yaml"].map(|name| directory.join(name));
@@ -128,7 +129,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     // The services' users have to read what is created here, and cannot enter root's home.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     std::env::set_current_dir("/")?;
-    let (node, mut plan) = (Node::inspect(&given)?, Plan::default());
+    let node = Node::inspect(&given)?;
+    let mut plan = Plan::default();
     // One part that cannot be planned must not hide the obstacles of the others.
     let mut failures = vec![];
     if let Some(node) = &node {

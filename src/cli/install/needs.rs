@@ -45,7 +45,8 @@ fn package_of(file: &Path) -> Option<String> {
 }
 
 async fn survey(postgres: &PostgresConfig) -> Result<Needs> {
-    let (session, mut needs) = (Session::connect(postgres).await?, Needs::default());
+    let session = Session::connect(postgres).await?;
+    let mut needs = Needs::default();
     let data_dir = config::real(&postgres.data_dir);
     let is_outside =
         |path: &PathBuf| path.is_absolute() && !config::real(path).starts_with(&data_dir);

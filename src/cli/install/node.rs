@@ -76,7 +76,8 @@ impl Node {
             return Ok(None);
         };
         let directory = given.node.clone().unwrap_or(ETC.into());
-        let (file, installed) = (directory.join("agent.yaml"), Path::new(AGENT));
+        let file = directory.join("agent.yaml");
+        let installed = Path::new(AGENT);
         let present = AgentConfig::read(installed).or_else(|_| AgentConfig::read(&file))?;
         let (me, state) = (&present.node.node_id, &present.state_dir);
         let mut found = crate::cli::runtime()?.block_on(reports(&present));
@@ -175,7 +176,8 @@ impl Node {
         plan: &mut Plan,
     ) {
         let data_dir = config::real(data_dir);
-        let (aside, shown) = (files::aside(&data_dir), data_dir.display());
+        let aside = files::aside(&data_dir);
+        let shown = data_dir.display();
         if os::sys::is_mount_root(&data_dir) == Some(true) {
             return plan.obstacles.push(format!("{shown} has {what}, and is a mount point. Hint: stop the server, and move its files away"));
         }

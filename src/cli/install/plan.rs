@@ -68,7 +68,8 @@ fn write(path: &Path, contents: &[u8], Access(owner, mode): Access) -> io::Resul
         std::fs::create_dir_all(path.parent().unwrap_or(path))?;
         return files::write_as(path, contents, owner, mode);
     };
-    let (owner, before) = ((old.uid(), old.gid()), std::fs::read(path)?);
+    let owner = (old.uid(), old.gid());
+    let before = std::fs::read(path)?;
     if before != contents {
         if ![0, old.uid()].contains(&rustix::process::geteuid().as_raw()) {
             return Err(io::Error::other("it has to have the same owner as its directory"));

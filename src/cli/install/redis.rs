@@ -112,8 +112,8 @@ fn listen(redis: &RedisConfig, copy: Option<String>, plan: &mut Plan) -> Result<
 
 /// The same for a running server, which the agent has to reach before the adoption.
 fn listen_now(redis: &RedisConfig, plan: &mut Plan) -> Result<()> {
-    let (login, address) =
-        (login(redis).map_err(color_eyre::Report::msg)?, format!("127.0.0.1:{}", redis.port));
+    let login = login(redis).map_err(color_eyre::Report::msg)?;
+    let address = format!("127.0.0.1:{}", redis.port);
     let call = move |words: &[&str]| -> Result<()> {
         Ok(crate::cli::runtime()?
             .block_on(async { Connection::tcp(&address, &login).await?.call::<()>(words).await })?)

@@ -74,7 +74,8 @@ fn can_write(node: &Node, path: &Path) -> Result<bool> {
 
 /// Creates an empty file that the agent can replace.
 fn agents_file(node: &Node, file: &Path, plan: &mut Plan) -> Result<()> {
-    let (directory, user) = (file.parent().unwrap_or(file), &node.user.name);
+    let directory = file.parent().unwrap_or(file);
+    let user = &node.user.name;
     let is_created = !directory.exists() && AGENT_DIRECTORIES.iter().any(|own| directory == *own);
     if !is_created && !can_write(node, directory)? {
         plan.obstacles.push(format!(
@@ -112,7 +113,8 @@ fn haproxy(node: &Node, backend: &Backend, plan: &mut Plan) -> Result<()> {
 }
 
 fn sudoers(node: &Node, ip: &VirtualIp, plan: &mut Plan) -> Result<()> {
-    let (user, address) = (&node.user.name, ip.address);
+    let user = &node.user.name;
+    let address = ip.address;
     let is_listed =
         |line: &str| line.split(':').next().is_some_and(|name| name.trim() == ip.interface);
     if !crate::os::read_text("/proc/net/dev")?.lines().any(is_listed) {
@@ -205,8 +207,9 @@ fn pgbouncer(node: &Node, pooler: &Pooler, client: &Login, plan: &mut Plan) -> R
     require("pgbouncer", "pgbouncer", plan);
     agents_file(node, &pooler.file, plan)?;
     let user = |login: &Login| login.user.clone().unwrap_or("postgres".into());
-    let (path, admin, port) =
-        (Path::new(PGBOUNCER_INI), user(&pooler.admin), client.port.to_string());
+    let path = Path::new(PGBOUNCER_INI);
+    let admin = user(&pooler.admin);
+    let port = client.port.to_string();
     let shown = |lines: &[(&str, String)]| {
         joined(lines.iter().map(|(section, line)| format!("[{section}] {line}")), "\n")
     };

@@ -112,7 +112,9 @@ fn copy(
     is_in_use: bool,
     plan: &mut Plan,
 ) -> Result<bool> {
-    let (etc, shown, mut has_changed) = (Path::new(ETC), directory.display(), false);
+    let etc = Path::new(ETC);
+    let shown = directory.display();
+    let mut has_changed = false;
     let id = |directory: &Path| {
         config::cluster::read(&directory.join("cluster.yaml"))
             .ok()
@@ -188,9 +190,11 @@ fn drop_in(node: &Node, plan: &mut Plan) -> Result<bool> {
 
 /// Installs `agent.yaml` with the keys that it lacks. Returns whether the agent needs a restart for that.
 fn agent_yaml(node: &Node, plan: &mut Plan) -> Result<bool> {
-    let (path, config) = (Path::new(AGENT), &node.config);
+    let path = Path::new(AGENT);
+    let config = &node.config;
     let source = config.sources.path("agent.yaml");
-    let (mut text, mut added) = (config::read_text(source)?, vec![]);
+    let mut text = config::read_text(source)?;
+    let mut added = vec![];
     if let Some(postgres) = &config.postgres {
         let mut keys: Vec<(&str, Value)> = vec![];
         let has_own_role = super::postgres::has_own_role(node, postgres);
@@ -248,8 +252,8 @@ fn agent_yaml(node: &Node, plan: &mut Plan) -> Result<bool> {
     if source == path && added.is_empty() {
         return Ok(false);
     }
-    let (before, with) =
-        (plan::read(path)?.map(Into::into), if added.is_empty() { "" } else { ", with:" });
+    let before = plan::read(path)?.map(Into::into);
+    let with = if added.is_empty() { "" } else { ", with:" };
     plan.write(&format!("write {AGENT}{with}{}", added.concat()), path, &text, Access::PUBLIC)?;
     Ok(!sources::is_same("agent.yaml", before.as_ref(), Some(&text.into())))
 }

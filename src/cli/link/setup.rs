@@ -47,7 +47,8 @@ fn subscriptions<'a>(
 
 pub(super) async fn create(link: &Named, is_dry_run: bool, no_copy: bool) -> Result<Outcome> {
     let pairs = link.pairs(None).await?;
-    let (sides, ends) = (pairs.as_flattened(), describe(&pairs).await?);
+    let sides = pairs.as_flattened();
+    let ends = describe(&pairs).await?;
     let forbidden = sides.iter().filter_map(|side| side.outgoing()?.forbidden.clone());
     let problems = ends.iter().flatten().flat_map(End::problems);
     refuse_any(forbidden.chain(problems).chain(differences(&ends)).collect())?;
@@ -132,7 +133,8 @@ pub(super) async fn remove(link: &Named, confirmed: &str, is_local: bool) -> Res
 
 pub(super) async fn print_sql(link: &Named) -> Result<Outcome> {
     let ends = describe(&link.pairs(None).await?).await?;
-    let (own, peers) = (&ends[0][0], Vec::from_iter(ends.iter().map(|[_, peer]| peer)));
+    let own = &ends[0][0];
+    let peers = Vec::from_iter(ends.iter().map(|[_, peer]| peer));
     if !own.link.is_active_active() {
         return Err(Refusal("a link with one direction needs no SQL".into()).into());
     }

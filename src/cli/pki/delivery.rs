@@ -88,7 +88,8 @@ impl Survey {
     }
 
     fn check(&self, author: &Identity) -> Result<(), NotDone> {
-        let (before, after) = (&self.leader.revoked, &self.change.serials());
+        let before = &self.leader.revoked;
+        let after = &self.change.serials();
         let knows_more =
             |one: &&Service| one.description().is_some_and(|own| !own.revoked.is_subset(after));
         if let Some(Service { label, .. }) = self.services.iter().find(knows_more) {

@@ -75,7 +75,8 @@ async fn back_test(plane: &Client, policy: &Policy) -> Result<Vec<String>> {
         lines.push("not simulated, because the plane sees no primary".into());
     }
     for incident in view.incidents.recent.iter().take(INCIDENTS_MAX) {
-        let (id, text) = (&incident.id, plane.journal(&incident.id).await.unwrap_or_default());
+        let id = &incident.id;
+        let text = plane.journal(&incident.id).await.unwrap_or_default();
         let entries = journal::parse(Path::new(id), &text).unwrap_or_default();
         let [old, new] = [&running.policy, policy].map(|p| journal::replay(&entries, Some(p)));
         let differing =
@@ -170,7 +171,8 @@ impl Report {
     /// that this reload does not change is only a warning.
     fn compare_copies(&mut self, allowed: bool) {
         let Some((first, reference)) = self.changes().next() else { return };
-        let (first, reference) = (first.clone(), reference.shared.clone());
+        let first = first.clone();
+        let reference = reference.shared.clone();
         let changed = self.changes().flat_map(|(_, change)| &change.files);
         let changed: Vec<String> = changed.map(|change| change.file.clone()).collect();
         for (name, result) in &mut self.results {

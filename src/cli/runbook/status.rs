@@ -44,7 +44,8 @@ pub(super) fn print(run: &RunbookRun) {
     for step in &run.steps {
         let result = step.result.as_ref().filter(|_| step.state != Progress::Active);
         let at = result.map(|result| format!(" {}", result.at.clock())).unwrap_or_default();
-        let (mark, title) = (mark(step.state).0, text(&step.title));
+        let mark = mark(step.state).0;
+        let title = text(&step.title);
         say!(
             "{}",
             format!("{mark} {:<width$}  {title:<38} {}{at}", step.id, outcome(step)).trim_end()

@@ -106,7 +106,8 @@ impl CommandExecutor {
 
     fn sign(&self, proof: &TypedProof) -> Result<PersonOrder, String> {
         let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
-        let (signed, name) = (proof.signed_digest(), &self.identity.name);
+        let signed = proof.signed_digest();
+        let name = &self.identity.name;
         let approval = self.approval_key()?.approve(signed, name, proof.reason(), expires)?;
         Ok(PersonOrder::Execute {
             plan: proof.plan().clone(),
@@ -117,8 +118,9 @@ impl CommandExecutor {
 
     fn change_node(&self, change: NodeChange, node: NodeId, reason: String) {
         let client = Client::of(&self.identity);
-        let (endpoint, events, key) =
-            (self.connection, self.events.clone(), self.approval_key().ok());
+        let endpoint = self.connection;
+        let events = self.events.clone();
+        let key = self.approval_key().ok();
         let name = self.identity.name.clone();
         tokio::spawn(async move {
             let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
@@ -136,8 +138,9 @@ impl CommandExecutor {
     }
 
     fn evacuate(&self, change: EvacuationChange) {
-        let (endpoint, events, identity) =
-            (self.connection, self.events.clone(), self.identity.clone());
+        let endpoint = self.connection;
+        let events = self.events.clone();
+        let identity = self.identity.clone();
         tokio::spawn(async move {
             let work = async {
                 let client = Client::of(&identity)?;
@@ -175,7 +178,8 @@ impl CommandExecutor {
         R: Future<Output = Result<CallReply, Refused>> + Send,
     {
         let client = Client::of(&self.identity);
-        let (endpoint, events) = (self.connection, self.events.clone());
+        let endpoint = self.connection;
+        let events = self.events.clone();
         tokio::spawn(async move {
             let reply = match client {
                 Ok(client) => what(client).await,

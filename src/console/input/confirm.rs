@@ -169,7 +169,8 @@ impl Confirm {
             }
             Some(plan) if *plan == self.plan => None,
             Some(plan) => {
-                let (before, after) = (&self.plan.to.node, &plan.to.node);
+                let before = &self.plan.to.node;
+                let after = &plan.to.node;
                 let moved = if before == after {
                     format!("the plan changed: {} → {}", self.digest.short(), plan.digest().short())
                 } else {

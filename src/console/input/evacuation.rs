@@ -148,8 +148,10 @@ fn change(
             plan => EvacuationChange::Start(Box::new(plan)),
         },
     };
-    let (region, typed, hint, opened) =
-        (region.to_owned(), String::new(), String::new(), model.moment.now);
+    let region = region.to_owned();
+    let typed = String::new();
+    let hint = String::new();
+    let opened = model.moment.now;
     let dialog = EvacuationDialog { region, change, typed, hint, scroll: 0, opened };
     model.overlay = Some(Overlay::Evacuation(Box::new(dialog)));
     Ok(None)

@@ -163,7 +163,9 @@ pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
             if action == Action::Start && fields.is_empty() {
                 return act(model, action, &subject.word());
             }
-            let (intent, hint, last_enter) = (intent.clone(), String::new(), model.moment.now);
+            let intent = intent.clone();
+            let hint = String::new();
+            let last_enter = model.moment.now;
             let form =
                 Form { intent, title, effect, fields, at: 0, hint, is_edited: false, last_enter };
             model.overlay = Some(Overlay::Form(Box::new(form)));

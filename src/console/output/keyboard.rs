@@ -28,7 +28,9 @@ pub(crate) fn read() -> io::Result<Keys> {
 }
 
 async fn forward(sender: mpsc::Sender<(io::Result<Event>, bool)>) {
-    let (mut events, mut ahead, mut last) = (EventStream::new(), None, None::<Instant>);
+    let mut events = EventStream::new();
+    let mut ahead = None;
+    let mut last = None::<Instant>;
     loop {
         let was_waiting = ahead.is_some();
         let event = match ahead.take() {

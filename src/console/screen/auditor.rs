@@ -296,8 +296,9 @@ fn list<T>(
 
 fn of_incident(incident: &Incident, now: WallTime) -> Vec<String> {
     let drill = if incident.drill.is_some() { " (drill)" } else { "" };
-    let (id, status, outage) =
-        (&incident.id, incident.status.word(), number::span(incident.application_outage(now)));
+    let id = &incident.id;
+    let status = incident.status.word();
+    let outage = number::span(incident.application_outage(now));
     vec![format!(
         "{id}{drill} {status}; outage {}{outage}; loss {}",
         incident.at_least(),

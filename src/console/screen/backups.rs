@@ -66,10 +66,8 @@ impl Noun for Backups {
 
     fn actions(view: &ClusterView, _: Option<&Backup>) -> Vec<Item> {
         let task = |label: &str, task: BackupTask| {
-            let (effect, order) = (
-                format!("This starts {} now.", task.words()),
-                PersonOrder::Backup { task, node: None },
-            );
+            let effect = format!("This starts {} now.", task.words());
+            let order = PersonOrder::Backup { task, node: None };
             item(
                 format!("{label}…"),
                 Action::RunBackup.asking(label, effect, CallRequest::Order(order)),

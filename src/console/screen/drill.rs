@@ -39,7 +39,8 @@ impl Component for DrillScreen {
             page.foot = super::cluster::view_age(model, view);
             return page;
         };
-        let (report, mut panels) = (&progress.report, vec![]);
+        let report = &progress.report;
+        let mut panels = vec![];
         let ended = !report.ending.is_empty();
         if let Some((question, options)) = &progress.question {
             let options = (1..).zip(options).flat_map(|(number, option)| {

@@ -65,7 +65,8 @@ impl Noun for Links {
     fn actions(view: &ClusterView, selected: Option<&LinkStatus>) -> Vec<Item> {
         let Some(link) = selected else { return vec![] };
         let back = view.links.iter().any(|link| link.from == view.cluster && link.diverted);
-        let (own, peer) = (&view.cluster, link.peer_of(&view.cluster).unwrap_or(&link.to));
+        let own = &view.cluster;
+        let peer = link.peer_of(&view.cluster).unwrap_or(&link.to);
         let title = match back {
             true => format!("Bring back the clients of {own}"),
             false => format!("Divert the clients of {own} to {peer}"),

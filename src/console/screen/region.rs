@@ -237,8 +237,8 @@ fn clusters<'a>(
     name: &str,
     width: usize,
 ) -> Panel<'a> {
-    let (plan, stored) =
-        (model.evacuation_plan(name, ""), evacuation::newest(views.iter().copied(), name));
+    let plan = model.evacuation_plan(name, "");
+    let stored = evacuation::newest(views.iter().copied(), name);
     let part = move |view: &ClusterView| {
         stored.iter().copied().find(|part| part.change.cluster == view.cluster)
     };
@@ -254,7 +254,8 @@ fn clusters<'a>(
         )
     });
     let names = here.iter().map(|view| view.cluster.as_str().len()).max().unwrap_or(0).clamp(8, 24);
-    let (here, title) = (Rc::new(here), format!("CLUSTERS IN {name}"));
+    let here = Rc::new(here);
+    let title = format!("CLUSTERS IN {name}");
     let (keys, found, rows) = (here.clone(), here.clone(), here.clone());
     let row = move |i: usize| {
         let (view, (ink, fate)) = (rows[i], fate(rows[i], part(rows[i]), &plan));

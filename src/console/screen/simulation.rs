@@ -261,10 +261,8 @@ impl Component for SimulationScreen {
         });
         let panels = Vec::from_iter(panels.into_iter().map(|panel| panel.ink(Ink::Unreal)));
         let manner = Manner { border: Border::Double, role: Role::Unreal, muted: false };
-        let (foot, below) = (
-            view::foot(model, &self.page(model, live)),
-            Rect { y: area.y + 1, height: area.height - 1, ..area },
-        );
+        let foot = view::foot(model, &self.page(model, live));
+        let below = Rect { y: area.y + 1, height: area.height - 1, ..area };
         page::draw_panels(model, &panels, None, &foot, manner, below, frame.buffer_mut());
         true
     }
@@ -306,8 +304,8 @@ impl Component for SimulationScreen {
             return Some(Command::Bell)
                 .filter(|_| model.settings.bell != crate::console::settings::Bell::Never);
         }
-        let (last, now) =
-            (recording(model).map_or(0, |recording| recording.steps.len() - 1), model.moment.now);
+        let last = recording(model).map_or(0, |recording| recording.steps.len() - 1);
+        let now = model.moment.now;
         let playback = model.screens.simulation.as_mut()?;
         if now.since(playback.since?) >= STEP_MIN {
             (playback.step, playback.since) = (last.min(playback.step + 1), Some(now));

@@ -69,7 +69,8 @@ impl Component for WarRoomScreen {
 }
 
 fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
-    let (now, width) = (view.made + model.since(), usize::from(area.width));
+    let now = view.made + model.since();
+    let width = usize::from(area.width);
     // The clock of a resolved incident says nothing about a problem that came after it.
     let is_calm = view.writes() == Writes::Yes;
     let recent = |i: &&Incident| i.resolved.is_none_or(|at| is_calm && at.until(now) < SHOWN_FOR);
@@ -93,7 +94,8 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
     lines.extend(roomy.then(Line::default));
     for (label, sentence) in facts(model, view, shown, now) {
         // Each clause keeps its colour, unless it names a user.
-        let (plain, hidden) = (sentence.to_string(), names.hide(&sentence.to_string()));
+        let plain = sentence.to_string();
+        let hidden = names.hide(&sentence.to_string());
         let text = if plain == hidden { sentence } else { Said::from_words(&hidden, Ink::Strong) };
         let mut rows = parts::said(model, &text, LABEL, width);
         if rows.len() > 2 && !roomy {
@@ -256,7 +258,8 @@ fn facts(
         facts.push(("RUNBOOK", Said::text(text + " ").gauge(Ink::Text, done)));
     }
     if let Some(request) = view.approvals.request.as_ref().filter(|request| request.required > 0) {
-        let (given, left) = (request.approvals.len(), number::lasting(now.until(request.expires)));
+        let given = request.approvals.len();
+        let left = number::lasting(now.until(request.expires));
         facts.push((
             "APPROVALS",
             Said::text(format!("{given} of {}; the plan expires in {left}", request.required)),
@@ -308,7 +311,8 @@ impl<'a> Names<'a> {
 
     fn hide(&self, text: &str) -> String {
         let in_name = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_');
-        let (mut hidden, mut rest) = (String::new(), text);
+        let mut hidden = String::new();
+        let mut rest = text;
         while let Some(first) = rest.chars().next() {
             let whole = |after: &&str| !hidden.ends_with(in_name) && !after.starts_with(in_name);
             // The longest name that matches leaves the shortest rest.

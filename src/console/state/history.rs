@@ -61,13 +61,15 @@ impl Trace {
 
     /// The second to treat as the present at `end`, so that a slightly late view leaves no gap.
     pub fn second(&self, end: Timestamp) -> u64 {
-        let (last, end) = (self.last.unwrap_or(0), end.0 / SECOND);
+        let last = self.last.unwrap_or(0);
+        let end = end.0 / SECOND;
         if (last..=last + JITTER).contains(&end) { last } else { end }
     }
 
     /// The samples as (seconds before `end`, value), oldest first. An ongoing silence is a gap too.
     pub fn samples(&self, end: Timestamp) -> impl Iterator<Item = (usize, u64)> + '_ {
-        let (last, end) = (self.last.unwrap_or(0), self.second(end));
+        let last = self.last.unwrap_or(0);
+        let end = self.second(end);
         self.samples.iter().rev().enumerate().rev().filter_map(move |(before, value)| {
             let ago = usize::try_from((end + before as u64).checked_sub(last)?).ok()?;
             Some((ago, (*value)?)).filter(|_| ago < SECONDS)

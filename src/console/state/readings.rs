@@ -82,12 +82,14 @@ impl Model {
 
     /// Asks for what the current screen shows, if that is missing or out of date.
     pub(crate) fn request_reading(&mut self) -> Option<Command> {
-        let (subject, now) = (self.subject(), self.moment.now);
+        let subject = self.subject();
+        let now = self.moment.now;
         // What was live on another screen is out of date by the time that screen is opened again.
         let is_left = |old: &Subject| old.1.interval().is_some() && Some(old) != subject.as_ref();
         self.readings.found.take_if(|(old, _)| is_left(old));
         self.readings.asked.take_if(|(old, ..)| is_left(old));
-        let (subject, count) = (subject?, self.seen()?.view.record_count);
+        let subject = subject?;
+        let count = self.seen()?.view.record_count;
         if let Some((asked, at, then)) = &self.readings.asked
             && *asked == subject
         {

@@ -61,7 +61,8 @@ impl Replay {
     }
 
     fn view(&self, live: &ClusterView) -> ClusterView {
-        let (end, record) = (self.steps[self.at] + 1, self.record());
+        let end = self.steps[self.at] + 1;
+        let record = self.record();
         let after = self.views.partition_point(|view| view.made <= record.record.wall);
         ClusterView {
             records: self.records[end.saturating_sub(RECORDS_SHOWN)..end].to_vec(),
@@ -98,7 +99,8 @@ impl Model {
         let Some((replay, live)) = self.replay.as_mut().zip(live) else { return };
         replay.at = replay.at.saturating_add_signed(by).min(replay.steps.len() - 1);
         // The console's own charts are of the present, so the view predates all their samples.
-        let (view, at) = (Arc::new(replay.view(&live.view)), Timestamp(0));
+        let view = Arc::new(replay.view(&live.view));
+        let at = Timestamp(0);
         self.frozen = Some((Seen { view, at, older: Span::ZERO, door: live.door }, 0));
     }
 }

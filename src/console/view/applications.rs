@@ -11,8 +11,8 @@ const LABEL_WIDTH_MAX: usize = 30;
 
 /// `None` if the cluster has none of it.
 pub(crate) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'a>> {
-    let (rows, label) =
-        (applications::rows(view), |row: &Row| format!("{} {}", row.what, row.name));
+    let rows = applications::rows(view);
+    let label = |row: &Row| format!("{} {}", row.what, row.name);
     let indent = (rows.iter().map(|row| label(row).len()).max()? + 3).min(LABEL_WIDTH_MAX);
     let line = |row: &Row| {
         // At the side, a row has one line until the panel is selected.

@@ -79,7 +79,8 @@ pub(crate) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, below: u16,
     let column = form.fields.iter().map(|field| field.label.width()).max().unwrap_or(0).min(20) + 2;
     let mut lines = vec![];
     for (at, field) in form.fields.iter().enumerate() {
-        let (is_selected, value) = (form.at == at, field.input.value());
+        let is_selected = form.at == at;
+        let value = field.input.value();
         let mut line = Line::from(vec![
             cursor(model, is_selected),
             piece(model, Ink::Muted, left(&field.label, column)),

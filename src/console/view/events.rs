@@ -31,7 +31,8 @@ pub(crate) fn line(
     let record = &chained.record;
     let (mark, ink, text) = event(record);
     let times = if count > 1 { format!("{count} times: ") } else { String::new() };
-    let (mark, text) = (model.glyphs.mark(mark), times + &hide(&text));
+    let mark = model.glyphs.mark(mark);
+    let text = times + &hide(&text);
     Line::from(vec![
         piece(model, Ink::Muted, format!(" {}  ", left(&model.clock(record.wall), clock))),
         piece(

@@ -170,8 +170,8 @@ fn typed(model: &Model, sign: &str, input: &Input, help: &str, width: usize) -> 
 
 fn prompt(model: &Model, input: &Input, width: usize) -> Line<'static> {
     let text = input.value();
-    let (words, named) =
-        (completions(model, text), Action::by_name(text.split(' ').next().unwrap_or_default()));
+    let words = completions(model, text);
+    let named = Action::by_name(text.split(' ').next().unwrap_or_default());
     let only = words.first().filter(|_| words.len() == 1).and_then(|word| Action::by_name(word));
     let about = |action: Action| {
         action.unavailable(model).map_or(action.doc().into(), |why| format!("unavailable: {why}"))

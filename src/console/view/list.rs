@@ -61,7 +61,8 @@ impl List<'_> {
         key: impl Fn(&T) -> String,
         row: impl Fn(&T) -> (Ink, C) + 'a,
     ) -> (Panel<'a>, Option<T>) {
-        let (mut items, filter) = (Vec::from_iter(items), model.filter());
+        let mut items = Vec::from_iter(items);
+        let filter = model.filter();
         let total = items.len();
         if total == 0 {
             return (text(model, self.id, self.title, &[Said::text(self.none)]), None);

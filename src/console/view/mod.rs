@@ -124,7 +124,8 @@ fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {
         );
         let manner = manner(model);
         let focus = page.focused(model).map(|p| p.id);
-        let (foot, none) = (foot(model, &page), Said::new());
+        let foot = foot(model, &page);
+        let none = Said::new();
         for (i, (panels, area)) in sheets(&page, panel_area).into_iter().enumerate() {
             let foot = if i == 0 { &foot } else { &none };
             page::draw_panels(model, panels, focus, foot, manner, area, frame.buffer_mut());

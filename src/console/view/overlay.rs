@@ -58,7 +58,8 @@ pub(crate) fn window(
     border: Border,
     role: Role,
 ) -> Rect {
-    let (width, height) = (size.0.min(area.width), (size.1 + 2).min(area.height));
+    let width = size.0.min(area.width);
+    let height = (size.1 + 2).min(area.height);
     let outer = Rect {
         x: area.x + (area.width - width) / 2,
         y: area.y + (area.height - height) / 2,
@@ -545,8 +546,10 @@ fn evacuation(model: &Model, frame: &mut Frame<'_>, area: Rect, dialog: &Evacuat
         "" => text(Ink::Muted, "no pasting · Esc or an empty line cancels"),
         hint => text(Ink::Bad, &format!("{hint}. No request was sent.")),
     });
-    let (rows, space) = (dialog.rows(), usize::from(area.height).saturating_sub(foot.len() + 5));
-    let (mut lines, mut shown) = (vec![], 0);
+    let rows = dialog.rows();
+    let space = usize::from(area.height).saturating_sub(foot.len() + 5);
+    let mut lines = vec![];
+    let mut shown = 0;
     for row in rows.iter().skip(dialog.scroll).map(|row| text(Ink::Text, row)) {
         if shown > 0 && lines.len() + row.len() > space {
             break;
@@ -563,10 +566,8 @@ fn evacuation(model: &Model, frame: &mut Frame<'_>, area: Rect, dialog: &Evacuat
         ));
     }
     lines.extend(foot);
-    let (height, title) = (
-        u16::try_from(lines.len()).unwrap_or(10),
-        format!("{} {}", verb.to_uppercase(), dialog.region),
-    );
+    let height = u16::try_from(lines.len()).unwrap_or(10);
+    let title = format!("{} {}", verb.to_uppercase(), dialog.region);
     let inside = window(model, frame, area, (78, height), &title, Border::Light, Role::Warn);
     scrolled(model, lines, 0, inside, frame);
 }
@@ -609,10 +610,8 @@ fn proved(model: &Model, frame: &mut Frame<'_>, area: Rect, result: &Proved) {
     let lines = Vec::from_iter(result.lines.iter().flat_map(|line| {
         parts::labelled(model, model.glyphs.dot(), Ink::Muted, &Said::text(line), 3, width)
     }));
-    let (height, role) = (
-        u16::try_from(lines.len()).unwrap_or(0),
-        if result.passed { Role::Key } else { Role::Bad },
-    );
+    let height = u16::try_from(lines.len()).unwrap_or(0);
+    let role = if result.passed { Role::Key } else { Role::Bad };
     let inside = window(model, frame, area, (78, height), result.title, Border::Light, role);
     scrolled(model, lines, 0, inside, frame);
 }

@@ -666,7 +666,8 @@ fn body(
 fn put(line: &Line<'_>, place: Rect, buffer: &mut Buffer) {
     let mut x = place.x;
     for span in &line.spans {
-        let (text, style) = (&*span.content, line.style.patch(span.style));
+        let text = &*span.content;
+        let style = line.style.patch(span.style);
         let available = usize::from(place.right().saturating_sub(x));
         let is_simple = text.chars().all(|c| matches!(c, ' '..='~' | '─'..='▟'));
         let cells = |text: &str| if is_simple { text.chars().count() } else { text.width() };
@@ -706,7 +707,8 @@ fn scrollbar(
     style: ratatui::style::Style,
     buffer: &mut Buffer,
 ) {
-    let (lines, height) = (panel.len(), usize::from(area.height));
+    let lines = panel.len();
+    let height = usize::from(area.height);
     if lines <= height || height < 2 {
         return;
     }

@@ -268,7 +268,8 @@ fn frozen(model: &Model, seen: &Seen, missed: u32) -> Said {
 
 /// The four answers, and on a tall terminal the last role change or the cost of a failure.
 pub(crate) fn of_cluster(model: &Model, view: &ClusterView) -> Vec<headline::Line> {
-    let (since, mut lines) = (model.since(), answers::lines(view, model.since()));
+    let since = model.since();
+    let mut lines = answers::lines(view, model.since());
     lines.extend(next(model));
     lines.push(headline::moved(view, since).unwrap_or_else(|| headline::cost(view, since)));
     lines

@@ -125,9 +125,10 @@ impl Controller {
         timetable: &Timetable,
         due: WallTime,
     ) {
-        let (wall, before) = (transaction.wall, self.schedule.entry(&job.name).clone());
-        let (latest, is_late) =
-            (timetable.latest(wall).unwrap_or(due), due.until(wall) > job.start_within);
+        let wall = transaction.wall;
+        let before = self.schedule.entry(&job.name).clone();
+        let latest = timetable.latest(wall).unwrap_or(due);
+        let is_late = due.until(wall) > job.start_within;
         if latest > due || is_late && !before.is_postponed {
             // The latest occurrence gets its own chance.
             let last = timetable.latest(WallTime(latest.0 - 1)).unwrap_or(due).max(due);
@@ -197,7 +198,8 @@ impl Controller {
     }
 
     fn occurrence(&self, job: &Job, due: WallTime, state: JobState, details: String) -> JobRun {
-        let (is_test, kind) = (self.tests_recovery(job), job.work.word().into());
+        let is_test = self.tests_recovery(job);
+        let kind = job.work.word().into();
         JobRun {
             job: job.name.clone(),
             kind,

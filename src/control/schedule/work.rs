@@ -127,7 +127,8 @@ impl Controller {
                     .and_then(|runbook| self.runs.start(who, runbook, params, facts));
                 let number = started.map_err(|refusal| refusal.why)?;
                 self.advance_runs(transaction);
-                let (rule, run) = ((rules::JOB_NOTICE, KIND), format!("run {number} of {id}"));
+                let rule = (rules::JOB_NOTICE, KIND);
+                let run = format!("run {number} of {id}");
                 let text = format!(
                     "the scheduled {run} has started; to join it: quorate runbook start {id}"
                 );
@@ -304,7 +305,9 @@ impl Controller {
 
     /// `None` unless the plan has ended with a new primary.
     fn measure(&self, job: &Job, ended: &RunView) -> Option<Recovery> {
-        let (policy, outcome, time) = (self.engine.policy(), ended.outcome?, ended.rto?);
+        let policy = self.engine.policy();
+        let outcome = ended.outcome?;
+        let time = ended.rto?;
         let rto = job.rto.unwrap_or(policy.max_failover_time);
         let loss = ended.rpo.as_ref().filter(|loss| !matches!(loss, LossAccount::Unknown { .. }));
         Some(Recovery {

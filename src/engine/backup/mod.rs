@@ -67,7 +67,8 @@ impl<'a> Backups<'a> {
     /// `None` if backups are not configured. The primary's report counts first: only it knows how far the
     /// WAL is archived.
     pub(crate) fn backup_status(&self) -> Option<BackupStatus> {
-        let (settings, primary) = (self.cluster.backup.as_ref()?, self.evidence().primary());
+        let settings = self.cluster.backup.as_ref()?;
+        let primary = self.evidence().primary();
         let read = |node| Some((node, self.backup_report(node)?.repository.as_ref()?));
         let Some((node, repository)) = primary.iter().chain(self.nodes.keys()).find_map(read)
         else {

@@ -53,7 +53,8 @@ impl Latencies {
         {
             return now.map(|_| limit);
         }
-        let (took, mut samples) = (now?, Vec::from_iter(self.0[layer].iter().copied()));
+        let took = now?;
+        let mut samples = Vec::from_iter(self.0[layer].iter().copied());
         Some(
             samples
                 .len()

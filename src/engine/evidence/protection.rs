@@ -19,7 +19,8 @@ impl Health<'_> {
 
     /// The primary's failure domain, while a fallback lets commits exist only there.
     pub(crate) fn commits_confined_to(&self) -> Option<String> {
-        let (cluster, primary) = (self.cluster, &self.durable.holder.as_ref()?.node);
+        let cluster = self.cluster;
+        let primary = &self.durable.holder.as_ref()?.node;
         let report = self.evidence().report(primary).filter(|report| report.holding.is_some())?;
         self.lost_protection(report)?;
         report.sync_stage()?.sets.iter().find(|set| cluster.is_local(primary, set))?;
@@ -29,7 +30,8 @@ impl Health<'_> {
     /// The protection that the primary's commits have lost. Every set of a change counts, because
     /// the newest lacks earlier commits until its standbys have caught up.
     pub(crate) fn lost_protection(&self, report: &NodeReport) -> Option<String> {
-        let (cluster, primary) = (self.cluster, &report.member.node);
+        let cluster = self.cluster;
+        let primary = &report.member.node;
         let (protection, needed) = (cluster.protection, cluster.synchronous_standbys);
         if protection.across != Domain::Node || protection.falls_back() {
             if let Some(why) = self.outdated_voters() {

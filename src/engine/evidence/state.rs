@@ -98,7 +98,8 @@ impl Assessor<'_> {
         if self.durable.epoch == before.0 || self.durable.run.is_some() {
             return;
         }
-        let (node, epoch) = (&holder.node, self.durable.epoch);
+        let node = &holder.node;
+        let epoch = self.durable.epoch;
         let text = if former.node == *node {
             format!("{node} resumed as primary automatically: epoch {epoch}")
         } else {
@@ -237,7 +238,8 @@ impl Assessor<'_> {
     }
 
     pub(crate) fn update_verdicts(&mut self, decision: &mut DecisionBuilder) {
-        let (now, started) = (self.now, self.plane.started);
+        let now = self.now;
+        let started = self.plane.started;
         let primary = self.evidence().primary();
         let released = self.evidence().is_released()
             && (self.policy.strategy != Strategy::QuorumBased || self.release_has_quorum());
@@ -636,7 +638,8 @@ impl Health<'_> {
         };
         let mute = speak().find(|(_, r)| r.cannot_save());
         if let Some((node, report)) = mute {
-            let (node, message) = (node.clone(), report.complaint.clone());
+            let node = node.clone();
+            let message = report.complaint.clone();
             return Some(StateReason::CannotSave { node, said: message });
         }
         let least = self.policy.constraints.disk_free_min;

@@ -103,7 +103,8 @@ impl Health<'_> {
             slot.feeds_back && !slot.active && !slots(theirs).any(|other| other.name == slot.name)
         };
         self.evidence().fresh_reports().find_map(|report| {
-            let (node, name) = (&report.member.node, &slots(report).find(is_left)?.name);
+            let node = &report.member.node;
+            let name = &slots(report).find(is_left)?.name;
             Some(Code::SlotBlocksVacuum.concern(node, format!(
                 "the inactive slot {name} on {node} keeps VACUUM on {primary} from removing rows \
                  (hint: on {node}, SELECT pg_drop_replication_slot('{name}'))"

@@ -266,7 +266,8 @@ impl<'a> Routing<'a> {
 
     /// `others` are the poolers of other clusters that it has to wait for too.
     pub(crate) fn pause_step(&self, run: &Run, others: &[PeerPooler]) -> StepStatus {
-        let (open, say) = (self.unpaused(run), |message: String| Progress::Doing { said: message });
+        let open = self.unpaused(run);
+        let say = |message: String| Progress::Doing { said: message };
         let is_late = run
             .steps
             .iter()

@@ -82,7 +82,8 @@ impl Runner<'_> {
         } else {
             procedure.failed_since(&self.planner(), &plan)
         };
-        let (digest, now) = (plan.digest(), self.now);
+        let digest = plan.digest();
+        let now = self.now;
         let other = self.durable.pending.take().filter(|p| p.digest != digest);
         let known_from = match (plan.kind.is_planned(), self.triggers.failed_at) {
             (true, _) => waited,
@@ -401,8 +402,9 @@ impl Runner<'_> {
 
     /// Records the outcome of a run.
     pub(crate) fn end(&mut self, decision: &mut DecisionBuilder, run: Run, ending: Ending) {
-        let (procedure, outcome, why) =
-            (self.evidence().procedure(&run.plan), ending.outcome, &ending.why);
+        let procedure = self.evidence().procedure(&run.plan);
+        let outcome = ending.outcome;
+        let why = &ending.why;
         let rto = ending.verification.as_ref().map(|found| found.outage);
         let rpo = ending.verification.as_ref().and_then(|found| found.loss.clone());
         remember(&mut self.durable.ended, run.digest.clone());

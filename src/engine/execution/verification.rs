@@ -107,7 +107,8 @@ impl Verifier<'_> {
         let Some((report, age)) = report.filter(|(r, _)| r.holding.is_some()) else {
             return vec![Proof::NoHolder.part(false)];
         };
-        let (epoch, timeline) = (self.durable.epoch, u64::from(report.resource.position.timeline));
+        let epoch = self.durable.epoch;
+        let timeline = u64::from(report.resource.position.timeline);
         let writes = report.resource.state == ResourceState::Primary;
         let unrouted = self.routing().route_warning(&report.member.node);
         let mut parts = vec![

@@ -143,7 +143,8 @@ impl Writer {
 /// # Errors
 /// A [`Problem`] with the line that is not understood.
 pub fn parse(path: &Path, text: &str) -> Result<Vec<Entry>, Problem> {
-    let (mut entries, mut version) = (vec![], 1);
+    let mut entries = vec![];
+    let mut version = 1;
     for (number, line) in text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty()) {
         let entry = read_line(line, version).map_err(|e| {
             Problem::line(
@@ -253,7 +254,8 @@ impl<'a> Player<'a> {
 
 /// Feeds a journal to the engine, under the recorded policy or another.
 pub fn replay(entries: &[Entry], policy: Option<&Policy>) -> Replayed {
-    let (mut replayed, mut player) = (Replayed::default(), Player::new(policy));
+    let mut replayed = Replayed::default();
+    let mut player = Player::new(policy);
     // The newest replayed decision, until the journal confirms it.
     let mut unconfirmed: Option<(Timestamp, Digest)> = None;
     let mut differs = None;
@@ -294,8 +296,9 @@ const VIEWS_MAX: usize = 2_000;
 /// The engine's view at each of these `moments`, which are in order. Moments that the journal does
 /// not cover have none.
 pub fn views(entries: &[Entry], moments: &[WallTime]) -> Vec<ClusterView> {
-    let (mut player, mut views, mut moments) =
-        (Player::new(None), vec![], moments.iter().peekable());
+    let mut player = Player::new(None);
+    let mut views = vec![];
+    let mut moments = moments.iter().peekable();
     let mut take = |player: &Player<'_>, until: WallTime| {
         let passed = std::iter::from_fn(|| moments.next_if(|moment| **moment < until)).last();
         let engine = player
@@ -324,7 +327,8 @@ pub fn calm_before(entries: &[Entry], until: Timestamp) -> Option<Engine> {
             && view.primary.is_some()
             && view.nodes.iter().all(|n| !n.verdict.is_suspect_or_failed())
     };
-    let (mut player, mut last) = (Player::new(None), None);
+    let mut player = Player::new(None);
+    let mut last = None;
     for entry in entries {
         if let (Entry::Input { at, .. }, Some(engine)) = (entry, &player.engine) {
             if *at >= until {

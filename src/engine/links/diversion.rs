@@ -102,7 +102,8 @@ fn target(
     views: &[&ClusterView],
     lagging: &[ClusterId],
 ) -> Result<ClusterId, String> {
-    let (own, mut reasons) = (&cluster.cluster_id, vec![]);
+    let own = &cluster.cluster_id;
+    let mut reasons = vec![];
     let mut peers = Vec::from_iter(peers(own, links).into_iter().map(|link| &link.from));
     // A peer that was still connected has more than one that had just stopped.
     peers.sort_by_key(|peer| {

@@ -236,7 +236,8 @@ fn residency(cluster: &Cluster, policy: &Policy, peer: &ClusterView) -> Option<S
 
 /// Why the subscriber's primary may not take the publisher's writes.
 fn localisation(cluster: &Cluster, policy: &Policy, peer: &ClusterView) -> Option<String> {
-    let (region, rules) = (primary_region(peer)?, &policy.constraints.residency);
+    let region = primary_region(peer)?;
+    let rules = &policy.constraints.residency;
     let is_refused =
         |class: &&String| matches!(rules.of_primary(class, region, peer.made), Resides::Refused(_));
     let class = cluster.data_classes.iter().find(is_refused)?;
@@ -247,7 +248,8 @@ fn localisation(cluster: &Cluster, policy: &Policy, peer: &ClusterView) -> Optio
 }
 
 fn onward_flows(peer: &ClusterView, is_diverted: bool) -> Vec<Flow> {
-    let (name, region) = (format!("diversion to {}", peer.cluster), primary_region(peer));
+    let name = format!("diversion to {}", peer.cluster);
+    let region = primary_region(peer);
     let writer = Flow::new("primary", name, region.map(String::from).as_ref(), None);
     peer.for_peers.copies.iter().cloned().chain(is_diverted.then_some(writer)).collect()
 }

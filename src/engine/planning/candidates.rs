@@ -284,7 +284,8 @@ impl Ranking<'_> {
         let Some(report) = report.filter(|_| node.role != Role::Witness && !node.non_voting) else {
             return checks;
         };
-        let (resource, furthest) = (&report.resource, self.end_for(report, from, furthest));
+        let resource = &report.resource;
+        let furthest = self.end_for(report, from, furthest);
         let mut measured = |check: Check| checks.push(check.reported(age));
         let shares = self.evidence().shares_traffic();
         let runs = resource.state == ResourceState::Standby
@@ -297,7 +298,8 @@ impl Ranking<'_> {
         }
         if !shares {
             measured(votes_check(report));
-            let (found, newest) = (resource.position.timeline, furthest.map(|f| f.timeline));
+            let found = resource.position.timeline;
+            let newest = furthest.map(|f| f.timeline);
             let line = Finding::Timeline { found: (found > 0).then_some(found), newest };
             measured(line.check(newest.is_none_or(|newest| newest == found)));
         }
@@ -356,10 +358,8 @@ impl Ranking<'_> {
         let same = primarys.as_ref().is_none_or(|theirs| *theirs == major(&resource.version));
         let version = Some(resource.version.clone()).filter(|v| !v.is_empty());
         measured(Finding::Version { runs: version, primarys }.check(same));
-        let (score, least) = (
-            crate::engine::evidence::health::usual_score(evidence, self.policy, self.now),
-            self.policy.constraints.decision.target_at_least,
-        );
+        let score = crate::engine::evidence::health::usual_score(evidence, self.policy, self.now);
+        let least = self.policy.constraints.decision.target_at_least;
         let found = (runs && self.evidence().has_fresh_report(&node.node_id)).then_some(score);
         let fit = crate::engine::evidence::health::is_fit(evidence.fit, score, least);
         measured(Finding::Health { found, runs, least }.check(fit));

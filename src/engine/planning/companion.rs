@@ -57,7 +57,8 @@ impl<'a> RedisChecks<'a> {
         kind: PlanKind,
     ) -> Option<LossAccount> {
         self.evidence().database().has_companion.then_some(())?;
-        let (source, by) = (self.companion(from), vec![from.clone()]);
+        let source = self.companion(from);
+        let by = vec![from.clone()];
         if kind.is_planned() && source.is_some_and(Companion::is_primary) {
             return Some(Basis::HandsOver { from: from.clone(), to: to.clone() }.proves(by, &[]));
         }

@@ -174,7 +174,8 @@ impl Limits<'_> {
             .is_non_voting(node)
             .then(|| "voting: false in cluster.yaml".into())
             .or(reason);
-        let (rule, until) = (self.promotion_rule(node), written.and_then(|r| r.until));
+        let rule = self.promotion_rule(node);
+        let until = written.and_then(|r| r.until);
         Finding::PromotionRule { rule, reason, until }.check(rule != Promotion::MustNot)
     }
 
@@ -200,7 +201,8 @@ impl Limits<'_> {
                     ));
                 }
                 Resides::Refused(allowed) => {
-                    let (class, region) = (class.clone(), node.region.clone());
+                    let class = class.clone();
+                    let region = node.region.clone();
                     let allowed = allowed.iter().map(ToString::to_string).collect();
                     refused = Some(Finding::MustNotReside { class, region, allowed }.check(false));
                 }
@@ -209,7 +211,8 @@ impl Limits<'_> {
         if self.cluster.data_classes.is_empty() {
             return (None, transfers);
         }
-        let (region, classes) = (node.region.clone(), self.cluster.data_classes.clone());
+        let region = node.region.clone();
+        let classes = self.cluster.data_classes.clone();
         let resides = Finding::Resides { region, classes, transfers: transfers.clone() };
         (Some(refused.unwrap_or_else(|| resides.check(true))), transfers)
     }
@@ -235,7 +238,8 @@ impl Limits<'_> {
 
     /// A node that failed repeatedly as primary is not a target while there is another.
     pub(crate) fn crash_loop_check(&self, node: &NodeId) -> Check {
-        let (times, limit) = (self.recent_failures(node), self.crash_loop_limit());
+        let times = self.recent_failures(node);
+        let limit = self.crash_loop_limit();
         let within = self.policy.constraints.crash_loop_within;
         Finding::CrashLoop { times, within, limit }.check(times < limit)
     }

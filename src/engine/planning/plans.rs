@@ -47,7 +47,8 @@ pub(crate) struct NoPlan {
 
 impl NoPlan {
     pub(crate) fn new(why: Refusal) -> Self {
-        let (rule, why) = (rules::NO_CANDIDATE, why.into());
+        let rule = rules::NO_CANDIDATE;
+        let why = why.into();
         Self { rule, why, checks: vec![], instead: None }
     }
 }
@@ -136,7 +137,9 @@ impl Ranking<'_> {
     /// Checks that the target of a failback has been healthy for long enough.
     pub(crate) fn failback_check(&self, to: &NodeId) -> Result<(), NoPlan> {
         let failback = &self.policy.constraints.failback;
-        let (node, wanted, least) = (to.clone(), failback.healthy_for, failback.score_at_least);
+        let node = to.clone();
+        let wanted = failback.healthy_for;
+        let least = failback.score_at_least;
         match self.nodes[to].well_since.map(|since| self.now.since(since)) {
             Some(healthy) if healthy >= wanted => Ok(()),
             Some(healthy) => {

@@ -114,7 +114,8 @@ impl Ranking<'_> {
                 continue;
             }
             if !reach.refused.is_empty() {
-                let (by, message) = (other.node_id.clone(), reach.refused.clone());
+                let by = other.node_id.clone();
+                let message = reach.refused.clone();
                 let refused = Finding::NotFollowed { node: node.clone(), by, said: message };
                 return Some(Check { age: Some(reach.age), ..refused.check(false) });
             }

@@ -66,7 +66,8 @@ impl Ranking<'_> {
         checks.extend(supervisor_check(report));
         // After a restart it may have older data than a standby, and would overwrite that one's.
         if !self.evidence().database().durable_writes {
-            let (own, others) = (report.resource.position, self.furthest(Some(&from.node)));
+            let own = report.resource.position;
+            let others = self.furthest(Some(&from.node));
             let ahead = others.filter(|others| *others > own);
             let lag = ahead.map_or(0, |others| others.lsn.bytes_since(own.lsn).max(1));
             checks.push(Finding::Lag { lag: Some(lag), most: 0 }.check(lag == 0));

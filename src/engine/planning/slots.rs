@@ -86,7 +86,8 @@ impl<'a> Ranking<'a> {
 
     /// Names those slots, with the reason.
     pub(crate) fn missing_copies(&self, from: &NodeId, to: &NodeId) -> Option<String> {
-        let (slots, report) = (self.uncopied(from, to), self.evidence().report(to)?);
+        let slots = self.uncopied(from, to);
+        let report = self.evidence().report(to)?;
         let first = slots.first()?;
         let why = match report.logical.as_ref().and_then(|own| own.copy_problem.as_deref()) {
             Some(why) => why,

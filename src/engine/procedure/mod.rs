@@ -182,7 +182,8 @@ fn reinstalled(planner: &Planner<'_>, members: &[Member]) -> Vec<Moved> {
 }
 
 fn epoch_change(planner: &Planner<'_>, plan: &Plan) -> Option<Moved> {
-    let (then, now) = (plan.epoch, planner.durable.epoch);
+    let then = plan.epoch;
+    let now = planner.durable.epoch;
     (then != now).then_some(Moved::Epoch { then, now })
 }
 

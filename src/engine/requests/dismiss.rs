@@ -121,10 +121,8 @@ impl Requests<'_> {
             None => self.durable.phase == Phase::AwaitingApproval,
         };
         if let Some(run) = ran {
-            let (text, told) = (
-                format!("{who} stopped plan {}: {reason}", plan.short()),
-                run.was_sent_to_candidate(),
-            );
+            let text = format!("{who} stopped plan {}: {reason}", plan.short());
+            let told = run.was_sent_to_candidate();
             self.evidence().note(
                 decision,
                 rules::DISMISSED,

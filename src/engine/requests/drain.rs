@@ -89,7 +89,8 @@ impl Admission<'_> {
             let votes = r.vote.votes && r.vote.voters_version == version;
             votes && self.evidence().is_reachable(&r.member.node) && !gone(&r.member.node)
         });
-        let (left, quorum) = (left.count(), self.evidence().quorum());
+        let left = left.count();
+        let quorum = self.evidence().quorum();
         if left < quorum {
             return Err(Refusal::TooFewLeft { left, voters, needed: quorum }.into());
         }
@@ -174,7 +175,8 @@ impl Requests<'_> {
         let text = format!("{who} requested a restart of the server on {node}: {reason}");
         let nothing = serde_json::Value::Null;
         self.evidence().note(decision, rules::RESTARTED, who, "command", text, nothing);
-        let (cluster, epoch) = (&self.cluster.cluster_id, self.durable.epoch);
+        let cluster = &self.cluster.cluster_id;
+        let epoch = self.durable.epoch;
         let id = format!("{cluster}/{epoch}/restart/{}", self.now.0);
         decision.command(node, Command { id, order: Order::Restart });
     }

@@ -144,7 +144,8 @@ impl<'a> Admission<'a> {
         let Some(report) = holder else {
             return Err(Refusal::OnlyOverride.into());
         };
-        let (then, now) = (order.from_version, report.vote.voters_version);
+        let then = order.from_version;
+        let now = report.vote.voters_version;
         if then != now {
             return Err(Refusal::WorldMoved { moved: vec![Moved::Voters { then, now }] }.into());
         }

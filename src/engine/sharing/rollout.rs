@@ -61,7 +61,8 @@ impl<'a> Sharing<'a> {
         }
         schedule.check()?;
         let before = self.all_declared();
-        let (last, demand) = (schedule.shares(&before, 100), self.demand());
+        let last = schedule.shares(&before, 100);
+        let demand = self.demand();
         for id in &schedule.to {
             let node = self.cluster.data_nodes().find(|node| node.node_id == *id);
             let node = node.ok_or_else(|| format!("{id} is not a node that runs the service"))?;
@@ -159,8 +160,8 @@ impl Rollouts<'_> {
     ) {
         let Some(rollout) = self.running_rollout() else { return };
         (rollout.state, rollout.why) = (RolloutState::RollingBack, why.to_owned());
-        let (nodes, reason) =
-            (rollout.schedule.to.clone(), format!("rollback of the {}", rollout.schedule));
+        let nodes = rollout.schedule.to.clone();
+        let reason = format!("rollback of the {}", rollout.schedule);
         self.durable.drained.extend(nodes);
         self.record_rollout(decision, rules::ROLLOUT_FAILED, who, &format!("rolling back: {why}"));
         self.direct_shares(reason);

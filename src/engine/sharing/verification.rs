@@ -24,10 +24,8 @@ impl<'a> Verifier<'a> {
             shares.of.iter().filter(|(_, units)| **units > 0).map(|(n, _)| n).collect();
         let accepting: Vec<&NodeReport> =
             serving.iter().filter_map(|n| self.sharing().accepts(n)).collect();
-        let (demand, carried) = (
-            self.sharing().demand(),
-            accepting.iter().map(|r| self.sharing().units(&r.member.node)).sum::<u64>(),
-        );
+        let demand = self.sharing().demand();
+        let carried = accepting.iter().map(|r| self.sharing().units(&r.member.node)).sum::<u64>();
         let proved = accepting
             .iter()
             .filter(|r| {
@@ -58,7 +56,8 @@ impl<'a> Verifier<'a> {
         let serving = || shares.of.iter().filter(|(_, units)| **units > 0).map(|(node, _)| node);
         let (count, of) =
             (serving().filter_map(|n| self.sharing().accepts(n)).count(), serving().count());
-        let (keep, needed) = (self.agents_with_shares(shares).count(), self.evidence().quorum());
+        let keep = self.agents_with_shares(shares).count();
+        let needed = self.evidence().quorum();
         let age = serving().filter_map(|n| self.nodes.get(n)?.age(self.now)).max();
         vec![
             Proof::Accepting { count, of }.part(count == of),

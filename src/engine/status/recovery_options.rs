@@ -527,7 +527,8 @@ impl Recovery<'_> {
                         (None, ResourceState::Starting | ResourceState::Rebuilding)
                             if report.resource.setback.is_none() =>
                         {
-                            let (node, state) = (node.clone(), state.to_string());
+                            let node = node.clone();
+                            let state = state.to_string();
                             WayOut::new(Act::Wait, Ground::ComesBack { node, state })
                         }
                         _ => manual_fix(Some(node), problem_ground(state)),

@@ -135,7 +135,8 @@ impl Status<'_> {
 
     /// Returns the node that would be promoted.
     fn judge_failover(&self, primary: &NodeReport, row: &mut DomainLoss) -> Option<NodeId> {
-        let (from, cluster) = (&primary.member, self.cluster);
+        let from = &primary.member;
+        let cluster = self.cluster;
         let table = self.ranking().targets_without(&from.node, &row.nodes, |_| false);
         let found = table.into_iter().find(|c| c.eligible && !row.nodes.contains(&c.node));
         let Some(to) = found.and_then(|found| Some(&self.evidence().report(&found.node)?.member))

@@ -205,7 +205,9 @@ fn recovery_options(
             Strategy::Manual => Brings::Asks,
             Strategy::Automatic | Strategy::QuorumBased => Brings::Tries,
         };
-        let (closed, dark, brings) = (vec![], nodes.clone(), vec![then]);
+        let closed = vec![];
+        let dark = nodes.clone();
+        let brings = vec![then];
         let start = WayOut::new(Act::Start { nodes }, Ground::Silent { closed, dark, brings });
         options.push(WayOut { keeps, ..start });
     }
@@ -318,7 +320,8 @@ pub(crate) fn chores(node: &NodeId, runs: &str, serving: &Serving) -> Vec<Chore>
     }
     let installed = &serving.installed;
     if !installed.is_empty() && !runs.is_empty() && installed != runs {
-        let (runs, installed) = (runs.to_owned(), installed.clone());
+        let runs = runs.to_owned();
+        let installed = installed.clone();
         list.push(Chore::Replaced { runs, installed, node: node.clone() });
     }
     if !serving.libraries.is_empty() {
@@ -331,7 +334,8 @@ pub(crate) fn chores(node: &NodeId, runs: &str, serving: &Serving) -> Vec<Chore>
         list.push(Chore::Unread { files: serving.unread.clone() });
     }
     if !serving.restart_for.is_empty() {
-        let (settings, node) = (serving.restart_for.clone(), node.clone());
+        let settings = serving.restart_for.clone();
+        let node = node.clone();
         list.push(Chore::Restart { settings, node });
     }
     list.extend(serving.gaps.then_some(Chore::Gaps));

@@ -37,7 +37,8 @@ impl Planner<'_> {
             let mut checks = vec![Finding::Verdict { verdict }.check(verdict == Verdict::Healthy)];
             checks.push(tool_check(&server.obstacles));
             if self.evidence().supervisor() != Some(Tool::Etcd) {
-                let (lag, most) = (server.lag, self.policy.max_lag_bytes);
+                let lag = server.lag;
+                let most = self.policy.max_lag_bytes;
                 checks.push(Finding::Lag { lag, most }.check(lag.is_some_and(|lag| lag <= most)));
             }
             checks.extend(self.ranking().drained_check(&node));
@@ -77,7 +78,8 @@ impl Planner<'_> {
         let Some(observation) = self.observation() else {
             return vec![(PartName::Freshness, false, self.state_why.to_string())];
         };
-        let (name, leader) = (tool.name(), observation.leading());
+        let name = tool.name();
+        let leader = observation.leading();
         let leads = leader.map_or(format!("{name} has no {}", tool.leader()), |leader| {
             format!(
                 "{} is the {} in {} {}, and {}",

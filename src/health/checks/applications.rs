@@ -34,11 +34,13 @@ fn through(routes: &[RouteStatus]) -> Writes {
 }
 
 pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
-    let (view, writes) = (case.view, through(&case.view.routes));
+    let view = case.view;
+    let writes = through(&case.view.routes);
     let is_served = view.diverted_to.is_some()
         || case.outage.as_ref().is_none_or(|o| o.effect.writes.is_possible());
     for same in view.routes.chunk_by(|a, b| a.name == b.name) {
-        let (name, with) = (&same[0].name, |state| same.iter().find(|route| route.state == state));
+        let name = &same[0].name;
+        let with = |state| same.iter().find(|route| route.state == state);
         let broken = with(RouteState::Failed).or(with(RouteState::Paused));
         let untested =
             with(RouteState::Updating).or(with(RouteState::Routed).is_none().then(|| &same[0]));

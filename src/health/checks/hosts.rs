@@ -189,8 +189,8 @@ fn expiring<'a>(
     all: impl Iterator<Item = &'a Certificate>,
 ) -> Option<Finding> {
     let first = all.filter(|one| certificates::is_ending(one)).min_by_key(|one| one.until)?;
-    let (ends, detail) =
-        (first.ends(whose), Amiss::Certificate { whose: whose.into(), certificate: first.clone() });
+    let ends = first.ends(whose);
+    let detail = Amiss::Certificate { whose: whose.into(), certificate: first.clone() };
     Some(Code::CertificateExpiring.about(subject).saying(ends).detailed(detail))
 }
 

@@ -132,7 +132,8 @@ fn is_removed(case: &Case<'_>, node: &NodeView) -> bool {
 
 /// Why a node does not report; `None` if another finding says so.
 fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
-    let (view, id) = (case.view, &node.node);
+    let view = case.view;
+    let id = &node.node;
     let is_about =
         |subject: &str| case.outage.as_ref().is_some_and(|outage| outage.subject == subject);
     let is_first = view
@@ -277,7 +278,8 @@ fn gist(error: &str) -> String {
 
 /// What the node's verdict says about its server. Other parts have the reasons that are left out.
 fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Finding> {
-    let (id, server) = (&node.node, &report.resource);
+    let id = &node.node;
+    let server = &report.resource;
     if node.verdict == Verdict::Healthy {
         return None;
     }

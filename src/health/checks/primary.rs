@@ -182,7 +182,8 @@ fn agent_only(primary: &NodeView) -> Finding {
 }
 
 fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
-    let (node, report) = (&primary.node, case.fresh(primary).map(|report| report.get()));
+    let node = &primary.node;
+    let report = case.fresh(primary).map(|report| report.get());
     let server = match case.view.engine {
         DatabaseKind::Redis => "Redis",
         DatabaseKind::Postgres | DatabaseKind::PostgresRedis => "PostgreSQL",

@@ -141,7 +141,8 @@ fn standby(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Option<F
 }
 
 fn lagging(case: &Case<'_>, node: &NodeView, lag: u64) -> Option<Finding> {
-    let (id, still) = (&node.node, case.still_for(node));
+    let id = &node.node;
+    let still = case.still_for(node);
     if lag >= STALLED.0 && still >= STALLED.1 {
         let detail =
             format!("{id} has applied nothing for {still}, and is {} KiB behind", lag >> 10);

@@ -77,7 +77,8 @@ fn forecast(trend: &Trend, vital: Vital, label: &str, left: u64) -> String {
 /// How full something is, if that calls for a warning.
 fn fullness(trend: &Trend, vital: Vital, label: &str, limit: u64) -> Option<String> {
     let used = trend.now.of(vital, label)?;
-    let (share, left) = (percent(used, limit), limit.saturating_sub(used));
+    let share = percent(used, limit);
+    let left = limit.saturating_sub(used);
     let is_soon = || trend.time_left(vital, label, left).is_some_and(|time| time < SOON);
     (share >= NEARLY_FULL || share >= FILLING && is_soon())
         .then(|| format!("{share}% full{}", forecast(trend, vital, label, left)))
@@ -85,7 +86,8 @@ fn fullness(trend: &Trend, vital: Vital, label: &str, limit: u64) -> Option<Stri
 
 /// The fullest volume of a node, if it is nearly full.
 pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
-    let (node, trend) = (&report.member.node, case.vitals(&report.member.node)?);
+    let node = &report.member.node;
+    let trend = case.vitals(&report.member.node)?;
     let fullest = |used: Vital, free: Vital| {
         let volumes = trend.now.each(used).filter_map(|(path, value)| {
             let limit = value.saturating_add(trend.now.of(free, path)?);
@@ -311,7 +313,8 @@ pub(super) fn full_sync_loop(
     node: &NodeView,
     report: &NodeReport,
 ) -> Option<Finding> {
-    let (primary, replica) = (case.view.primary.as_ref()?, report.resource.redis()?);
+    let primary = case.view.primary.as_ref()?;
+    let replica = report.resource.redis()?;
     let is_running = !matches!(replica.state, ResourceState::Stopped(_));
     let trend = case.vitals(primary).filter(|_| is_running && replica.receiving_from.is_none())?;
     let since = case.history?.unlinked_since.get(&node.node)?;

@@ -27,7 +27,8 @@ fn observed(case: &Case<'_>) -> Option<Fresh<()>> {
 }
 
 pub(super) fn leader(case: &Case<'_>, answers: &mut Answers) {
-    let (view, name) = (case.view, tool(case).map_or("", Tool::name));
+    let view = case.view;
+    let name = tool(case).map_or("", Tool::name);
     let slots = view.supervisor.as_ref().and_then(|by| by.slots);
     let evidence = match (slots, view.state, &view.primary) {
         (None, ClusterState::Critical, Some(leader)) => {

@@ -168,7 +168,8 @@ impl End {
 
     /// What has to be fixed before the link is created.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let (link, mut found) = (&self.link, self.unfit_tables());
+        let link = &self.link;
+        let mut found = self.unfit_tables();
         let Link { name, own, .. } = link;
         found.extend(self.leftover());
         if link.publishes && !self.objects.is_logical {
@@ -279,7 +280,9 @@ impl End {
 
     /// How the tables of the two ends differ.
     pub(crate) fn differences(&self, peer: &Self) -> Vec<String> {
-        let (here, there, mut found) = (&self.link.own, &self.link.peer, vec![]);
+        let here = &self.link.own;
+        let there = &self.link.peer;
+        let mut found = vec![];
         for (own, other) in self.tables.iter().filter_map(|own| Some((own, peer.table(&own.name)?)))
         {
             for column in BTreeSet::from_iter(own.columns.keys().chain(other.columns.keys())) {

@@ -90,7 +90,9 @@ fn function(
     versioning @ Versioning { timestamp, tie_breaker, creation }: &Versioning,
     (table, version): (&Table, Version),
 ) -> String {
-    let (name, counter, own) = (qualified(&table.name), counter(link), literal(link.own.as_str()));
+    let name = qualified(&table.name);
+    let counter = counter(link);
+    let own = literal(link.own.as_str());
     let (at, by) = (identifier(timestamp), identifier(tie_breaker));
     let key = |row: &str| {
         joined(table.key.iter().map(|column| format!("{row}.{}", identifier(column))), ", ")
@@ -200,7 +202,8 @@ pub(super) fn installed(link: &Link, table: &Table) -> Option<Version> {
 
 /// What to run at the end `own`. It can be run again.
 pub(crate) fn script(own: &End, peers: &[&End]) -> String {
-    let (link, counter) = (&own.link, counter(&own.link));
+    let link = &own.link;
+    let counter = counter(&own.link);
     let mut text = format!(
         "-- For link {}: run this on the primary of {}, in the database {}.\nBEGIN;\n",
         link.name, link.own, link.database
@@ -254,8 +257,8 @@ pub(crate) fn script(own: &End, peers: &[&End]) -> String {
 }
 
 fn triggers(link: &Link, columns: &Versioning, table: &Table) -> String {
-    let (name, called) =
-        (qualified(&table.name), format!("{SCHEMA}.resolve_{}()", digest_of(&table.name).short()));
+    let name = qualified(&table.name);
+    let called = format!("{SCHEMA}.resolve_{}()", digest_of(&table.name).short());
     let mut text = format!(
         "\nCREATE OR REPLACE FUNCTION {called} RETURNS trigger LANGUAGE plpgsql\n\
          SET search_path = pg_catalog, pg_temp AS {};\n",

@@ -76,7 +76,8 @@ impl Caller {
         cluster: Option<&Value>,
         policy: Option<&Value>,
     ) -> Result<ClusterView, ApiError> {
-        let (view, setup) = (self.view().await?, &self.running().setup);
+        let view = self.view().await?;
+        let setup = &self.running().setup;
         let (cluster, policy) = resolve((&setup.cluster, &setup.policy), cluster, policy)?;
         if cluster != setup.cluster || policy != setup.policy {
             let why = "the cluster or policy differs from the running one, which only a simulation \
@@ -108,7 +109,8 @@ impl Caller {
             );
             return Err(NotDone::new("approval", why).into());
         };
-        let (executor, approvals) = (Some(executor), signatures.collect());
+        let executor = Some(executor);
+        let approvals = signatures.collect();
         self.ask(CallRequest::Relay { plan: plan.clone(), executor, approvals }).await?;
         let ended = self.cluster.published.until(|view| Ended::find(view, plan));
         Ok(tokio::time::timeout(EXECUTION_MAX, ended).await.ok().flatten())
@@ -288,8 +290,8 @@ pub(super) async fn execute(
     Body(ExecuteRequest { plan, dry_run, signatures }): Body<ExecuteRequest>,
 ) -> Result<(StatusCode, Json<ExecuteReply>), ApiError> {
     let named = [&plan, &plan["plan_id"], &plan["digest"]].into_iter().find_map(Value::as_str);
-    let (plan, began) =
-        (pending(&caller.view().await?, named.unwrap_or_default())?, Instant::now());
+    let plan = pending(&caller.view().await?, named.unwrap_or_default())?;
+    let began = Instant::now();
     let ended = if dry_run {
         caller.ask(CallRequest::DryRun { plan: plan.as_str().into() }).await?;
         None

@@ -88,8 +88,8 @@ pub(super) fn serve(
     let open = Open::default();
     for (listener, tls) in listeners {
         let _entered = runtime.enter();
-        let (listener, credentials) =
-            (TcpListener::from_std(listener)?, tls.then(|| credentials.clone()));
+        let listener = TcpListener::from_std(listener)?;
+        let credentials = tls.then(|| credentials.clone());
         runtime.spawn(accept(listener, credentials, open.clone(), router.clone()));
     }
     std::thread::Builder::new().name("api".into()).spawn(move || {

@@ -150,7 +150,8 @@ pub(super) async fn failover(
         let error = Some("unknown: the plan is still running; see /api/v1/status".into());
         (StatusCode::ACCEPTED, FailoverReply { error, ..FailoverReply::default() })
     };
-    let (plan_id, timestamp) = (plan.as_str().into(), os::wall().rfc3339());
+    let plan_id = plan.as_str().into();
+    let timestamp = os::wall().rfc3339();
     Ok((status, Json(FailoverReply { target_region: region, plan_id, timestamp, ..result })))
 }
 
@@ -160,7 +161,8 @@ fn result(ended: &Ended, engine: DatabaseKind) -> FailoverReply {
         let took = ended.steps.iter().filter(|step| of(step.kind)).filter_map(|step| step.took);
         took.reduce(|a, b| a + b).map(|sum| sum.as_millis() as f64 / 1e3)
     };
-    let (success, total) = (ended.is_verified(), seconds(&|_| true));
+    let success = ended.is_verified();
+    let total = seconds(&|_| true);
     let change = seconds(&|kind| matches!(kind, Fence | Claim | Promote));
     FailoverReply {
         success,

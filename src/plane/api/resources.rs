@@ -191,7 +191,8 @@ pub(super) async fn audit(
     page: Result<Query<Page>, QueryRejection>,
 ) -> Answer {
     let Query(Page { first, limit, .. }) = page.map_err(ApiError::invalid)?;
-    let (first, limit) = (first.unwrap_or(1).max(1), limit.unwrap_or(100));
+    let first = first.unwrap_or(1).max(1);
+    let limit = limit.unwrap_or(100);
     if limit > PAGE_MAX {
         return Err(ApiError::invalid(format!("limit is at most {PAGE_MAX}")));
     }

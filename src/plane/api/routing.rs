@@ -111,7 +111,8 @@ impl Visitor {
 
     /// Answers from the last published views, so that it works while a main loop is stalled.
     fn monitoring(&self, uri: &Uri) -> Result<Response, ApiError> {
-        let (visible, mut clusters) = (self.visible()?, self.api.host.clusters.all());
+        let visible = self.visible()?;
+        let mut clusters = self.api.host.clusters.all();
         clusters.retain(|id, _| visible.iter().any(|listed| listed.cluster == *id));
         Ok(monitoring::answer(&clusters, uri).into_http().into_response())
     }

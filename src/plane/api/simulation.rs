@@ -117,8 +117,8 @@ pub(super) async fn simulate(
     let permit = permit.map_err(|_| ApiError::too_many("another simulation is running"))?;
     let (name, seed) =
         (request.scenario.unwrap_or_else(|| "primary_failure".into()), request.seed.unwrap_or(1));
-    let (id, began) =
-        (format!("sim-{}", digest_of(&(&stage, &name, seed)).short()), Instant::now());
+    let id = format!("sim-{}", digest_of(&(&stage, &name, seed)).short());
+    let began = Instant::now();
     // The turn lasts as long as the work, even if the caller hangs up.
     let played = tokio::task::spawn_blocking(move || (play(&stage, &name, seed), drop(permit)).0);
     let outcome = played.await.map_err(|_| ApiError::unexpected())??;

@@ -60,7 +60,8 @@ impl CredentialWatch {
 impl Plane {
     /// Adds to each record what is known about its actor.
     pub(super) fn add_origins(&self, decision: &mut Decision) {
-        let (config, allowlist) = (&self.config, &self.running().setup.allowlist);
+        let config = &self.config;
+        let allowlist = &self.running().setup.allowlist;
         for record in decision.records_mut() {
             let actor = record.actor.as_str();
             let caller = self.watch.caller.as_ref().filter(|(who, _)| who == actor);
@@ -86,8 +87,9 @@ impl Plane {
     /// The age of every key and certificate that the plane knows of.
     pub(super) fn key_ages(&mut self) -> Vec<KeyAge> {
         let Ok(before) = self.stored::<FirstSeen>(FIRST_SEEN) else { return vec![] };
-        let (mut seen, now, setup) =
-            (before.clone().unwrap_or_default(), os::wall(), &self.running().setup);
+        let mut seen = before.clone().unwrap_or_default();
+        let now = os::wall();
+        let setup = &self.running().setup;
         let mut certificates = vec![("the plane".to_owned(), self.credentials.certificates(now))];
         for report in self.controller.engine().view().nodes.iter().flat_map(|node| &node.report) {
             let servers = report.resource.serving.iter().flat_map(|serving| &serving.certificates);

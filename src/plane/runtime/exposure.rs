@@ -19,7 +19,8 @@ pub(super) struct Exposure {
 impl Plane {
     /// Called on a timer.
     pub(super) fn estimate_exposure(&mut self) {
-        let (view, exposure) = (self.controller.engine().view(), &mut self.observed.exposure);
+        let view = self.controller.engine().view();
+        let exposure = &mut self.observed.exposure;
         let estimate = exposure.clock.estimate(&self.config.cluster, view);
         let is_safe =
             view.confined_to.is_none() && regions::loss(view).is_some_and(|loss| loss.within(0));

@@ -45,7 +45,8 @@ impl Plane {
     }
 
     fn facts(&self) -> Facts {
-        let (running, observed) = (self.running(), &self.observed);
+        let running = self.running();
+        let observed = &self.observed;
         let (planes, places) = self.planes();
         let other_subject = |(node, subject): (&NodeId, &String)| {
             Some((

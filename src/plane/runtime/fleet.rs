@@ -37,7 +37,8 @@ impl Plane {
             Some(input) => controller.input(now, os::wall(), input),
             None => controller.wake(now, os::wall()),
         };
-        let (engine, id) = (self.controller.engine(), &self.config.cluster.cluster_id);
+        let engine = self.controller.engine();
+        let id = &self.config.cluster.cluster_id;
         let Some(member) = self.fleet.as_mut().filter(|_| engine.is_about_to_fail_over()) else {
             let decision = step(&mut self.controller, now, input);
             self.settle(decision);
@@ -45,7 +46,8 @@ impl Plane {
         };
         // Clusters in trouble decide one at a time, so that none exceeds the limit unseen.
         let mut shared = member.coordination.lock();
-        let (pause, mut decision) = (shared.pause(id, true), Decision::empty(now, "fleet"));
+        let pause = shared.pause(id, true);
+        let mut decision = Decision::empty(now, "fleet");
         if member.told.replace(pause.clone()).as_ref() != Some(&pause) {
             decision.append(step(&mut self.controller, now, Some(Input::Fleet(pause))));
         }
@@ -57,8 +59,9 @@ impl Plane {
 
     /// Shares this cluster's state with the others, and takes over their verdict. Called on a timer.
     pub(super) fn coordinate(&mut self) {
-        let (engine, id, now) =
-            (self.controller.engine(), &self.config.cluster.cluster_id, self.now());
+        let engine = self.controller.engine();
+        let id = &self.config.cluster.cluster_id;
+        let now = self.now();
         let Some(member) = &mut self.fleet else { return };
         let mut shared = member.coordination.lock();
         shared.set_silence(id, Some(engine.unexplained_silence(now)));

@@ -35,7 +35,8 @@ impl Plane {
     pub(super) fn intervene(&mut self, who: &str, asked: &Intervention, caller: Caller) {
         let text = format!("{who} requested {}: {}", asked.words(), asked.reason);
         let is_stored = self.record_intervention(who, &text, json!(asked));
-        let (node, number) = (&asked.node, self.audit_log.count());
+        let node = &asked.node;
+        let number = self.audit_log.count();
         let pending = Pending {
             who: who.into(),
             asked: asked.clone(),
@@ -102,8 +103,8 @@ impl Plane {
     }
 
     fn record_intervention(&mut self, who: &str, text: &str, data: serde_json::Value) -> bool {
-        let (rule, text) =
-            ((rules::INTERVENTION, "intervention"), shortened(&visible(text), 2 * TEXT_MAX));
+        let rule = (rules::INTERVENTION, "intervention");
+        let text = shortened(&visible(text), 2 * TEXT_MAX);
         let decision = self.controller.note_as(self.now(), os::wall(), rule, who, text, data);
         self.settle(decision)
     }

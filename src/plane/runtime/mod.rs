@@ -437,7 +437,8 @@ impl Plane {
             }
             Request::Hangup => self.reloader.signalled(),
             Request::Record { rule, actor, text, data, stored } => {
-                let (rule, text) = ((rule, "configuration"), visible(&text).into_owned());
+                let rule = (rule, "configuration");
+                let text = visible(&text).into_owned();
                 let decision =
                     self.controller.note_as(self.now(), os::wall(), rule, &actor, text, data);
                 let _ = stored.send(self.settle(decision));
@@ -478,7 +479,8 @@ impl Plane {
         self.observed.clusters = clusters.count();
         self.estimate_exposure();
         self.watch_keys();
-        let (view, records) = (self.assess(), self.audit_log.count());
+        let view = self.assess();
+        let records = self.audit_log.count();
         self.observe(&view);
         if let Some(decision) = self.controller.observe_gates(self.now(), os::wall()) {
             self.settle(decision);
@@ -513,8 +515,8 @@ impl Plane {
         let Some(term) = &self.storage.term else { return };
         let (name, token) = (term.name(), term.token().to_string());
         let text = format!("{name} is now the leading control plane");
-        let (rule, data) =
-            ((rules::LEADER_ELECTED, "plane"), serde_json::json!({"plane": name, "token": token}));
+        let rule = (rules::LEADER_ELECTED, "plane");
+        let data = serde_json::json!({"plane": name, "token": token});
         let decision = self.controller.note_as(self.now(), os::wall(), rule, "plane", text, data);
         self.settle(decision);
     }

@@ -118,7 +118,8 @@ impl Plane {
     }
 
     fn raise_or_clear(&mut self, condition: &Condition) {
-        let (before, wall) = (self.notifications.alerts.clone(), os::wall());
+        let before = self.notifications.alerts.clone();
+        let wall = os::wall();
         let Some((rule, text, data)) = self.notifications.alerts.update(condition, wall) else {
             return;
         };
@@ -130,14 +131,15 @@ impl Plane {
     }
 
     fn ask_for_downtime(&mut self) {
-        let (budget, now) = (self.running().notifications.error_budget, self.now());
+        let budget = self.running().notifications.error_budget;
+        let now = self.now();
         if let Some(budget) = budget.filter(|_| self.notifications.downtime_due <= now) {
             self.notifications.downtime_due = now + BUDGET_INTERVAL;
             let window = i64::try_from(budget.days).unwrap_or_default() * 86_400_000;
             let request =
                 HistoryRequest::Summary { from: Some(WallTime(os::wall().0 - window)), to: None };
-            let (downtime, open) =
-                (self.notifications.downtime.clone(), self.controller.open_incident());
+            let downtime = self.notifications.downtime.clone();
+            let open = self.controller.open_incident();
             self.historian.ask(request, open.cloned(), move |reply| {
                 if let CallReply::History(history) = reply {
                     downtime.send_replace(Some(Span::millis(history.reliability.downtime_ms)));
@@ -156,8 +158,8 @@ impl Plane {
 
     pub(super) fn test_channel(&mut self, who: &str, channel: &str, caller: Caller) {
         if self.running().notifications.channels.iter().any(|known| known.name == channel) {
-            let (rule, text) =
-                (rules::CHANNEL_TESTED, format!("{who} requested a test of channel {channel}"));
+            let rule = rules::CHANNEL_TESTED;
+            let text = format!("{who} requested a test of channel {channel}");
             let data = serde_json::json!({ "channel": channel });
             let decision =
                 self.controller.note_as(self.now(), os::wall(), (rule, "alert"), who, text, data);

@@ -13,7 +13,8 @@ use crate::model::view::ClusterView;
 impl Plane {
     /// The planes, with those of `cluster.yaml` that have never run, and their places.
     pub(super) fn planes(&self) -> (Vec<PlaneStatus>, Places) {
-        let (mut planes, mut places) = (self.storage.planes.borrow().clone(), self.config.places());
+        let mut planes = self.storage.planes.borrow().clone();
+        let mut places = self.config.places();
         let place = |plane: &PlaneStatus| Place {
             region: plane.region.clone(),
             host: plane.host.clone(),
@@ -26,7 +27,8 @@ impl Plane {
             return (planes, places);
         }
         for (node, _) in self.config.cluster.plane_nodes() {
-            let (name, role) = (node.node_id.to_string(), PlaneRole::Down);
+            let name = node.node_id.to_string();
+            let role = PlaneRole::Down;
             if planes.iter().all(|plane| plane.name != name) {
                 planes.push(PlaneStatus {
                     name,
@@ -58,10 +60,8 @@ impl Plane {
         {
             self.input(Input::PlaneHost { host: host.clone(), is_only });
         }
-        let (durable, mut handover) = (
-            self.controller.engine().snapshot(),
-            self.storage.handover.lock().unwrap_or_else(PoisonError::into_inner),
-        );
+        let durable = self.controller.engine().snapshot();
+        let mut handover = self.storage.handover.lock().unwrap_or_else(PoisonError::into_inner);
         // A plan may have begun since the view was drawn.
         if self.observed.clusters == 1
             && !self.is_at_work()

@@ -28,7 +28,8 @@ impl Plane {
         if !self.controller.needs_others() {
             return;
         }
-        let (views, own) = (clusters.views(), &self.config.cluster.cluster_id);
+        let views = clusters.views();
+        let own = &self.config.cluster.cluster_id;
         let others: Vec<_> =
             views.iter().map(|view| &**view).filter(|view| view.cluster != *own).collect();
         let decision = self.controller.observe_others(self.now(), os::wall(), &others);
@@ -62,10 +63,8 @@ impl Plane {
             if self.transfers.get(&transfer.node) == Some(&transfer) {
                 continue;
             }
-            let (rule, data) = (
-                (rules::REPLICATES_ACROSS, "residency"),
-                serde_json::json!({ "transfer": transfer }),
-            );
+            let rule = (rules::REPLICATES_ACROSS, "residency");
+            let data = serde_json::json!({ "transfer": transfer });
             let decision = self.controller.note_as(
                 self.now(),
                 os::wall(),

@@ -66,7 +66,8 @@ impl Reloader {
         let (jobs, mut waiting) = mpsc::channel::<Job>(WAITING_MAX);
         tokio::spawn(async move {
             while let Some(job) = waiting.recv().await {
-                let (running, credentials) = (Arc::clone(&running.borrow()), credentials.clone());
+                let running = Arc::clone(&running.borrow());
+                let credentials = credentials.clone();
                 let proposed = job.request.revisions.last().cloned();
                 let found =
                     tokio::task::spawn_blocking(move || running.reread(&credentials, proposed))
@@ -144,7 +145,9 @@ impl Plane {
     }
 
     fn apply(&mut self, job: &Job, mut change: Change, new: Running) -> Result<Change, NotDone> {
-        let (running, wall, chain) = (self.running(), os::wall(), &job.request.revisions);
+        let running = self.running();
+        let wall = os::wall();
+        let chain = &job.request.revisions;
         let receiver = Receiver { node: None, wall, source: Source::User };
         let Some(applied) = decide(
             &mut change,
@@ -221,7 +224,8 @@ impl Plane {
     /// Records what was edited while the plane was stopped, so that a restart does not hide a change.
     pub(super) fn record_offline_change(&mut self, read_at: WallTime) -> Result<(), StoreError> {
         let running = self.running();
-        let (texts, mut before) = (running.sources.texts(), self.stored::<Texts>(APPLIED)?);
+        let texts = running.sources.texts();
+        let mut before = self.stored::<Texts>(APPLIED)?;
         let mut planes = self.stored::<Texts>(PLANE_FILES)?.unwrap_or_default();
         if let Some((term, own)) = self.storage.term.as_ref().zip(texts.get("plane.yaml")) {
             let last = planes.insert(term.name().to_owned(), own.clone()).unwrap_or(own.clone());

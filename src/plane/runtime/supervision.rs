@@ -47,7 +47,8 @@ impl Supervision {
 
     pub(super) fn switch_over(&mut self, plan: Box<Plan>) {
         while self.tasks.try_join_next().is_some() {}
-        let (client, requests) = (Arc::clone(&self.client), self.requests.clone());
+        let client = Arc::clone(&self.client);
+        let requests = self.requests.clone();
         self.tasks.spawn(async move {
             let attempt = client.switch_over(&plan).await;
             let _ =

@@ -23,7 +23,8 @@ impl Plane {
         // An unreadable record is not the witnessed one either.
         let logged = self.store.records(number, 1).unwrap_or_default();
         let logged = logged.iter().find(|r| r.number == number).map(|r| r.hash.as_str());
-        let (count, data) = (self.audit_log.count(), serde_json::json!({ "head": head }));
+        let count = self.audit_log.count();
+        let data = serde_json::json!({ "head": head });
         let conflict = self.audit_log.witnesses().reported(node, head, logged, count);
         if let Some(why) = conflict {
             self.note(rules::AUDIT_CONFLICT, "plane", why, data);
@@ -39,10 +40,12 @@ impl Plane {
         }
         let mut signed = None;
         for (node, accepted_loss) in due {
-            let (cluster, head) = (self.config.cluster.cluster_id.clone(), head.clone());
+            let cluster = self.config.cluster.cluster_id.clone();
+            let head = head.clone();
             signed.take_if(|(words, _)| *words != accepted_loss);
             let (_, seal) = signed.get_or_insert_with(|| {
-                let (at, words) = (os::wall(), accepted_loss.clone());
+                let at = os::wall();
+                let words = accepted_loss.clone();
                 let statement = Statement { cluster, at, head, accepted_loss, export: None };
                 (words, self.credentials.seal(&statement))
             });

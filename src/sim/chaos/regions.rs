@@ -47,7 +47,8 @@ pub(crate) fn cluster(regions: &[usize], keys: &str) -> Result<Cluster, config::
 
 /// A non-voting node beside the first, which streams from `from`.
 pub(crate) fn replica(cluster: &Cluster, from: &str) -> Node {
-    let (node_id, replicate_from) = ("replica".into(), Some(from.into()));
+    let node_id = "replica".into();
+    let replicate_from = Some(from.into());
     Node {
         node_id,
         role: Role::Secondary,

@@ -14,8 +14,8 @@ use crate::sim::scenario::fault::Fault;
 use crate::sim::world::{Conditions, World};
 
 fn shape(random: &mut Random) -> (Cluster, Policy, Conditions, String) {
-    let (primaries, secondaries) =
-        (2 + random.below(3), if random.chance(500) { 1 + random.below(2) } else { 0 });
+    let primaries = 2 + random.below(3);
+    let secondaries = if random.chance(500) { 1 + random.below(2) } else { 0 };
     let primaries = if secondaries > 0 { primaries - 1 } else { primaries };
     let data = primaries + secondaries;
     let witnesses = if data < 3 { 3 - data } else { random.below(2) };

@@ -361,7 +361,8 @@ impl World {
     /// WAL that the source has flushed.
     fn rebuild(&mut self, host: usize, source: usize) {
         let from = self.hosts[source].db.clone();
-        let (rogue, known) = (self.hosts[host].stray, self.is_known_log(host));
+        let rogue = self.hosts[host].stray;
+        let known = self.is_known_log(host);
         let db = &mut self.hosts[host].db;
         // A rogue primary is cloned, because its timeline number may collide with a real one.
         let shares = db.has_data && !rogue && known;

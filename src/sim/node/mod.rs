@@ -42,7 +42,9 @@ const DISK_FREE: u64 = 50 << 30;
 impl World {
     pub(super) fn start_agent(&mut self, host: usize) {
         self.born += 1;
-        let (born, setup, now) = (self.born, self.setup(host), self.hosts[host].clock(self.now));
+        let born = self.born;
+        let setup = self.setup(host);
+        let now = self.hosts[host].clock(self.now);
         let places = self.hosts.len();
         let here = &mut self.hosts[host];
         here.frozen = false;
@@ -198,7 +200,8 @@ impl World {
     }
 
     fn note_stalls(&mut self, host: usize) {
-        let (cluster, now) = (&self.cluster, self.hosts[host].clock(self.now));
+        let cluster = &self.cluster;
+        let now = self.hosts[host].clock(self.now);
         let host::Host { db, agent: Some(agent), .. } = &mut self.hosts[host] else { return };
         if !db.running || !db.primary || !cluster.protection.falls_back() {
             (agent.stalls, agent.resource.stalls) = Default::default();
@@ -319,7 +322,8 @@ impl World {
         else {
             return self.reply(to, from, born, reply, took, sent);
         };
-        let (me, epoch) = (self.hosts[to].record.me.clone(), *epoch);
+        let me = self.hosts[to].record.me.clone();
+        let epoch = *epoch;
         self.oracle.spoke(&me, epoch);
         self.reply(to, from, born, reply, took, sent);
     }
@@ -541,7 +545,8 @@ impl World {
 
     /// Restarts the state machine from the record on disk, discarding newer state in memory.
     pub(super) fn restart_machine(&mut self, host: usize) {
-        let (setup, record) = (self.setup(host), self.hosts[host].record.clone());
+        let setup = self.setup(host);
+        let record = self.hosts[host].record.clone();
         let now = self.hosts[host].clock(self.now);
         let running = self.hosts[host].db.running;
         let Some(agent) = &mut self.hosts[host].agent else { return };

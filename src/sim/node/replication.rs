@@ -29,7 +29,8 @@ impl World {
         let db = &mut self.hosts[to].db;
         let end = db.append(write);
         db.waiting.push_back(Waiting { end, write });
-        let (timeline, name) = (db.history.timeline, self.name(to));
+        let timeline = db.history.timeline;
+        let name = self.name(to);
         // A timeline opened by a manual promotion belongs to no epoch, whatever its number.
         if !self.hosts[to].db.is_manual {
             self.oracle.wrote(self.now, name.as_str(), timeline);

@@ -138,7 +138,9 @@ impl World {
 
     /// The load that a node carries, in units.
     pub(crate) fn load(&mut self, host: usize) -> u64 {
-        let (now, whole, demand) = (self.now, self.writes_per_window(), self.demand());
+        let now = self.now;
+        let whole = self.writes_per_window();
+        let demand = self.demand();
         let recent = &mut self.hosts[host].store.recent;
         while recent.front().is_some_and(|at| now.since(*at) > WINDOW) {
             recent.pop_front();

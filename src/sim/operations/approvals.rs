@@ -324,7 +324,8 @@ fn a_drain_moves_no_traffic_to_the_reserve_without_an_approval() {
 
 #[test]
 fn no_request_puts_a_long_text_in_the_audit_log() {
-    let (mut site, reason) = (Site::manual(), "x".repeat(100_000));
+    let mut site = Site::manual();
+    let reason = "x".repeat(100_000);
     for order in [
         PersonOrder::Hold { lasts: Some(Span::secs(60)), reason: reason.clone() },
         PersonOrder::Drain { node: "node-2".into(), reason: Some(reason.clone()) },

@@ -101,7 +101,10 @@ fn a_drill_runs_no_command() {
     let mut site = Site::new(&format!("{MANUAL}drills: true"), RBAC, library);
     std::rc::Rc::make_mut(&mut site.0.cluster).environment = "staging".into();
     site.restart_with(PLAIN);
-    let (drill, title, runbook, lasts) = ("d".into(), "D".into(), "r".into(), Span::secs(60));
+    let drill = "d".into();
+    let title = "D".into();
+    let runbook = "r".into();
+    let lasts = Span::secs(60);
     site.send(
         "ann",
         CallRequest::Drill(crate::model::drill::DrillRequest::Start {

@@ -122,8 +122,8 @@ fn critical_drift_blocks_a_switchover_but_not_a_failover() {
 
 #[test]
 fn a_key_is_due_after_the_period_and_keeps_its_age_when_it_comes_back() {
-    let (policy, mut seen) =
-        (configured("", "classes: {pii: {regions: [eu-west-1]}}").unwrap().1, FirstSeen::default());
+    let policy = configured("", "classes: {pii: {regions: [eu-west-1]}}").unwrap().1;
+    let mut seen = FirstSeen::default();
     let mut on = |day: i64, id| {
         let now = WallTime(day * 86_400_000);
         let age = KeyAge::new("key", seen.note("key", id, now), &policy, now);

@@ -132,7 +132,8 @@ fn an_automatic_failover_is_one_incident_from_first_sign_to_review() {
     };
     let report =
         Report::of(&history, &config, &ClusterView { losses: vec![], ..site.view() }, 99.0);
-    let (down, observed) = (outage.as_millis(), history.reliability.observed_ms);
+    let down = outage.as_millis();
+    let observed = history.reliability.observed_ms;
     assert_eq!((report.mttr_ms, report.mtbf_ms), (Some(down), Some(observed - down)));
     assert!(
         report.error_budget_ms.abs_diff(observed / 100) <= 1

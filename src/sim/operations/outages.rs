@@ -43,7 +43,8 @@ fn the_outage_of_applications_lasts_until_a_route_takes_a_write() {
     use ClusterState::{Critical, Degraded, Healthy};
     use RouteState::{Failed, Routed, Unknown, Updating};
     let lengths = |moments: &[_]| {
-        let (incident, now) = (observed(moments)?, WallTime(100_000));
+        let incident = observed(moments)?;
+        let now = WallTime(100_000);
         Some(
             [incident.outage(now), incident.application_outage(now)]
                 .map(|span| span.as_millis() / 1_000),

@@ -10,7 +10,8 @@ const DRILL: &str = "{name: drill, cron: '*/5 * * * *', run: runbook, runbook: s
 
 impl Site {
     fn scheduled(jobs: &str) -> Self {
-        let (mut site, text) = (Self::automatic(), format!("jobs: [{jobs}]"));
+        let mut site = Self::automatic();
+        let text = format!("jobs: [{jobs}]");
         let jobs = config::schedules::parse("s".as_ref(), &text, &site.0.cluster.cluster_id, false);
         (site.0.jobs, site.0.sends_messages) = (jobs.unwrap().into(), true);
         site.restart_plane(Span::ZERO);

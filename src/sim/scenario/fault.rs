@@ -442,7 +442,8 @@ impl World {
             }
             Fault::RestartServer(whom) => {
                 for host in self.hosts_of(whom) {
-                    let (node, reason) = (self.name(host), "simulated".into());
+                    let node = self.name(host);
+                    let reason = "simulated".into();
                     self.operator_requests(PersonOrder::Restart { node, reason });
                 }
             }
@@ -464,7 +465,8 @@ impl World {
             }
             Fault::Dismiss => self.operator_dismisses(),
             Fault::Hold(lasts) => {
-                let (lasts, reason) = (*lasts, "simulated".into());
+                let lasts = *lasts;
+                let reason = "simulated".into();
                 self.operator_requests(PersonOrder::Hold { lasts, reason });
             }
             Fault::Acknowledge => {

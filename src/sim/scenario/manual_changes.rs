@@ -133,7 +133,8 @@ impl World {
         match with {
             Replacement::OtherCluster => {
                 // By its LSN, it is ahead of every other node.
-                let (history, end) = (db.history.clone(), Lsn(db.end.0 + 500 * WRITE_BYTES));
+                let history = db.history.clone();
+                let end = Lsn(db.end.0 + 500 * WRITE_BYTES);
                 let log = vec![Entry { end, timeline: history.timeline, write: 0 }];
                 *db = Database {
                     has_data: true,

@@ -82,7 +82,8 @@ impl World {
                 })
             }
             Need::Majority(whom) => {
-                let (left, needed) = (self.left(whom, |_| true), self.cluster.nodes.len() / 2 + 1);
+                let left = self.left(whom, |_| true);
+                let needed = self.cluster.nodes.len() / 2 + 1;
                 (left < needed).then(|| {
                     format!(
                         "a majority of the voters without {text}: losing {} leaves {left} of {}, \
@@ -100,7 +101,8 @@ impl World {
             Need::Confirmed(whom) => {
                 let primary = self.primary();
                 let standby = |i: usize| holds_data(i) && Some(i) != primary;
-                let (left, k) = (self.left(whom, standby), self.cluster.synchronous_standbys);
+                let left = self.left(whom, standby);
+                let k = self.cluster.synchronous_standbys;
                 (left < k).then(|| {
                     format!(
                         "enough synchronous standbys without {text} ({}): {left} left, and \

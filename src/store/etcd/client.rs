@@ -202,7 +202,9 @@ impl Shared {
         call: impl Fn(Session) -> F,
     ) -> Result<T, StoreError> {
         let current = || self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        let (urls, mut failures, mut logged_in) = (&self.config.endpoints, vec![], false);
+        let urls = &self.config.endpoints;
+        let mut failures = vec![];
+        let mut logged_in = false;
         while failures.len() < urls.len() {
             let (index, session) = current().clone();
             let attempt = async {

@@ -55,7 +55,8 @@ pub(super) fn catch_up(
     cluster: &ClusterId,
     local: &mut Sqlite,
 ) -> Result<CaughtUp, StoreError> {
-    let (layout, keys) = (Layout::of(client), local.keys().clone());
+    let layout = Layout::of(client);
+    let keys = local.keys().clone();
     loop {
         let before = local.last().0;
         let next = layout.segment(cluster, before + 1);
@@ -75,10 +76,12 @@ pub(super) fn catch_up(
             let extends = head.number == 0 || local.hash_of(head.number)? == Some(head.hash);
             return result(if extends { Copy::Ahead } else { Copy::Diverged });
         }
-        let (mut last, mut records) = (local.last().clone(), vec![]);
+        let mut last = local.last().clone();
+        let mut records = vec![];
         for entry in backfill.iter().chain(&segments) {
             let segment = Segment::decode(&keys, entry)?;
-            let (count, follows) = (last.0, segment.after <= last.0);
+            let count = last.0;
+            let follows = segment.after <= last.0;
             let is_new = |number| follows && count < number && number <= head.number;
             for record in segment.records.into_iter().filter(|record| is_new(record.number)) {
                 if records.is_empty() && count > 0 && record.previous != last.1 {

@@ -229,10 +229,8 @@ pub(crate) fn defragment(client: &Client) -> Result<(), StoreError> {
 /// Lets etcd accept writes again. A member that is still full raises its alarm anew.
 pub(crate) fn clear_space_alarms(client: &Client) -> Result<(), StoreError> {
     client.call(|session| async {
-        let (mut etcd, list) = (
-            MaintenanceClient::new(session.channel),
-            AlarmRequest { action: 0, member: 0, kind: 1 },
-        );
+        let mut etcd = MaintenanceClient::new(session.channel);
+        let list = AlarmRequest { action: 0, member: 0, kind: 1 };
         for raised in etcd.alarm(list).await?.into_inner().alarms {
             etcd.alarm(AlarmRequest { action: 2, member: raised.member, ..list }).await?;
         }

@@ -142,7 +142,8 @@ impl Standby {
             self.state.remember(token)?;
         }
         self.renew(self.client.config().lease / 3)?;
-        let (began, mut is_done) = (Instant::now(), true);
+        let began = Instant::now();
+        let mut is_done = true;
         let clusters: BTreeSet<_> =
             overview.heads.keys().chain(&self.configured).cloned().collect();
         for id in clusters.into_iter().filter(|id| self.state.holds(id)).collect::<Vec<_>>() {
@@ -241,7 +242,8 @@ impl Standby {
     /// records would leave etcd before both have them.
     fn register(&self) -> Result<i64, StoreError> {
         let name = &self.client.config().name;
-        let (key, id) = (self.layout.alive(name), self.client.grant()?);
+        let key = self.layout.alive(name);
+        let id = self.client.grant()?;
         let reply = self.client.transact(Transaction {
             when: vec![client::created_at(key.clone(), 0)],
             then: vec![client::put_leased(key, "", id)],

@@ -142,7 +142,8 @@ impl Term {
             then,
             otherwise: otherwise.into_iter().chain([client::get(self.layout.leader())]).collect(),
         };
-        let (began, mut is_unknown) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut is_unknown = false;
         loop {
             self.check()?;
             match self.client.transact(transaction.clone()) {

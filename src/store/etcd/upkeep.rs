@@ -92,7 +92,8 @@ impl Upkeep {
     /// Removes an earlier leader's backfills, and gives every document the current key. That includes
     /// those of removed clusters, which every plane still copies.
     fn begin(&self, overview: &Overview) -> Result<(), StoreError> {
-        let (layout, keys) = (&self.term.layout, &self.state.keys);
+        let layout = &self.term.layout;
+        let keys = &self.state.keys;
         self.write(vec![client::delete(
             layout.all_backfills(),
             client::end_of(&layout.all_backfills()),
@@ -147,12 +148,15 @@ impl Upkeep {
             overview.planes.iter().filter(|(name, _)| overview.alive.contains(*name))
         {
             for id in &progress.needs_backfill {
-                let (after, own) = (progress.of(id), self.term.progress().of(id));
+                let after = progress.of(id);
+                let own = self.term.progress().of(id);
                 let key = (plane.clone(), id.clone());
                 if own <= after || self.sent.get(&key) == Some(&after) {
                     continue;
                 }
-                let (local, mut records, mut bytes) = (self.state.open(id)?, vec![], 0);
+                let local = self.state.open(id)?;
+                let mut records = vec![];
+                let mut bytes = 0;
                 local.scan(after + 1..=own, |_, record| {
                     records.push(record.to_owned());
                     bytes += record.len();

@@ -144,7 +144,8 @@ impl Member {
         }
         let result = self.query().await;
         let mut last = locked(&self.last);
-        let (node, address) = (self.node.clone(), self.target.address());
+        let node = self.node.clone();
+        let address = self.target.address();
         let new =
             Sighting { node, address, asked, answered: os::now(), writable_since: None, result };
         *last = Some(new.after(last.as_ref()));

@@ -95,7 +95,8 @@ fn key(both: &[Option<Group>; 2]) -> String {
 impl Pair {
     /// Compares every table, and records the result in the subscriptions.
     async fn verify(&self, ends: &[End; 2]) -> Result<Vec<Comparison>> {
-        let (link, mut tables) = (&ends[0].link, vec![]);
+        let link = &ends[0].link;
+        let mut tables = vec![];
         for table in &link.tables {
             let clusters = link.third.as_ref().map(|_| [link.own.clone(), link.peer.clone()]);
             tables.push(Comparison { clusters, ..self.compare(table).await? });
@@ -123,7 +124,8 @@ impl Pair {
         let action = Action::Summarise { table: table.into(), prefixes, length };
         let (own, peer) =
             tokio::try_join!(self.sides[0].ask(action.clone()), self.sides[1].ask(action))?;
-        let (mut all, rows) = (Mismatches::new(), own.groups.iter().map(|group| group.rows).sum());
+        let mut all = Mismatches::new();
+        let rows = own.groups.iter().map(|group| group.rows).sum();
         for (at, reply) in [own, peer].into_iter().enumerate() {
             for group in reply.groups {
                 all.entry(group.prefix.clone()).or_default()[at].replace(group);

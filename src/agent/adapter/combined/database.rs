@@ -21,7 +21,8 @@ pub(in crate::agent) struct Both {
 
 impl Database for Both {
     fn open(&mut self, config: &AgentConfig) -> Result<Option<ManagedServer>, StartError> {
-        let (postgres, redis) = (self.postgres.open(config)?, self.redis.open(config)?);
+        let postgres = self.postgres.open(config)?;
+        let redis = self.redis.open(config)?;
         Ok(postgres.map(|postgres| postgres.and(redis)))
     }
 

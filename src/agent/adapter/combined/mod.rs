@@ -188,7 +188,8 @@ impl Combined {
     /// `None` keeps the present goal: after a restart of the agent, Redis may be serving already.
     fn redis_goal_as_primary(&mut self) -> Option<Goal> {
         let term = self.term.get_or_insert_with(|| Term { since: os::now(), decided: None });
-        let (postgres, redis) = (&self.postgres.resource, &self.redis.resource);
+        let postgres = &self.postgres.resource;
+        let redis = &self.redis.resource;
         let present = self.redis.goal.borrow().1.clone();
         let is_observed = self.redis.facts.state != ResourceState::Unknown;
         let history = postgres.history.as_ref().filter(|_| postgres.writable && is_observed)?;

@@ -307,8 +307,8 @@ impl Driver {
                     }
                     changed = asked.checkpoint.changed(), if checkpointing.is_none() => {
                         if changed.is_ok() && matches!(goal, Goal::Primary { .. }) {
-                            let (step, config) =
-                                (asked.checkpoint.borrow_and_update().clone(), self.setup.config.clone());
+                            let step = asked.checkpoint.borrow_and_update().clone();
+                            let config = self.setup.config.clone();
                             // Meanwhile, test whether this node could follow the next primary.
                             let tries = self.upstream.probes.clone().try_now();
                             let write = async move {
@@ -331,7 +331,8 @@ impl Driver {
                     changed = asked.prove.changed(), if proving.is_none() => {
                         if changed.is_ok() && let Goal::Primary { epoch, .. } = goal {
                             let asked = asked.prove.borrow_and_update().clone();
-                            let (config, epoch) = (self.setup.config.clone(), *epoch);
+                            let config = self.setup.config.clone();
+                            let epoch = *epoch;
                             let writes = self.checks.writes.clone();
                             let write = async move {
                                 writes.prove(&config, os::now()).await.map_err(|e| e.to_string())
@@ -448,7 +449,8 @@ impl Driver {
         self.facts.replays_first = self.resource.replays_first;
         // Waiting for standbys applies only to a primary. A read-only setting is also reported for
         // a standby, which would refuse writes after promotion.
-        let (writes, runs) = (self.resource.writable, self.server.exit.is_some());
+        let writes = self.resource.writable;
+        let runs = self.server.exit.is_some();
         let told = |b: &Blocked| writes || runs && matches!(b, Blocked::ReadOnly { .. });
         self.facts.blocked = self.settings.monitor.blocked.clone().filter(told);
         self.tend_test_writes();

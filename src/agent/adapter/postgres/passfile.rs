@@ -37,7 +37,8 @@ pub(crate) fn is_accepted(stored: &str, user: &str, password: &str) -> Option<bo
     else {
         return Some(stored == postgres_protocol::password::md5(password.as_bytes(), user));
     };
-    let (salt, mut salted) = (BASE64_STANDARD.decode(salt).ok()?, [0; 32]);
+    let salt = BASE64_STANDARD.decode(salt).ok()?;
+    let mut salted = [0; 32];
     pbkdf2::derive(
         pbkdf2::PBKDF2_HMAC_SHA256,
         rounds.parse().ok()?,
@@ -56,7 +57,8 @@ const DEFAULTS: [&str; 3] = ["/run/postgresql", "/var/run/postgresql", "/tmp"];
 /// The password of the first matching `host:port:database:user:password` line. A socket's host is
 /// its directory; a default directory also matches `localhost`.
 fn find(text: &str, socket: &Path, port: u16, database: &str, user: &str) -> Option<String> {
-    let (socket, port) = (socket.display().to_string(), port.to_string());
+    let socket = socket.display().to_string();
+    let port = port.to_string();
     let fits = |fields: &[String]| {
         let hosts = [&*socket, if DEFAULTS.contains(&&*socket) { "localhost" } else { &*socket }];
         let is = |field: &String, wanted: &str| field == "*" || field == wanted;

@@ -78,7 +78,8 @@ impl Driver {
         let user = self.setup.login.user.clone().unwrap_or_else(|| "default".into());
         let mut problems = vec![];
         for words in NEEDED {
-            let (command, dry_run) = (words[0], [&["ACL", "DRYRUN", &user], words].concat());
+            let command = words[0];
+            let dry_run = [&["ACL", "DRYRUN", &user], words].concat();
             let is_unknown = matches!(self.call::<()>(&[command]).await,
                 Err(Error::Refused(error)) if error.contains("unknown command"));
             if is_unknown {

@@ -14,7 +14,8 @@ const MAXCLIENTS_HINT: &str = "Hint: close idle clients, or raise maxclients";
 
 /// Writes the marker key, reads it back, and returns how long that took.
 pub(super) async fn prove(setup: Setup, timeline: u32) -> Result<Span, String> {
-    let (began, value) = (os::now(), timeline.to_string());
+    let began = os::now();
+    let value = timeline.to_string();
     let mut connection = Connection::unix(&setup.config.socket, &setup.login).await?;
     let commands: [&[&str]; 2] = [&["SET", &setup.marker, &value], &["GET", &setup.marker]];
     let ((), read): ((), Option<String>) = connection.pipeline(&commands).await?;
@@ -100,7 +101,8 @@ impl Driver {
         if position != self.resource.position {
             self.advanced = os::now();
         }
-        let (resource, facts) = (&mut self.resource, &mut self.facts);
+        let resource = &mut self.resource;
+        let facts = &mut self.facts;
         (resource.has_data, resource.position) = (placed.is_some(), position);
         facts.no_offset = placed.as_ref().is_some_and(|placed| !placed.is_exact);
         resource.data = DataFound {
@@ -123,7 +125,8 @@ impl Driver {
             (false, true) if !info.is_syncing() => ResourceState::Standby,
             (false, _) => ResourceState::Rebuilding,
         });
-        let (resource, facts) = (&mut self.resource, &mut self.facts);
+        let resource = &mut self.resource;
+        let facts = &mut self.facts;
         (resource.writable, resource.deaf) = (info.is_primary(), is_detached(info));
         resource.history = resource.data.line.clone().filter(|_| is_promoted);
         facts.replication_id = self.lineage.find(info.replid()).filter(|_| is_promoted).cloned();
@@ -144,7 +147,9 @@ impl Driver {
     }
 
     fn note_replicas(&mut self, info: &Info) {
-        let (end, mut standbys, mut others) = (Lsn(info.offset()), vec![], vec![]);
+        let end = Lsn(info.offset());
+        let mut standbys = vec![];
+        let mut others = vec![];
         for replica in info.replicas().into_iter().filter(|_| info.is_primary()) {
             let announced = (replica.host, replica.port);
             let Some((node, _)) =

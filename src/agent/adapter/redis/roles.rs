@@ -195,7 +195,8 @@ impl Driver {
 
     /// Asks the upstream's agent for the replication ID of the primary that it promoted.
     async fn ask(&mut self, upstream: &Upstream) -> Done<ReplicationId> {
-        let (node, began) = (&upstream.node, os::now());
+        let node = &upstream.node;
+        let began = os::now();
         let asking = async {
             loop {
                 let _ = self.out.send(Seen::Asks(node.clone())).await;

@@ -60,9 +60,10 @@ impl PlainRedis {
             (String, u64),
             BTreeMap<String, String>,
         ) = answers.await.map_err(|error| explain(&error))?;
-        let (info, mut obstacles) = (Info::parse(&info), vec![]);
-        let (directory, file) =
-            (settings.remove("dir").unwrap_or_default(), info.text("config_file"));
+        let info = Info::parse(&info);
+        let mut obstacles = vec![];
+        let directory = settings.remove("dir").unwrap_or_default();
+        let file = info.text("config_file");
         if sentinels > 0 {
             obstacles.push(
                 "Sentinel monitors this server; hint: stop and disable every Sentinel".into(),

@@ -423,7 +423,8 @@ impl Driver {
         if !status.primary {
             (self.backing, self.stalls) = Default::default();
         }
-        let (sync, standbys) = (&self.sync, &self.facts.standbys);
+        let sync = &self.sync;
+        let standbys = &self.facts.standbys;
         self.resource.backed =
             status.primary && self.backing.see(began, sync, standbys, position.lsn);
         self.resource.followers = followers(standbys);

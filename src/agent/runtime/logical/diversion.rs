@@ -90,7 +90,8 @@ impl Logical {
     }
 
     fn start_drain(&self, plan: Box<Plan>) {
-        let (context, digest) = (self.context.clone(), plan.digest());
+        let context = self.context.clone();
+        let digest = plan.digest();
         if context.report.borrow().drain.as_ref().is_some_and(|(last, _)| *last == digest) {
             return;
         }
@@ -108,7 +109,8 @@ impl Logical {
         if self.context.report.borrow().diversion.version >= diversion.version {
             return;
         }
-        let (context, config) = (self.context.clone(), Arc::clone(&self.context.config.borrow()));
+        let context = self.context.clone();
+        let config = Arc::clone(&self.context.config.borrow());
         let has_pooler =
             config.cluster.routes.iter().any(|route| route.nodes.contains(&config.node.node_id));
         if diversion.is_automatic && has_pooler && !self.outage.is_stranded {

@@ -100,7 +100,8 @@ impl Keeper {
     }
 
     async fn copy(&mut self, context: &Context, standby: &Standby<'_>, own: &NodeReport) -> Result {
-        let (missing, now) = (standby.advance(&mut self.thresholds).await?, os::now());
+        let missing = standby.advance(&mut self.thresholds).await?;
+        let now = os::now();
         if missing.is_empty() {
             self.waits_since = None;
             self.restarts *= u32::from(own.logical_slots().any(|slot| !slot.carried));
@@ -120,7 +121,8 @@ impl Keeper {
         if is_soon || now.since(*self.waits_since.get_or_insert(now)).0 < TURN_MAX.0 * earlier {
             return Err("it waits for its turn to restart".into());
         }
-        let (mut fetched, mut result) = (vec![], Ok(()));
+        let mut fetched = vec![];
+        let mut result = Ok(());
         for name in missing {
             match standby.fetch(&name, fetched.len()).await {
                 Ok(()) => fetched.push(name),

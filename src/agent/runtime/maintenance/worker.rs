@@ -139,10 +139,8 @@ impl Worker {
         }
         let committed =
             if trial.stage == Stage::Committed { &trial.next } else { &self.saved.committed };
-        let (saved, path) = (
-            Saved { committed: committed.clone(), trial: Some(trial) },
-            self.config.state_dir.join(FILE),
-        );
+        let saved = Saved { committed: committed.clone(), trial: Some(trial) };
+        let path = self.config.state_dir.join(FILE);
         if let Some(why) = &self.unreadable {
             return Err(why.clone());
         }
@@ -204,7 +202,8 @@ impl Worker {
     }
 
     async fn check(&mut self, plan: &Plan) -> Done {
-        let (digest, mut next) = (Some(plan.digest()), self.saved.committed.clone());
+        let digest = Some(plan.digest());
+        let mut next = self.saved.committed.clone();
         let is_new = self.saved.trial.as_ref().is_none_or(|trial| trial.plan != digest);
         let Some(wanted) = plan.maintenance.as_ref().filter(|_| is_new) else { return Ok(()) };
         let is_current = wanted.changes.is_empty() || wanted.base == next.version;
@@ -260,8 +259,8 @@ impl Worker {
         let Some(trial) = self.open().filter(|trial| trial.plan.as_ref() == plan) else {
             return Ok(());
         };
-        let (server, config) =
-            (self.serving().and_then(|own| own.pids.postmaster), Arc::clone(&self.config));
+        let server = self.serving().and_then(|own| own.pids.postmaster);
+        let config = Arc::clone(&self.config);
         match (trial.stage, stage) {
             (_, Stage::Undone) => self.undo(),
             (Stage::Checked, Stage::Written) if trial.is_repair => {
@@ -358,7 +357,8 @@ impl Worker {
         else {
             return Ok(());
         };
-        let (next, own) = (theirs.cluster, &self.saved.committed);
+        let next = theirs.cluster;
+        let own = &self.saved.committed;
         match self.saved.trial.clone().filter(|trial| trial.next == next) {
             _ if next.version <= own.version && self.unreadable.is_none() => Ok(()),
             // New values wait for a server that can validate them.

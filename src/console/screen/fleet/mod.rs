@@ -70,8 +70,9 @@ impl Component for FleetScreen {
             right(if columns.lag < 16 { "LAG" } else { "LAG / LIMIT" }, columns.lag),
         );
         let listed = Rc::new(clusters(model));
-        let (total, shown, healthy) =
-            (model.clusters.len(), listed.len(), model.screens.fleet.healthy);
+        let total = model.clusters.len();
+        let shown = listed.len();
+        let healthy = model.screens.fleet.healthy;
         let (keys, found, rows) = (listed.clone(), listed.clone(), listed.clone());
         let key = move |i: usize| keys[i].cluster.to_string();
         let find = move |id: &str| model.screens.fleet.find(&found, id);

@@ -24,7 +24,8 @@ fn location_and_version(node: &NodeView) -> String {
 
 /// Sentences about a node: the reason for its health state, its activity and who can reach it.
 pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
-    let (node, mut sentence) = (&*with_problem(view, node), vec![]);
+    let node = &*with_problem(view, node);
+    let mut sentence = vec![];
     let first = if node.why.is_empty() {
         let ink = if node.verdict == Verdict::Healthy { Ink::Text } else { Ink::Warn };
         Said::new().say(
@@ -418,8 +419,8 @@ fn positions(
     }
     let mut lines = parts::said(model, &sentence, 1, width);
     if let Some(redis) = &r.companion {
-        let (state, at) =
-            (nodes::redis(node, model.since()).unwrap_or("unknown"), redis.facts.position);
+        let state = nodes::redis(node, model.since()).unwrap_or("unknown");
+        let at = redis.facts.position;
         let sentence =
             Said::text(format!("Redis: {state} · epoch {}, offset {}", at.timeline, at.lsn.0));
         let sentence = sentence.and(0, " · ", Said::from_words(&redis.facts.trouble, Ink::Warn));

@@ -13,7 +13,8 @@ const LINES: &str = "lines";
 
 fn panel<'a>(model: &'a Model, tail: &'a LogTail) -> Panel<'a> {
     // Each row's line, its number within the line, and its text.
-    let (mut rows, width) = (vec![], list::width(model).max(20) - 4);
+    let mut rows = vec![];
+    let width = list::width(model).max(20) - 4;
     for line in tail.lines.iter().filter(|(_, text)| has_words(text, model.filter())) {
         rows.extend(list::wrapped(&line.1, width).enumerate().map(|(part, row)| (line, part, row)));
     }

@@ -162,7 +162,8 @@ fn remedies<'a>(view: &'a ClusterView, id: &'a NodeId) -> impl Iterator<Item = I
 }
 
 fn worst_remedy(model: &Model, name: &str) -> Result<Intent, String> {
-    let (id, view) = (meant(model, name)?, model.view().ok_or("no status received yet")?);
+    let id = meant(model, name)?;
+    let view = model.view().ok_or("no status received yet")?;
     let found = remedies(view, &id).next();
     found.ok_or_else(|| format!("no finding of {id} has such a remedy"))
 }
@@ -329,7 +330,8 @@ pub(crate) fn why_not_primary(view: &ClusterView, name: &str) -> Option<&'static
 }
 
 pub(crate) fn menu(view: &ClusterView, node: &NodeView) -> Menu {
-    let (id, is_primary) = (&node.node, view.primary.as_ref() == Some(&node.node));
+    let id = &node.node;
+    let is_primary = view.primary.as_ref() == Some(&node.node);
     let of_node = |action: Action| action.on(Subject::Node(id.clone()));
     let verb = if view.primary.is_some() { "Switch" } else { "Fail" };
     let unfit = why_not_primary(view, id.as_str());

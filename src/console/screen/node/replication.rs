@@ -26,10 +26,8 @@ pub(super) fn page<'a>(model: &'a Model, found: &'a Replication) -> Page<'a> {
             } else {
                 Ink::Text
             };
-            let (active, retained) = (
-                if slot.active { "yes" } else { "no" },
-                slot.retained_bytes.map_or("-".into(), number::bytes),
-            );
+            let active = if slot.active { "yes" } else { "no" };
+            let retained = slot.retained_bytes.map_or("-".into(), number::bytes);
             (
                 ink,
                 [

@@ -32,7 +32,8 @@ pub(super) fn page<'a>(
     node: &NodeId,
     all: &'a [(NodeId, Result<Settings, String>)],
 ) -> Page<'a> {
-    let (mut known, mut unknown) = (BTreeMap::new(), vec![]);
+    let mut known = BTreeMap::new();
+    let mut unknown = vec![];
     for (id, found) in all {
         match found {
             Ok(found) if let Some(values) = found.sections.get("postgresql") => {

@@ -175,15 +175,18 @@ pub(super) fn change(model: &mut Model, action: Action, argument: &str) -> Resul
             return Err("name the runbook, or select it here and press Enter".into());
         }
         Action::Start => {
-            let (runbook, params) = (first.to_owned(), parameters(rest)?);
+            let runbook = first.to_owned();
+            let params = parameters(rest)?;
             return Ok(Change::Runbook(RunbookRequest::Start { runbook, params }));
         }
         Action::Note => {
-            let (run, text) = (pinned_step(model)?.run, required("the note")?);
+            let run = pinned_step(model)?.run;
+            let text = required("the note")?;
             return Ok(Change::Runbook(RunbookRequest::Note { run, text }));
         }
         Action::Abort => {
-            let (run, reason) = (pinned_step(model)?.run, required("a reason")?);
+            let run = pinned_step(model)?.run;
+            let reason = required("a reason")?;
             return Ok(Change::Runbook(RunbookRequest::Abort { run, reason }));
         }
         Action::Answer => {

@@ -148,7 +148,8 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
             let indent = if label.is_empty() { 1 } else { 14 };
             lines.extend(parts::labelled(model, &label, Ink::Muted, &sentence, indent, width));
         }
-        let (title, least) = (format!("STEP {}", current.number), lines.len());
+        let title = format!("STEP {}", current.number);
+        let least = lines.len();
         let fact = format!("{} {}", step.kind.word(), step.id);
         page.panels.push(Panel::lines("step", title, lines).fact(Ink::Muted, fact).least(least));
     }

@@ -98,8 +98,8 @@ impl Procedure for ClientDiversion {
         if kind == StepKind::Pause {
             return runner.routing().send_pause(decision, run);
         }
-        let (id, drains) =
-            (format!("{}/{}", step_id(run, kind), run.attempts), kind == StepKind::Drain);
+        let id = format!("{}/{}", step_id(run, kind), run.attempts);
+        let drains = kind == StepKind::Drain;
         let order = Order::Divert {
             plan: Box::new(run.plan.clone()),
             approvals: run.approvals.clone(),
@@ -142,7 +142,8 @@ impl Procedure for ClientDiversion {
     }
 
     fn verify(&self, planner: &Planner<'_>, run: &Run) -> Result<Verification, String> {
-        let (took, loss) = (planner.now.since(run.since), run.plan.loss.clone());
+        let took = planner.now.since(run.since);
+        let loss = run.plan.loss.clone();
         let limit = planner
             .cluster
             .routes

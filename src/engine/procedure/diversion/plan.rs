@@ -14,9 +14,11 @@ use crate::model::{NodeId, Span};
 const DRAIN_MAX: Span = Span::secs(10);
 
 pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
-    let (cluster, divert) = (planner.cluster, request.what.divert.unwrap_or_default());
+    let cluster = planner.cluster;
+    let divert = request.what.divert.unwrap_or_default();
     let refused = |why: &str| NoPlan::new(Refusal::Diversion { why: why.into() });
-    let (now, own) = (planner.routing().diversion(), &cluster.cluster_id);
+    let now = planner.routing().diversion();
+    let own = &cluster.cluster_id;
     let peers = Vec::from_iter(BTreeSet::from_iter(cluster.active_active().map(|link| &link.peer)));
     let peer = match (&request.what.divert_to, &peers[..]) {
         (_, []) => Err("the cluster has no link with direction: both".into()),

@@ -174,7 +174,8 @@ impl Procedure for LeaseChange {
     }
 
     fn finish(&self, runner: &mut Runner<'_>, _: &mut DecisionBuilder, run: &Run, ending: &Ending) {
-        let (plan, is_promoted) = (&run.plan, ending.outcome.is_promoted());
+        let plan = &run.plan;
+        let is_promoted = ending.outcome.is_promoted();
         match plan.kind {
             // The policy does not return to a node that an operator switched over from.
             PlanKind::Switchover if is_promoted && !run.approvals.is_empty() => {

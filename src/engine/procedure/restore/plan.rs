@@ -104,8 +104,8 @@ pub(super) fn draft_restore(
     if timeline == 0 || timeline > highest {
         return Err(format!("there is no timeline {timeline}; the highest is {highest}"));
     }
-    let (to, discarded) =
-        (member(&node)?, Span::secs(wanted.to_time.until(planner.wall).as_millis() / 1_000));
+    let to = member(&node)?;
+    let discarded = Span::secs(wanted.to_time.until(planner.wall).as_millis() / 1_000);
     let discarded = humantime::format_duration(discarded.std());
     Ok(Plan {
         number: planner.durable.plans + 1,

@@ -35,7 +35,8 @@ pub(super) fn new_primary<'a>(planner: &Planner<'a>, run: &Run) -> Option<&'a No
 }
 
 pub(super) fn restore_step(planner: &Planner<'_>, run: &Run, kind: StepKind) -> StepStatus {
-    let (to, say) = (&run.plan.to.node, |message: String| Progress::Doing { said: message });
+    let to = &run.plan.to.node;
+    let say = |message: String| Progress::Doing { said: message };
     let stage = |node: &NodeId| restore_stage(planner, node, &run.digest);
     let before =
         |least| Vec::from_iter(planner.nodes.keys().filter(|node| stage(node) < Some(least)));

@@ -96,7 +96,8 @@ impl Procedure for SupervisedSwitchover {
         let Some(observation) = planner.observation() else {
             return StepStatus::Running(doing(planner.state_why.to_string()));
         };
-        let (to, name) = (&run.plan.to.node, tool.name());
+        let to = &run.plan.to.node;
+        let name = tool.name();
         let leads = observation.leading().is_some_and(|leader| {
             leader.node == *to
                 && !leader.verdict.is_suspect_or_failed()

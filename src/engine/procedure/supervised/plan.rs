@@ -19,7 +19,8 @@ pub(super) fn draft_supervised(
     request: &PlanRequest<'_>,
     tool: Tool,
 ) -> Result<Plan, NoPlan> {
-    let (what, name) = (&request.what, tool.name());
+    let what = &request.what;
+    let name = tool.name();
     if !tool.switches_over() {
         return Err(unsupported(format!("quorate only observes this {name}, and changes no role")));
     }

@@ -155,7 +155,8 @@ impl Procedure for TrafficShift {
         run: &Run,
         ending: &Ending,
     ) {
-        let (plan, is_promoted) = (&run.plan, ending.outcome.is_promoted());
+        let plan = &run.plan;
+        let is_promoted = ending.outcome.is_promoted();
         if plan.directed {
             return runner.rollouts().end_directed(decision, run, ending.outcome);
         }

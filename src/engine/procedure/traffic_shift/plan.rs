@@ -190,7 +190,8 @@ fn share_loss(
     if kind.is_planned() && shares.iter().all(|s| s.before == 0 || s.after > 0) {
         return Basis::AllGoOn.proves(vec![], &[Excluded::Conflicts]);
     }
-    let (node, evidence) = (from.node.clone(), &planner.nodes[&from.node]);
+    let node = from.node.clone();
+    let evidence = &planner.nodes[&from.node];
     if kind.is_planned() {
         let by = vec![node.clone()];
         return Basis::ServesUntilCopied { node }.proves(by, &[Excluded::Conflicts]);

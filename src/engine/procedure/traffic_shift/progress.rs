@@ -35,7 +35,8 @@ pub(super) fn share_step_status(planner: &Planner<'_>, run: &Run, kind: StepKind
     match kind {
         StepKind::Shift => {
             let stored_by: Vec<&NodeId> = planner.verifier().agents_with_shares(&sets).collect();
-            let (have, of) = (stored_by.len(), planner.nodes.len());
+            let have = stored_by.len();
+            let of = planner.nodes.len();
             let reachable = |n: &NodeId| {
                 planner.evidence().is_reachable(n)
                     && planner.sharing().unresponsive_for(n).is_none()

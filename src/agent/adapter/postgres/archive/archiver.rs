@@ -43,7 +43,8 @@ impl Driver {
     pub(crate) async fn poll_archiver(&mut self) {
         let Ok(client) = self.client().await else { return };
         let Ok(archiver) = sql::archiver(client).await else { return };
-        let (now, archives) = (os::now(), archiver.is_some());
+        let now = os::now();
+        let archives = archiver.is_some();
         if archives {
             self.archiving
                 .timeline_gaps

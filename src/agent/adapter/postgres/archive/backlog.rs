@@ -174,8 +174,8 @@ impl Driver {
                 names[0]
             ));
         }
-        let (began, places) =
-            (os::now(), diverged_wal::directories(&self.setup.state_dir, &data_dir));
+        let began = os::now();
+        let places = diverged_wal::directories(&self.setup.state_dir, &data_dir);
         for name in &names {
             if os::now().since(began) > ASIDE_MAX {
                 return failed(format!(
@@ -233,7 +233,8 @@ impl Driver {
         else {
             return;
         };
-        let (backlog, now) = (&mut self.archiving.backlog, os::now());
+        let backlog = &mut self.archiving.backlog;
+        let now = os::now();
         if command != backlog.tried.0 {
             backlog.interrupt();
         }

@@ -58,7 +58,8 @@ impl TimelineGaps {
             _ => PAUSE,
         };
         self.again = Some((Instant::now() + pause, pause, known.len()));
-        let (known, state_dir) = (Arc::clone(&self.known), state_dir.to_owned());
+        let known = Arc::clone(&self.known);
+        let state_dir = state_dir.to_owned();
         let ask = move || {
             let has = |timeline: u32| archive::has(&state_dir, &server, &name(timeline));
             // The current timeline's file must exist. If the archive does not return it, other

@@ -149,7 +149,8 @@ impl Stanza {
     /// # Errors
     /// If none could be read.
     pub(super) fn joined(parts: Vec<(u32, Result<Self, String>)>) -> Result<Self, String> {
-        let (mut all, has_any) = (Self::default(), parts.iter().any(|(_, part)| part.is_ok()));
+        let mut all = Self::default();
+        let has_any = parts.iter().any(|(_, part)| part.is_ok());
         for (key, part) in parts {
             match part {
                 Ok(part) => {

@@ -25,7 +25,8 @@ pub(super) async fn keep(
     state: &watch::Sender<State>,
 ) {
     loop {
-        let (config, copy) = (running.borrow().clone(), wanted.borrow_and_update().clone());
+        let config = running.borrow().clone();
+        let copy = wanted.borrow_and_update().clone();
         let tool =
             PgBackRest::of(&config).map(|tool| PgBackRest { purpose: Purpose::Copy, ..tool });
         let show = |result| {
@@ -92,8 +93,8 @@ async fn start(
     tool: &PgBackRest<'_>,
     to_time: WallTime,
 ) -> Result<(Server, String), String> {
-    let (archived, scratch) =
-        (archive_now(config, tool).await, recovery::scratch_directory(tool, NAMES));
+    let archived = archive_now(config, tool).await;
+    let scratch = recovery::scratch_directory(tool, NAMES);
     let places @ (directory, _) = (&*scratch.join("data"), &*scratch.join("tablespaces"));
     let catalog = tool.catalog(None).await?;
     let backup = catalog.backup_for(to_time).ok_or("no backup ended before that time")?;

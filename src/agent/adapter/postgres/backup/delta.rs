@@ -163,7 +163,8 @@ impl Driver {
         let writable = Vec::from_iter(staged.iter().map(PathBuf::as_path));
         let mut server =
             Server::start(tool, (&staged[0], &writable), &target).await.map_err(Failed)?;
-        let (mut reached, mut since) = (String::new(), os::now());
+        let mut reached = String::new();
+        let mut since = os::now();
         let has_arrived =
             |server: &Server| server.logged("recovery stopping at restore point").is_some();
         loop {
@@ -195,7 +196,8 @@ async fn nearest_backup<'a>(
     region: &str,
     segment: &str,
 ) -> Result<(PgBackRest<'a>, String), String> {
-    let (mut tools, mut faults) = (all.each_repository(), vec![]);
+    let mut tools = all.each_repository();
+    let mut faults = vec![];
     tools.sort_by_key(|tool| {
         !all.settings.regions.iter().any(|(repo, own)| tool.repo == Some(*repo) && own == region)
     });

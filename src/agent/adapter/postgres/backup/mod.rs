@@ -95,7 +95,8 @@ impl Backups {
         let Some(queue) = self.queue.take_if(|_| config.cluster.backup.is_some()) else {
             return Ok(());
         };
-        let (config, state) = (self.config.subscribe(), self.state.clone());
+        let config = self.config.subscribe();
+        let state = self.state.clone();
         let wanted = self.copy.subscribe();
         crate::os::on_own_thread("backups", || async move {
             tokio::join!(
@@ -202,7 +203,8 @@ async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
     let (mut written, mut switched): (Option<Instant>, _) = (None, None);
     let mut last_took = Duration::ZERO;
     loop {
-        let (began, was) = (Instant::now(), role());
+        let began = Instant::now();
+        let was = role();
         read_repository(config, state).await;
         // The shorter of two, because one slow reading may only have met an outage.
         let read_for = std::mem::replace(&mut last_took, began.elapsed()).min(last_took);
@@ -243,7 +245,8 @@ async fn work(
     state: &watch::Sender<State>,
     mut queue: mpsc::UnboundedReceiver<Job>,
 ) {
-    let (marker, current) = (state.borrow().marker.clone(), || running.borrow().clone());
+    let marker = state.borrow().marker.clone();
+    let current = || running.borrow().clone();
     recovery::clean_up(&current(), marker.as_ref()).await;
     while let Some(job) = queue.recv().await {
         let config = &current();

@@ -256,7 +256,8 @@ impl<'a> PgBackRest<'a> {
 
     /// Reads the repository along `timeline`; by default the local primary's, or else the newest.
     pub(super) async fn catalog(&self, timeline: Option<u32>) -> Result<Catalog, String> {
-        let (mut stanza, data_dir) = (self.info().await?, &self.postgres.data_dir);
+        let mut stanza = self.info().await?;
+        let data_dir = &self.postgres.data_dir;
         let directory = |id: &str| format!("archive/{}/{id}", self.settings.stanza);
         let mut segments = BTreeSet::new();
         for (repo, path) in
@@ -386,8 +387,8 @@ impl<'a> PgBackRest<'a> {
         }
         let kind = serde_json::json!(task);
         let kind = vec![format!("--type={}", kind.as_str().unwrap_or_default())];
-        let (newest, has_created) =
-            (std::cell::Cell::new(String::new()), tokio::sync::OnceCell::new());
+        let newest = std::cell::Cell::new(String::new());
+        let has_created = tokio::sync::OnceCell::new();
         let one = async |tool: &Self, stanza: Stanza| {
             if stanza.is_new() {
                 has_created

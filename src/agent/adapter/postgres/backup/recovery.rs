@@ -185,7 +185,8 @@ async fn verify(tool: &PgBackRest<'_>) -> Result<(String, WallTime), String> {
 
 /// Recovers to the plan's time in a directory beside the data directory, and leaves it shut down.
 pub(super) async fn recover(tool: &PgBackRest<'_>, marker: &Marker) -> Result<Marker, String> {
-    let (data_dir, wanted) = (&tool.postgres.data_dir, &marker.restore);
+    let data_dir = &tool.postgres.data_dir;
+    let wanted = &marker.restore;
     let directory = aside(data_dir, RESTORING);
     let target = until(wanted.to_time, wanted.timeline);
     let places = (&*directory, &*tablespaces(data_dir, marker));

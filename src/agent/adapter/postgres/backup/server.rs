@@ -116,11 +116,10 @@ impl Server {
             command.env("PGDATA", directory).stdout(output.try_clone()?).stderr(output);
             // These would make `archive-get` write elsewhere.
             command.envs([("PGBACKREST_ARCHIVE_ASYNC", "n"), ("PGBACKREST_LOG_LEVEL_FILE", "off")]);
-            let (writable, runtime) = (
+            let writable =
                 [&[directory, &socket_dir, "/dev/shm".as_ref(), "/dev/null".as_ref()], others]
-                    .concat(),
-                tokio::runtime::Handle::current(),
-            );
+                    .concat();
+            let runtime = tokio::runtime::Handle::current();
             let process = os::confined::writing_only_in(&writable, |is_enforced| {
                 let _runtime = runtime.enter();
                 if !is_enforced && lacks_tablespace(directory, &tool.postgres.data_dir) {

@@ -80,7 +80,8 @@ pub(crate) fn flush(directory: &Path) -> io::Result<()> {
 /// Moves what belongs to a database. Another user's directory cannot be moved, and stays.
 fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
-        let (name, place) = (entry.file_name(), to.join(entry.file_name()));
+        let name = entry.file_name();
+        let place = to.join(entry.file_name());
         if is_left_alone(&name.to_string_lossy()) || place.exists() {
             continue;
         }
@@ -103,11 +104,11 @@ fn replace_data(
         fs::read_link(&postgres.data_dir).map(|to| postgres.data_dir.with_file_name("").join(to));
     let data_dir: std::path::PathBuf =
         real(linked.as_ref().unwrap_or(&postgres.data_dir)).components().collect();
-    let (old, create) = (aside(&data_dir, &marker.old_name()), || {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&data_dir)
-    });
+    let old = aside(&data_dir, &marker.old_name());
+    let create = || fs::DirBuilder::new().recursive(true).mode(0o700).create(&data_dir);
     // A mount point cannot be renamed, so its entries are moved.
-    let (is_mounted, moving) = (is_mount_point(&data_dir), old.with_added_extension("moving"));
+    let is_mounted = is_mount_point(&data_dir);
+    let moving = old.with_added_extension("moving");
     if !old.exists() && !moving.exists() {
         create()?;
         let server = ManagedServer::open(

@@ -99,7 +99,8 @@ impl Driver {
                 self.note_found_once(what, "all WAL is replayed now for the promotion".into());
             }
             let mut asked = os::now();
-            let (mut shown, mut furthest) = (asked, Lsn(0));
+            let mut shown = asked;
+            let mut furthest = Lsn(0);
             match self.take_lowering().await?.as_slice() {
                 [] => _ = self.client().await?.query_one("SELECT pg_promote(false)", &[]).await?,
                 lowered => self.restart_and_promote(epoch, lowered).await?,
@@ -226,7 +227,8 @@ impl Driver {
             }
             match &mut write {
                 None if taken_up => {
-                    let (config, writes) = (self.setup.config.clone(), self.checks.writes.clone());
+                    let config = self.setup.config.clone();
+                    let writes = self.checks.writes.clone();
                     let since = *since.get_or_insert_with(os::now);
                     write = Some(tokio::spawn(async move { writes.prove(&config, since).await }));
                 }

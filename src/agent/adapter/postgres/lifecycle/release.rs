@@ -221,7 +221,8 @@ pub(crate) async fn give_to_patroni(postgres: &PostgresConfig) -> Result<String,
 /// Drops quorate's slots. Nothing advances them any more, so they would fill the disk with WAL.
 async fn drop_slots(session: &Session) -> Option<String> {
     let kept = sql::kept_slots(session).await.ok()?;
-    let (mut dropped, mut left) = (0, vec![]);
+    let mut dropped = 0;
+    let mut left = vec![];
     for slot in kept {
         match sql::drop_slot(session, &slot.name).await {
             Ok(()) if !slot.active => dropped += 1,

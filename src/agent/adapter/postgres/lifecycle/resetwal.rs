@@ -39,8 +39,11 @@ fn reset_lsn_in_segment(segment: &Path, name: &str, timeline: u32) -> Option<Lsn
         u32::from_ne_bytes(bytes)
     };
     let info = u16::from_ne_bytes([head[2], head[3]]);
-    let (page_timeline, begins, segment_bytes) = (word(4), long(8), u64::from(word(32)));
-    let (length, before) = (word(PAGE_HEADER) as usize, long(PAGE_HEADER + 8));
+    let page_timeline = word(4);
+    let begins = long(8);
+    let segment_bytes = u64::from(word(32));
+    let length = word(PAGE_HEADER) as usize;
+    let before = long(PAGE_HEADER + 8);
     let (kind, manager) = (head[PAGE_HEADER + 16] & 0xF0, head[PAGE_HEADER + 17]);
     // A new timeline starts with a copy of the segment in which it branched off.
     let own = page_timeline == timeline && files::begins(name, segment_bytes) == Some(begins);

@@ -226,7 +226,8 @@ impl Driver {
     }
 
     async fn end_bystanders(&self) {
-        let (server, until) = (self.setup.ours.clone(), os::now() + BYSTANDERS_MAX);
+        let server = self.setup.ours.clone();
+        let until = os::now() + BYSTANDERS_MAX;
         // The next check finds any survivors.
         let _ = tokio::task::spawn_blocking(move || server.end_bystanders(until)).await;
     }
@@ -342,7 +343,8 @@ impl Driver {
             return self.kill("kill").await;
         };
         let directory = self.setup.config.data_dir.clone();
-        let (programs, data_dir) = (self.setup.programs.clone(), directory.clone());
+        let programs = self.setup.programs.clone();
+        let data_dir = directory.clone();
         // The task is aborted with this stop, even if the stop is cancelled.
         let mut consumers = JoinSet::new();
         consumers.spawn(async move {
@@ -434,7 +436,8 @@ pub async fn waits_for_receivers(
     pid: u32,
     most: Span,
 ) -> String {
-    let (began, mut still) = (os::now(), Stillness::default());
+    let began = os::now();
+    let mut still = Stillness::default();
     loop {
         tokio::time::sleep(Duration::from_millis(100)).await;
         let children = os::processes::children(pid).into_iter();
@@ -474,7 +477,9 @@ fn end_unfinished_logins<'a>(data_dir: &Path, pid: u32, children: impl Iterator<
 /// because a partial copy may make the archive reject the complete file. Meanwhile it ends the logins
 /// that delay the shutdown.
 pub async fn waits_for_its_archiver(programs: &Programs, data_dir: &Path, pid: u32, most: Span) {
-    let (mut since, mut before, mut still) = (None, vec![], Stillness::default());
+    let mut since = None;
+    let mut before = vec![];
+    let mut still = Stillness::default();
     loop {
         tokio::time::sleep(Duration::from_millis(50)).await;
         let archives = |title: &str| title.contains("archiver") || title.contains("logger");

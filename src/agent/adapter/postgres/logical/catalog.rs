@@ -82,8 +82,11 @@ pub(super) fn left_out(link: &Link) -> String {
 impl LinkSession {
     pub(super) async fn end(&self) -> Result<End> {
         let Self { link, published, .. } = self;
-        let (subscription, origin, counter) = (self.subscription(), self.origin(), counter(link));
-        let (names, count) = (literals(&link.tables), link.tables.len());
+        let subscription = self.subscription();
+        let origin = self.origin();
+        let counter = counter(link);
+        let names = literals(&link.tables);
+        let count = link.tables.len();
         // ON CONFLICT refuses any rule on UPDATE (2), even one that does not fire for a worker.
         let rules = match link.third {
             Some(_) => "ev_type = '2' OR ev_type = '3' AND ev_enabled IN ('A', 'R')",
@@ -102,7 +105,8 @@ impl LinkSession {
                 WHEN 'i' THEN i.indisreplident WHEN 'n' THEN false ELSE i.indisprimary END
             WHERE n.nspname || '.' || c.relname IN ({names}) AND strpos(n.nspname, '.') = 0 ORDER BY 1"
         );
-        let (deletes, former) = (self.publishes_deletes(), link.former_subscription());
+        let deletes = self.publishes_deletes();
+        let former = link.former_subscription();
         let objects = format!(
             "SELECT current_setting('wal_level') = 'logical' AS is_logical,
                 to_regclass('{counter}') IS NOT NULL AS has_counter,

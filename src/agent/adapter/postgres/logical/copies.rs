@@ -110,8 +110,8 @@ impl Standby<'_> {
         &self,
         thresholds: &mut Thresholds,
     ) -> Result<Vec<String>> {
-        let (mut originals, local) =
-            (self.originals().await?, rows::<Slot>(self.session, SLOTS).await?);
+        let mut originals = self.originals().await?;
+        let local = rows::<Slot>(self.session, SLOTS).await?;
         let through = self.session.values("SELECT slot_name FROM pg_stat_wal_receiver").await?;
         let is_protected =
             originals.iter().any(|slot| through.contains(&slot.name) && slot.keeps_catalog);

@@ -65,7 +65,8 @@ impl LinkSession {
         action: &Action,
     ) -> Result<(LinkReply, Option<String>)> {
         let Self { published, subscribed, .. } = self;
-        let (mut reply, mut change) = (LinkReply::default(), None);
+        let mut reply = LinkReply::default();
+        let mut change = None;
         match action {
             Action::Describe => reply.end = Some(self.describe().await?),
             Action::Summarise { table, prefixes, length } => {
@@ -139,8 +140,10 @@ impl LinkSession {
     }
 
     fn ask_peer(&self, options: &str, sql: &str) -> impl Future<Output = Result> + use<> {
-        let (postgres, peer) = (self.postgres.clone(), self.link.peer.clone());
-        let (conninfo, sql) = (self.conninfo() + options, sql.to_owned());
+        let postgres = self.postgres.clone();
+        let peer = self.link.peer.clone();
+        let conninfo = self.conninfo() + options;
+        let sql = sql.to_owned();
         async move {
             let programs = Programs::of(&postgres)?;
             let asked = programs.run("psql", |psql| {
@@ -219,7 +222,8 @@ impl LinkSession {
     }
 
     async fn subscribe(&self, copies: bool, is_exact: bool) -> Result {
-        let (objects, name) = (self.checked(self.link.subscribes).await?.objects, &self.subscribed);
+        let objects = self.checked(self.link.subscribes).await?.objects;
+        let name = &self.subscribed;
         // Without synchronous_commit, it would confirm changes that its standbys lack.
         let options = format!("synchronous_commit = on, origin = {}", self.origin());
         if objects.subscription.is_some() {

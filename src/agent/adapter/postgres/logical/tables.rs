@@ -25,7 +25,8 @@ impl LinkSession {
     /// Planning a query can run the functions of the table's indexes. Unlike `SET ROLE`, a
     /// `SECURITY DEFINER` function gives them no way back to the superuser.
     async fn as_owner(&self, table: &Table, query: &str) -> Result<Vec<String>> {
-        let (owner, query) = (identifier(&table.owner), literal(query));
+        let owner = identifier(&table.owner);
+        let query = literal(query);
         let sql = format!(
             "BEGIN; {FORMATS}; SET statement_timeout = 0; SET lock_timeout = '30s';
             CREATE FUNCTION pg_temp.run(text) RETURNS SETOF text SECURITY DEFINER LANGUAGE plpgsql

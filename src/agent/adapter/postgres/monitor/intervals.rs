@@ -150,7 +150,8 @@ impl PollSchedule {
 
     /// Whether the WAL, now at `at`, grows only by the write checks, and none of them is overdue.
     fn has_checks_only(&mut self, now: Timestamp, at: Lsn, checks: WriteChecks) -> bool {
-        let (moved, passed) = (at.0.abs_diff(self.at.0), now.since(self.stir.1));
+        let moved = at.0.abs_diff(self.at.0);
+        let passed = now.since(self.stir.1);
         self.unmarked = (moved > 0 || self.unmarked) && passed < MARK_INTERVAL;
         let explained = passed.0 / (checks.usual.0 / CHECK_BYTES).max(1);
         let stir = self.stir.0.saturating_add(moved).saturating_sub(explained);
@@ -290,15 +291,16 @@ impl Driver {
             && self.facts.setback.is_none()
             && self.resource.doubt.is_none()
             && self.is_unhindered();
-        let (now, at) = (os::now(), self.facts.position.lsn);
+        let now = os::now();
+        let at = self.facts.position.lsn;
         let idle = self.checks.schedule.has_checks_only(now, at, self.setup.write_checks);
         self.checks.schedule.record_poll(now, at, quiet);
         let rests = idle
             && self.checks.schedule.steady
             && self.checks.schedule.was_accepting
             && self.has_no_open_problems();
-        let (events, data_dir) =
-            (self.checks.schedule.events.as_mut(), &self.setup.config.data_dir);
+        let events = self.checks.schedule.events.as_mut();
+        let data_dir = &self.setup.config.data_dir;
         self.rest.note(events.is_some_and(|events| events.watch_log(data_dir, rests)));
     }
 }

@@ -36,7 +36,8 @@ pub(crate) struct Libraries {
 
 /// Runs the check periodically in its own task.
 pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Receiver<Libraries> {
-    let (config, rest) = (config.clone(), rest.clone());
+    let config = config.clone();
+    let rest = rest.clone();
     let (out, found) = watch::channel(Libraries::default());
     tokio::spawn(async move {
         while !out.is_closed() {

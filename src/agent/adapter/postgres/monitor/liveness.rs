@@ -222,7 +222,8 @@ impl LivenessMonitor {
         self.writes = Arc::clone(&writes);
         self.signs = Some(signs);
         self.steady = Arc::default();
-        let (config, steady) = (config.clone(), Arc::clone(&self.steady));
+        let config = config.clone();
+        let steady = Arc::clone(&self.steady);
         self.task = Some(tokio::spawn(async move {
             let mut probes = Probes {
                 session: None,

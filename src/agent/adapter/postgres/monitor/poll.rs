@@ -79,7 +79,8 @@ impl Driver {
         // Streaming is covered by the lag check. A detached standby that knows its end of WAL is
         // ready for promotion.
         let ready = poll.streaming || poll.received.is_some() || poll.exhausted;
-        let (live, ready) = (Some(poll.took), ready.then_some(poll.took));
+        let live = Some(poll.took);
+        let ready = ready.then_some(poll.took);
         self.facts.check = CheckTimes { live, ready, deep: None };
         self.state(ResourceState::Standby);
         position

@@ -181,7 +181,8 @@ impl Driver {
         let mut all = vec![];
         for node in &setup.default_sync {
             let (config, routes) = (setup.config.clone(), setup.routes.clone());
-            let (peer, programs) = (node.clone(), setup.programs.clone());
+            let peer = node.clone();
+            let programs = setup.programs.clone();
             let never = PeerProbeResult {
                 node: node.clone(),
                 began: Timestamp(0),
@@ -193,7 +194,8 @@ impl Driver {
             all.push(tried);
             let mut again = asked.subscribe();
             tokio::spawn(async move {
-                let (mut times, mut session_at) = (0, Timestamp(0));
+                let mut times = 0;
+                let mut session_at = Timestamp(0);
                 while !out.is_closed() {
                     let began = os::now();
                     // Built for each try, because it can carry the peer's last known address.
@@ -514,7 +516,8 @@ impl Driver {
 
     /// Restarts a standby that fails every new connection. True: the goal has to be reached again.
     pub(crate) async fn restart_if_broken(&mut self, goal: &Goal) -> bool {
-        let (now, signs) = (os::now(), self.checks.liveness.signs());
+        let now = os::now();
+        let signs = self.checks.liveness.signs();
         let lately =
             self.upstream.replay_block.restarted.is_some_and(|at| now.since(at) < RESTART_MIN);
         if !signs.broken || lately || !matches!(goal, Goal::Standby { .. }) {

@@ -76,7 +76,8 @@ impl Driver {
         let Some(directory) = newest.as_deref().and_then(Path::parent).filter(inside) else {
             return;
         };
-        let (kept, most) = (state_dir.join(KEPT), KEPT_MAX.min(os::disk(state_dir).0 / 4));
+        let kept = state_dir.join(KEPT);
+        let most = KEPT_MAX.min(os::disk(state_dir).0 / 4);
         let done = match copy_newest(directory, &kept, most) {
             Ok(()) => format!(
                 "up to {} MiB of the newest logs were saved in {}",

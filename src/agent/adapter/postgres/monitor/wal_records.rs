@@ -97,7 +97,8 @@ impl Log {
             return None;
         }
         let length = u64::from(u32::from_ne_bytes(number(&head, 0)?));
-        let (record, mut next) = (self.record(at, length.min(64))?, RECORD as usize);
+        let record = self.record(at, length.min(64))?;
+        let mut next = RECORD as usize;
         // The main data begins with the time. Before it come a replication origin and a top-level
         // transaction id, both optional, and its own length (`xlogrecord.h`).
         loop {
@@ -161,7 +162,8 @@ pub(crate) fn last_end(data_dir: &Path, from: Position, flushed: Lsn) -> Positio
 pub(crate) fn commits(data_dir: &Path, from: Position) -> Option<Diverged> {
     let (size, all) = segments(data_dir)?;
     let mut log = Log { size, all, timeline: from.timeline, file: None, page: (0, vec![]) };
-    let (mut at, mut times) = (from.lsn.0, vec![]);
+    let mut at = from.lsn.0;
+    let mut times = vec![];
     while let Some(end) = log.next(at) {
         if end - from.lsn.0 > 8 * MOST {
             return None;
@@ -171,7 +173,8 @@ pub(crate) fn commits(data_dir: &Path, from: Position) -> Option<Diverged> {
     }
     let micros =
         times.iter().max().zip(times.iter().min()).map_or(0, |(last, first)| last.abs_diff(*first));
-    let (bytes, commits) = (at - from.lsn.0, times.len() as u64);
+    let bytes = at - from.lsn.0;
+    let commits = times.len() as u64;
     (bytes > 0).then_some(Diverged { bytes, commits, span: Span(micros.saturating_mul(1_000)) })
 }
 

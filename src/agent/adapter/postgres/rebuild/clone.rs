@@ -142,7 +142,8 @@ impl Driver {
             // that the clone might not contain.
             self.stop_receiving_wal()?;
         }
-        let (next, wal) = (data_dir.join(NEXT), places.wal.clone());
+        let next = data_dir.join(NEXT);
+        let wal = places.wal.clone();
         let mapped: Vec<String> =
             places.spaces.iter().map(|(oid, home)| home.mapping(data_dir, oid)).collect();
         let doing = format!("cloning from {}", upstream.node);
@@ -334,7 +335,8 @@ fn nothing_mounted(directories: &[PathBuf]) -> Done {
         for mount in os::mounts::below(directory) {
             let mut parts = mount.iter();
             let Some(first) = parts.next() else { continue };
-            let (name, top) = (first.to_string_lossy(), parts.next().is_none());
+            let name = first.to_string_lossy();
+            let top = parts.next().is_none();
             let owner = |path: &Path| path.metadata().map(|found| found.uid()).ok();
             let goes = match i {
                 _ if is_left_alone(&name) => false,

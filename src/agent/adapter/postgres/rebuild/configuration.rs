@@ -206,7 +206,8 @@ pub(crate) fn put_back(data_dir: &Path, state_dir: &Path) -> io::Result<()> {
 fn put_into(to: &Path, from: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (own, place) = (entry.path(), to.join(entry.file_name()));
+        let own = entry.path();
+        let place = to.join(entry.file_name());
         if entry.file_name() == ABSENT {
             continue;
         }

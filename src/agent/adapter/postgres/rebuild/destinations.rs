@@ -156,7 +156,8 @@ fn home(data_dir: &Path, oid: &str, there: &Path) -> Result<Home, Failed> {
 /// The path of `directory` relative to the data directory. `None` if it is outside, or on a volume
 /// mounted there, which stays when the rest is replaced.
 fn inside(data_dir: &Path, directory: &Path) -> Option<PathBuf> {
-    let (data, directory) = (data_dir.canonicalize().ok()?, real(directory));
+    let data = data_dir.canonicalize().ok()?;
+    let directory = real(directory);
     let inside = directory.strip_prefix(data).ok()?.to_owned();
     let first = data_dir.join(inside.components().next()?);
     (!is_mount_point(&first)).then_some(inside)

@@ -72,7 +72,9 @@ fn inspect(directory: &Path) -> Option<Fork> {
     let name = directory.file_name()?.to_str()?;
     let (timeline, from) = begins(name)?;
     let files = std::fs::read_dir(directory).ok()?.flatten().filter_map(|e| e.metadata().ok());
-    let (mut segments, mut bytes, mut kept) = (0, 0, SystemTime::UNIX_EPOCH);
+    let mut segments = 0;
+    let mut bytes = 0;
+    let mut kept = SystemTime::UNIX_EPOCH;
     for file in files {
         segments += 1;
         bytes += file.len();
@@ -208,7 +210,8 @@ impl Driver {
         let data_dir = &self.setup.config.data_dir;
         let [own, beside] = directories(&self.setup.state_dir, data_dir);
         let has_space = |directory: &Path| os::disk(directory).0 > log + FREE_SPACE_RESERVE;
-        let (state, parent) = (&self.setup.state_dir, beside.parent().unwrap_or(data_dir));
+        let state = &self.setup.state_dir;
+        let parent = beside.parent().unwrap_or(data_dir);
         if has_space(state) {
             return Ok(own);
         }
@@ -229,7 +232,8 @@ impl Driver {
     pub(crate) fn save_rogue_wal(&mut self, control: &Control) -> Done {
         let Some(line) = self.resource.data.line.clone() else { return Ok(()) };
         let from = line.left.last().map_or(Lsn(0), |(_, at)| *at);
-        let (dir, segment_bytes) = (&self.setup.config.data_dir, control.segment_bytes);
+        let dir = &self.setup.config.data_dir;
+        let segment_bytes = control.segment_bytes;
         let diverged =
             self.diverged_wal_directory(bytes_of(dir, line.timeline, from, segment_bytes))?;
         let (directory, count) = keep(dir, &diverged, line.timeline, from, segment_bytes)?;

@@ -116,8 +116,8 @@ pub(in crate::agent) async fn validate(
         WHERE lower(f.name) = $1 AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1), \
         boot_val, '') FROM pg_settings WHERE lower(name) = $1";
     check_changes(changes)?;
-    let (session, programs) =
-        (connect(config).await?, Programs::of(config).map_err(|error| error.to_string())?);
+    let session = connect(config).await?;
+    let programs = Programs::of(config).map_err(|error| error.to_string())?;
     let control = files::Control::read(&programs, &config.data_dir)
         .await
         .map_err(|error| error.to_string())?;

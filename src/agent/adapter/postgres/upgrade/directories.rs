@@ -112,7 +112,8 @@ impl Site<'_> {
         }
         let has_rest = entries().any(|name| self.new.join(name).exists());
         if has_rest || !files::has_data(data_dir) || system_identifier(data_dir) != Some(system) {
-            let (new, data_dir) = (self.new.display(), data_dir.display());
+            let new = self.new.display();
+            let data_dir = data_dir.display();
             return Err(format!(
                 "the upgraded data is not in {new}, or {data_dir} holds other data"
             )

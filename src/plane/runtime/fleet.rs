@@ -67,9 +67,11 @@ impl Plane {
         shared.set_silence(id, Some(engine.unexplained_silence(now)));
         shared.set_executing(id, is_failing_over(engine));
         let pause = shared.pause(id, engine.is_about_to_fail_over());
-        drop(shared);
         if member.told.replace(pause.clone()).as_ref() != Some(&pause) {
             let decision = self.controller.input(now, os::wall(), Input::Fleet(pause));
+            // The end of a pause can start a failover, which the next cluster has to see.
+            shared.set_executing(id, is_failing_over(self.controller.engine()));
+            drop(shared);
             self.settle(decision);
         }
     }
